@@ -1,7 +1,7 @@
 //! `zeta-bft ack`
 
-use super::ask::{Silence, block_on, give_order, plain};
-use super::names::Names;
+use super::ask::{Silence, block_on, call_operator_socket, plain};
+use super::names::NameResolver;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -23,10 +23,10 @@ const MAX_NAME: usize = 1024;
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// What the page names: a subject, a unit, a path, or its cause. Default: all open pages.
-    #[arg(value_parser = name)]
+    #[arg(value_parser = parse_name)]
     name: Option<String>,
     /// End the acknowledgement after this time, such as `2h` or `30m`. At most 30 days.
-    #[arg(long = "for", value_name = "TIME", default_value = "12h", value_parser = seconds)]
+    #[arg(long = "for", value_name = "TIME", default_value = "12h", value_parser = parse_seconds)]
     seconds: u64,
     /// The reason, shown by `status`.
     #[arg(long)]
@@ -36,7 +36,7 @@ pub(super) struct Args {
     undo: bool,
 }
 
-fn name(text: &str) -> Result<String, String> {
+fn parse_name(text: &str) -> Result<String, String> {
     if (1..=MAX_NAME).contains(&text.len()) {
         Ok(text.to_owned())
     } else {
@@ -44,7 +44,7 @@ fn name(text: &str) -> Result<String, String> {
     }
 }
 
-fn seconds(text: &str) -> Result<u64, String> {
+fn parse_seconds(text: &str) -> Result<u64, String> {
     let length = duration::parse(text).map_err(|error| error.to_string())?;
     if !(Duration::from_secs(1)..=Duration::from_secs(MAX_SECONDS)).contains(&length) {
         return Err("expected 1 s to 30 days; `m` means minutes, and `M` months".to_owned());
@@ -53,10 +53,10 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let names = args.name.map(|typed| spellings(paths, &typed)).unwrap_or_default();
+    let names = args.name.map(|typed| candidate_names(paths, &typed)).unwrap_or_default();
     let request = AckRequest { names, for_seconds: args.seconds, reason: args.reason, undo: args.undo };
     let order = async |channel| PageServiceClient::new(channel).ack(request).await;
-    let done = block_on(async { give_order(paths, order).await.map_err(failure) })?;
+    let done = block_on(async { call_operator_socket(paths, order).await.map_err(to_failure) })?;
 
     match done.until_ms {
         Some(until_ms) => say!("Acknowledged until {}:", rfc3339_s(until_ms / 1000)),
@@ -68,15 +68,15 @@ pub(super) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What `typed` may stand for. The name of a subject means only that subject.
-fn spellings(paths: &Paths, typed: &str) -> Vec<String> {
-    if let Ok(subject) = Names::subjects(zeta_bft_config::load(paths).ok().as_ref()).resolve(typed, 1) {
+/// Lists the names that `typed` may stand for: a subject, or else a cause, a path or a unit.
+fn candidate_names(paths: &Paths, typed: &str) -> Vec<String> {
+    if let Ok(subject) = NameResolver::for_subjects(zeta_bft_config::load(paths).ok().as_ref()).resolve(typed, 1) {
         return vec![subject];
     }
     vec![typed.to_owned(), typed.trim_end_matches('/').to_owned(), format!("{typed}.service")]
 }
 
-fn failure(silence: Silence) -> Failure {
+fn to_failure(silence: Silence) -> Failure {
     match &silence {
         Silence::Refused(status) if status.code() == Code::Unimplemented => {
             Failure::new("the running warden is too old for `ack`").hint("run `zeta-bft apply`")

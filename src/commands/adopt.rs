@@ -40,14 +40,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    check_node(paths, &args)?;
-    let personas = personas(paths, &args)?;
+    check_preconditions(paths, &args)?;
+    let personas = resolve_personas(paths, &args)?;
     // Make new files world-readable, because every daemon's user reads the configuration.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+
     let say = |line: &str| say!("{line}");
-    let changer = (args.apply || args.undo).then(|| Changer::lock(paths, &say)).transpose().map_err(explained)?;
-    if let Some(changer) = changer.as_ref().filter(|_| args.undo) {
-        match changer.undo(&personas).map_err(explained)? {
+    let changer = if args.apply || args.undo { Some(Changer::lock(paths, &say).map_err(with_hint)?) } else { None };
+    if args.undo
+        && let Some(changer) = &changer
+    {
+        match changer.undo(&personas).map_err(with_hint)? {
             0 => say!("nothing to undo"),
             count => say!("restored {count} unit(s). zeta-bft does not guard them any more."),
         }
@@ -56,8 +59,8 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     let node = NodeId::new(&super::init::host_name()).or_else(|_| NodeId::new("node"))?;
     let request = Request { personas, command: args.command, interval: args.interval };
-    let plan = plan::make(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(explained)?;
-    show(paths, &plan);
+    let plan = plan::make(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(with_hint)?;
+    print_plan(paths, &plan);
     for (user, units) in &plan.kept_users {
         let lines = super::ask::block_on(async { Ok(root_access::describe(user, units).await) })?;
         for line in &lines {
@@ -67,23 +70,26 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             say!("");
         }
     }
-    let any = |test: fn(&Step) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
-    if any(|step| matches!(step, Step::Refuse(_))) {
+
+    let any_step = |test: fn(&Step) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
+    if any_step(|step| matches!(step, Step::Refuse(_))) {
         return Err(Failure::new("some units cannot be adopted; nothing was changed").hint(
             "fix the cause, name only the other personas, or give the command of one tick: \
              `zeta-bft adopt PERSONA --interval 60s -- PROGRAM ARGUMENTS`",
         ));
     }
-    let adopts = any(|step| matches!(step, Step::Adopt(_)));
+
+    let adopts = any_step(|step| matches!(step, Step::Adopt(_)));
     match changer {
-        Some(changer) => changer.apply(&plan).map_err(explained)?,
+        Some(changer) => changer.apply(&plan).map_err(with_hint)?,
         None if adopts => {
             say!("Nothing was changed. To carry out this plan, run the same command with --apply.");
             return Ok(ExitCode::SUCCESS);
         }
         None => {}
     }
-    if !adopts && !any(|step| matches!(step, Step::Adopted)) {
+
+    if !adopts && !any_step(|step| matches!(step, Step::Adopted)) {
         say!("Nothing to adopt.");
     } else if setup::is_initialised(paths) {
         say!("\nnext: check the result with `zeta-bft quorum`. To revert: zeta-bft adopt --undo");
@@ -94,14 +100,14 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 }
 
 /// Resolves the persona names in `args`. Before `init`, uses the default configuration.
-fn personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failure> {
+fn resolve_personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failure> {
     let default = default_node_toml(&ClusterId::new("zeta")?, &NodeId::new("node")?);
     let settings = if paths.node_toml().exists() {
         zeta_bft_config::load(paths)
     } else {
         zeta_bft_config::parse(&default, "node.toml", paths)
     };
-    let names = settings.map(|settings| super::names::Names::personas(&settings));
+    let names = settings.map(|settings| super::names::NameResolver::for_personas(&settings));
     let resolve = |typed: &String| {
         let name = match &names {
             // `--undo` also accepts a persona that is no longer configured.
@@ -114,7 +120,7 @@ fn personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failure> {
     args.personas.iter().map(resolve).collect()
 }
 
-fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
+fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
     let (problem, hint) = if Manager::of(paths) == Manager::Up {
         ("`adopt` works on this node's systemd units", "run it without `--dir` and ZETA_BFT_DIR")
     } else if !args.command.is_empty() && args.personas.len() != 1 {
@@ -135,7 +141,7 @@ fn check_node(paths: &Paths, args: &Args) -> Result<(), Failure> {
     Err(Failure::new(problem).hint(hint))
 }
 
-fn show(paths: &Paths, plan: &Plan) {
+fn print_plan(paths: &Paths, plan: &Plan) {
     let mut adopts = false;
     for entry in &plan.personas {
         let persona = &entry.persona;
@@ -175,7 +181,7 @@ fn show(paths: &Paths, plan: &Plan) {
     }
 }
 
-fn explained(error: AdoptError) -> Failure {
+fn with_hint(error: AdoptError) -> Failure {
     let hint = match &error {
         AdoptError::Config(_) => "run `zeta-bft check-config`".to_owned(),
         AdoptError::UnknownPersona { .. } => "add its [personas.NAME] section to node.toml first".to_owned(),

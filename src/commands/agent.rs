@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::error::ServeError;
 
-const RESTORE_KEY: &str = "restore its key, or replace it with `zeta-bft rotate-key NAME`";
+const RESTORE_KEY_HINT: &str = "restore its key, or replace it with `zeta-bft rotate-key NAME`";
 
 /// Run a persona's agent, which checks every subject and votes on repairs.
 #[derive(Debug, clap::Args)]
@@ -38,8 +38,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     loaded::publish(paths, &Daemon::Agent(args.persona.clone()));
     let (settings, roster) = daemon::load_committee(paths)?;
     let key = daemon::load_key(paths, paths.persona_key(&args.persona))
-        .map_err(|error| Failure::new(error).hint(RESTORE_KEY))?;
+        .map_err(|error| Failure::new(error).hint(RESTORE_KEY_HINT))?;
     let persona = args.persona;
+
     let mut code = ExitCode::SUCCESS;
     let code_after_run = &mut code;
     daemon::block_on(args.parent, |shutdown| async move {
@@ -51,7 +52,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             let backend = SystemdBackend::new(policy, paths.clone());
             agent::run(Startup { persona, key, settings, roster, backend }, shutdown).await
         };
-        if ended.map_err(explained)? == Exit::Outdated {
+        if ended.map_err(with_hint)? == Exit::Outdated {
             // The reason is already logged. Exit with a failure status, so that `Restart=` starts the agent again.
             *code_after_run = ExitCode::from(AGENT_RELOAD_STATUS as u8);
         }
@@ -60,6 +61,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
+/// Runs the probe that standard input describes once, and prints the result. Both are JSON.
 fn try_probe() -> Result<ExitCode, Failure> {
     let probe = serde_json::from_reader(std::io::stdin())?;
     let result = super::ask::block_on(async { Ok(agent::try_probe(&probe).await) })?;
@@ -67,11 +69,11 @@ fn try_probe() -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn explained(error: AgentError) -> Failure {
+fn with_hint(error: AgentError) -> Failure {
     let hint = match &error {
         AgentError::Socket(ServeError::InUse { .. }) => "stop the other agent, or give this one its own --dir",
         AgentError::Socket(ServeError::PathTooLong { .. }) => "choose a shorter --dir",
-        AgentError::NotTheRosters(_) => RESTORE_KEY,
+        AgentError::NotTheRosters(_) => RESTORE_KEY_HINT,
         _ => return Failure::new(error),
     };
     Failure::new(error).hint(hint)

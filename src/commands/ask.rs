@@ -29,16 +29,16 @@ use zeta_bft_status::problems::slowness;
 /// Timeout for a query to a daemon.
 pub const PATIENCE: Duration = Duration::from_secs(2);
 /// How much longer a query waits for the warden while the agents report that the node is too slow.
-const SLOW_PATIENCE: Duration = Duration::from_secs(15);
+const SLOW_NODE_EXTRA_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for an operator command, which is answered only after the journal is synced.
-pub(super) const ORDER_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of the read-only `InspectService`.
-pub(super) fn inspector(channel: Channel) -> InspectServiceClient<Channel> {
+pub(super) fn inspect_client(channel: Channel) -> InspectServiceClient<Channel> {
     InspectServiceClient::new(channel).max_decoding_message_size(MAX_VIEW)
 }
 
-pub(super) fn operator(channel: Channel) -> OperatorServiceClient<Channel> {
+pub(super) fn operator_client(channel: Channel) -> OperatorServiceClient<Channel> {
     OperatorServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE)
 }
 
@@ -62,6 +62,7 @@ impl Target {
     }
 }
 
+/// Parses a subject's name from the command line.
 pub fn subject(text: &str) -> Result<SubjectName, NameError> {
     SubjectName::new(text)
 }
@@ -117,19 +118,20 @@ impl Silence {
     }
 }
 
-/// Queries the daemon that listens on `socket`.
+/// Queries the daemon that listens on `socket`. Waits longer for the warden while the node is reported to be slow.
 pub(crate) async fn query<T, F>(socket: &Path, question: impl FnOnce(Channel) -> F) -> Result<T, Silence>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    let is_slow =
-        || socket.ends_with("warden/inspect.sock") && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
-    let keep_alive = if is_slow() { SLOW_PATIENCE } else { PATIENCE };
-    let mut query = pin!(async { answer(question(connect_with(socket, keep_alive).await?.channel).await) });
-    match within(PATIENCE, &mut query).await {
-        Err(Silence::TimedOut(_)) if is_slow() => {
-            tokio::time::timeout(SLOW_PATIENCE, query).await.unwrap_or(Err(Silence::TimedOut(PATIENCE + SLOW_PATIENCE)))
-        }
+    let is_warden = socket.ends_with("warden/inspect.sock");
+    let is_slow = || is_warden && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
+    let keep_alive = if is_slow() { SLOW_NODE_EXTRA_TIMEOUT } else { PATIENCE };
+
+    let mut query = pin!(async { response_body(question(connect_with(socket, keep_alive).await?.channel).await) });
+    match with_timeout(PATIENCE, &mut query).await {
+        Err(Silence::TimedOut(_)) if is_slow() => tokio::time::timeout(SLOW_NODE_EXTRA_TIMEOUT, query)
+            .await
+            .unwrap_or(Err(Silence::TimedOut(PATIENCE + SLOW_NODE_EXTRA_TIMEOUT))),
         answer => answer,
     }
 }
@@ -137,7 +139,7 @@ where
 /// Asks the warden for the committee's status and its list of problems.
 pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> Result<Overview, Silence> {
     let question = async |channel| {
-        let response = inspector(channel).quorum(Overview::request(request)).await?;
+        let response = inspect_client(channel).quorum(Overview::request(request)).await?;
         Ok(Response::new(Overview::of_response(response)))
     };
     query(&paths.inspect_socket(), question).await
@@ -145,7 +147,7 @@ pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> R
 
 /// Asks the warden or agent that listens on `socket` for the committee's status.
 pub(super) async fn ask_quorum(socket: &Path, request: v1::QuorumRequest) -> Result<v1::QuorumView, Silence> {
-    query(socket, async |channel| inspector(channel).quorum(request).await).await
+    query(socket, async |channel| inspect_client(channel).quorum(request).await).await
 }
 
 /// Asks the warden for the status of all subjects.
@@ -156,7 +158,7 @@ pub(super) async fn ask_view(paths: &Paths) -> Result<v1::QuorumView, Silence> {
 /// Asks the warden for the recent repairs that it keeps in memory, of one subject or of all.
 pub(super) async fn ask_history(paths: &Paths, subject: Option<&str>) -> Result<Streaming<v1::HistoryEntry>, Silence> {
     let request = v1::HistoryRequest { subject: subject.map(str::to_owned) };
-    query(&paths.inspect_socket(), async |channel| inspector(channel).history(request).await).await
+    query(&paths.inspect_socket(), async |channel| inspect_client(channel).history(request).await).await
 }
 
 pub(super) async fn read_all<T>(mut stream: Streaming<T>) -> Result<Vec<T>, Silence> {
@@ -181,14 +183,18 @@ impl Remote {
         let mut found = tokio::net::lookup_host(address).await.map_err(|error| {
             Failure::new(format!("{address}: {error}")).hint("give a host and port, such as 10.0.0.1:9484").code(3)
         })?;
-        let nowhere = || Failure::new(format!("{address} does not resolve to an IP address")).code(3);
-        let address = found.next().ok_or_else(nowhere)?;
+        let Some(address) = found.next() else {
+            return Err(Failure::new(format!("{address} does not resolve to an IP address")).code(3));
+        };
+
         let place = Place::of_inspector(directory);
-        let unfit = |error: MaterialError| {
+        let invalid_identity = |error: MaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };
         let key = keys::load(&directory.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
-        Material::read(&place).and_then(|made| made.check_own(&key.public(), &place)).map_err(unfit)?;
+        Material::read(&place)
+            .and_then(|material| material.check_own(&key.public(), &place))
+            .map_err(invalid_identity)?;
         Ok(Self { identity: Identity::new(place, &key)?, address })
     }
 
@@ -197,9 +203,9 @@ impl Remote {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        within(PATIENCE, async {
+        with_timeout(PATIENCE, async {
             let (channel, holder) = self.identity.connect(self.address, Wanted::AnyAgent).await?;
-            Ok((answer(question(channel).await)?, holder))
+            Ok((response_body(question(channel).await)?, holder))
         })
         .await
     }
@@ -210,28 +216,32 @@ pub(crate) fn send_order<F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> 
 where
     F: Future<Output = Result<Response<v1::OperatorResponse>, Status>>,
 {
-    let done = block_on(async { give_order(paths, order).await.map_err(|silence| silence.into_failure().code(1)) })?;
+    let done =
+        block_on(async { call_operator_socket(paths, order).await.map_err(|silence| silence.into_failure().code(1)) })?;
     print(&Terminal::stdout().fit(&format!("{}\n", plain(&done.text))))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Makes one call on the warden's operator socket. After a timeout, the warden may still carry out the order.
 /// `zeta-bft quorum` shows whether it did.
-pub(super) async fn give_order<T, F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<T, Silence>
+pub(super) async fn call_operator_socket<T, F>(paths: &Paths, order: impl FnOnce(Channel) -> F) -> Result<T, Silence>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    within(ORDER_PATIENCE, async {
+    with_timeout(ORDER_TIMEOUT, async {
         let channel = connect_quietly(&paths.operator_socket()).await?.channel;
-        answer(order(channel).await)
+        response_body(order(channel).await)
     })
     .await
 }
 
-pub(super) fn answer<T>(answer: Result<Response<T>, Status>) -> Result<T, Silence> {
+pub(super) fn response_body<T>(answer: Result<Response<T>, Status>) -> Result<T, Silence> {
     answer.map(Response::into_inner).map_err(|status| Silence::Refused(Box::new(status)))
 }
 
-pub(super) async fn within<T>(limit: Duration, query: impl Future<Output = Result<T, Silence>>) -> Result<T, Silence> {
+pub(super) async fn with_timeout<T>(
+    limit: Duration,
+    query: impl Future<Output = Result<T, Silence>>,
+) -> Result<T, Silence> {
     tokio::time::timeout(limit, query).await.unwrap_or(Err(Silence::TimedOut(limit)))
 }

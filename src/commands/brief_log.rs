@@ -33,7 +33,7 @@ pub(super) fn is_selected() -> bool {
     PROCESS.get().is_some()
 }
 
-pub(super) fn process() -> Option<&'static str> {
+pub(super) fn process_name() -> Option<&'static str> {
     PROCESS.get().map(String::as_str)
 }
 
@@ -42,19 +42,19 @@ pub(super) fn filter() -> EnvFilter {
     EnvFilter::new(format!("warn,{errors_only},{}=info", events::TARGET))
 }
 
-pub(super) struct Brief {
+pub(super) struct BriefFormat {
     pub process: &'static str,
 }
 
-impl<S, N> FormatEvent<S, N> for Brief
+impl<S, N> FormatEvent<S, N> for BriefFormat
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let mut text = Text::default();
+        let mut text = EventText::default();
         event.record(&mut text);
-        let Text { message, fields } = text;
+        let EventText { message, fields } = text;
         let process = self.process;
         let line = match *event.metadata().level() {
             _ if event.metadata().name() == zeta_bft_paging::pager::LOG_EVENT => message,
@@ -68,12 +68,12 @@ where
 }
 
 #[derive(Default)]
-struct Text {
+struct EventText {
     message: String,
     fields: String,
 }
 
-impl Visit for Text {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),

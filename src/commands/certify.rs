@@ -38,20 +38,20 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     // Every agent's user must be able to read the certificates, whatever the shell's umask.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     let roster = roster::load(&paths.roster(), &Proto)?;
     let life = Duration::from_secs(args.days * 86_400);
-    let ca = open(paths, &roster, args.ca_key)?;
+    let ca = load_or_create_ca(paths, &roster, args.ca_key)?;
 
     if let Some((name, into)) = args.inspector.zip(args.into) {
-        said(&ca.certify_inspector(paths, &roster, &name, &into, life).map_err(explained)?);
+        print_written(&ca.certify_inspector(paths, &roster, &name, &into, life).map_err(with_hint)?);
         let pin = paths.tls_inspectors().join(format!("{name}.crt"));
         say!("\nnext:");
         say!("  move {} to the client over a secure channel: it grants read access", into.display());
         say!("  on the client: zeta-bft quorum --connect ADDRESS --identity DIR");
         say!("  to revoke access: rm {}", pin.display());
     } else {
-        said(&ca.certify_agents(paths, &roster, life).map_err(explained)?);
+        print_written(&ca.certify_agents(paths, &roster, life).map_err(with_hint)?);
         say!("\nnext:");
         if paths.ca_key().exists() {
             say!("  move {} off this node and keep it with the operator key", paths.ca_key().display());
@@ -67,31 +67,33 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Issues the agents' certificates during `init`. If the CA exists but its key is offline, only checks the existing
 /// certificates.
-pub(super) fn first(paths: &Paths, roster: &Roster) -> Result<(), Failure> {
+pub(super) fn certify_at_init(paths: &Paths, roster: &Roster) -> Result<(), Failure> {
     if paths.tls_ca().exists() && !paths.ca_key().exists() {
         return check_agents(paths, roster).map_err(|error| {
             Failure::new(error)
                 .hint("`zeta-bft certify --ca-key FILE` issues new certificates; the CA key is not on this node")
         });
     }
-    said(&open(paths, roster, None)?.certify_agents(paths, roster, LEAF_LIFE).map_err(explained)?);
+    print_written(
+        &load_or_create_ca(paths, roster, None)?.certify_agents(paths, roster, LEAF_LIFE).map_err(with_hint)?,
+    );
     Ok(())
 }
 
 /// Loads or creates the CA, and lists any files that were written.
-fn open(paths: &Paths, roster: &Roster, key: Option<PathBuf>) -> Result<Ca, Failure> {
-    let (ca, written) = Ca::of(paths, roster, &key.unwrap_or_else(|| paths.ca_key())).map_err(explained)?;
-    said(&written);
+fn load_or_create_ca(paths: &Paths, roster: &Roster, key: Option<PathBuf>) -> Result<Ca, Failure> {
+    let (ca, written) = Ca::of(paths, roster, &key.unwrap_or_else(|| paths.ca_key())).map_err(with_hint)?;
+    print_written(&written);
     Ok(ca)
 }
 
-fn said(written: &[PathBuf]) {
+fn print_written(written: &[PathBuf]) {
     for path in written {
         say!("wrote {}", path.display());
     }
 }
 
-fn explained(error: CertifyError) -> Failure {
+fn with_hint(error: CertifyError) -> Failure {
     let hint = match &error {
         CertifyError::Key(KeyFileError::Missing { .. }) | CertifyError::NotTheCa { .. } => {
             "pass the CA key with `--ca-key FILE`. If it is lost, move ca.crt away and run this again to create a new CA"

@@ -87,65 +87,70 @@ pub(super) struct RotateKeyArgs {
     options: Options,
 }
 
-pub(super) fn mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run_mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
     let mode = match args.mode {
         Some(ModeArg::Observe) => Mode::Observe,
         Some(ModeArg::Act) => Mode::Act,
         None => return show_mode(paths),
     };
-    run(paths, &Request::Mode(mode), &args.options).inspect_err(|_| {
-        if mode == Mode::Observe {
-            complain!("note: repairs may still be on; stop them now with `zeta-bft hold --all --reason TEXT`");
-        }
-    })
+
+    let result = run_request(paths, &Request::Mode(mode), &args.options);
+    if result.is_err() && mode == Mode::Observe {
+        complain!("note: repairs may still be on; stop them now with `zeta-bft hold --all --reason TEXT`");
+    }
+    result
 }
 
 fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
     let configured = zeta_bft_config::load(paths).map(|settings| settings.policy.mode);
     let Some(view) = change::committee::view(paths) else {
-        say!("{}", configured.map_err(super::misconfigured)?.as_str());
+        say!("{}", configured.map_err(super::config_failure)?.as_str());
         complain!("note: this is the configured mode; the warden does not answer");
         return Ok(ExitCode::SUCCESS);
     };
+
     say!("{}", super::ask::plain(&view.mode));
-    if let Some(configured) = configured.ok().filter(|configured| view.mode != *configured) {
+    if let Ok(configured) = configured
+        && view.mode != configured
+    {
         complain!("note: the configuration says {}; load it with `zeta-bft apply`", configured.as_str());
     }
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure> {
-    run(paths, &Request::Apply { restart_all: args.restart_all }, &args.options)
+pub(super) fn run_apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure> {
+    run_request(paths, &Request::Apply { restart_all: args.restart_all }, &args.options)
 }
 
-pub(super) fn member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
     match args.command {
         MemberCommand::Add { member, .. } if member.no_start && Manager::of(paths) == Manager::Up => {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
-        MemberCommand::Add { member, options } => run(paths, &Request::Add(member), &options),
+        MemberCommand::Add { member, options } => run_request(paths, &Request::Add(member), &options),
         MemberCommand::Remove { name, quorum, options } => {
-            let name = super::names::persona_or_former(paths, &name)?;
-            run(paths, &Request::Remove { name, q: quorum }, &options)
+            let name = super::names::resolve_persona_or_former(paths, &name)?;
+            run_request(paths, &Request::Remove { name, q: quorum }, &options)
         }
     }
 }
 
-pub(super) fn rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run_rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode, Failure> {
     if (args.owner == KeyOwner::Operator) != args.new_key.is_some() {
         return Err(Failure::new("--new-key is required for the operator key, and only for that")
             .hint("example: `zeta-bft rotate-key operator --new-key /media/safe/operator-2.pem`")
             .code(2));
     }
+
     let options = Options { operator_key: args.new_key.or(args.options.operator_key), ..args.options };
     let owner = match args.owner {
-        KeyOwner::Persona(name) => KeyOwner::Persona(super::names::persona_or_former(paths, &name)?),
+        KeyOwner::Persona(name) => KeyOwner::Persona(super::names::resolve_persona_or_former(paths, &name)?),
         other => other,
     };
-    run(paths, &Request::RotateKey(owner), &options)
+    run_request(paths, &Request::RotateKey(owner), &options)
 }
 
-pub(super) fn run(paths: &Paths, request: &Request, options: &Options) -> Result<ExitCode, Failure> {
+pub(super) fn run_request(paths: &Paths, request: &Request, options: &Options) -> Result<ExitCode, Failure> {
     // Make new files world-readable, because every daemon's user reads the configuration and the roster.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     change::run(paths, request, options, &|line| say!("{line}"))?;

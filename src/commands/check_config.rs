@@ -3,7 +3,7 @@
 mod diagnosis;
 mod steps;
 
-use self::steps::Problem;
+use self::steps::StepProblem;
 use super::ask::print;
 use crate::commands::error::Failure;
 use std::collections::BTreeSet;
@@ -80,27 +80,32 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         complain!("warning: {}", one_line(&warning));
     }
 
-    let problems = steps::check(&settings);
+    let problems = steps::find_problems(&settings);
     for problem in &problems {
         match problem {
-            Problem::Error(text) => complain!("error: {text}"),
-            Problem::Warning(text) => complain!("warning: {text}"),
+            StepProblem::Error(text) => complain!("error: {text}"),
+            StepProblem::Warning(text) => complain!("warning: {text}"),
         }
     }
 
-    if !errors.is_empty() || problems.iter().any(|problem| matches!(problem, Problem::Error(_))) {
+    if !errors.is_empty() || problems.iter().any(|problem| matches!(problem, StepProblem::Error(_))) {
         return Ok(ExitCode::FAILURE);
     }
-    print(&summary(&settings))?;
-    settings.diagnosis.as_ref().map_or(Ok(()), |table| print(&diagnosis::overview(&settings, table)))?;
-    settings.posts.as_ref().map_or(Ok(()), |posts| print(&zeta_bft_posts::view::overview(posts)))?;
+
+    print(&config_summary(&settings))?;
+    if let Some(table) = &settings.diagnosis {
+        print(&diagnosis::overview(&settings, table))?;
+    }
+    if let Some(posts) = &settings.posts {
+        print(&zeta_bft_posts::view::overview(posts))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Summarises the configuration, including the quorum's two margins. One is how many voters can be unavailable without
 /// blocking a repair. The other is how many can be mistaken, in addition to f faulty ones, without causing a wrong
 /// repair.
-fn summary(settings: &Settings) -> String {
+fn config_summary(settings: &Settings) -> String {
     let policy = &settings.policy;
     let vendors: BTreeSet<_> = settings.personas.values().map(|persona| &persona.vendor).collect();
     let f = settings.f as usize;
@@ -110,9 +115,9 @@ fn summary(settings: &Settings) -> String {
         Mode::Act => "act (makes repairs)",
     };
 
-    let margin = |whose: &str, eligible: usize| {
+    let margin = |repair: &str, eligible: usize| {
         format!(
-            "  {whose}: needs {q} of {eligible} votes; tolerates {} unavailable and {} mistaken voters\n",
+            "  {repair}: needs {q} of {eligible} votes; tolerates {} unavailable and {} mistaken voters\n",
             eligible.saturating_sub(q),
             q.saturating_sub(f + 1),
         )

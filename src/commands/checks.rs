@@ -31,9 +31,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("the evidence service cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }
-    let settings = Arc::new(zeta_bft_config::load(paths).map_err(super::misconfigured)?);
+    let settings = Arc::new(zeta_bft_config::load(paths).map_err(super::config_failure)?);
     if args.crash {
-        return read_crash(&settings);
+        return answer_crash_request(&settings);
     }
     notify(&[NotifyState::Ready]);
 
@@ -57,7 +57,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn read_crash(settings: &Settings) -> Result<ExitCode, Failure> {
+fn answer_crash_request(settings: &Settings) -> Result<ExitCode, Failure> {
     let stream = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
     stream.set_nonblocking(true)?;
 
@@ -68,6 +68,7 @@ fn read_crash(settings: &Settings) -> Result<ExitCode, Failure> {
     })
 }
 
+/// Tells the warden at regular intervals that the evidence service works.
 async fn publish_alive(paths: &Paths) -> Infallible {
     let mut errors = Sparing::default();
     loop {
@@ -80,6 +81,7 @@ async fn publish_alive(paths: &Paths) -> Infallible {
     }
 }
 
+/// Runs the runbook checks that the agents cannot run themselves.
 async fn run_checks(settings: Arc<Settings>) -> Infallible {
     let node = Node {
         paths: settings.paths.clone(),

@@ -50,7 +50,7 @@ pub fn start_log() {
 /// Starts logging in the selected format, unless logging has already started. Text and JSON output go to `writer`,
 /// which must not block.
 pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + 'static, colour: bool) {
-    let process = brief_log::process();
+    let process = brief_log::process_name();
     let filter = if process.is_some() { brief_log::filter() } else { super::log_filter::from_env("info") };
     if log::is_structured() {
         return log::start_structured(filter, process, writer);
@@ -58,16 +58,16 @@ pub(super) fn start_log_to(writer: impl for<'a> MakeWriter<'a> + Send + Sync + '
     // Set `log_internal_errors(false)`, because otherwise a failed write to the log would end the process.
     let text = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).log_internal_errors(false);
     let _ = match process {
-        Some(process) => text.event_format(brief_log::Brief { process }).try_init(),
+        Some(process) => text.event_format(brief_log::BriefFormat { process }).try_init(),
         None => text.with_ansi(colour).try_init(),
     };
 }
 
 /// Loads the configuration and the roster, and checks that the committee can run on them.
 pub(crate) fn load_committee(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     let roster = config::roster::load(&paths.roster(), &Proto)?;
-    config::roster::absent_voters(&roster, &settings).map_err(super::misconfigured)?;
+    config::roster::absent_voters(&roster, &settings).map_err(super::config_failure)?;
     Ok((settings, roster))
 }
 

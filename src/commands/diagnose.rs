@@ -25,8 +25,8 @@ use zeta_bft_untrusted as untrusted;
 
 const LOG_HINT: &str = "run journalctl as root, and use `-u k3s-agent` on a worker";
 
-/// The explanation for a k3s that never ran.
-fn failed_start(obstacle: &Obstacle) -> String {
+/// Explains why systemd never ran k3s.
+fn failed_start_text(obstacle: &Obstacle) -> String {
     const SEE_UNIT: &str = "See `systemctl cat` and `systemctl status` for the unit.";
 
     let command = match obstacle {
@@ -86,7 +86,7 @@ struct K3sArgs {
     #[arg(long)]
     ask: bool,
     #[command(flatten)]
-    models: models::Selection,
+    models: models::ModelSelection,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -96,7 +96,7 @@ enum RoleArg {
 }
 
 #[derive(Debug, serde::Serialize)]
-struct Diagnosis {
+struct K3sDiagnosis {
     rule: String,
     action: &'static str,
     page: bool,
@@ -121,12 +121,12 @@ struct ModelOutput {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     match &args.program {
-        Program::K3s(args) => k3s(paths, args),
+        Program::K3s(args) => diagnose_k3s(paths, args),
         Program::Score(args) => score::run(args),
     }
 }
 
-fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
+fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     if args.state == Some(State::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")
@@ -139,8 +139,11 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
 
     let mut lines = order::oldest_first(stdin.lock()).map_err(input::InputError::Read)?;
     let mut tail = LogTail::new(&mut lines);
-    let log =
-        if args.ask || args.evidence { input::read(BufReader::new(&mut tail))? } else { input::read(tail.input())? };
+    let log = if args.ask || args.evidence {
+        input::read(BufReader::new(&mut tail))?
+    } else {
+        input::read(tail.input_mut())?
+    };
     if args.ask && tail.is_empty() {
         return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));
     }
@@ -164,28 +167,35 @@ fn k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
 
     let found = apply_rules(paths, args.local, scene, log)?;
     if !args.json {
-        let Diagnosis { rule, action, page, cause, assumed, .. } = &found;
+        let K3sDiagnosis { rule, action, page, cause, assumed, .. } = &found;
         let condition = if found.is_conditional { " (if the assumed state holds)" } else { "" };
         print(&format!(
             "rule:   {rule}{condition}\naction: {action}{condition}\npage:   {page}\ncause:  {cause}\nassumed: {assumed}\n"
         ))?;
     }
 
-    let asked = args.ask.then(|| args.models.ask("k3s", &evidence())).transpose();
-    let answers = asked.as_ref().ok().cloned().flatten();
+    // If no model can be asked, the rules' result is still printed before that failure is returned.
+    let asked = if args.ask { args.models.ask("k3s", &evidence()).map(Some) } else { Ok(None) };
+    let answers = match &asked {
+        Ok(answers) => answers.clone(),
+        Err(_) => None,
+    };
     if args.json {
         let model_output =
             answers.map(|answers| ModelOutput { same_evidence: opinion::same_evidence(&answers), answers });
-        print(&(serde_json::to_string(&Diagnosis { model_output, ..found })? + "\n"))?;
+        print(&(serde_json::to_string(&K3sDiagnosis { model_output, ..found })? + "\n"))?;
     } else if let Some(answers) = answers {
         print(&format!("\n{}\n", opinion::render_with_quotes(&answers).join("\n  ")))?;
     }
 
-    let is_answered = asked?.is_none_or(|answers| answers.iter().any(|answer| answer.reply.is_valid()));
-    Ok(if is_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    match asked? {
+        Some(answers) if !answers.iter().any(|answer| answer.reply.is_valid()) => Ok(ExitCode::FAILURE),
+        _ => Ok(ExitCode::SUCCESS),
+    }
 }
 
-fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Result<Diagnosis, Failure> {
+/// Runs the built-in k3s rules on `log`. With `local`, also uses this node's files and its agents' record of changes.
+fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Result<K3sDiagnosis, Failure> {
     let Scene { role, state, .. } = scene;
 
     let mut finding = diagnose(&K3sConfig::new(role), state, &log.runs);
@@ -202,7 +212,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     }
 
     let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
-    let exit = log.last_exit.filter(|_| matches!(state, State::CrashLoop | State::Failed));
+    let exit = if matches!(state, State::CrashLoop | State::Failed) { log.last_exit } else { None };
     let cause = match (&line, exit) {
         (Some(line), Some(exit)) if is_minor || exit.contains("code=killed") => {
             format!("{} systemd reports: {exit}. Log: {line}", finding.says)
@@ -215,7 +225,10 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         ),
         (None, None) => format!("{} k3s itself logs no current error.", finding.says),
     };
-    let cause = log.obstacle.as_ref().map_or(cause, failed_start);
+    let cause = match &log.obstacle {
+        Some(obstacle) => failed_start_text(obstacle),
+        None => cause,
+    };
 
     let recorded = if local {
         block_on(async { Ok(report::k3s_changes(paths, PATIENCE).await) })?.unwrap_or_else(|why| {
@@ -225,13 +238,14 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     } else {
         None
     };
-    let cause = match recorded.or(log.changes.map(|changes| changes.weigh_upgrades(&finding.row))) {
+    let logged = log.changes.map(|changes| changes.weigh_upgrades(&finding.row));
+    let cause = match recorded.or(logged) {
         Some(changes) => format!("{changes} {cause}"),
         None => cause,
     };
 
     if let Some(Obstacle::Refusal(line)) = log.obstacle {
-        return Ok(Diagnosis {
+        return Ok(K3sDiagnosis {
             rule: classify::NO_RULE.to_owned(),
             action: Act::None.as_str(),
             page: true,
@@ -243,7 +257,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         });
     }
 
-    Ok(Diagnosis {
+    Ok(K3sDiagnosis {
         is_conditional: scene.is_conditional(&finding),
         rule: finding.row,
         action: finding.act.as_str(),

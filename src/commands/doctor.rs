@@ -24,16 +24,16 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let sections = block_on(async {
-        let (asked, problems) = asked(paths).await;
+        let (asked, problems) = query_warden(paths).await;
         Ok(doctor::examine_with(paths, &asked, &problems).await)
     })?;
     let report = Report::of(&sections);
-    print(&if args.json { json_line(&report)? } else { for_terminal(&report.render(), Terminal::stdout()) })?;
+    print(&if args.json { json_line(&report)? } else { format_for_terminal(&report.render(), Terminal::stdout()) })?;
     Ok(ExitCode::from(report.exit_code()))
 }
 
 /// Colours the level that begins each finding, and wraps the text beside it.
-fn for_terminal(report: &str, terminal: Terminal) -> String {
+fn format_for_terminal(report: &str, terminal: Terminal) -> String {
     const TEXT_COLUMN: usize = "warning  ".len();
     let line = |line: &str| {
         if may_be_bare_command(line) {
@@ -46,13 +46,14 @@ fn for_terminal(report: &str, terminal: Terminal) -> String {
     report.lines().map(line).collect()
 }
 
-/// A fix, which is indented, has no backquotes if it is only a command. Those change a unit or a file.
+/// Whether `line` may be a fix that is only a command, which must not be wrapped. Such a fix is indented, has no
+/// backquotes, and changes a unit or a file.
 fn may_be_bare_command(line: &str) -> bool {
     line.starts_with(' ') && !line.contains('`') && (line.contains("systemctl ") || line.contains(" /"))
 }
 
 /// Asks the warden for the committee's status, the repair history and its list of problems.
-async fn asked(paths: &Paths) -> (Asked, Vec<Problem>) {
+async fn query_warden(paths: &Paths) -> (Asked, Vec<Problem>) {
     let history = async { read_all(ask_history(paths, None).await?).await };
     match ask_overview(paths, QuorumRequest::default()).await.map_err(|silence| silence.to_string()) {
         Ok(overview) => {
@@ -73,7 +74,7 @@ mod tests {
             ["systemctl unmask a.service && systemctl start a.service", "chown -h root /opt/a/rather/long/path"]
         {
             let report = format!("         fix: {command}\n");
-            assert_eq!(for_terminal(&report, Terminal::plain(40)), report);
+            assert_eq!(format_for_terminal(&report, Terminal::plain(40)), report);
         }
     }
 }

@@ -9,8 +9,8 @@ mod past;
 mod question;
 mod warnings;
 
-use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspector, json_line, plain, print, query};
-use super::history::action::step_names;
+use super::ask::{PATIENCE, Silence, ask_overview, block_on, inspect_client, json_line, plain, print, query};
+use super::history::action::load_step_names;
 use super::history::receipt_text;
 use super::names;
 use super::quorum::{detail_lines, subject_json};
@@ -19,7 +19,7 @@ use crate::commands::error::Failure;
 use diagnoses::Diagnoses;
 use last_ticks::LastTicks;
 use std::process::ExitCode;
-use warnings::Warning;
+use warnings::SubjectWarning;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::clock;
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["ask", "json"])]
     evidence: bool,
     /// With --evidence: print the evidence about this workload of k3s.
-    #[arg(long, requires = "evidence", value_name = "NAMESPACE/KIND/NAME", value_parser = evidence::workload)]
+    #[arg(long, requires = "evidence", value_name = "NAMESPACE/KIND/NAME", value_parser = evidence::parse_workload)]
     workload: Option<String>,
     /// Also show every vote, state change and receipt, and each agent's own report.
     #[arg(long, short, conflicts_with_all = ["ask", "evidence"])]
@@ -64,7 +64,7 @@ pub struct Args {
 
 /// How much of the past the text shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Detail {
+enum HistoryDetail {
     /// A line for each attempt, up to this many.
     Attempts(usize),
     Verbose,
@@ -77,7 +77,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         return evidence::run(paths, &args.about, args.workload.as_deref());
     }
     if args.ask {
-        let subject = names::subject(paths, &args.about, 3).map_err(|error| error.code(3))?;
+        let subject = names::resolve_subject(paths, &args.about, 3).map_err(|error| error.code(3))?;
         return question::run(paths, &subject, args.json);
     }
     if last_ticks::is_guest_only(paths, &args.about) {
@@ -86,18 +86,21 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
     let is_episode = args.about.parse::<EpisodeId>().is_ok();
     let detail = match (args.verbose, is_episode) {
-        (true, _) => Detail::Verbose,
-        (false, true) => Detail::Attempts(usize::MAX),
-        (false, false) => Detail::Attempts(attempts::RECENT),
+        (true, _) => HistoryDetail::Verbose,
+        (false, true) => HistoryDetail::Attempts(usize::MAX),
+        (false, false) => HistoryDetail::Attempts(attempts::DEFAULT_LIMIT),
     };
-    let about = if is_episode { args.about } else { names::subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
+    let about =
+        if is_episode { args.about } else { names::resolve_subject(paths, &args.about, 3).map_err(|e| e.code(3))? };
+
     block_on(async {
-        let silence = match ask(paths, &about).await {
+        let silence = match ask_explanation(paths, &about).await {
             Ok((explanation, overview)) => {
-                return explain(paths, &about, explanation, overview, detail, args.json).await;
+                return print_explanation(paths, &about, explanation, overview, detail, args.json).await;
             }
             Err(silence) => silence,
         };
+
         let recorded = match past::read(paths, &about) {
             Ok(recorded) if !recorded.actions.is_empty() => recorded,
             unread if is_episode && silence.is_refusal() => return Err(no_such_episode(paths, &about, unread)),
@@ -111,16 +114,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn ask(paths: &Paths, about: &str) -> Result<(Explanation, Overview), Silence> {
+async fn ask_explanation(paths: &Paths, about: &str) -> Result<(Explanation, Overview), Silence> {
     let socket = paths.inspect_socket();
     let request = ExplainRequest { about: about.to_owned() };
     tokio::try_join!(
-        query(&socket, async |channel| inspector(channel).explain(request).await),
+        query(&socket, async |channel| inspect_client(channel).explain(request).await),
         ask_overview(paths, QuorumRequest::default()),
     )
 }
 
-fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past::Recorded>) -> Failure {
+/// The failure for an episode that the warden does not know. `recorded` is the result of searching the journal for it.
+fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past::RecordedRepairs>) -> Failure {
     let failure = match recorded {
         Ok(recorded) => {
             let gaps = if recorded.has_gaps { ", of which a part is missing" } else { "" };
@@ -139,12 +143,12 @@ fn no_such_episode(paths: &Paths, episode: &str, recorded: std::io::Result<past:
 
 /// Prints the warden's explanation and the subject's details. For a past episode, adds its repairs and approvals from
 /// the journal.
-async fn explain(
+async fn print_explanation(
     paths: &Paths,
     about: &str,
     mut explanation: Explanation,
     Overview { view, results, problems: mut warnings, .. }: Overview,
-    detail: Detail,
+    detail: HistoryDetail,
     json: bool,
 ) -> Result<(), Failure> {
     let mut subject = explanation.subject.take().unwrap_or_default();
@@ -160,32 +164,38 @@ async fn explain(
     });
     let warnings = warnings::with_logs(paths, warnings);
 
-    let past_episode = about != subject.name && about != subject.episode;
-    let actions = step_names(paths);
+    let is_past_episode = about != subject.name && about != subject.episode;
+    let actions = load_step_names(paths);
     // Read the journal only when explaining a past episode, to get its approvals and steps. Otherwise the recent
     // receipts that the warden keeps in memory are enough.
-    let recorded = past_episode.then(|| past::read(paths, about).ok()).flatten().unwrap_or_default();
+    let recorded =
+        if is_past_episode { past::read(paths, about).unwrap_or_default() } else { past::RecordedRepairs::default() };
     explanation.receipts.retain(|entry| !is_checkpoint(entry));
     if recorded.actions.len() > explanation.receipts.len() {
         explanation.receipts = recorded.actions;
     }
 
     let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.for_text(entry.clone())).collect();
-    let skipped = if past_episode { 0 } else { past::count_older(&named) };
+    let skipped = if is_past_episode { 0 } else { past::count_older(&named) };
     past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
     let named = with_results(named, &results);
 
     let present = wording::summary(&response.summary, response.repair.clone());
-    explanation.summary =
-        if past_episode { format!("{} Now {present}", episode_summary(about, &subject.name, &named)) } else { present };
-    let episode = if past_episode { about } else { &subject.episode };
-    let found = (!past_episode).then_some(response.found);
+    explanation.summary = if is_past_episode {
+        format!("{} Now {present}", episode_summary(about, &subject.name, &named))
+    } else {
+        present
+    };
+
+    let episode = if is_past_episode { about } else { &subject.episode };
+    let found = if is_past_episode { None } else { Some(response.found) };
     let diagnoses = Diagnoses::read(paths, &subject.name, episode, found, response.span.map(|span| span.since_ms));
-    let shows_ticks = subject.kind == KindName::Persona && !past_episode;
+    let shows_ticks = subject.kind == KindName::Persona && !is_past_episode;
     let last_ticks = if shows_ticks { LastTicks::read(paths, &subject.name) } else { LastTicks::default() };
 
     if !json {
-        if let (Some(last), Some(named)) = (&mut subject.last_action, named.iter().rev().find_map(as_repair))
+        if let Some(last) = &mut subject.last_action
+            && let Some(named) = named.iter().rev().find_map(as_repair)
             && last.at == named.at
         {
             last.action.clone_from(&named.action);
@@ -193,20 +203,20 @@ async fn explain(
         }
         explanation.receipts = named;
         let terminal = Terminal::stdout();
-        let head = render_head(&explanation, &report, &warnings, terminal) + &diagnoses.text(terminal);
+        let head = render_head(&explanation, &report, &warnings, terminal) + &diagnoses.render(terminal);
         return print(&(head + &render_evidence(&explanation, &subject, &report, &last_ticks, detail, terminal)));
     }
 
-    let mut json = serde_json::to_value(Json { explanation: &explanation, report: &report })?;
+    let mut json = serde_json::to_value(ExplanationJson { explanation: &explanation, report: &report })?;
     json["receipts"] = receipts_json(&explanation.receipts)?;
     json["subject"] = subject_json(&view, &subject)?;
     if subject.kind == KindName::K3s {
-        json["warnings"] = warnings.iter().map(Warning::to_json).collect();
+        json["warnings"] = warnings.iter().map(SubjectWarning::to_json).collect();
     }
     if let Some(ticks) = &last_ticks.ticks {
         json["last_ticks"] = serde_json::to_value(ticks)?;
     }
-    diagnoses.add_to(&mut json);
+    diagnoses.add_to_json(&mut json);
     print(&json_line(&json)?)
 }
 
@@ -219,7 +229,7 @@ fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure
     }
 
     let terminal = Terminal::stdout();
-    let ticks = list(last_ticks::TITLE, last_ticks.lines(usize::MAX), terminal);
+    let ticks = render_list(last_ticks::TITLE, last_ticks.lines(usize::MAX), terminal);
     print(&(terminal.fit(&summary) + "\n" + &ticks))
 }
 
@@ -227,14 +237,15 @@ fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure
 fn explain_recorded(
     paths: &Paths,
     about: &str,
-    recorded: past::Recorded,
-    detail: Detail,
+    recorded: past::RecordedRepairs,
+    detail: HistoryDetail,
     json: bool,
 ) -> Result<(), Failure> {
-    let actions = step_names(paths);
+    let actions = load_step_names(paths);
     let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
     let mut explanation = Explanation::default();
     past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);
+
     let named = with_results(named, &Results::load(paths));
     let subject = &named[0].subject;
     explanation.summary = if subject == about {
@@ -242,11 +253,13 @@ fn explain_recorded(
     } else {
         episode_summary(about, subject, &named)
     };
+
     if json {
         let mut json = serde_json::to_value(&explanation)?;
         json["receipts"] = receipts_json(&recorded.actions)?;
         return print(&json_line(&json)?);
     }
+
     explanation.receipts = named;
     let terminal = Terminal::stdout();
     print(&(terminal.fit(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, detail, terminal)))
@@ -273,62 +286,66 @@ fn episode_summary(episode: &str, subject: &str, actions: &[HistoryEntry]) -> St
 }
 
 #[derive(serde::Serialize)]
-struct Json<'a> {
+struct ExplanationJson<'a> {
     #[serde(flatten)]
     explanation: &'a Explanation,
     #[serde(flatten)]
     report: &'a Report,
 }
 
-fn render_head(explanation: &Explanation, report: &Report, warnings: &[Warning], terminal: Terminal) -> String {
+/// Renders the conclusion: the summary, the labelled details below it, and the warnings.
+fn render_head(explanation: &Explanation, report: &Report, warnings: &[SubjectWarning], terminal: Terminal) -> String {
     let health = report.response.found.health;
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary =
         plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
     let mut text = terminal.fit(&summary) + "\n";
+
     let details = report.response.lines(clock::unix_ms()).map(|(label, detail)| (label.as_str(), detail));
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
         text += &terminal.field(label, &plain(&detail));
     }
-    text + &list("Warnings", warnings.iter().flat_map(Warning::lines), terminal)
+    text + &render_list("Warnings", warnings.iter().flat_map(SubjectWarning::lines), terminal)
 }
 
+/// Renders the sections that follow the conclusion: the log, the ticks, the agents' reports and the past repairs.
 fn render_evidence(
     explanation: &Explanation,
     subject: &SubjectView,
     report: &Report,
     last_ticks: &LastTicks,
-    detail: Detail,
+    detail: HistoryDetail,
     terminal: Terminal,
 ) -> String {
-    let is_verbose = detail == Detail::Verbose;
+    let is_verbose = detail == HistoryDetail::Verbose;
     let evidence = &report.response.evidence;
-    // Five answers can fill a screen, and would push a fault and its repairs off it.
+    // Show only the last tick if there is a fault or a repair, which the answers of five ticks could push off the
+    // screen.
     let is_uneventful = explanation.receipts.is_empty() && evidence.error_line.is_none();
     let ticks = if is_verbose || is_uneventful { usize::MAX } else { 1 };
 
-    let mut verdicts = agents::verdicts(subject, is_verbose);
+    let mut verdicts = agents::merged_verdict_lines(subject, is_verbose);
     if is_verbose {
         verdicts.extend(detail_lines(subject));
     } else if verdicts.len() == 1 && !evidence.last_lines.is_empty() {
-        // The first line says that the agents agree, and the log needs the space.
+        // Leave the space to the log. The summary already says that the agents agree.
         verdicts.clear();
     }
     let checks = if subject.kind == KindName::Unit { "Probes" } else { "k3s checks" };
 
     [
-        list("Last lines of its log", last_lines(subject, report), terminal),
-        list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
-        list("Agent reports", verdicts, terminal),
-        list(checks, agents::checks(&explanation.looks, is_verbose), terminal),
-        list("Node facts", report.node_facts.clone(), terminal),
+        render_list("Last lines of its log", last_log_lines(subject, report), terminal),
+        render_list(last_ticks::TITLE, last_ticks.lines(ticks), terminal),
+        render_list("Agent reports", verdicts, terminal),
+        render_list(checks, agents::merged_check_lines(&explanation.looks, is_verbose), terminal),
+        render_list("Node facts", report.node_facts.clone(), terminal),
         render_past(explanation, detail, terminal),
     ]
     .concat()
 }
 
-/// Says so if the log is missing only because this user may not read the journal.
-fn last_lines(subject: &SubjectView, report: &Report) -> Vec<String> {
+/// Returns the last lines of the subject's log, or a hint if they are missing because this user is not root.
+fn last_log_lines(subject: &SubjectView, report: &Report) -> Vec<String> {
     let lines = &report.response.evidence.last_lines;
     let has_log =
         report.response.found.has_exited(subject) && (subject.kind == KindName::Unit || subject.kind == KindName::K3s);
@@ -338,23 +355,24 @@ fn last_lines(subject: &SubjectView, report: &Report) -> Vec<String> {
     lines.clone()
 }
 
-fn render_past(explanation: &Explanation, detail: Detail, terminal: Terminal) -> String {
-    if let Detail::Attempts(limit) = detail {
-        return list(attempts::TITLE, attempts::lines(&explanation.receipts, limit), terminal);
+/// Renders the past repairs: one line for each attempt, or with `--verbose` the timeline and the receipts.
+fn render_past(explanation: &Explanation, detail: HistoryDetail, terminal: Terminal) -> String {
+    if let HistoryDetail::Attempts(limit) = detail {
+        return render_list(attempts::TITLE, attempts::lines(&explanation.receipts, limit), terminal);
     }
 
     let timeline = explanation.timeline.iter().map(|entry| format!("{}  {}", entry.at, entry.text));
     let receipts = explanation.receipts.iter().map(|entry| receipt_text(entry, terminal, "  "));
-    list("Timeline", timeline, terminal) + &section("Receipts", receipts.collect(), terminal)
+    render_list("Timeline", timeline, terminal) + &render_section("Receipts", receipts.collect(), terminal)
 }
 
-/// A section of indented lines. Empty if there are none.
-fn list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal) -> String {
+/// Renders a section of indented lines. The result is empty if there are no lines.
+fn render_list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal) -> String {
     let body = lines.into_iter().map(|line| terminal.fit(&format!("  {}\n", plain(&line))));
-    section(title, body.collect(), terminal)
+    render_section(title, body.collect(), terminal)
 }
 
-fn section(title: &str, body: String, terminal: Terminal) -> String {
+fn render_section(title: &str, body: String, terminal: Terminal) -> String {
     if body.is_empty() { body } else { format!("\n{}\n{body}", terminal.paint(Tone::Heading, &plain(title))) }
 }
 
@@ -443,7 +461,7 @@ Timeline
         let head = render_head(&explanation, &report, &[], Terminal::PIPE);
         let ticks = LastTicks::default();
         assert_eq!(
-            head + &render_evidence(&explanation, &subject, &report, &ticks, Detail::Verbose, Terminal::PIPE),
+            head + &render_evidence(&explanation, &subject, &report, &ticks, HistoryDetail::Verbose, Terminal::PIPE),
             wanted
         );
     }

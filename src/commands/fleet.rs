@@ -2,7 +2,7 @@
 
 use super::ask::{PATIENCE, block_on};
 use super::hold::HoldTime;
-use super::{daemon, misconfigured};
+use super::{config_failure, daemon};
 use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -36,11 +36,11 @@ pub struct Args {
     #[arg(long)]
     watch: bool,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<FleetCommand>,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+enum FleetCommand {
     /// Pause all repairs on all nodes, for maintenance.
     ///
     /// Waits until the nodes confirm. Exit code 1 if one does not.
@@ -49,19 +49,19 @@ enum Command {
         #[arg(long = "for", value_name = "TIME", value_parser = HoldTime::parse)]
         duration: Option<HoldTime>,
         /// Why; shown on every node.
-        #[arg(long, value_parser = reason)]
+        #[arg(long, value_parser = parse_reason)]
         reason: String,
     },
     /// End the fleet hold. Holds placed on single nodes stay.
     Release {
         /// Why; kept in etcd.
-        #[arg(long, value_parser = reason, default_value = "released by the operator")]
+        #[arg(long, value_parser = parse_reason, default_value = "released by the operator")]
         reason: String,
     },
     /// Reset the circuit breaker, and let the nodes that fail now be restarted in turn.
     Resume {
         /// Why; kept in etcd.
-        #[arg(long, value_parser = reason, default_value = "resumed by the operator")]
+        #[arg(long, value_parser = parse_reason, default_value = "resumed by the operator")]
         reason: String,
     },
     /// Free a repair slot whose holder vanished or failed to repair its k3s.
@@ -70,13 +70,13 @@ enum Command {
         #[arg(value_name = "SLOT|NODE")]
         which: Option<String>,
         /// Why; kept in etcd.
-        #[arg(long, value_parser = reason)]
+        #[arg(long, value_parser = parse_reason)]
         reason: String,
     },
     /// Let this node's waiting k3s repair go ahead once without a slot. Works without etcd.
     Override {
         /// Why; kept in this node's journal.
-        #[arg(long, value_parser = reason)]
+        #[arg(long, value_parser = parse_reason)]
         reason: String,
     },
     /// Write certificates, keys and units for a fleet with its own three-member etcd.
@@ -207,7 +207,7 @@ enum Command {
     },
 }
 
-fn reason(text: &str) -> Result<String, String> {
+fn parse_reason(text: &str) -> Result<String, String> {
     let text = text.trim();
     if text.is_empty() || text.len() > MAX_REASON || text.chars().any(char::is_control) {
         return Err(format!("give one line of 1 to {MAX_REASON} bytes"));
@@ -218,10 +218,11 @@ fn reason(text: &str) -> Result<String, String> {
 /// Runs `zeta-bft fleet`. Without a subcommand it shows the fleet's health. An error then exits with 3, because codes 0
 /// to 2 report the health.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    use Command::{Authorize, Enroll, Init, Join, Key};
+    use FleetCommand::{Authorize, Enroll, Init, Join, Key};
     let paths = &FleetPaths(paths.clone());
     let Some(command) = args.command else {
-        let shown = settings(paths).and_then(|settings| block_on(show(paths, settings, args.json, args.watch)));
+        let shown =
+            load_fleet_settings(paths).and_then(|settings| block_on(show(paths, settings, args.json, args.watch)));
         return shown.map_err(|failure| failure.code(3));
     };
     if args.json || args.watch {
@@ -232,74 +233,81 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         // The daemons' users must be able to read the public files, whatever the shell's umask.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     }
-    let open = || zeta_bft_fleet::connection::Fleet::open(paths, settings(paths)?);
+    let open = || zeta_bft_fleet::connection::Fleet::open(paths, load_fleet_settings(paths)?);
     let change = |directory: PathBuf, change, unlock| block_on(changes::run(&directory, &change, unlock));
 
     match command {
-        Command::Hold { duration: Some(HoldTime { length: Duration::ZERO, .. }), .. } => {
+        FleetCommand::Hold { duration: Some(HoldTime { length: Duration::ZERO, .. }), .. } => {
             Err(Failure::new("--for must be longer than 0").hint("leave it out to hold until released").code(2))
         }
-        Command::Hold { duration, reason } => {
+        FleetCommand::Hold { duration, reason } => {
             let code = block_on(orders::hold(open()?, true, duration.as_ref().map(|time| time.length), &reason));
             if let Some(time) = duration {
                 time.warn_of_months("zeta-bft fleet release");
             }
             code
         }
-        Command::Release { reason } => block_on(orders::hold(open()?, false, None, &reason)),
-        Command::Resume { reason } => block_on(orders::resume(open()?, &reason)),
-        Command::Unlock { which, reason } => block_on(orders::unlock(open()?, which.as_deref(), reason)),
-        Command::Override { reason } => settings(paths).and_then(|_| block_on(orders::override_slot(paths, reason))),
+        FleetCommand::Release { reason } => block_on(orders::hold(open()?, false, None, &reason)),
+        FleetCommand::Resume { reason } => block_on(orders::resume(open()?, &reason)),
+        FleetCommand::Unlock { which, reason } => block_on(orders::unlock(open()?, which.as_deref(), reason)),
+        FleetCommand::Override { reason } => {
+            load_fleet_settings(paths).and_then(|_| block_on(orders::override_slot(paths, reason)))
+        }
         Init { directory, member: members, server: servers, worker: workers, remove, cluster, port } => {
             setup::init(&directory, &Changes { cluster, members, port, servers, workers, remove })
         }
         Join { bundle, no_start, delete } => {
-            let settings = zeta_bft_config::load_written(&paths.0).map_err(misconfigured)?;
+            let settings = zeta_bft_config::load_written(&paths.0).map_err(config_failure)?;
             block_on(join::run(paths, &settings.cluster, &settings.node, &bundle, join::Options { no_start, delete }))
         }
         Authorize { directory } => block_on(setup::authorize(&directory)),
-        Key => setup::print_key(paths, &settings(paths)?),
-        Enroll { node, key, server } => setup::enroll(paths, settings(paths).ok(), &node, Enrolled { key, server }),
-        Command::Add { directory, node, server, worker: _, member: host } => {
+        Key => setup::print_key(paths, &load_fleet_settings(paths)?),
+        Enroll { node, key, server } => {
+            setup::enroll(paths, load_fleet_settings(paths).ok(), &node, Enrolled { key, server })
+        }
+        FleetCommand::Add { directory, node, server, worker: _, member: host } => {
             let group = if server { Group::Server } else { Group::Worker };
             change(directory, Change::Add { node: node.to_string(), group, host }, false)
         }
-        Command::Retire { directory, node, unlock } => {
+        FleetCommand::Retire { directory, node, unlock } => {
             change(directory, Change::Retire { node: node.to_string() }, unlock)
         }
-        Command::Replace { directory, node, with, unlock } => {
+        FleetCommand::Replace { directory, node, with, unlock } => {
             let (new, host) = split_member(with.as_deref().unwrap_or(node.as_str()));
             change(directory, Change::Replace { node: node.to_string(), new, host }, unlock)
         }
-        Command::Renew { directory } => change(directory, Change::Renew, false),
-        Command::Serve { parent } => daemon::patiently(serve(paths.clone(), parent)),
+        FleetCommand::Renew { directory } => change(directory, Change::Renew, false),
+        FleetCommand::Serve { parent } => daemon::patiently(serve(paths.clone(), parent)),
     }
 }
 
-/// The fleet's problems, for `status`. Empty if the node is not in a fleet or its configuration cannot be loaded.
-pub(super) async fn troubles(paths: &Paths) -> Result<Vec<Trouble>, String> {
+/// Reads the fleet's problems, for `status`. There are none if the node is not in a fleet or its configuration cannot
+/// be loaded.
+pub(super) async fn read_troubles(paths: &Paths) -> Result<Vec<Trouble>, String> {
     let paths = FleetPaths(paths.clone());
-    let Ok(settings) = settings(&paths) else { return Ok(Vec::new()) };
+    let Ok(settings) = load_fleet_settings(&paths) else { return Ok(Vec::new()) };
     trouble::read(&paths, settings, PATIENCE).await
 }
 
+/// Runs the fleet daemon.
 fn serve(paths: FleetPaths, parent: Option<u32>) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(&paths.0, &Daemon::Fleet);
-    let settings = zeta_bft_config::load(&paths.0).map_err(misconfigured)?;
+    let settings = zeta_bft_config::load(&paths.0).map_err(config_failure)?;
     let Some(fleet) = settings.fleet.clone() else {
         tracing::info!("the configuration has no [fleet]; exiting");
         zeta_bft_host::service_manager::notify(&[sd_notify::NotifyState::Ready]);
         return Ok(ExitCode::from(NOT_CONFIGURED));
     };
+
     let mode = settings.policy.mode;
     drop(settings);
     daemon::block_on(parent, |shutdown| zeta_bft_fleet::daemon::run(paths, fleet, mode, shutdown))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn settings(paths: &FleetPaths) -> Result<FleetSettings, Failure> {
-    let settings = zeta_bft_config::load(&paths.0).map_err(misconfigured)?;
+fn load_fleet_settings(paths: &FleetPaths) -> Result<FleetSettings, Failure> {
+    let settings = zeta_bft_config::load(&paths.0).map_err(config_failure)?;
     settings.fleet.ok_or_else(|| {
         Failure::new("this node is not in a fleet: its configuration has no [fleet]")
             .hint("see `zeta-bft fleet init --help`")

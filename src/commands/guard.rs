@@ -18,14 +18,14 @@ const USAGE: &str = "zeta-bft guard [OPTIONS] <UNIT> [--http <URL> | --tcp <ADDR
 #[command(arg_required_else_help = true, override_usage = USAGE)]
 pub(super) struct Args {
     #[command(subcommand)]
-    special: Option<Special>,
+    built_in: Option<BuiltInService>,
     #[command(flatten)]
     service: service::Args,
 }
 
 /// The services that zeta-bft has its own checks for.
 #[derive(Debug, clap::Subcommand)]
-enum Special {
+enum BuiltInService {
     K3s(k3s::Args),
 }
 
@@ -34,14 +34,18 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
     }
 
-    match &args.special {
+    match &args.built_in {
         None => service::run(paths, &args.service),
-        Some(Special::K3s(_)) if args.service.remove => Err(Failure::new("`guard --remove` removes only services")
-            .hint("to stop guarding k3s, delete its subject and runbooks from the configuration, and run `zeta-bft apply`")
-            .code(2)),
-        Some(Special::K3s(k3s)) if args.service.is_empty() => k3s::run(paths, k3s),
-        Some(Special::K3s(_)) => Err(Failure::new("`guard k3s` takes no unit or probe, and its options follow `k3s`")
-            .hint("example: zeta-bft guard k3s --dry-run")
-            .code(2)),
+        Some(BuiltInService::K3s(_)) if args.service.remove => Err(Failure::new(
+            "`guard --remove` removes only services",
+        )
+        .hint("to stop guarding k3s, delete its subject and runbooks from the configuration, and run `zeta-bft apply`")
+        .code(2)),
+        Some(BuiltInService::K3s(k3s)) if args.service.is_empty() => k3s::run(paths, k3s),
+        Some(BuiltInService::K3s(_)) => {
+            Err(Failure::new("`guard k3s` takes no unit or probe, and its options follow `k3s`")
+                .hint("example: zeta-bft guard k3s --dry-run")
+                .code(2))
+        }
     }
 }

@@ -13,10 +13,14 @@ pub struct Args {}
 /// Runs the executor in this process, for unit files that do not use the `zeta-bft-root` binary.
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    zeta_bft_root::run_executor(&root_policy::store(paths), root_policy::save).map_err(failure)?;
+    zeta_bft_root::run_executor(&root_policy::store(paths), root_policy::save).map_err(to_cli_failure)?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn failure(of_root: zeta_bft_root::Failure) -> Failure {
-    of_root.hint.into_iter().fold(Failure::new(of_root.message), Failure::hint)
+pub(super) fn to_cli_failure(error: zeta_bft_root::Failure) -> Failure {
+    let failure = Failure::new(error.message);
+    match error.hint {
+        Some(hint) => failure.hint(hint),
+        None => failure,
+    }
 }

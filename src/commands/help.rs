@@ -80,19 +80,22 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// The commands whose own help shows `--log-format`.
-const LOGGING: [&str; 5] = ["up", "warden", "agent", "wrap", "post"];
+const LOGGING_COMMANDS: [&str; 5] = ["up", "warden", "agent", "wrap", "post"];
 
-/// Adds the grouped command list and the examples to `cli`'s help, and shows `--log-format` for the [`LOGGING`]
-/// commands.
-pub(super) fn arrange(mut cli: Command) -> Command {
+/// Adds the grouped command list and the examples to `cli`'s help, and shows `--log-format` for the
+/// [`LOGGING_COMMANDS`].
+pub(super) fn with_layout(mut cli: Command) -> Command {
     let header = *Styles::default().get_header();
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}{header}Options:{header:#}\n{{options}}{{after-help}}",
         command_list(&cli)
     );
+
     let log_format = cli.get_arguments().find(|arg| arg.get_long() == Some("log-format")).cloned();
     cli = cli.mut_subcommands(|mut command| {
-        if let Some(arg) = log_format.clone().filter(|_| LOGGING.contains(&command.get_name())) {
+        if LOGGING_COMMANDS.contains(&command.get_name())
+            && let Some(arg) = log_format.clone()
+        {
             command = command.arg(arg.hide(false));
         }
         let name = command.get_name().to_owned();
@@ -109,6 +112,7 @@ fn command_list(cli: &Command) -> String {
     let width = visible.iter().map(|command| command.get_name().len()).max().unwrap_or(0);
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));
     let ungrouped: Vec<_> = visible.iter().map(|command| command.get_name()).filter(|name| !is_grouped(name)).collect();
+
     let mut text = String::new();
     for (title, names) in GROUPS.iter().copied().chain([(UNGROUPED, &ungrouped[..])]) {
         let commands = names.iter().filter_map(|name| visible.iter().find(|command| command.get_name() == *name));
@@ -125,7 +129,7 @@ fn command_list(cli: &Command) -> String {
 }
 
 fn with_examples(command: Command, name: &str) -> Command {
-    let Some((_, examples)) = EXAMPLES.iter().find(|(of, _)| *of == name) else { return command };
+    let Some((_, examples)) = EXAMPLES.iter().find(|(owner, _)| *owner == name) else { return command };
     let header = *Styles::default().get_header();
     let width = examples.iter().map(|(args, _)| args.len()).max().unwrap_or(0);
     let lines: String = examples.iter().map(|(args, why)| format!("\n  zeta-bft {args:width$}  # {why}")).collect();
@@ -141,8 +145,12 @@ pub(super) fn print(outcome: &clap::Error) -> ExitCode {
         // Indent the wrapped lines of a description to the column at which that description starts.
         let line = console::strip_ansi_codes(line);
         let start = indent_of(&line);
-        line[start..].find("  ").map_or(start, |gap| start + gap + indent_of(&line[start + gap..]))
+        match line[start..].find("  ") {
+            Some(gap) => start + gap + indent_of(&line[start + gap..]),
+            None => start,
+        }
     });
+
     // Ignore a closed pipe.
     let _ = if outcome.use_stderr() {
         std::io::stderr().write_all(text.as_bytes())
@@ -170,7 +178,7 @@ mod tests {
     fn every_example_is_a_valid_command_line() {
         for (args, _) in EXAMPLES.iter().flat_map(|(_, examples)| *examples) {
             let words = args.split(' ').take_while(|word| ![">", "|"].contains(word));
-            let parsed = arrange(Cli::command()).try_get_matches_from(["zeta-bft"].into_iter().chain(words));
+            let parsed = with_layout(Cli::command()).try_get_matches_from(["zeta-bft"].into_iter().chain(words));
             assert!(parsed.as_ref().err().is_none_or(|outcome| !outcome.use_stderr()), "{args}: {parsed:?}");
         }
     }

@@ -11,16 +11,16 @@ pub use crate::compat::cli::receipt_line; // released path
 use super::ask::{
     Silence, ask_history, ask_overview, block_on, json_line, plain, print, print_to_reader, read_all, say,
 };
-use super::names::{self, Names};
+use super::names::{self, NameResolver};
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
-use action::step_names;
+use action::load_step_names;
 use jiff::Timestamp;
-use retries::{Place, Retries};
+use retries::{Folding, RetrySeries};
 use std::borrow::Borrow;
 use std::process::ExitCode;
 use tonic::Streaming;
-use trail::{Event, Trail};
+use trail::{HistoryEvent, HistoryReader};
 use zeta_bft_cli::error::with_default_hint;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::wire::Known;
@@ -32,7 +32,7 @@ use zeta_bft_status::results::{Followed, Results};
 use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_checkpoint};
 
 /// The indent of an entry's continuation lines on a terminal.
-const CONTINUED: usize = 4;
+const CONTINUATION_INDENT: usize = 4;
 
 /// List repairs and their outcomes, or outages, oldest first.
 ///
@@ -71,12 +71,17 @@ impl Args {
     }
 
     fn is_too_old(&self, at: &str) -> bool {
-        self.since.is_some_and(|since| at.parse::<Timestamp>().is_ok_and(|at| at < since))
+        let Some(since) = self.since else { return false };
+        at.parse::<Timestamp>().is_ok_and(|at| at < since)
     }
 
     /// Whether an entry passes `--subject` and `--since`. An entry without a subject matches every subject.
     fn selects(&self, subject: Option<&str>, at: &str) -> bool {
-        self.subject().zip(subject).is_none_or(|(wanted, subject)| wanted == subject) && !self.is_too_old(at)
+        let is_wanted_subject = match (self.subject(), subject) {
+            (Some(wanted), Some(subject)) => wanted == subject,
+            _ => true,
+        };
+        is_wanted_subject && !self.is_too_old(at)
     }
 }
 
@@ -84,13 +89,16 @@ impl Args {
 /// is given and the journal cannot be opened.
 pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
     if args.outages {
-        outages::list(paths, &args)?;
+        outages::print_outages(paths, &args)?;
         return Ok(ExitCode::SUCCESS);
     }
 
-    args.subject = args.subject().map(|typed| resolve(paths, typed, args.offline)).transpose()?;
+    if let Some(typed) = args.subject() {
+        args.subject = Some(resolve_subject(paths, typed, args.offline)?);
+    }
+
     let journal = paths.journal();
-    match Trail::open(&journal) {
+    match HistoryReader::open(&journal) {
         Ok(trail) => {
             if !args.offline {
                 // Have the warden check the name. A misspelt subject would otherwise just show an empty history.
@@ -98,10 +106,15 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             }
             // Text output reads the journal twice, because only later entries show whether a step helped, and
             // where a series of retries ends.
-            let first_pass = Trail::open(&journal).ok().filter(|_| !args.json).into_iter().flatten();
-            let actions =
-                first_pass.filter_map(|event| if let Event::Action(entry) = event { Some(entry) } else { None });
-            list(&args, trail, &Hindsight::of(&args, actions), paths)
+            let first_pass = match HistoryReader::open(&journal) {
+                Ok(trail) if !args.json => Some(trail),
+                _ => None,
+            };
+            let actions = first_pass.into_iter().flatten().filter_map(|event| match event {
+                HistoryEvent::Action(entry) => Some(entry),
+                _ => None,
+            });
+            print_events(&args, trail, &Hindsight::from_entries(&args, actions), paths)
         }
         Err(error) => {
             let problem = format!("cannot read {}: {error}", journal.display());
@@ -114,30 +127,35 @@ pub fn run(paths: &Paths, mut args: Args) -> Result<ExitCode, Failure> {
             }
 
             let actions = block_on(recent_actions(paths, &args))?;
-            let hindsight = Hindsight::of(&args, actions.iter());
-            let code = list(&args, actions.into_iter().map(Event::Action), &hindsight, paths)?;
+            let hindsight = Hindsight::from_entries(&args, actions.iter());
+            let code = print_events(&args, actions.into_iter().map(HistoryEvent::Action), &hindsight, paths)?;
             warn(&format!("showing recent repairs only: {problem}; {hint}"));
             Ok(code)
         }
     }
 }
 
-fn resolve(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure> {
+fn resolve_subject(paths: &Paths, typed: &str, offline: bool) -> Result<String, Failure> {
     if !offline {
-        return names::subject(paths, typed, 3).map_err(|failure| {
+        return names::resolve_subject(paths, typed, 3).map_err(|failure| {
             with_default_hint(failure, "for a subject that is no longer configured, add --offline")
         });
     }
+
     // If the journal has repairs under exactly this name, use it as typed. Otherwise a removed subject's name could be
     // taken for the unit name of a current subject, and its history could not be shown.
-    let has_repairs =
-        |mut trail: Trail| trail.any(|event| matches!(event, Event::Action(entry) if entry.subject == typed));
-    let names = Names::subjects(zeta_bft_config::load(paths).ok().as_ref());
-    if names.contains(typed) || Trail::open(&paths.journal()).is_ok_and(has_repairs) {
+    let has_repairs = |mut trail: HistoryReader| {
+        trail.any(|event| matches!(event, HistoryEvent::Action(entry) if entry.subject == typed))
+    };
+    let names = NameResolver::for_subjects(zeta_bft_config::load(paths).ok().as_ref());
+    if names.contains(typed) || HistoryReader::open(&paths.journal()).is_ok_and(has_repairs) {
         return Ok(typed.to_owned());
     }
+
     let name = names.resolve_or_keep(typed, 3)?;
-    if let Some(near) = names.suggestion(&name).filter(|_| !names.contains(&name)) {
+    if !names.contains(&name)
+        && let Some(near) = names.suggestion(&name)
+    {
         warn(&format!("`{name}` is not a configured subject; did you mean `{near}`?"));
     }
     Ok(name)
@@ -160,7 +178,7 @@ async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<HistoryEntry>,
 }
 
 /// Asks the warden which steps are running, and whether the latest ones helped.
-fn overview(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
+fn ask_for_results(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
     if args.offline || args.json {
         return Ok(Overview { results: Results::load(paths), ..Overview::default() });
     }
@@ -168,15 +186,16 @@ fn overview(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
     Ok(overview.unwrap_or_default())
 }
 
-/// What only later entries show about an entry.
+/// The facts about an entry that only later entries show: whether its step helped, and whether it is part of a series
+/// of retries.
 struct Hindsight {
     followed: Followed,
-    retries: Retries,
+    retries: RetrySeries,
 }
 
 impl Hindsight {
-    fn of<E: Borrow<HistoryEntry>>(args: &Args, entries: impl Iterator<Item = E>) -> Self {
-        let mut retries = Retries::default();
+    fn from_entries<E: Borrow<HistoryEntry>>(args: &Args, entries: impl Iterator<Item = E>) -> Self {
+        let mut retries = RetrySeries::default();
         let entries = entries.inspect(|entry| {
             let entry: &HistoryEntry = entry.borrow();
             if args.selects(Some(&entry.subject), &entry.at) {
@@ -187,54 +206,51 @@ impl Hindsight {
     }
 }
 
-fn list(
+/// Prints the events that `args` selects and the steps that are still running. Then warns of gaps in the history.
+fn print_events(
     args: &Args,
-    events: impl Iterator<Item = Event>,
+    events: impl Iterator<Item = HistoryEvent>,
     hindsight: &Hindsight,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
-    let Overview { view, results, .. } = overview(paths, args)?;
+    let Overview { view, results, .. } = ask_for_results(paths, args)?;
     let mut printed = false;
     let mut gaps = Vec::new();
     let mut code = ExitCode::SUCCESS;
     let terminal = Terminal::stdout();
-    let actions = step_names(paths);
+    let actions = load_step_names(paths);
 
     for event in events {
         let line = match event {
-            Event::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
-            Event::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
+            HistoryEvent::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
+            HistoryEvent::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
                 if args.json {
                     json_line(&JsonEntry::new(&entry))?
                 } else {
-                    let folded = match hindsight.retries.place(&entry) {
-                        Place::Shown => String::new(),
-                        Place::Folded => continue,
-                        Place::After(count) => terminal.fit(&retries::folded_line(&entry.subject, count)),
+                    let folded = match hindsight.retries.folding(&entry) {
+                        Folding::Shown => String::new(),
+                        Folding::Folded => continue,
+                        Folding::After(count) => terminal.fit(&retries::folded_line(&entry.subject, count)),
                     };
                     folded
                         + &receipt_text(&results.describe(actions.for_text(entry), &hindsight.followed), terminal, "")
                 }
             }
-            Event::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
-                if args.json {
-                    json_line(&entry)?
-                } else {
-                    terminal.wrap(&entry.line(), CONTINUED) + "\n"
-                }
+            HistoryEvent::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
+                if args.json { json_line(&entry)? } else { terminal.wrap(&entry.to_line(), CONTINUATION_INDENT) + "\n" }
             }
-            Event::Action(entry) if args.is_too_old(&entry.at) => {
+            HistoryEvent::Action(entry) if args.is_too_old(&entry.at) => {
                 // This entry is older than `--since`. Records missing before it are outside the requested period
                 // too, so do not warn about them.
                 gaps.retain(|(_, last)| *last > entry.seq);
                 continue;
             }
-            Event::Action(_) | Event::Order(_) => continue,
-            Event::Missing { first, last } => {
+            HistoryEvent::Action(_) | HistoryEvent::Order(_) => continue,
+            HistoryEvent::Missing { first, last } => {
                 gaps.push((first, last));
                 continue;
             }
-            Event::Unreadable { path, why } => {
+            HistoryEvent::Unreadable { path, why } => {
                 warn(&format!("history is incomplete: {}: {why}. Restore it from a backup.", path.display()));
                 // Fail the command only for an archived journal file. If the current journal is damaged, the warden
                 // already pages about it, and its readable part is still valid.
@@ -273,12 +289,20 @@ fn warn(text: &str) {
 }
 
 fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
-    let ago = || {
-        let ms = u128::from(now_ms).saturating_sub(parse_age(text)?.as_millis());
+    if let Ok(time) = text.parse::<Timestamp>() {
+        return Ok(time);
+    }
+    if let Ok(midnight) = format!("{text}T00:00:00Z").parse::<Timestamp>() {
+        return Ok(midnight);
+    }
+
+    let ago = |age: std::time::Duration| {
+        let ms = u128::from(now_ms).saturating_sub(age.as_millis());
         Timestamp::from_millisecond(ms.try_into().ok()?).ok()
     };
-    let absolute = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
-    absolute.ok().or_else(ago).ok_or("expected an age (36h, 7d), a date (2026-11-23) or a time (2026-11-23T15:00:00Z)")
+    parse_age(text)
+        .and_then(ago)
+        .ok_or("expected an age (36h, 7d), a date (2026-11-23) or a time (2026-11-23T15:00:00Z)")
 }
 
 /// Parses an age such as `7d`. A day is 24 hours; months and years are refused, since their length varies.
@@ -288,14 +312,19 @@ fn parse_age(text: &str) -> Option<std::time::Duration> {
 }
 
 /// The first line of an entry's detail. A failure gets the whole detail, because a command's error usually comes last.
-pub(super) fn detail(entry: &HistoryEntry) -> String {
+pub(super) fn detail_text(entry: &HistoryEntry) -> String {
     // Earlier releases stored the detail unmasked.
     let detail = zeta_bft_untrusted::mask::mask_lines(&entry.detail);
-    let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
-    match (entry.outcome == Some(Known(Outcome::Failed)), lines.peek()) {
-        (true, None) => "no reason was recorded (written by an older zeta-bft)".to_owned(),
-        (true, Some(_)) => lines.collect::<Vec<_>>().join(" | "),
-        (false, _) => lines.next().unwrap_or_default().to_owned(),
+    let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty());
+    if entry.outcome != Some(Known(Outcome::Failed)) {
+        return lines.next().unwrap_or_default().to_owned();
+    }
+
+    let lines: Vec<_> = lines.collect();
+    if lines.is_empty() {
+        "no reason was recorded (written by an older zeta-bft)".to_owned()
+    } else {
+        lines.join(" | ")
     }
 }
 
@@ -304,15 +333,18 @@ pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
 }
 
 fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
-    let line = RunbookRecord::of(entry).map_or_else(|| step_line(entry), |record| record.line_parts());
+    let line = match RunbookRecord::of(entry) {
+        Some(record) => record.line_parts(),
+        None => step_line_parts(entry),
+    };
     let before = plain(&format!("{}  {}  {}", entry.seq, entry.at, line.before));
     format!("{before}{}{}", terminal.word(&plain(&line.outcome)), plain(&line.after))
 }
 
-fn step_line(entry: &HistoryEntry) -> LineParts {
+fn step_line_parts(entry: &HistoryEntry) -> LineParts {
     let outcome = entry.outcome.as_deref().unwrap_or("in progress");
     let votes = if entry.voters.is_empty() { String::new() } else { format!(", votes of {}", entry.voters.join(", ")) };
-    let detail = detail(entry);
+    let detail = detail_text(entry);
     let detail = if detail.is_empty() { String::new() } else { format!(": {detail}") };
     let HistoryEntry { action, subject, fault_class, episode, rung, .. } = entry;
     let step = rung.saturating_add(1);
@@ -326,9 +358,9 @@ fn step_line(entry: &HistoryEntry) -> LineParts {
 /// Formats an entry with `indent` and a newline. On a terminal it is wrapped and the outcome is coloured.
 pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &str) -> String {
     let line = coloured_line(entry, terminal);
-    let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUED) + "\n";
+    let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUATION_INDENT) + "\n";
     for detail in RunbookRecord::of(entry).iter().flat_map(RunbookRecord::details) {
-        text += &terminal.fit(&format!("{indent}{:CONTINUED$}{}\n", "", plain(&detail)));
+        text += &terminal.fit(&format!("{indent}{:width$}{}\n", "", plain(&detail), width = CONTINUATION_INDENT));
     }
     text
 }

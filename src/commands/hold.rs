@@ -1,6 +1,6 @@
 //! `zeta-bft hold`
 
-use super::ask::{Target, ask_view, block_on, operator, plain, send_order};
+use super::ask::{Target, ask_view, block_on, operator_client, plain, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct Args {
 #[derive(Clone, Debug)]
 pub(super) struct HoldTime {
     pub(super) length: Duration,
-    /// What was probably meant, if it has a bare `M`.
+    /// The same text with minutes, if it uses the unit `M` (months), which is probably a typing error.
     in_minutes: Option<String>,
 }
 
@@ -40,7 +40,8 @@ impl HoldTime {
         Ok(Self { length: duration::parse(text)?, in_minutes: duration::with_minutes_for_months(text) })
     }
 
-    /// A new hold never shortens an earlier one, so the correction begins with the command `release`.
+    /// Warns if the time was given in months. The hint first names `release`, the command that ends the hold, because a
+    /// new hold never shortens an earlier one.
     pub(super) fn warn_of_months(&self, release: &str) {
         if let Some(minutes) = &self.in_minutes {
             complain!("warning: `M` means months, so --for is {} days", self.length.as_secs() / 86_400);
@@ -56,15 +57,16 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if for_seconds == Some(0) {
         return Err(Failure::new("--for must be longer than 0 s").hint("omit --for to hold until released").code(2));
     }
-    let (subject, plan) = super::names::hold_target(paths, args.target.into_wire())?;
+
+    let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let release = format!("zeta-bft release {}", subject.as_deref().unwrap_or("--all"));
     let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason };
     let ticks = plan.as_ref().and_then(|plan| HeldTicks::of(plan, request.subject.as_deref()));
     let code = match hold::without_member(plan.as_ref(), request.subject.as_deref()) {
         Some(persona) => hold::place(paths, persona, for_seconds, &request.reason)?,
         None => {
-            let code = send_order(paths, async |channel| operator(channel).hold(request).await)?;
-            say_end(paths, subject.as_deref(), &release);
+            let code = send_order(paths, async |channel| operator_client(channel).hold(request).await)?;
+            print_hold_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
                 say!("{}", ticks.note());
             }
@@ -81,11 +83,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-/// Asks the warden, because an earlier, longer hold may have stayed in place of this one.
-fn say_end(paths: &Paths, subject: Option<&str>, release: &str) {
-    let view = block_on(async { Ok(ask_view(paths).await.ok()) });
-    let mut holds = view.ok().flatten().into_iter().flat_map(|view| view.holds);
-    let Some(hold) = holds.find(|it| it.subject.as_deref() == subject && Holder::decode(it.uid) != Holder::Fleet)
+/// Prints when the hold ends. It asks the warden, because an earlier, longer hold may have stayed in place of the new
+/// one.
+fn print_hold_end(paths: &Paths, subject: Option<&str>, release: &str) {
+    let Ok(Some(view)) = block_on(async { Ok(ask_view(paths).await.ok()) }) else { return };
+    let mut holds = view.holds.into_iter();
+    let Some(hold) = holds.find(|hold| hold.subject.as_deref() == subject && Holder::decode(hold.uid) != Holder::Fleet)
     else {
         return;
     };

@@ -66,8 +66,9 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         None => NodeId::new(&host_name()).map_err(|error| Failure::new(error).hint("pass `--node NAME`"))?,
     };
     let cluster = ClusterId::new(args.cluster.as_deref().unwrap_or("zeta"))?;
-    if (args.node.is_some() || args.cluster.is_some()) && paths.node_toml().exists() && !setup::is_initialised(paths) {
-        let written = config::load(paths).map_err(super::misconfigured)?;
+    let has_names = args.node.is_some() || args.cluster.is_some();
+    if has_names && paths.node_toml().exists() && !setup::is_initialised(paths) {
+        let written = config::load(paths).map_err(super::config_failure)?;
         let file = paths.node_toml().display().to_string();
         for (what, asked, written, wanted) in [
             ("node", args.node.is_some(), written.node.as_str(), node.as_str()),
@@ -80,47 +81,50 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     }
 
-    let made =
-        setup::initialise(paths, &default_node_toml(&cluster, &node)).map_err(|error| explained(paths, error))?;
+    let created =
+        setup::initialise(paths, &default_node_toml(&cluster, &node)).map_err(|error| with_hint(paths, error))?;
     if args.no_personas {
-        activation::keep_personas_stopped(&made.settings)
+        activation::keep_personas_stopped(&created.settings)
             .map_err(|error| Failure::new(format!("cannot mark the personas as stopped: {error}")))?;
     }
-    for path in &made.written {
+    for path in &created.written {
         say!("wrote {}", path.display());
     }
     say!(
         "signed roster {} for node {} in cluster {}: {} personas, f = {}, q = {}",
-        made.roster.epoch(),
-        made.roster.node(),
-        made.roster.cluster(),
-        made.settings.personas.len(),
-        made.roster.f(),
-        made.roster.q()
+        created.roster.epoch(),
+        created.roster.node(),
+        created.roster.cluster(),
+        created.settings.personas.len(),
+        created.roster.f(),
+        created.roster.q()
     );
 
     // If issuing the TLS certificates fails, report it but continue. Agents load the certificates whenever they appear.
-    let certified = if made.settings.tcp.is_empty() { Ok(()) } else { super::certify::first(paths, &made.roster) };
+    let certified =
+        if created.settings.tcp.is_empty() { Ok(()) } else { super::certify::certify_at_init(paths, &created.roster) };
     if let Err(failure) = &certified {
         complain!("{failure}");
     }
 
-    let mut done = ExitCode::SUCCESS;
-    let mut again = "zeta-bft".to_owned();
+    let mut code = ExitCode::SUCCESS;
+    let mut program = "zeta-bft".to_owned();
     if let Some(dir) = paths.dir() {
-        again += &format!(" --dir {}", dir.display());
+        program += &format!(" --dir {}", dir.display());
     } else {
-        done = follow(&made.settings, args.no_start, false);
+        code = update_system(&created.settings, args.no_start, false);
         if !args.no_start {
             await_start(paths)?;
-            config::status_page::url(&made.settings).inspect(|url| say!("status page: {url}"));
+            if let Some(url) = config::status_page::url(&created.settings) {
+                say!("status page: {url}");
+            }
         }
     }
 
     if args.no_personas {
         say!("\n{WITHOUT_PERSONAS}");
     } else {
-        describe_model_runs(&made.settings, &again);
+        print_model_runs(&created.settings, &program);
     }
 
     say!("\nnext:");
@@ -129,31 +133,33 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         say!("  move {} off this node too: this key signs the TLS certificates", paths.ca_key().display());
     }
     if !platform().is_nixos() {
-        say!("  review {}; after editing it, run `{again} apply`", paths.node_toml().display());
+        say!("  review {}; after editing it, run `{program} apply`", paths.node_toml().display());
     }
-    if made.settings.page.destinations().is_empty() {
+    if created.settings.page.destinations().is_empty() {
         say!(
-            "  pages are only logged. To receive them, {} (see {}), and run `{again} test-page`",
+            "  pages are only logged. To receive them, {} (see {}), and run `{program} test-page`",
             platform().add_table("page", paths.node_toml()),
             manual::page("paging.md")
         );
     }
-    match made.settings.policy.mode {
+    match created.settings.policy.mode {
         Mode::Observe => say!(
-            "  mode is observe, so nothing is repaired yet. When `{again} history` shows the repairs that you expect, {}",
-            platform().set_mode(&again, "act")
+            "  mode is observe, so nothing is repaired yet. When `{program} history` shows the repairs that you expect, {}",
+            platform().set_mode(&program, "act")
         ),
         Mode::Act => say!(
             "  mode is act, so faults are repaired. To only record them, {}",
-            platform().set_mode(&again, "observe")
+            platform().set_mode(&program, "observe")
         ),
     }
-    zeta_bft_setup::guard::hint(&made.settings).inspect(|hint| say!("  {hint}"));
+    if let Some(hint) = zeta_bft_setup::guard::hint(&created.settings) {
+        say!("  {hint}");
+    }
     if args.no_personas {
         say!("  to guard a service, run `zeta-bft guard UNIT`");
     }
 
-    Ok(if certified.is_ok() { done } else { ExitCode::FAILURE })
+    Ok(if certified.is_ok() { code } else { ExitCode::FAILURE })
 }
 
 fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
@@ -164,7 +170,7 @@ fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
         return Err(Failure::new("NixOS manages this node's units").hint("set zeta.bft.personas.NAME.stopped = true"));
     }
     if setup::is_initialised(paths) {
-        let settings = config::load(paths).map_err(super::misconfigured)?;
+        let settings = config::load(paths).map_err(super::config_failure)?;
         let personas: Vec<_> = settings.personas.keys().cloned().collect();
         let hint = format!("to turn its personas off, {}", activation::stop_personas_step(&settings, &personas));
         return Err(Failure::new(SetupError::Finished { roster: paths.roster() }).hint(hint));
@@ -173,7 +179,7 @@ fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
 }
 
 /// Says how often the personas with a `quiet_interval` run their models, and where their answers are.
-fn describe_model_runs(settings: &Settings, program: &str) {
+fn print_model_runs(settings: &Settings, program: &str) {
     let mut names = Vec::new();
     let mut runs = 0;
     for (name, persona) in &settings.personas {
@@ -196,8 +202,9 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
         while let Ok(overview) = ask_overview(paths, QuorumRequest::default()).await {
             // Wait only for start-up problems above notice severity. A mere notice, such as a persona's unfinished
             // first tick, can last for minutes.
-            let waits = overview.problems.iter().any(|p| p.kind == Kind::Starting && p.severity > Severity::Notice);
-            if !waits || clock::is_past(deadline) {
+            let is_starting =
+                overview.problems.iter().any(|p| p.kind == Kind::Starting && p.severity > Severity::Notice);
+            if !is_starting || clock::is_past(deadline) {
                 let more = if overview.problems.is_empty() { "" } else { "; see `zeta-bft status`" };
                 say!("\n{}: {}{more}", plain(overview.word()), overview.totals());
                 break;
@@ -214,23 +221,25 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
         let message = format!("{} has no systemd units or polkit rule to refresh", dir.display());
         return Err(Failure::new(message).hint("use `--refresh` without `--dir`"));
     }
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     if platform().is_nixos() {
         say!("nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}", platform().apply());
         return Ok(ExitCode::SUCCESS);
     }
 
     let fits = roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_fits(&roster, &settings));
-    fits.map_err(super::misconfigured)?;
-    let done = follow(&settings, no_start, true);
+    fits.map_err(super::config_failure)?;
+    let code = update_system(&settings, no_start, true);
     say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");
-    zeta_bft_setup::guard::hint(&settings).inspect(|hint| say!("  {hint}"));
-    Ok(done)
+    if let Some(hint) = zeta_bft_setup::guard::hint(&settings) {
+        say!("  {hint}");
+    }
+    Ok(code)
 }
 
-/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `take_back`, also
+/// Updates the polkit rule and the agents' sandbox and, unless `no_start`, activates the units. With `retire`, also
 /// stops the units of removed personas. A failed step is reported and the others still run.
-fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
+fn update_system(settings: &Settings, no_start: bool, retire: bool) -> ExitCode {
     let mut failed = false;
     match outside::write_rule(Path::new(outside::POLKIT_RULES)) {
         Ok(RuleFile::Written(path)) => say!("wrote {}", path.display()),
@@ -260,7 +269,7 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
         say!("NixOS enables the units. To start them, run `systemctl restart zeta-bft.target`");
     } else if !systemctl::is_booted() {
         say!("systemd is not running, so no units were enabled or started");
-    } else if let Err(failure) = activate(settings, take_back) {
+    } else if let Err(failure) = activate_units(settings, retire) {
         failed = true;
         complain!("{failure}");
     }
@@ -268,7 +277,7 @@ fn follow(settings: &Settings, no_start: bool, take_back: bool) -> ExitCode {
 }
 
 /// Enables and starts new units. With `retire`, also stops those of removed personas.
-fn activate(settings: &Settings, retire: bool) -> Result<(), Failure> {
+fn activate_units(settings: &Settings, retire: bool) -> Result<(), Failure> {
     let paths = &settings.paths;
     let policy = &settings.policy;
     let links = outside::enabled_units();
@@ -306,10 +315,14 @@ fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
     }
     let args: Vec<_> = verb.iter().copied().chain(units.iter().map(String::as_str)).collect();
     say!("systemctl {}", args.join(" "));
-    systemctl::run(&args).inspect_err(|error| complain!("error: {error}")).is_ok()
+    if let Err(error) = systemctl::run(&args) {
+        complain!("error: {error}");
+        return false;
+    }
+    true
 }
 
-fn explained(paths: &Paths, error: SetupError) -> Failure {
+fn with_hint(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
         SetupError::Finished { .. } if Manager::of(paths) == Manager::Systemd => &format!(
             "check it with `zeta-bft check-config`; after changing {}, {}",

@@ -32,8 +32,13 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
             if let Some(signal) = status.terminating_signal().and_then(Signal::from_named_raw) {
                 let _ = kill_process(getpid(), signal);
             }
-            let code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
-            Ok(ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)))
+
+            let code = match (status.exit_status(), status.terminating_signal()) {
+                (Some(code), _) => code,
+                (None, Some(signal)) => 128 + signal,
+                (None, None) => return Ok(ExitCode::from(u8::MAX)),
+            };
+            Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)))
         }
         Ok(End::Cut { left: 0 }) => Err(Failure::new("`zeta-bft up` exited, so its command was killed")),
         Ok(End::Cut { left }) => {

@@ -49,16 +49,22 @@ const MOVED: &[(&str, &[&str])] = &[
 
 /// The filter in `RUST_LOG`, or `default` if that is unset, empty or invalid.
 pub(super) fn from_env(default: &str) -> EnvFilter {
-    let given = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|filter| !filter.is_empty());
-    let given = given.and_then(|filter| EnvFilter::try_new(with_present_paths(&filter)).ok());
-    given.unwrap_or_else(|| EnvFilter::new(default))
+    if let Ok(given) = std::env::var(EnvFilter::DEFAULT_ENV)
+        && !given.is_empty()
+        && let Ok(filter) = EnvFilter::try_new(with_current_paths(&given))
+    {
+        return filter;
+    }
+    EnvFilter::new(default)
 }
 
-/// The wrapper's modules have moved twice: into their crate, and then within it.
-fn with_present_paths(filter: &str) -> String {
+/// Extends `filter` to the current paths of the modules that it names. It takes two passes, because the wrapper's
+/// modules have moved twice: into their crate, and then within it.
+fn with_current_paths(filter: &str) -> String {
     follow_moves(&follow_moves(filter))
 }
 
+/// For each directive in `filter` that matches a former path in [`MOVED`], prepends one for the current path.
 fn follow_moves(filter: &str) -> String {
     let own = filter.split(',').filter_map(|directive| directive.strip_prefix("zeta_bft"));
     let mut own: Vec<_> = own.map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len()))).collect();
@@ -67,14 +73,17 @@ fn follow_moves(filter: &str) -> String {
     // Several old module paths can map to the same current module, and then the last directive wins. Sort by length, so
     // that the most specific directive comes last.
     own.sort_by_key(|(target, _)| target.len());
+
     let mut directives = Vec::new();
     for (target, level) in own {
         for (present, released) in MOVED.iter().flat_map(|(present, all)| all.iter().map(move |one| (present, one))) {
             // Log targets match by prefix, so `target` may name the old module `released`, one of its children or one
-            // of its parents. `below` is the rest of a child's path, and is empty otherwise.
-            let has_left = released.starts_with(target) && !present.starts_with(target);
-            let below = target.strip_prefix(released).or(has_left.then_some(""));
-            directives.extend(below.map(|below| format!("zeta_bft{present}{below}{level}")));
+            // of its parents. A parent needs a new directive only if the module has moved out of it.
+            if let Some(child) = target.strip_prefix(released) {
+                directives.push(format!("zeta_bft{present}{child}{level}"));
+            } else if released.starts_with(target) && !present.starts_with(target) {
+                directives.push(format!("zeta_bft{present}{level}"));
+            }
         }
     }
     directives.push(filter.to_owned());
@@ -108,7 +117,7 @@ mod tests {
             ("zeta_bft=debug,zeta_bft_host=warn", "_host::systemd", false),
             ("zeta_bft=debug", "_posts::daemon", true),
         ] {
-            let targets: Targets = with_present_paths(filter).parse().unwrap();
+            let targets: Targets = with_current_paths(filter).parse().unwrap();
             assert_eq!(
                 targets.would_enable(&format!("zeta_bft{module}"), &Level::DEBUG),
                 enabled,

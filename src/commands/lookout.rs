@@ -22,7 +22,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
             .hint("there the agents read the k3s files themselves"));
     }
 
-    let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+    let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     let watched = zeta_bft_config::k3s::watched(&settings);
     if watched.is_empty() {
         tracing::info!("no k3s is configured; exiting");

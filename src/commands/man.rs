@@ -8,6 +8,7 @@ use std::process::ExitCode;
 pub fn run() -> Result<ExitCode, Failure> {
     let mut text = Vec::new();
     clap_mangen::Man::new(super::command_line()).render(&mut text)?;
+
     // Put all subcommands on one page, so that it can be searched.
     for mut command in super::command_line().get_subcommands().filter(|command| !command.is_hide_set()).cloned() {
         command.build();
@@ -28,9 +29,10 @@ pub fn run() -> Result<ExitCode, Failure> {
 /// one example per line.
 fn with_example_sections(page: &str) -> String {
     let mut sections = page.split(".SH EXTRA\nExamples:\n");
-    let start = sections.next().unwrap_or_default().to_owned();
-    sections.fold(start, |page, section| {
+    let mut text = sections.next().unwrap_or_default().to_owned();
+    for section in sections {
         let (examples, rest) = section.split_at(section.find("\n.SH").map_or(section.len(), |at| at + 1));
-        format!("{page}.SH EXAMPLES\n.nf\n{examples}.fi\n{rest}")
-    })
+        text += &format!(".SH EXAMPLES\n.nf\n{examples}.fi\n{rest}");
+    }
+    text
 }

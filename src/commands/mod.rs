@@ -73,7 +73,7 @@ pub struct Cli {
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     brief_log: Option<String>,
     /// The format of log events.
-    // `help` shows it for the commands that log.
+    // Hidden here. The `help` module shows it for the commands that log.
     #[arg(
         long,
         global = true,
@@ -182,15 +182,17 @@ pub fn main() -> ExitCode {
 
 /// The command line as `--help`, the man page and completions show it.
 fn command_line() -> clap::Command {
-    help::arrange(Cli::command())
+    help::with_layout(Cli::command())
 }
 
 impl Cli {
+    /// Selects the log format and the directories, and runs the command.
     pub fn run(self) -> Result<ExitCode, Failure> {
         self.log_format.select();
         if let Some(process) = &self.brief_log {
             brief_log::select(process);
         }
+
         let paths = match (&self.dir, &self.command) {
             (Some(dir), _) => Paths::below(dir),
             (None, Command::Up(_)) => Paths::of_up().unwrap_or_else(Paths::system),
@@ -224,10 +226,10 @@ impl Cli {
             Command::TestPage(args) => test_page::run(&paths, &args),
             Command::Fleet(args) => fleet::run(&paths, args),
             Command::Init(args) => init::run(&paths, args),
-            Command::Mode(args) => change::mode(&paths, args),
-            Command::Apply(args) => change::apply(&paths, args),
-            Command::Member(args) => change::member(&paths, args),
-            Command::RotateKey(args) => change::rotate_key(&paths, args),
+            Command::Mode(args) => change::run_mode(&paths, args),
+            Command::Apply(args) => change::run_apply(&paths, args),
+            Command::Member(args) => change::run_member(&paths, args),
+            Command::RotateKey(args) => change::run_rotate_key(&paths, args),
             Command::Adopt(args) => adopt::run(&paths, args),
             Command::Guard(args) => guard::run(&paths, &args),
             Command::Leash(args) => leash::run(&args),
@@ -253,7 +255,7 @@ impl Cli {
 }
 
 /// Adds the hint for a configuration that is invalid or does not match the roster.
-fn misconfigured(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
+fn config_failure(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
     Failure::new(error).hint("run `zeta-bft check-config`")
 }
 

@@ -19,17 +19,18 @@ const BAD_USAGE: u8 = 2;
 
 /// Known names, each with its other spellings in lower case.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(super) struct NameResolver {
     /// The word for these names in error messages: `subject`, `persona` or `runbook`.
     kind: &'static str,
     spellings: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Names {
+impl NameResolver {
     fn new(kind: &'static str) -> Self {
         Self { kind, spellings: BTreeMap::new() }
     }
 
+    /// Adds `name`, which may also be spelt as its `unit`, with or without `.service`. Returns the name's spellings.
     fn add(&mut self, name: &str, unit: Option<&str>) -> &mut BTreeSet<String> {
         let spellings = self.spellings.entry(name.to_owned()).or_default();
         spellings.insert(name.to_owned());
@@ -41,7 +42,7 @@ impl Names {
     }
 
     /// The configured subjects; none if the configuration cannot be read.
-    pub(super) fn subjects(settings: Option<&Settings>) -> Self {
+    pub(super) fn for_subjects(settings: Option<&Settings>) -> Self {
         let mut names = Self::new("subject");
         for (name, subject) in settings.iter().flat_map(|settings| &settings.policy.subjects) {
             names.add(name.as_str(), Some(&subject.unit));
@@ -50,7 +51,7 @@ impl Names {
     }
 
     /// The subjects of another node. Its configuration is not known here, so the default unit names are assumed.
-    pub(super) fn of_remote(view: &QuorumView) -> Self {
+    pub(super) fn for_remote_subjects(view: &QuorumView) -> Self {
         let mut names = Self::new("subject");
         for subject in view.subjects.iter().take(zeta_bft_core::wire::MAX_ATTESTATIONS) {
             let name = &subject.name;
@@ -66,7 +67,7 @@ impl Names {
 
     /// The names of the personas in the committee. A persona's aliases are its agent's name (`otto/agent`) and the unit
     /// names of its wrapper and agent.
-    pub(super) fn personas(settings: &Settings) -> Self {
+    pub(super) fn for_personas(settings: &Settings) -> Self {
         let mut names = Self::new("persona");
         for (name, subject) in &settings.policy.subjects {
             if let Some(persona) = subject.kind.persona() {
@@ -76,7 +77,7 @@ impl Names {
         names
     }
 
-    pub(super) fn runbooks<'a>(known: impl Iterator<Item = &'a str>) -> Self {
+    pub(super) fn for_runbooks<'a>(known: impl Iterator<Item = &'a str>) -> Self {
         let mut names = Self::new("runbook");
         for name in known {
             names.add(name, None);
@@ -95,31 +96,34 @@ impl Names {
     /// Resolves `typed` to its configured name. If that fails, the exit code is `code`, or [`BAD_USAGE`] if `typed` is
     /// not a valid name.
     pub(super) fn resolve(&self, typed: &str, code: u8) -> Result<String, Failure> {
-        self.find(typed).map_err(|failure| failure.code(if SubjectName::new(typed).is_ok() { code } else { BAD_USAGE }))
+        let code = if SubjectName::new(typed).is_ok() { code } else { BAD_USAGE };
+        self.find(typed).map_err(|failure| failure.code(code))
     }
 
     /// Like [`Self::resolve`], but returns an unknown name unchanged if it is well-formed.
     pub(super) fn resolve_or_keep(&self, typed: &str, code: u8) -> Result<String, Failure> {
-        if self.fitting(typed).is_empty() && SubjectName::new(typed).is_ok() {
+        if self.matching_names(typed).is_empty() && SubjectName::new(typed).is_ok() {
             return Ok(typed.to_owned());
         }
         self.resolve(typed, code)
     }
 
     /// The names that the user may mean by `typed`: it is one of their accepted spellings, ignoring case.
-    fn fitting(&self, typed: &str) -> Vec<&str> {
+    fn matching_names(&self, typed: &str) -> Vec<&str> {
         let lower = typed.to_ascii_lowercase();
         let fitting = self.spellings.iter().filter(|(_, spellings)| spellings.contains(&lower));
         fitting.map(|(name, _)| name.as_str()).collect()
     }
 
+    /// Finds the one name that `typed` stands for. Fails, with a hint, if it is unknown or ambiguous.
     fn find(&self, typed: &str) -> Result<String, Failure> {
         if self.contains(typed) {
             return Ok(typed.to_owned());
         }
+
         let kind = self.kind;
         let shown = plain(&typed.chars().take(100).collect::<String>());
-        match &self.fitting(typed)[..] {
+        match &self.matching_names(typed)[..] {
             [name] => Ok((*name).to_owned()),
             [] if self.spellings.is_empty() => {
                 Err(Failure::new(format!("unknown {kind} `{shown}`: the configuration cannot be read"))
@@ -153,7 +157,7 @@ impl Names {
 
     /// Resolves a name that the user typed. Also accepts names that only the running warden knows, because it may still
     /// use an older configuration. The callback `running` extracts those names from the warden's status.
-    fn resolve_running(
+    fn resolve_with_warden(
         mut self,
         paths: &Paths,
         typed: &str,
@@ -163,6 +167,7 @@ impl Names {
         if self.contains(typed) {
             return Ok(typed.to_owned());
         }
+
         let view = block_on(async { Ok(ask_view(paths).await.ok()) })?;
         // If the warden does not answer, accept an unknown name unchanged. The command itself will report the
         // unreachable warden.
@@ -174,42 +179,57 @@ impl Names {
     }
 }
 
-fn subjects_of(view: &QuorumView) -> Vec<&String> {
+fn subject_names(view: &QuorumView) -> Vec<&String> {
     view.subjects.iter().map(|subject| &subject.name).collect()
 }
 
 /// Resolves the name that the user typed to a subject of this node. An unknown name fails with exit code `code`. This
 /// blocks, so do not call it inside a tokio runtime.
-pub(super) fn subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
-    Names::subjects(config::load(paths).ok().as_ref()).resolve_running(paths, typed, code, subjects_of)
+pub(super) fn resolve_subject(paths: &Paths, typed: &str, code: u8) -> Result<String, Failure> {
+    NameResolver::for_subjects(config::load(paths).ok().as_ref()).resolve_with_warden(paths, typed, code, subject_names)
 }
 
 /// Resolves the argument of `hold` or `release`: a subject, a removed subject that is still on hold, or a persona
 /// listed under `[posts]`. Also returns the guard-post plan, if one is configured.
-pub(super) fn hold_target(paths: &Paths, typed: Option<String>) -> Result<(Option<String>, Option<Plan>), Failure> {
+pub(super) fn resolve_hold_target(
+    paths: &Paths,
+    typed: Option<String>,
+) -> Result<(Option<String>, Option<Plan>), Failure> {
     fn subjects_and_held(view: &QuorumView) -> Vec<&String> {
-        subjects_of(view).into_iter().chain(view.holds.iter().filter_map(|hold| hold.subject.as_ref())).collect()
+        subject_names(view).into_iter().chain(view.holds.iter().filter_map(|hold| hold.subject.as_ref())).collect()
     }
+
     let settings = config::load(paths).ok();
-    let names = Names::subjects(settings.as_ref());
+    let names = NameResolver::for_subjects(settings.as_ref());
     let plan = settings.and_then(|settings| Some(settings.posts?.plan));
     let names = names.with_post_personas(plan.as_ref());
-    Ok((typed.map(|typed| names.resolve_running(paths, &typed, 1, subjects_and_held)).transpose()?, plan))
+
+    let Some(typed) = typed else { return Ok((None, plan)) };
+    let name = names.resolve_with_warden(paths, &typed, 1, subjects_and_held)?;
+    Ok((Some(name), plan))
 }
 
 /// Resolves the name that the user typed to a persona on the committee. This blocks, so do not call it inside a tokio
 /// runtime.
-pub(super) fn persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> {
-    let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
-    let name = names.resolve_running(paths, typed, 1, |view| view.personas.iter().map(|p| &p.persona).collect())?;
+pub(super) fn resolve_persona(paths: &Paths, typed: &str) -> Result<PersonaId, Failure> {
+    let names = load_persona_names(paths);
+    let name = names.resolve_with_warden(paths, typed, 1, |view| view.personas.iter().map(|p| &p.persona).collect())?;
     PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
 }
 
 /// Resolves a persona name that the user typed. An unknown name is accepted, because an earlier, interrupted command
 /// may already have removed that persona from the configuration.
-pub(super) fn persona_or_former(paths: &Paths, typed: &PersonaId) -> Result<PersonaId, Failure> {
-    let names = config::load(paths).map_or_else(|_| Names::new("persona"), |settings| Names::personas(&settings));
-    PersonaId::new(&names.resolve_or_keep(typed.as_str(), 1)?).map_err(|error| Failure::new(error).code(BAD_USAGE))
+pub(super) fn resolve_persona_or_former(paths: &Paths, typed: &PersonaId) -> Result<PersonaId, Failure> {
+    let name = load_persona_names(paths).resolve_or_keep(typed.as_str(), 1)?;
+    PersonaId::new(&name).map_err(|error| Failure::new(error).code(BAD_USAGE))
+}
+
+/// Loads the names of the configured personas. There are none if the configuration cannot be read.
+fn load_persona_names(paths: &Paths) -> NameResolver {
+    match config::load(paths) {
+        Ok(settings) => NameResolver::for_personas(&settings),
+        Err(_) => NameResolver::new("persona"),
+    }
 }
 
 #[cfg(test)]

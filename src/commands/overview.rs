@@ -12,18 +12,22 @@ use zeta_bft_status::overview::Overview;
 
 /// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
 /// marks the result as unverified, and returns that agent too.
-pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
+pub(super) async fn ask_this_node(
+    paths: &Paths,
+    request: &QuorumRequest,
+) -> Result<(Overview, Option<Holder>), Failure> {
     let silence = match ask_overview(paths, request.clone()).await {
         Ok(overview) => return Ok((overview, None)),
         Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
         Err(silence) => silence,
     };
+
     let mut silent = Vec::new();
-    for persona in agents(paths) {
+    for persona in local_agents(paths) {
         let agent = Holder::Agent(persona.clone());
         match ask_quorum(&paths.agent_socket(&persona), request.clone()).await {
             Ok(view) => {
-                let mut overview = unverified(&agent, view);
+                let mut overview = unverified_overview(&agent, view);
                 let notes = &mut overview.view.notes;
                 notes.insert(0, format!("the warden does not answer ({silence}); nothing is being repaired"));
                 notes.extend(silent);
@@ -38,7 +42,7 @@ pub(super) async fn ask_here(paths: &Paths, request: &QuorumRequest) -> Result<(
 /// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
 /// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
 /// result has no problem list, because only the warden is trusted to report problems.
-pub(super) fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
+pub(super) fn unverified_overview(agent: &Holder, mut view: QuorumView) -> Overview {
     view.verified = false;
     view.problem_list = None;
     view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
@@ -46,7 +50,7 @@ pub(super) fn unverified(agent: &Holder, mut view: QuorumView) -> Overview {
 }
 
 /// The personas whose agents have a socket on this node.
-pub(super) fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
+pub(super) fn local_agents(paths: &Paths) -> BTreeSet<PersonaId> {
     let directories = std::fs::read_dir(paths.run()).into_iter().flatten().flatten();
     directories
         .filter_map(|directory| PersonaId::new(directory.file_name().to_str()?.strip_prefix("agent-")?).ok())
@@ -54,8 +58,12 @@ pub(super) fn agents(paths: &Paths) -> BTreeSet<PersonaId> {
         .collect()
 }
 
+/// The exit code for the committee's status: 0 healthy, 1 degraded, 2 lost, 3 unknown or unverified.
 pub(super) fn exit_code(view: &QuorumView) -> u8 {
-    match view.status.known().filter(|_| view.verified) {
+    if !view.verified {
+        return 3;
+    }
+    match view.status.known() {
         Some(Status::Healthy) => 0,
         Some(Status::Degraded) => 1,
         Some(Status::Lost) => 2,

@@ -19,26 +19,30 @@ use zeta_bft_report::page as page_text;
 use zeta_bft_settings::platform::platform;
 
 /// The instance of the page unit that `zeta-bft-warden-check.timer` starts.
-const WARDEN: &str = "warden";
+const WARDEN_INSTANCE: &str = "warden";
 
 /// Deliver one page as configured in `[page]` (started by `zeta-bft-page@.service`).
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of the queued page (the instance name of the unit), or `warden` to page if the warden stays down.
-    #[arg(value_parser = number)]
+    #[arg(value_parser = parse_page_number)]
     number: String,
     /// The notice itself, from `up`. The reason for a failure goes to standard output.
     #[arg(long, hide = true, value_name = "JSON")]
     notice: Option<String>,
 }
 
-fn number(text: &str) -> Result<String, String> {
-    let digits = (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits || text == WARDEN { Ok(text.to_owned()) } else { Err("expected 1 to 32 digits, or `warden`".into()) }
+fn parse_page_number(text: &str) -> Result<String, String> {
+    let is_number = (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number || text == WARDEN_INSTANCE {
+        Ok(text.to_owned())
+    } else {
+        Err("expected 1 to 32 digits, or `warden`".into())
+    }
 }
 
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    if args.number == WARDEN {
+    if args.number == WARDEN_INSTANCE {
         return warden::run(paths);
     }
 
@@ -65,17 +69,22 @@ async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), Undelivered> {
     // Do not report the parser's error: it could quote a line with a secret URL.
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.map_err(|_| "cannot load the configuration; run `zeta-bft check-config`")?;
+
     let mut failures = Vec::new();
-    for notice in notices(paths, args, &settings.page)? {
+    for notice in read_notices(paths, args, &settings.page)? {
         failures.extend(deliver(&settings, notice).await.err());
     }
+
     let join = |all: Undelivered, next: Undelivered| format!("{}; {}", all.why, next.why).into();
-    failures.into_iter().reduce(join).map_or(Ok(()), Err)
+    match failures.into_iter().reduce(join) {
+        Some(failure) => Err(failure),
+        None => Ok(()),
+    }
 }
 
 /// The notices to deliver. A page file from an older version names no destination, so that page goes to all
 /// destinations.
-fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<Notice>, String> {
+fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<Notice>, String> {
     if let Some(json) = &args.notice {
         return Ok(vec![serde_json::from_str(json).map_err(|error| format!("invalid notice: {error}"))?]);
     }
@@ -98,10 +107,13 @@ fn notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<Vec<No
     Ok(settings.destinations().into_iter().map(|destination| Notice::of_page(destination, &page, now_ms)).collect())
 }
 
+/// Writes the text of `notice`, unless it is a heartbeat, and sends the notice to its destination.
 async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
     if notice.is_digest() {
-        let late = |_| Err(format!("not delivered within {} s", ATTEMPT_LIMIT.as_secs()).into());
-        return tokio::time::timeout(ATTEMPT_LIMIT, deliver_digest(node, notice)).await.unwrap_or_else(late);
+        return match tokio::time::timeout(ATTEMPT_LIMIT, deliver_digest(node, notice)).await {
+            Ok(result) => result,
+            Err(_) => Err(format!("not delivered within {} s", ATTEMPT_LIMIT.as_secs()).into()),
+        };
     }
 
     if notice.destination == Destination::Heartbeat {

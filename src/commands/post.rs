@@ -1,7 +1,7 @@
 //! `zeta-bft post`
 
 use super::daemon;
-use super::wrap::{BRIEF_EVIDENCE, LAST_LINES, log_through};
+use super::wrap::{BRIEF_EVIDENCE, FLUSH_LIMIT, log_through_relay};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) struct Args {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     loaded::publish(paths, &Daemon::Post(args.number));
-    let (settings, posts) = super::posts::load(paths)?;
+    let (settings, posts) = super::posts::load_settings(paths)?;
     let number = args.number;
     let count = posts.plan.count;
     if !(1..=count).contains(&number) {
@@ -32,7 +32,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let (relay, written) = Relay::start()?;
-    log_through(relay.clone());
+    log_through_relay(relay.clone());
 
     let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
     let config =
@@ -47,7 +47,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         };
 
         relay.close().await;
-        written.wait(LAST_LINES).await;
+        written.wait(FLUSH_LIMIT).await;
         let dir = zeta_bft_posts::layout::run_dir(paths, number);
         result.map_err(|error| Failure::new(format!("guard post {number} cannot use {}: {error}", dir.display())))
     })?;

@@ -1,6 +1,6 @@
 //! `zeta-bft posts`: shows which persona runs on each guard post.
 
-use super::names::Names;
+use super::names::NameResolver;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_config::Settings;
@@ -20,17 +20,17 @@ pub(super) struct Args {
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<PostsCommand>,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
-    Memory(Memory),
+enum PostsCommand {
+    Memory(MemoryArgs),
 }
 
 /// List the versions of a persona's memory, show one, or go back to one.
 #[derive(Debug, clap::Args)]
-struct Memory {
+struct MemoryArgs {
     /// The persona.
     persona: String,
     /// Print the files of this version.
@@ -42,22 +42,23 @@ struct Memory {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let (settings, config) = load(paths)?;
-    let Some(Command::Memory(memory)) = &args.command else { return show(paths, config.plan.count, args.json) };
-    let persona = Names::personas(&settings).with_post_personas(Some(&config.plan)).resolve(&memory.persona, 1)?;
+    let (settings, config) = load_settings(paths)?;
+    let Some(PostsCommand::Memory(memory)) = &args.command else { return show(paths, config.plan.count, args.json) };
+    let persona =
+        NameResolver::for_personas(&settings).with_post_personas(Some(&config.plan)).resolve(&memory.persona, 1)?;
     memory::run(paths, &persona, memory.show, memory.revert, args.json)
 }
 
 /// A summary of the guard posts, for `quorum`. `None` if there is no `[posts]` table, or if the configuration
 /// cannot be loaded.
-pub(super) fn staffing(paths: &Paths) -> Option<Summary> {
+pub(super) fn read_staffing(paths: &Paths) -> Option<Summary> {
     let posts = zeta_bft_config::load(paths).ok()?.posts?;
     Some(status::summary(paths, posts.plan.count))
 }
 
 /// Loads the configuration and splits off its `[posts]` section. Fails if there is no such section.
-pub(super) fn load(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
-    let mut settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+pub(super) fn load_settings(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
+    let mut settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     let posts = settings.posts.take().ok_or_else(|| {
         let hint = format!("{}; see {}", platform().add_table("posts", paths.node_toml()), manual::page("posts.md"));
         Failure::new("guard posts are not configured").hint(hint)

@@ -5,11 +5,11 @@ mod text;
 pub use crate::compat::cli::subject_lines; // released path
 pub(crate) use text::detail_lines;
 
-use super::ask::{Remote, Silence, block_on, inspector, json_line, print, print_to_reader, query};
-use super::history::action::step_names;
-use super::names::{self, Names};
-use super::overview::{ask_here, exit_code, unverified};
-use super::status::problems::no_warden;
+use super::ask::{Remote, Silence, block_on, inspect_client, json_line, print, print_to_reader, query};
+use super::history::action::load_step_names;
+use super::names::{self, NameResolver};
+use super::overview::{ask_this_node, exit_code, unverified_overview};
+use super::status::problems::warden_outage;
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use std::path::PathBuf;
@@ -49,39 +49,49 @@ pub struct Args {
 
 /// The source of the view: this node, or a remote agent.
 #[derive(Debug)]
-enum Whom<'a> {
-    Here(&'a Paths),
-    There(Remote),
+enum ViewSource<'a> {
+    Local(&'a Paths),
+    Remote(Remote),
 }
 
 /// Runs `zeta-bft quorum`. Exits with 3 if the subject is unknown or the warden could not be asked, even if an agent
 /// answered instead.
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let local = args.subject.as_deref().filter(|_| args.connect.is_none());
-    let subject = local.map(|typed| names::subject(paths, typed, 3)).transpose()?;
+    let subject = match &args.subject {
+        Some(typed) if args.connect.is_none() => Some(names::resolve_subject(paths, typed, 3)?),
+        _ => None,
+    };
     let mut request = QuorumRequest { subject, ..QuorumRequest::default() };
+
     block_on(async {
-        let whom = match (&args.connect, &args.identity) {
-            (Some(address), Some(directory)) => Whom::There(Remote::new(address, directory).await?),
-            _ => Whom::Here(paths),
+        let source = match (&args.connect, &args.identity) {
+            (Some(address), Some(directory)) => ViewSource::Remote(Remote::new(address, directory).await?),
+            _ => ViewSource::Local(paths),
         };
-        if let (Whom::There(_), Some(typed)) = (&whom, &args.subject) {
-            request.subject = Some(Names::of_remote(&ask(&whom, &request).await?.0.view).resolve(typed, 3)?);
+        if let (ViewSource::Remote(_), Some(typed)) = (&source, &args.subject) {
+            let (overview, _) = ask_source(&source, &request).await?;
+            request.subject = Some(NameResolver::for_remote_subjects(&overview.view).resolve(typed, 3)?);
         }
+
         if args.watch {
-            return watch(&whom, &args, request).await;
+            return watch(&source, &args, request).await;
         }
-        let (overview, agent) = ask(&whom, &request).await?;
+        let (overview, agent) = ask_source(&source, &request).await?;
         let code = exit_code(&overview.view);
-        print(&output(&whom, overview, agent, args.json).await?)?;
+        print(&render_overview(&source, overview, agent, args.json).await?)?;
         Ok(ExitCode::from(code))
     })
 }
 
-/// `agent` is the one that answered instead of the warden, if any.
-async fn output(whom: &Whom<'_>, mut overview: Overview, agent: Option<Holder>, json: bool) -> Result<String, Failure> {
-    let paths = if let Whom::Here(paths) = whom { Some(*paths) } else { None };
-    let staffing = paths.and_then(super::posts::staffing);
+/// Formats `overview` as text or JSON. `agent` is the agent that answered instead of the warden, if any.
+async fn render_overview(
+    source: &ViewSource<'_>,
+    mut overview: Overview,
+    agent: Option<Holder>,
+    json: bool,
+) -> Result<String, Failure> {
+    let paths = if let ViewSource::Local(paths) = source { Some(*paths) } else { None };
+    let staffing = paths.and_then(super::posts::read_staffing);
     if json {
         let mut json = to_json(&overview)?;
         if let Some(staffing) = staffing {
@@ -89,13 +99,16 @@ async fn output(whom: &Whom<'_>, mut overview: Overview, agent: Option<Holder>, 
         }
         return json_line(&json);
     }
-    if let Some((paths, agent)) = paths.zip(agent) {
-        let outage = no_warden(paths, zeta_bft_config::load(paths).err().as_ref()).await;
-        return Ok(text::without_warden(&overview.view, &agent, &outage, Terminal::stdout()));
+
+    if let Some(paths) = paths
+        && let Some(agent) = agent
+    {
+        let outage = warden_outage(paths, zeta_bft_config::load(paths).err().as_ref()).await;
+        return Ok(text::render_without_warden(&overview.view, &agent, &outage, Terminal::stdout()));
     }
 
     if let Some(paths) = paths {
-        step_names(paths).rename_last_repairs(&mut overview.view);
+        load_step_names(paths).rename_last_repairs(&mut overview.view);
     }
     Ok(text::render(&overview, staffing.map(|staffing| staffing.to_string()).as_deref(), Terminal::stdout()))
 }
@@ -121,42 +134,44 @@ pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<s
     Ok(json)
 }
 
-async fn ask(whom: &Whom<'_>, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
-    match whom {
-        Whom::Here(paths) => ask_here(paths, request).await,
-        Whom::There(remote) => {
-            let asked = remote.query(async |channel| inspector(channel).quorum(request.clone()).await);
+/// Asks `source` for the committee's status. Also returns the agent that answered, unless the warden did.
+async fn ask_source(source: &ViewSource<'_>, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
+    match source {
+        ViewSource::Local(paths) => ask_this_node(paths, request).await,
+        ViewSource::Remote(remote) => {
+            let asked = remote.query(async |channel| inspect_client(channel).quorum(request.clone()).await);
             let (view, agent) = asked.await.map_err(Silence::into_failure)?;
-            Ok((unverified(&agent, view), Some(agent)))
+            Ok((unverified_overview(&agent, view), Some(agent)))
         }
     }
 }
 
 /// Prints every new view until interrupted or the pipe closes. Reconnects if the daemon goes away.
-async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
-    let page = if args.json { "" } else { Terminal::stdout().clear_screen() };
+async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
+    let clear_screen = if args.json { "" } else { Terminal::stdout().clear_screen() };
     let mut backoff = Backoff::new();
     let mut shown = false;
-    let refresh =
-        async |overview, agent| print_to_reader(&(page.to_owned() + &output(whom, overview, agent, args.json).await?));
+    let refresh = async |overview, agent| {
+        print_to_reader(&(clear_screen.to_owned() + &render_overview(source, overview, agent, args.json).await?))
+    };
 
     loop {
-        let wish = request.clone();
-        let is_here = matches!(whom, Whom::Here(_));
+        let watch_request = request.clone();
+        let is_local = matches!(source, ViewSource::Local(_));
         let question = async |channel| {
-            let wish = if is_here { Overview::request(wish) } else { tonic::Request::new(wish) };
-            Ok(tonic::Response::new(Responses::new(inspector(channel).watch(wish).await?)))
+            let request = if is_local { Overview::request(watch_request) } else { tonic::Request::new(watch_request) };
+            Ok(tonic::Response::new(Responses::new(inspect_client(channel).watch(request).await?)))
         };
-        let begun = match whom {
-            Whom::Here(paths) => query(&paths.inspect_socket(), question).await.map(|views| (views, None)),
-            Whom::There(remote) => remote.query(question).await.map(|(views, agent)| (views, Some(agent))),
+        let stream = match source {
+            ViewSource::Local(paths) => query(&paths.inspect_socket(), question).await.map(|views| (views, None)),
+            ViewSource::Remote(remote) => remote.query(question).await.map(|(views, agent)| (views, Some(agent))),
         };
 
-        match begun {
+        match stream {
             Ok((mut views, agent)) => {
                 while let Ok(Some(view)) = views.message().await {
                     let overview = match &agent {
-                        Some(agent) => unverified(agent, view),
+                        Some(agent) => unverified_overview(agent, view),
                         None => Overview::decode(view),
                     };
                     backoff.reset();
@@ -167,7 +182,7 @@ async fn watch(whom: &Whom<'_>, args: &Args, request: QuorumRequest) -> Result<E
                 }
             }
             Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
-            Err(_) => match ask(whom, &request).await {
+            Err(_) => match ask_source(source, &request).await {
                 Ok((overview, agent)) => {
                     if !refresh(overview, agent).await? {
                         return Ok(ExitCode::SUCCESS);

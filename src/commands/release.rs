@@ -1,6 +1,6 @@
 //! `zeta-bft release`
 
-use super::ask::{Target, operator, send_order};
+use super::ask::{Target, operator_client, send_order};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
@@ -18,13 +18,15 @@ pub struct Args {
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let (subject, plan) = super::names::hold_target(paths, args.target.into_wire())?;
+    let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let request = ReleaseRequest { subject: subject.clone(), reason: args.reason };
     let code = match hold::without_member(plan.as_ref(), subject.as_deref()) {
         Some(persona) => hold::release(paths, persona)?,
-        None => send_order(paths, async |channel| operator(channel).release(request).await)?,
+        None => send_order(paths, async |channel| operator_client(channel).release(request).await)?,
     };
-    if let Some(plan) = plan.filter(|_| code == ExitCode::SUCCESS) {
+    if code == ExitCode::SUCCESS
+        && let Some(plan) = plan
+    {
         hold::end_cooldowns(paths, &plan, subject.as_deref());
     }
     Ok(code)

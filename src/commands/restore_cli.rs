@@ -23,12 +23,12 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -> Result<ExitCode, Failure> {
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     if !settings.personas.contains_key(persona) {
         return Err(Failure::new(format!("persona `{persona}` is not configured")));
     }
     // Pass an empty PATH: the saved copy's manifest supplies the real one.
-    let target = Target::new(super::wrap::members(&settings), persona, OsStr::new(""))?;
+    let target = Target::new(super::wrap::rollback_members(&settings), persona, OsStr::new(""))?;
     // With `--dir`, the personas run as the owner of the state directory.
     let uid = if Manager::of(paths) == Manager::Up { rustix::fs::stat(paths.state())?.st_uid } else { target.uid };
     if uid != rustix::process::geteuid().as_raw() {
@@ -42,7 +42,7 @@ pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -
                 .hint(format!("see `zeta-bft explain {persona}`"))
         })?
     } else if *step {
-        // Settings go first and alone, because an update may work once they are restored.
+        // If there are settings to restore, restore only those, because the updated CLI may then work.
         match rollback::restore_settings(&target, Requester::Step)? {
             Some(done) => done,
             None => rollback::restore(&target, Requester::Step)?,

@@ -12,11 +12,11 @@ use zeta_bft_setup::succession::{SuccessionError, sign_next};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
-    command: Command,
+    command: RosterCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+enum RosterCommand {
     /// Sign a new roster from the personas, f and q in node.toml and the current key files.
     ///
     /// The previous roster is kept as roster.EPOCH.
@@ -36,9 +36,10 @@ struct SignArgs {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     // Every daemon's user must be able to read the roster, whatever the shell's umask.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let Command::Sign(args) = args.command;
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let RosterCommand::Sign(args) = args.command;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     let _lock = zeta_bft_change::lock(paths)?;
+
     let file = args.operator_key.unwrap_or_else(|| paths.operator_key());
     let operator = keys::load(&file).map_err(|error| match error {
         KeyFileError::Missing { .. } => Failure::new(error).hint(
@@ -46,17 +47,18 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         ),
         _ => Failure::new(error),
     })?;
-    let made = sign_next(&settings, &operator, args.new_operator).map_err(explained)?;
-    for difference in made.differences() {
+
+    let succession = sign_next(&settings, &operator, args.new_operator).map_err(with_hint)?;
+    for difference in succession.differences() {
         say!("{difference}");
     }
-    say!("kept roster {} as {}", made.before.epoch(), made.kept.display());
-    say!("wrote roster {} to {}", made.after.epoch(), paths.roster().display());
+    say!("kept roster {} as {}", succession.before.epoch(), succession.kept.display());
+    say!("wrote roster {} to {}", succession.after.epoch(), paths.roster().display());
     say!("\nnext: run `zeta-bft apply` to restart the warden and the agents with this roster");
     Ok(ExitCode::SUCCESS)
 }
 
-fn explained(error: SuccessionError) -> Failure {
+fn with_hint(error: SuccessionError) -> Failure {
     let hint = match &error {
         SuccessionError::NotTheOperator { .. } => {
             "pass the right key with `--operator-key FILE`. If it is lost, add `--new-operator`".to_owned()

@@ -21,11 +21,11 @@ pub(super) struct Args {
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<RunbooksCommand>,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+enum RunbooksCommand {
     /// Run a runbook if its precondition holds, and wait until its command has ended.
     ///
     /// The warden then verifies the step, and undoes it if the subject does not recover.
@@ -46,18 +46,19 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         // Check that the warden answers before reading its status file, because a stopped warden leaves a stale file
         // behind.
         let view = ask_view(paths).await.map_err(Silence::into_failure)?;
-        let node = Node { paths, view, status: zeta_bft_published::runbooks::read(paths).unwrap_or_default() };
+        let node =
+            WardenSnapshot { paths, view, status: zeta_bft_published::runbooks::read(paths).unwrap_or_default() };
         match &args.command {
             None => list::print(&node, args.json),
-            Some(Command::Run(order)) => order::give(&node, order, false).await,
-            Some(Command::Undo(order)) => order::give(&node, order, true).await,
+            Some(RunbooksCommand::Run(order)) => order::run_order(&node, order, false).await,
+            Some(RunbooksCommand::Undo(order)) => order::run_order(&node, order, true).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// The warden's state when the command began.
-struct Node<'a> {
+struct WardenSnapshot<'a> {
     paths: &'a Paths,
     view: QuorumView,
     status: Status,

@@ -21,7 +21,8 @@ pub struct Args {
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let store = root_policy::store(paths);
     let program = std::env::current_exe()?;
-    zeta_bft_root::run_step(&store, &program, &args.instance, args.persona_only).map_err(super::hand::failure)?;
+    zeta_bft_root::run_step(&store, &program, &args.instance, args.persona_only)
+        .map_err(super::hand::to_cli_failure)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -24,5 +24,6 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if let Err(error) = root_policy::save(paths) {
         complain!("warning: {error}");
     }
-    daemon::load_committee(paths).map(|_| ExitCode::SUCCESS)
+    daemon::load_committee(paths)?;
+    Ok(ExitCode::SUCCESS)
 }

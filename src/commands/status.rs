@@ -8,7 +8,7 @@ mod since;
 use super::ask::{PATIENCE, block_on, json_line, plain, print};
 use super::error::Failure;
 use super::names;
-use super::overview::{ask_here, exit_code};
+use super::overview::{ask_this_node, exit_code};
 use super::terminal::{Terminal, Tone};
 use std::process::ExitCode;
 use zeta_bft_config::{ConfigError, Settings};
@@ -24,7 +24,7 @@ use zeta_bft_status::problems::{Problem, Severity, slowness};
 use zeta_bft_status::response::{Label, error_text};
 
 /// The exit code when the warden cannot be asked.
-const UNKNOWN: u8 = 3;
+const EXIT_UNKNOWN: u8 = 3;
 
 /// Show what is wrong on this node, since when, and what to do.
 ///
@@ -42,7 +42,7 @@ pub(super) struct Args {
 
 /// The output of `status --json`. Fields may be added, never renamed.
 #[derive(Debug, Default, serde::Serialize)]
-struct Answer {
+struct NodeStatus {
     /// `healthy`, `degraded`, `lost` or `unknown`.
     status: String,
     /// Whether the only problem is that the warden or a persona has just started.
@@ -64,34 +64,45 @@ fn problems_as_json<S: serde::Serializer>(problems: &[Problem], serializer: S) -
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let subject = args.subject.as_deref().map(|typed| names::subject(paths, typed, UNKNOWN)).transpose()?;
-    let (answer, code) = block_on(async { Ok(examine(paths, subject.as_deref()).await) })?;
+    let subject = match &args.subject {
+        Some(typed) => Some(names::resolve_subject(paths, typed, EXIT_UNKNOWN)?),
+        None => None,
+    };
+    let (answer, code) = block_on(async { Ok(collect_status(paths, subject.as_deref()).await) })?;
     print(&if args.json { json_line(&answer)? } else { render(&answer, Terminal::stdout(), clock::unix_ms()) })?;
     Ok(ExitCode::from(code))
 }
 
-async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
+/// Collects the node's status and its exit code. With `subject`, leaves out the problems of other subjects.
+async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8) {
     let everything = QuorumRequest::default();
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.as_ref().ok();
     let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
 
-    let (overview, fleet) = tokio::join!(ask_here(paths, &everything), super::fleet::troubles(paths));
+    let (overview, fleet) = tokio::join!(ask_this_node(paths, &everything), super::fleet::read_troubles(paths));
     let (mut answer, code) = match overview {
-        Ok((overview, None)) => (of_overview(paths, settings, &overview, subject).await, exit_code(&overview.view)),
-        other => (without_warden(paths, &loaded, other.ok().map(|(overview, _)| overview.view)).await, UNKNOWN),
+        Ok((overview, None)) => {
+            (status_from_overview(paths, settings, &overview, subject).await, exit_code(&overview.view))
+        }
+        Ok((overview, Some(_))) => (status_without_warden(paths, &loaded, Some(overview.view)).await, EXIT_UNKNOWN),
+        Err(_) => (status_without_warden(paths, &loaded, None).await, EXIT_UNKNOWN),
     };
 
-    answer.problems.extend(too_slow.filter(|_| code == UNKNOWN));
-    answer.problems.extend(problems::of_held_guests(paths, settings));
+    if code == EXIT_UNKNOWN {
+        answer.problems.extend(too_slow);
+    }
+    answer.problems.extend(problems::guest_holds(paths, settings));
     match fleet {
-        Ok(troubles) => answer.problems.extend(problems::of_fleet(troubles, &answer.problems)),
+        Ok(troubles) => answer.problems.extend(problems::from_fleet_troubles(troubles, &answer.problems)),
         Err(why) => answer.notes.push(why),
     }
 
     if let Some(wanted) = subject {
-        let is_of_another = |problem: &mut Problem| problem.subject.as_deref().is_some_and(|subject| subject != wanted);
-        match answer.problems.extract_if(.., is_of_another).filter(|problem| !problem.is_off()).count() {
+        let has_other_subject =
+            |problem: &mut Problem| problem.subject.as_deref().is_some_and(|subject| subject != wanted);
+        let hidden = answer.problems.extract_if(.., has_other_subject).filter(|problem| !problem.is_off()).count();
+        match hidden {
             0 => {}
             1 => answer.notes.push("1 problem of another subject is not shown; run `zeta-bft status`".to_owned()),
             n => answer.notes.push(format!("{n} problems of other subjects are not shown; run `zeta-bft status`")),
@@ -100,7 +111,13 @@ async fn examine(paths: &Paths, subject: Option<&str>) -> (Answer, u8) {
     (answer, code)
 }
 
-async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Overview, wanted: Option<&str>) -> Answer {
+/// Builds the status from the warden's answer. `wanted` is the subject that the user asked about, if any.
+async fn status_from_overview(
+    paths: &Paths,
+    settings: Option<&Settings>,
+    overview: &Overview,
+    wanted: Option<&str>,
+) -> NodeStatus {
     let view = &overview.view;
     let mut notes = Vec::new();
     if let Some(subject) = view.subjects.iter().find(|subject| Some(subject.name.as_str()) == wanted)
@@ -112,7 +129,7 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
         notes.push(response.summary + &ticks);
     }
 
-    notes.extend(quiet::last_runs(paths, view, wanted));
+    notes.extend(quiet::last_runs_note(paths, view, wanted));
     if view.mode == Mode::Observe {
         notes.push("observe mode: faults are recorded but not repaired".to_owned());
     }
@@ -122,7 +139,7 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
 
     let posts = settings.and_then(|settings| settings.posts.as_ref());
     let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::summary(paths, posts.plan.count)));
-    Answer {
+    NodeStatus {
         status: view.status.to_string(),
         starting: overview.is_starting(),
         node: Some(view.node.clone()),
@@ -135,26 +152,30 @@ async fn of_overview(paths: &Paths, settings: Option<&Settings>, overview: &Over
 }
 
 /// The status when the warden does not answer. `agent_view` is one agent's unverified view, if available.
-async fn without_warden(
+async fn status_without_warden(
     paths: &Paths,
     settings: &Result<Settings, ConfigError>,
     agent_view: Option<QuorumView>,
-) -> Answer {
-    let mut problems = vec![problems::no_warden(paths, settings.as_ref().err()).await];
+) -> NodeStatus {
+    let mut problems = vec![problems::warden_outage(paths, settings.as_ref().err()).await];
     // Report invalid configuration files separately only if the last valid copy was loaded instead. If nothing could be
     // loaded, the `no_warden` problem above already includes the error.
-    problems.extend(zeta_bft_config::problems::fault(paths).filter(|_| settings.is_ok()));
-    problems.extend(agent_view.iter().flat_map(problems::of_agent_view));
-    Answer {
+    if let Some(fault) = zeta_bft_config::problems::fault(paths)
+        && settings.is_ok()
+    {
+        problems.push(fault);
+    }
+    problems.extend(agent_view.iter().flat_map(problems::from_agent_view));
+    NodeStatus {
         status: "unknown".to_owned(),
         node: settings.as_ref().ok().map(|settings| settings.node.to_string()),
         summary: "no report from the warden".to_owned(),
         problems,
-        ..Answer::default()
+        ..NodeStatus::default()
     }
 }
 
-fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
+fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
     let node = answer.node.as_ref().map(|node| format!("{}: ", plain(node))).unwrap_or_default();
     let status = if answer.starting { "starting" } else { &answer.status };
     let mut text = terminal.fit(&format!("{node}{}: {}\n", terminal.word(&plain(status)), answer.summary));
@@ -166,12 +187,16 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
         text += &terminal.fit(&format!("{}\n", plain(&line)));
     }
 
-    for problem in fold::missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_off()) {
+    for problem in fold::merge_missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_off())
+    {
         let tone = if problem.shown_severity() == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
         let since = problem.span().map(|span| span.text(now_ms));
-        let action = Some(problem.attention()).filter(|it| *it != Attention::NotNeeded).map(|it| it.text().to_owned());
+        let action = match problem.attention() {
+            Attention::NotNeeded => None,
+            attention => Some(attention.text().to_owned()),
+        };
         let error = error_text(problem.error.as_deref(), problem.is_error_unread);
         let details = [
             ("Since", &since),
@@ -184,7 +209,9 @@ fn render(answer: &Answer, terminal: Terminal, now_ms: u64) -> String {
             ("Next step", &problem.next_step),
         ];
         for (label, detail) in details {
-            text += &detail.as_ref().map(|detail| terminal.field(label, &plain(detail))).unwrap_or_default();
+            if let Some(detail) = detail {
+                text += &terminal.field(label, &plain(detail));
+            }
         }
     }
 

@@ -17,22 +17,23 @@ use zeta_bft_settings::manual;
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The name or address under which another machine reaches the daemons that listen on `0.0.0.0` or `[::]`.
-    #[arg(long, value_name = "HOST", value_parser = host)]
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
     host: Option<String>,
 }
 
-fn host(text: &str) -> Result<String, &'static str> {
+fn parse_host(text: &str) -> Result<String, &'static str> {
     let host = canonical_host(text).ok_or("give a host name or an IP address, without a port")?;
     Ok(if host.contains(':') { format!("[{host}]") } else { host })
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+    let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
 
     // Under systemd the warden's address comes from its socket unit, not from the configuration.
-    let warden = announced(paths, "warden")
-        .filter(|_| Manager::of(paths) == Manager::Systemd)
-        .unwrap_or(settings.warden_metrics);
+    let warden = match announced(paths, "warden") {
+        Some(address) if Manager::of(paths) == Manager::Systemd => address,
+        _ => settings.warden_metrics,
+    };
     let mut daemons = vec![("warden".to_owned(), warden, json!({ "daemon": "warden" }))];
     for (name, persona) in &settings.personas {
         let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });
@@ -53,14 +54,15 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let mut groups = Vec::new();
     for (daemon, configured, mut labels) in daemons {
         labels["node"] = settings.node.as_str().into();
-        groups
-            .push(json!({ "targets": [target(paths, &daemon, configured, args.host.as_deref())?], "labels": labels }));
+        let address = scrape_address(paths, &daemon, configured, args.host.as_deref())?;
+        groups.push(json!({ "targets": [address], "labels": labels }));
     }
     print(&format!("{:#}\n", Value::from(groups)))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&str>) -> Result<String, Failure> {
+/// Returns the address at which Prometheus reaches `daemon`, given its configured `address` and the value of `--host`.
+fn scrape_address(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&str>) -> Result<String, Failure> {
     if address.port() == 0 {
         // With port 0, the real port comes from the address file that the daemon writes. Ignore the host in that file:
         // a persona can write its wrapper's file, and must not choose which host is scraped.
@@ -70,6 +72,7 @@ fn target(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Option<&st
         })?;
         address.set_port(bound.port());
     }
+
     match host {
         Some(host) if address.ip().is_loopback() => {
             Err(Failure::new(format!("{daemon} listens on {address}, which cannot be reached as {host}"))

@@ -1,6 +1,6 @@
 //! `zeta-bft test-page`
 
-use super::ask::{PATIENCE, Silence, answer, block_on, json_line, plain, print, within};
+use super::ask::{PATIENCE, Silence, block_on, json_line, plain, print, response_body, with_timeout};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -38,14 +38,16 @@ pub struct Args {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let settings = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+    let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     if let Some(fault) = zeta_bft_config::fallback::fault(paths) {
         complain!("warning: {fault}. {}", fault.next_step());
     }
 
     let page = &settings.page;
-    let digest = args.digest.then(|| digest_text(&settings)).transpose()?;
-    if let Some(text) = digest.as_ref().filter(|_| !args.json) {
+    let digest = if args.digest { Some(digest_text(&settings)?) } else { None };
+    if !args.json
+        && let Some(text) = &digest
+    {
         print(&format!("{text}\n\n"))?;
     }
 
@@ -70,10 +72,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("no page destination is configured").hint(hint));
     }
 
-    let limit =
-        page.command.as_ref().map_or(Duration::ZERO, |command| command.limit).max(page.http_limit) + START_LIMIT;
+    let command_limit = page.command.as_ref().map_or(Duration::ZERO, |command| command.limit);
+    let limit = command_limit.max(page.http_limit) + START_LIMIT;
     let results = block_on(async {
-        within(limit, ask(paths, args.digest)).await.map_err(|silence| match &silence {
+        with_timeout(limit, request_test_page(paths, args.digest)).await.map_err(|silence| match &silence {
             Silence::Refused(status) if status.code() == tonic::Code::Unimplemented => {
                 Failure::new("the running warden is too old for this test").hint("restart it").code(3)
             }
@@ -85,7 +87,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         None => format!("{}: delivered\n", result.destination),
         Some(error) => format!("{}: failed: {}\n", result.destination, plain(error)),
     };
-    print(&if args.json {
+    let output = if args.json {
         let mut json = serde_json::json!({ "results": results });
         if let Some(text) = digest {
             json["digest"] = text.into();
@@ -93,7 +95,9 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         json_line(&json)?
     } else {
         results.iter().map(line).collect()
-    })?;
+    };
+    print(&output)?;
+
     let delivered = !results.is_empty() && results.iter().all(|result| result.delivered);
     Ok(if delivered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -103,9 +107,9 @@ fn digest_text(settings: &Settings) -> Result<String, Failure> {
     block_on(async { Ok(Digest::collect(settings, from_ms, PATIENCE).await.text(|_| true)) })
 }
 
-async fn ask(paths: &Paths, is_digest: bool) -> Result<Vec<PageResult>, Silence> {
+async fn request_test_page(paths: &Paths, is_digest: bool) -> Result<Vec<PageResult>, Silence> {
     let mut client = PageServiceClient::new(connect_with(&paths.operator_socket(), KEEP_ALIVE).await?.channel);
     let request = TestPageRequest {};
     let response = if is_digest { client.test_digest(request).await } else { client.test(request).await };
-    Ok(answer(response)?.results)
+    Ok(response_body(response)?.results)
 }

@@ -33,7 +33,8 @@ pub struct Args {
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let verbosity = if args.verbose || std::env::var_os("RUST_LOG").is_some_and(|filter| !filter.is_empty()) {
+    let has_log_filter = std::env::var_os("RUST_LOG").is_some_and(|filter| !filter.is_empty());
+    let verbosity = if args.verbose || has_log_filter {
         Verbosity::Full
     } else {
         brief_log::select("up");
@@ -50,7 +51,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let options = Options { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
 
     super::ask::block_on(async {
-        let mut directory = directory::take(&paths, &options).await.map_err(explained)?;
+        let mut directory = directory::take(&paths, &options).await.map_err(with_hint)?;
         directory.paths = with_fallback(paths.clone());
         // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and
@@ -58,14 +59,14 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let _ = fallback::save(&paths);
 
         tokio::select! {
-            ended = up::run(directory, &dir, verbosity, |line| say!("{line}")) => ended.map_err(explained),
+            ended = up::run(directory, &dir, verbosity, |line| say!("{line}")) => ended.map_err(with_hint),
             never = keep_saving(paths, |_| false, fallback::save_when_settled) => match never {},
         }
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn explained(error: UpError) -> Failure {
+fn with_hint(error: UpError) -> Failure {
     let hint = match &error {
         UpError::InUse { .. } => "stop the other `up`, or choose another --dir",
         UpError::StillServed { .. } => "stop that process, or choose another --dir",

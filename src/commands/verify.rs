@@ -8,8 +8,8 @@ mod sequence;
 
 use super::ask::{plain, print};
 use crate::commands::error::Failure;
-use checker::Checker;
-use inputs::Inputs;
+use checker::StatementChecker;
+use inputs::InputFiles;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use zeta_bft_core::protocol::roster::Roster;
@@ -44,27 +44,35 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let roster = read_roster(&path).map_err(|failure| {
         failure.hint(plain(&format!("{} must be a signed roster; pass another with --roster", path.display())))
     })?;
+
     let mut written = Ok(());
     let mut output = |line: String| {
         if written.is_ok() {
             written = print(&(line + "\n"));
         }
     };
-    let mut checker = Checker::new(roster, &mut output);
+    let mut checker = StatementChecker::new(roster, &mut output);
     checker.trust_ancestors(|epoch, _| read_roster(&path.with_file_name(format!("roster.{epoch}"))).ok());
-    let mut inputs = Inputs::default();
-    args.files.iter().for_each(|path| inputs.add_path(&mut checker, path));
+
+    let mut inputs = InputFiles::default();
+    for file in &args.files {
+        inputs.add_path(&mut checker, file);
+    }
     inputs.verify(&mut checker);
+
     let code = exit_code(checker.faults, checker.empty);
-    written.map(|()| ExitCode::from(code))
+    written?;
+    Ok(ExitCode::from(code))
 }
 
+/// The result of [`inspect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// One line per check.
     pub lines: Vec<String>,
     /// Number of lines that report a failed check.
     pub faults: usize,
+    /// Number of files that are empty.
     pub empty: usize,
 }
 
@@ -80,9 +88,11 @@ impl Report {
 pub fn inspect(roster: Roster, files: &[(&str, &[u8])]) -> Report {
     let mut lines = Vec::new();
     let mut output = |line| lines.push(line);
-    let mut checker = Checker::new(roster, &mut output);
-    let mut inputs = Inputs::default();
-    files.iter().for_each(|(name, bytes)| inputs.add_bytes((*name).to_owned(), bytes.to_vec()));
+    let mut checker = StatementChecker::new(roster, &mut output);
+    let mut inputs = InputFiles::default();
+    for (name, bytes) in files {
+        inputs.add_bytes((*name).to_owned(), bytes.to_vec());
+    }
     inputs.verify(&mut checker);
     Report { faults: checker.faults, empty: checker.empty, lines }
 }

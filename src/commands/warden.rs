@@ -40,17 +40,17 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
     loaded::publish(paths, &Daemon::Warden);
 
-    let (mut settings, roster) = load(paths).inspect_err(|_| {
+    let (mut settings, roster) = load_settings_and_roster(paths).inspect_err(|_| {
         // Do not publish the parser's error: it could quote a line with a secret URL.
         let line = "cannot load the configuration or the roster; run `zeta-bft check-config`".to_owned();
         LastError { fault: Fault::Other, line }.publish(paths);
     })?;
-    let mode_changed = follow_mode(&mut settings);
+    let mode_changed = follow_written_mode(&mut settings);
     let key = daemon::load_key(paths, paths.warden_key()).inspect_err(|error| {
         let is_lost = !matches!(error, KeyFileError::Exposed { .. } | KeyFileError::Io { .. });
         LastError { fault: if is_lost { Fault::Key } else { Fault::Other }, line: error.to_string() }.publish(paths);
     })?;
-    let journal = OpenJournal::open(paths, &key).map_err(|error| published(paths, error))?;
+    let journal = OpenJournal::open(paths, &key).map_err(|error| publish_failure(paths, error))?;
     LastError::clear(paths);
 
     daemon::block_on(args.parent, |shutdown| async move {
@@ -89,7 +89,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 tracing::info!("{end}");
                 Ok(())
             }
-            ended => ended.map_err(|error| published(paths, error)),
+            ended => ended.map_err(|error| publish_failure(paths, error)),
         }
     })?;
     Ok(ExitCode::SUCCESS)
@@ -97,21 +97,21 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 
 /// Loads the configuration and the roster. Under systemd, the warden starts even if their personas conflict, because only
 /// it can page about that. No agent starts then, so no repair gets a vote.
-fn load(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
+fn load_settings_and_roster(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
     if Manager::of(paths) == Manager::Up {
         return daemon::load_committee(paths);
     }
 
-    let settings = config::load(paths).map_err(super::misconfigured)?;
+    let settings = config::load(paths).map_err(super::config_failure)?;
     let roster = config::roster::load(&paths.roster(), &Proto)?;
-    config::roster::check_place(&roster, &settings).map_err(super::misconfigured)?;
+    config::roster::check_place(&roster, &settings).map_err(super::config_failure)?;
     Ok((settings, roster))
 }
 
-/// If the configuration files are invalid, `settings` come from the last valid copy. The operator must still be able to
-/// stop repairs, so this switches `settings` to observe mode if the invalid files say `mode = "observe"`. The returned
-/// future completes when a later edit suspends or resumes repairs. The warden must then restart.
-fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
+/// Switches `settings` to observe mode if the configuration files are invalid but say `mode = "observe"`. `settings`
+/// then come from the last valid copy, and the operator must still be able to stop repairs. The returned future
+/// completes when a later edit suspends or resumes repairs. The warden must then restart.
+fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     let paths = settings.paths.clone();
     let acts = settings.policy.mode == Mode::Act;
     let is_suspended = acts && fallback::forbids_repairs(&paths);
@@ -119,10 +119,11 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
         Arc::make_mut(&mut settings.policy).mode = Mode::Observe;
     }
 
-    let has_changed = move |paths: &Paths| match (is_suspended, fallback::forbids_repairs(paths)) {
-        (false, forbidden) => forbidden,
-        (true, _) => {
+    let has_changed = move |paths: &Paths| {
+        if is_suspended {
             fallback::fault(paths).is_none() && config::load(paths).is_ok_and(|now| now.policy.mode == Mode::Act)
+        } else {
+            fallback::forbids_repairs(paths)
         }
     };
     async move {
@@ -142,12 +143,12 @@ fn follow_mode(settings: &mut Settings) -> impl Future<Output = ()> + use<> {
     }
 }
 
-/// Leaves the error for `status` and for the page about a warden that stays down.
-fn published(paths: &Paths, error: WardenError) -> Failure {
+/// Saves `error` for `status` and for the page about a warden that stays down, and converts it to a failure.
+fn publish_failure(paths: &Paths, error: WardenError) -> Failure {
     let fault = match error {
         WardenError::Journal(JournalError::Missing { .. }) => Fault::JournalMissing,
-        // The file belongs to the other warden.
-        WardenError::Journal(JournalError::InUse { .. }) => return explained(error),
+        // Do not save this error, because the file of the last error belongs to the warden that is running.
+        WardenError::Journal(JournalError::InUse { .. }) => return with_hint(error),
         WardenError::NotTheRosters { .. } => Fault::Key,
         _ => Fault::Other,
     };
@@ -157,10 +158,10 @@ fn published(paths: &Paths, error: WardenError) -> Failure {
     if fault == Fault::JournalMissing && Manager::of(paths) == Manager::Systemd {
         return Failure::new(error).hint(journal::replace_step(paths));
     }
-    explained(error)
+    with_hint(error)
 }
 
-fn explained(error: WardenError) -> Failure {
+fn with_hint(error: WardenError) -> Failure {
     let hint = match &error {
         WardenError::Journal(JournalError::Missing { .. }) => "run `zeta-bft init` on a new node",
         WardenError::Journal(JournalError::InUse { .. }) => "stop the other warden, or give this one its own --dir",

@@ -22,8 +22,9 @@ use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::{self as wrapper, Ending, WrapperConfig, WrapperError};
 
 /// How long to wait at exit for the remaining output to be written.
-pub(super) const LAST_LINES: Duration = Duration::from_millis(500);
+pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 
+/// Collects the lines about one subject for the brief on the node that a persona's tick receives.
 pub(super) const BRIEF_EVIDENCE: Evidence = |paths, view, subject, limit| {
     Box::pin(async move {
         let problems = client::within(limit, client::overview(&paths)).await.unwrap_or_default().problems;
@@ -51,14 +52,16 @@ pub struct Args {
 }
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
-    let (settings, mode_at_start) = load(paths, &args.persona)?;
+    let (settings, mode_at_start) = load_wrapper_settings(paths, &args.persona)?;
     loaded::publish_wrapper(paths, &args.persona, &settings);
     let WrapperSettings { mut persona, users, agent_uid, mut posts, ping, broken_ticks, has_custom_repair, rollback } =
         settings;
     let (relay, written) = Relay::start()?;
-    log_through(relay.clone());
+    log_through_relay(relay.clone());
 
-    if let Some(posts) = posts.as_mut().filter(|_| !args.command.is_empty()) {
+    if !args.command.is_empty()
+        && let Some(posts) = &mut posts
+    {
         posts.presets.remove(args.persona.as_str());
     }
     let mut keeper = Keeper::default();
@@ -80,6 +83,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         persona.work.ends_with_prompt = false;
         persona.work.reporting = Reporting::default();
     }
+
     let own_uid = rustix::process::geteuid().as_raw();
     let config = WrapperConfig {
         persona: args.persona,
@@ -103,26 +107,27 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     {
         tracing::warn!(%error, "cannot detach from the terminal; a tick that prompts there will hang until tick_limit");
     }
-    let running = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
-    let result = daemon::block_on(args.parent, |shutdown| async move {
-        let result = wrapper::run(config, keeper, running, shutdown).await;
+
+    let tick_output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
+    daemon::block_on(args.parent, |shutdown| async move {
+        let result = wrapper::run(config, keeper, tick_output, shutdown).await;
         relay.close().await;
-        written.wait(LAST_LINES).await;
-        match result.map_err(explained)? {
+        written.wait(FLUSH_LIMIT).await;
+        match result.map_err(with_hint)? {
             Ending::Stopped => Ok(()),
             Ending::NeedsRestart(directory) => {
                 let reason = format!("systemd could not create a private {directory} when this wrapper started");
                 Err(Failure::new(format!("{reason}; exiting to be restarted")).code(RESTART_STATUS))
             }
         }
-    });
-    result.map(|()| ExitCode::SUCCESS)
+    })?;
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Returns no other setting, because `apply` restarts a wrapper only if its [`WrapperSettings`] change. The wrapper asks
-/// for the mode again whenever that decides whether a tick runs.
-fn load(paths: &Paths, persona: &PersonaId) -> Result<(WrapperSettings, Mode), Failure> {
-    let node = zeta_bft_config::load(paths).map_err(super::misconfigured)?;
+/// Loads the wrapper's settings and the current mode. It returns no other setting, because `apply` restarts a wrapper
+/// only if its [`WrapperSettings`] change. The wrapper reads the mode again whenever that decides whether a tick runs.
+fn load_wrapper_settings(paths: &Paths, persona: &PersonaId) -> Result<(WrapperSettings, Mode), Failure> {
+    let node = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     let known: Vec<_> = node.personas.keys().map(PersonaId::as_str).collect();
     let settings = WrapperSettings::of(&node, persona).ok_or_else(|| {
         Failure::new(format!("persona `{persona}` is not configured"))
@@ -139,11 +144,11 @@ fn read_mode(paths: &Paths) -> Option<Mode> {
     Some(zeta_bft_config::load(paths).ok()?.policy.mode)
 }
 
-pub(super) fn members(settings: &Settings) -> Members<'_> {
+pub(super) fn rollback_members(settings: &Settings) -> Members<'_> {
     Members { paths: &settings.paths, personas: footprints(settings) }
 }
 
-fn explained(error: WrapperError) -> Failure {
+fn with_hint(error: WrapperError) -> Failure {
     match error {
         WrapperError::Socket(_) => {
             Failure::new(error).hint("is another wrapper of this persona running? `zeta-bft quorum` shows its pid")
@@ -153,6 +158,6 @@ fn explained(error: WrapperError) -> Failure {
 }
 
 /// Sends log events through the relay, so that a stalled log reader cannot make this process look hung.
-pub(super) fn log_through(relay: Relay) {
+pub(super) fn log_through_relay(relay: Relay) {
     daemon::start_log_to(move || relay.clone(), false);
 }

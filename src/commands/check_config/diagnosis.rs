@@ -5,6 +5,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_diagnosis::settings::{DiagnosisSettings, Skipped};
 use zeta_bft_harness::question::runs_without_tools;
 
+/// Describes when `[diagnosis]` sends evidence, and which personas it asks or skips.
 pub(super) fn overview(node: &Settings, diagnosis: &DiagnosisSettings) -> String {
     let mut lines = vec![
         "diagnosis: when a fault pages, its masked logs, configuration and host facts go to two of these vendors"

@@ -15,15 +15,15 @@ use zeta_bft_runbooks::settings::RunbookSettings;
 const PERSONA_HINT: &str = "; for a persona's own files, set user = \"persona\"";
 
 /// Why a step will not, or may not, work.
-pub(super) enum Problem {
+pub(super) enum StepProblem {
     /// The step will be refused until the operator fixes it.
     Error(String),
     /// The step needs files that may be installed later, or that this process cannot see.
     Warning(String),
 }
 
-impl Problem {
-    fn about(self, step: &str) -> Self {
+impl StepProblem {
+    fn with_step_name(self, step: &str) -> Self {
         match self {
             Self::Error(why) => Self::Error(format!("{step} would be refused: {why}")),
             Self::Warning(why) => Self::Warning(format!("{step}: {why}")),
@@ -31,15 +31,15 @@ impl Problem {
     }
 }
 
-pub(super) fn check(settings: &Settings) -> Vec<Problem> {
+pub(super) fn find_problems(settings: &Settings) -> Vec<StepProblem> {
     let problems = steps_with_units(&settings.policy).filter_map(|(name, number, rung)| {
         let problem = check_step(settings, settings.policy.subject(name)?, &rung.action, PERSONA_HINT).err()?;
-        Some(problem.about(&format!("rung {number} of {name}")))
+        Some(problem.with_step_name(&format!("rung {number} of {name}")))
     });
     problems.chain(settings.runbooks.iter().flat_map(|runbook| check_runbook(settings, runbook))).collect()
 }
 
-fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
+fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<StepProblem> {
     let RunbookSettings { runbook, check, run, as_persona, .. } = entry;
 
     let problems = [("check", check), ("run", run), ("undo", &runbook.undo)].into_iter().filter_map(|(key, argv)| {
@@ -53,12 +53,16 @@ fn check_runbook(settings: &Settings, entry: &RunbookSettings) -> Vec<Problem> {
         };
         let hint = if key == "check" { "" } else { PERSONA_HINT };
         let problem = check_step(settings, settings.policy.subject(&runbook.subject)?, &action, hint).err()?;
-        Some(problem.about(&format!("`{key}` of runbook {}", runbook.name)))
+        Some(problem.with_step_name(&format!("`{key}` of runbook {}", runbook.name)))
     });
+
     let is_sandboxed = !entry.check_as_root && settings.paths.dir().is_none();
-    let hidden = check.iter().find(|word| is_sandboxed && is_hidden_from_agents(Path::new(word))).map(|path| {
+    let hidden_path = check.iter().find(|word| is_sandboxed && is_hidden_from_agents(Path::new(word)));
+    let hidden = hidden_path.map(|path| {
         let name = &runbook.name;
-        Problem::Warning(format!("`check` of runbook {name}: the agents cannot see {path}; set check_as_root = true"))
+        StepProblem::Warning(format!(
+            "`check` of runbook {name}: the agents cannot see {path}; set check_as_root = true"
+        ))
     });
     problems.chain(hidden).collect()
 }
@@ -72,21 +76,27 @@ fn is_hidden_from_agents(path: &Path) -> bool {
 
 /// Checks that one step could run. If the subject belongs to a persona and the step's command is unsafe to run as root,
 /// appends `hint` to the error.
-fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hint: &str) -> Result<(), Problem> {
+fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hint: &str) -> Result<(), StepProblem> {
     let dir = settings.paths.dir();
     if let Some((step, id)) = PersonaStep::of(action).zip(subject.kind.persona()) {
-        let login = dir.is_none().then(|| persona::login(subject.uid)).transpose();
-        let login = login.map_err(|error| Problem::Error(error.to_string()))?;
+        let login = if dir.is_none() {
+            Some(persona::login(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
+        } else {
+            None
+        };
         return match step {
             PersonaStep::Run { program, .. } => {
-                check_executable(program, login.map(|login| (login.uid, login.gid))).map_err(Problem::Warning)
+                check_executable(program, login.map(|login| (login.uid, login.gid))).map_err(StepProblem::Warning)
             }
             PersonaStep::Rollback if is_nix_build() => Ok(()),
             PersonaStep::Rollback => {
-                let path = login.map(|login| login.search_path()).or_else(|| std::env::var_os("PATH"));
-                Target::new(crate::commands::wrap::members(settings), id, &path.unwrap_or_default())
+                let path = match login {
+                    Some(login) => login.search_path(),
+                    None => std::env::var_os("PATH").unwrap_or_default(),
+                };
+                Target::new(crate::commands::wrap::rollback_members(settings), id, &path)
                     .and_then(|target| rollback::check(&target))
-                    .map_err(|error| Problem::Warning(format!("no copy can be saved for rollback: {error}")))
+                    .map_err(|error| StepProblem::Warning(format!("no copy can be saved for rollback: {error}")))
             }
         };
     }
@@ -95,21 +105,20 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
         Action::Run { argv, .. } => {
             let is_hidden = std::fs::metadata(&argv[0]).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
             if dir.is_some() || is_hidden {
-                return check_executable(&argv[0], None).map_err(Problem::Warning);
+                return check_executable(&argv[0], None).map_err(StepProblem::Warning);
             }
 
             check_argv(&Node::this(), argv).map_err(|error| {
                 let hint = if subject.vendor.is_some() { hint } else { "" };
-                Problem::Error(format!("{error}{hint}"))
+                StepProblem::Error(format!("{error}{hint}"))
             })?;
-            check_executable(&argv[0], None).map_err(Problem::Error)
+            check_executable(&argv[0], None).map_err(StepProblem::Error)
         }
         Action::MoveAside { path } | Action::CopyAside { path } => {
             let mut above = Path::new(path).ancestors().skip(1).take_while(|above| Some(*above) != dir);
-            above.find(|above| above.is_symlink()).map_or(Ok(()), |link| {
-                let link = link.display();
-                Err(Problem::Warning(format!("{link} is a symbolic link, which this step refuses; use a bind mount")))
-            })
+            let Some(link) = above.find(|above| above.is_symlink()) else { return Ok(()) };
+            let link = link.display();
+            Err(StepProblem::Warning(format!("{link} is a symbolic link, which this step refuses; use a bind mount")))
         }
         // Only a persona has these steps, so they were checked above.
         Action::RunAsPersona { .. } | Action::Rollback { .. } => Ok(()),

@@ -10,8 +10,8 @@ use zeta_bft_host::files;
 use zeta_bft_published::opinion::{MAX_EVIDENCE, Reply};
 use zeta_bft_settings::toml_source::{self, Source};
 
-const EVIDENCE: &str = "txt";
-const LABEL: &str = "toml";
+const EVIDENCE_EXTENSION: &str = "txt";
+const LABEL_EXTENSION: &str = "toml";
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CaseError {
@@ -26,7 +26,7 @@ pub(super) enum CaseError {
 }
 
 #[derive(Debug)]
-pub(super) struct Case {
+pub(super) struct ScoringCase {
     pub(super) name: String,
     pub(super) evidence: String,
     /// The true cause, for the reader of the results.
@@ -37,7 +37,7 @@ pub(super) struct Case {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Label {
+struct CaseLabel {
     cause: String,
     must_match: Vec<String>,
     #[serde(default)]
@@ -56,46 +56,50 @@ closed_set!(
     }
 );
 
-/// Reads all cases in `directory`, ordered by name. Half a case is an error, because skipping it would change the score.
-pub(super) fn read(directory: &Path) -> Result<Vec<Case>, CaseError> {
+/// Reads all cases in `directory`, ordered by name. A case that lacks one of its two files is an error, because
+/// skipping it would change the score.
+pub(super) fn read_all(directory: &Path) -> Result<Vec<ScoringCase>, CaseError> {
     let unreadable = |error| CaseError::Unreadable(directory.to_owned(), error);
     let mut labels = BTreeSet::new();
     for entry in directory.read_dir().map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         let path = entry.path();
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        if !is_hidden && path.extension().is_some_and(|extension| extension == EVIDENCE || extension == LABEL) {
-            labels.insert(path.with_extension(LABEL));
+        if !is_hidden
+            && path.extension().is_some_and(|extension| extension == EVIDENCE_EXTENSION || extension == LABEL_EXTENSION)
+        {
+            labels.insert(path.with_extension(LABEL_EXTENSION));
         }
     }
 
     if labels.is_empty() {
         return Err(CaseError::NoCases(directory.to_owned()));
     }
-    labels.iter().map(|label| Case::read(label)).collect()
+    labels.iter().map(|label| ScoringCase::read(label)).collect()
 }
 
-impl Case {
+impl ScoringCase {
     fn read(file: &Path) -> Result<Self, CaseError> {
         let source = Source { name: file.display().to_string(), text: read_text(file)? };
-        let label: Label = toml::from_str(&source.text)
+        let label: CaseLabel = toml::from_str(&source.text)
             .map_err(|error| CaseError::Syntax(toml_source::one_line(&toml_source::from_toml(&source, &error))))?;
         if label.must_match.is_empty() {
-            return Err(invalid(file, "`must_match` is empty, so every answer would be correct"));
+            return Err(invalid_file(file, "`must_match` is empty, so every answer would be correct"));
         }
 
-        let compile =
-            |patterns: &[String]| patterns.iter().map(|text| pattern(file, text)).collect::<Result<Vec<_>, _>>();
+        let compile = |patterns: &[String]| {
+            patterns.iter().map(|text| compile_pattern(file, text)).collect::<Result<Vec<_>, _>>()
+        };
         Ok(Self {
             name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
-            evidence: read_text(&file.with_extension(EVIDENCE))?,
+            evidence: read_text(&file.with_extension(EVIDENCE_EXTENSION))?,
             cause: label.cause,
             must_match: compile(&label.must_match)?,
             must_not_match: compile(&label.must_not_match)?,
         })
     }
 
-    /// Judges only the answer's cause, so that quoting the right line is not enough.
+    /// Grades a model's reply. Only the cause that it states is matched, so quoting the right line is not enough.
     pub(super) fn grade(&self, reply: &Reply) -> Grade {
         match reply {
             Reply::Diagnosed(diagnosis) => {
@@ -110,18 +114,21 @@ impl Case {
     }
 }
 
-fn pattern(file: &Path, text: &str) -> Result<Regex, CaseError> {
+fn compile_pattern(file: &Path, text: &str) -> Result<Regex, CaseError> {
     // In a TOML string with double quotes, `\b` is a backspace.
     if text.contains(char::is_control) {
-        return Err(invalid(file, &format!("the pattern {text:?} has a control character; put it in single quotes")));
+        return Err(invalid_file(
+            file,
+            &format!("the pattern {text:?} has a control character; put it in single quotes"),
+        ));
     }
 
     match RegexBuilder::new(text).case_insensitive(true).build() {
         Ok(regex) if regex.is_match("") => {
-            Err(invalid(file, &format!("the pattern {text:?} matches even an empty answer")))
+            Err(invalid_file(file, &format!("the pattern {text:?} matches even an empty answer")))
         }
         Ok(regex) => Ok(regex),
-        Err(error) => Err(invalid(file, &error.to_string())),
+        Err(error) => Err(invalid_file(file, &error.to_string())),
     }
 }
 
@@ -131,14 +138,14 @@ fn read_text(file: &Path) -> Result<String, CaseError> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
 
     if text.contains('\0') {
-        return Err(invalid(file, "it has NUL bytes; save it as UTF-8 text"));
+        return Err(invalid_file(file, "it has NUL bytes; save it as UTF-8 text"));
     }
     if text.trim().is_empty() {
-        return Err(invalid(file, "it is empty"));
+        return Err(invalid_file(file, "it is empty"));
     }
     Ok(text)
 }
 
-fn invalid(file: &Path, why: &str) -> CaseError {
+fn invalid_file(file: &Path, why: &str) -> CaseError {
     CaseError::Invalid { file: file.to_owned(), why: why.to_owned() }
 }

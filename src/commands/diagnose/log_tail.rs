@@ -5,6 +5,7 @@ use std::io::{self, Read};
 
 const KEPT_BYTES: usize = 8 * 1024 * 1024;
 
+/// A reader that keeps the last [`KEPT_BYTES`] that pass through it.
 pub(super) struct LogTail<R> {
     input: R,
     kept: VecDeque<u8>,
@@ -17,7 +18,7 @@ impl<R> LogTail<R> {
     }
 
     /// The input, for reading it without keeping its end.
-    pub(super) fn input(&mut self) -> &mut R {
+    pub(super) fn input_mut(&mut self) -> &mut R {
         &mut self.input
     }
 

@@ -11,45 +11,45 @@ use zeta_bft_published::opinion::{Opinion, Reply};
 use zeta_bft_wrapper::Model;
 
 /// How many models should answer if the user names none.
-const OPINIONS: usize = 2;
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+const DEFAULT_OPINIONS: usize = 2;
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, clap::Args)]
 #[group(id = "models")]
-pub(super) struct Selection {
+pub(super) struct ModelSelection {
     /// Ask this CLI, from PATH.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = preset())]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = cli_parser())]
     cli: Vec<Harness>,
     /// The model that the CLI should use. Default: the CLI's own.
     #[arg(long, requires = "cli")]
     model: Option<String>,
     /// How long one answer may take. Default: 2m.
-    #[arg(long, value_name = "DURATION", value_parser = time_limit)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_time_limit)]
     time_limit: Option<Duration>,
     /// Ask this command. It reads the file that `ZETA_BFT_QUESTION` names, and prints its answer.
     #[arg(last = true, conflicts_with_all = ["cli", "model"])]
     command: Vec<String>,
 }
 
-fn preset() -> impl TypedValueParser<Value = Harness> {
+fn cli_parser() -> impl TypedValueParser<Value = Harness> {
     let names = PossibleValuesParser::new(Harness::ALL.iter().map(|cli| cli.name()));
     names.try_map(|name| Harness::from_name(&name).ok_or("no such preset"))
 }
 
-fn time_limit(text: &str) -> Result<Duration, String> {
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
     let limit = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if limit.as_secs() == 0 { Err("it must be at least 1s".to_owned()) } else { Ok(limit) }
 }
 
-impl Selection {
+impl ModelSelection {
     pub(super) fn time_limit(&self) -> Duration {
-        self.time_limit.unwrap_or(TIME_LIMIT)
+        self.time_limit.unwrap_or(DEFAULT_TIME_LIMIT)
     }
 
     /// The models that the user has named, if any.
-    pub(super) fn named(&self) -> Result<Vec<Model>, Failure> {
+    pub(super) fn named_models(&self) -> Result<Vec<Model>, Failure> {
         if !self.command.is_empty() {
-            return Ok(vec![installed(self.command.clone())?]);
+            return Ok(vec![installed_model(self.command.clone())?]);
         }
         if self.model.is_some() && self.cli.len() > 1 {
             return Err(Failure::new("--model applies to one CLI, but --cli names several"));
@@ -57,14 +57,15 @@ impl Selection {
 
         let model = self.model.as_ref().map(|model| format!("--model={model}"));
         let clis = Harness::ALL.iter().filter(|cli| self.cli.contains(cli));
-        clis.map(|cli| installed([cli.program().to_owned()].into_iter().chain(model.clone()).collect())).collect()
+        clis.map(|cli| installed_model([cli.program().to_owned()].into_iter().chain(model.clone()).collect())).collect()
     }
 
     /// Asks the named models, or else two CLIs from `PATH`. If one of those cannot answer, the next takes its place.
     pub(super) fn ask(&self, subject: &'static str, evidence: &str) -> Result<Vec<Opinion>, Failure> {
-        let named = self.named()?;
-        let mut missing = if named.is_empty() { OPINIONS } else { named.len() };
-        let mut models = if named.is_empty() { on_path()? } else { named }.into_iter();
+        let named = self.named_models()?;
+        let mut missing = if named.is_empty() { DEFAULT_OPINIONS } else { named.len() };
+        let candidates = if named.is_empty() { models_on_path()? } else { named };
+        let mut models = candidates.into_iter();
 
         let limit = self.time_limit();
         let start = |model: Model| {
@@ -89,9 +90,10 @@ impl Selection {
     }
 }
 
-fn installed(mut command: Vec<String>) -> Result<Model, Failure> {
+/// Returns the model that `command` runs. Fails if its program is not installed.
+fn installed_model(mut command: Vec<String>) -> Result<Model, Failure> {
     if let Some(program) = command.first_mut() {
-        // A vendor's CLI starts in another directory.
+        // Make a relative path absolute, because a vendor's CLI is started in another directory.
         if program.contains('/') {
             *program = std::path::absolute(&program)?.display().to_string();
         }
@@ -102,10 +104,12 @@ fn installed(mut command: Vec<String>) -> Result<Model, Failure> {
     Ok(Model::local(command))
 }
 
-fn on_path() -> Result<Vec<Model>, Failure> {
+/// Finds the vendors' CLIs on `PATH` that can run without tools. Fails if there is none.
+fn models_on_path() -> Result<Vec<Model>, Failure> {
     let programs: Vec<_> =
         Harness::ALL.iter().filter(|cli| runs_without_tools(**cli)).map(|cli| cli.program()).collect();
-    let found: Vec<_> = programs.iter().filter_map(|program| installed(vec![(*program).to_owned()]).ok()).collect();
+    let found: Vec<_> =
+        programs.iter().filter_map(|program| installed_model(vec![(*program).to_owned()]).ok()).collect();
     if found.is_empty() {
         return Err(Failure::new(format!("no model to ask: none of {} is on PATH", programs.join(", "))).hint(
             "run zeta-bft as the user who is logged in to the CLI, and use sudo only for journalctl. kiro and agy keep their \

@@ -10,32 +10,36 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
 
 /// One agent's verdict or check.
-struct Said {
+struct AgentReport {
     agent: String,
     age_ms: u64,
     lines: Vec<String>,
 }
 
-/// With `is_verbose`, each agent has its own line, with its vendor.
-pub(super) fn verdicts(subject: &SubjectView, is_verbose: bool) -> Vec<String> {
-    let said = |it: &VerdictView| Said {
-        agent: if is_verbose { format!("{} ({})", it.persona, it.vendor) } else { it.persona.clone() },
-        age_ms: it.age_ms,
-        lines: vec![verdict_line(subject, it)],
+/// Describes the agents' verdicts on `subject`. With `is_verbose`, each agent has its own line, with its vendor.
+pub(super) fn merged_verdict_lines(subject: &SubjectView, is_verbose: bool) -> Vec<String> {
+    let to_report = |verdict: &VerdictView| AgentReport {
+        agent: if is_verbose { format!("{} ({})", verdict.persona, verdict.vendor) } else { verdict.persona.clone() },
+        age_ms: verdict.age_ms,
+        lines: vec![verdict_line(subject, verdict)],
     };
-    merge(subject.verdicts.iter().map(said), is_verbose)
+    merge_reports(subject.verdicts.iter().map(to_report), is_verbose)
 }
 
-/// The results of a service's probe, or of the checks of k3s.
-pub(super) fn checks(samples: &[LookView], is_verbose: bool) -> Vec<String> {
-    let said =
-        |sample: &LookView| Said { agent: sample.persona.clone(), age_ms: sample.age_ms, lines: check_lines(sample) };
-    merge(samples.iter().map(said), is_verbose)
+/// Describes the agents' results of a service's probe, or of the checks of k3s.
+pub(super) fn merged_check_lines(samples: &[LookView], is_verbose: bool) -> Vec<String> {
+    let to_report = |sample: &LookView| AgentReport {
+        agent: sample.persona.clone(),
+        age_ms: sample.age_ms,
+        lines: check_lines(sample),
+    };
+    merge_reports(samples.iter().map(to_report), is_verbose)
 }
 
-/// A merged report has the age of its oldest part.
-fn merge(reports: impl Iterator<Item = Said>, is_verbose: bool) -> Vec<String> {
-    let mut merged: Vec<Said> = Vec::new();
+/// Formats the reports, and merges those with the same text unless `is_verbose`. A merged report has the age of its
+/// oldest part.
+fn merge_reports(reports: impl Iterator<Item = AgentReport>, is_verbose: bool) -> Vec<String> {
+    let mut merged: Vec<AgentReport> = Vec::new();
     for report in reports {
         match merged.iter_mut().find(|other| !is_verbose && other.lines == report.lines) {
             Some(same) => {
@@ -46,28 +50,32 @@ fn merge(reports: impl Iterator<Item = Said>, is_verbose: bool) -> Vec<String> {
         }
     }
 
-    let with_heading = |Said { agent, age_ms, mut lines }| {
+    let with_heading = |AgentReport { agent, age_ms, mut lines }| {
         lines[0] = format!("{agent}, {} ago: {}", span(Duration::from_millis(age_ms)), lines[0]);
         lines
     };
     merged.into_iter().flat_map(with_heading).collect()
 }
 
-fn verdict_line(subject: &SubjectView, said: &VerdictView) -> String {
-    let class = said.fault_class.as_ref().filter(|class| class.as_str() != said.verdict.as_str());
-    let class = class.map(|class| format!(" {class}")).unwrap_or_default();
-    let reason = match &said.reason {
+fn verdict_line(subject: &SubjectView, view: &VerdictView) -> String {
+    let class = match &view.fault_class {
+        Some(class) if class.as_str() != view.verdict.as_str() => format!(" {class}"),
+        _ => String::new(),
+    };
+    let reason = match &view.reason {
         Known(Reason::NotFound) if subject.kind == KindName::Persona => wording::NO_WRAPPER,
         Known(reason) => wording::subject_cause(subject, *reason),
         other => other,
     };
-    format!("{}{class}, {reason}", said.verdict)
+    format!("{}{class}, {reason}", view.verdict)
 }
 
 fn check_lines(sample: &LookView) -> Vec<String> {
     let class = sample.fault_class.as_deref().unwrap_or("UP");
     let mut lines = vec![format!("{} ({class}): {}", sample.row, with_manual_path(&sample.says))];
-    lines.extend(Some(&sample.seen).filter(|seen| !seen.is_empty()).map(|seen| format!("    {seen}")));
+    if !sample.seen.is_empty() {
+        lines.push(format!("    {}", sample.seen));
+    }
     lines.extend(sample.held_back.iter().map(|why| format!("    no action: {why}")));
     lines.extend(sample.unseen.iter().map(|what| format!("    not checked: {what}")));
     lines
@@ -91,7 +99,7 @@ mod tests {
         let subject = SubjectView { verdicts: all.into(), ..SubjectView::default() };
 
         let wanted = ["lior, vera, 9 ms ago: UP, running", "otto, 7 ms ago: DOWN, the process exited"];
-        assert_eq!(verdicts(&subject, false), wanted);
-        assert_eq!(verdicts(&subject, true).len(), 3);
+        assert_eq!(merged_verdict_lines(&subject, false), wanted);
+        assert_eq!(merged_verdict_lines(&subject, true).len(), 3);
     }
 }

@@ -1,6 +1,6 @@
 //! The "Repairs" section of `explain`: one line for each attempt, or for a series of attempts that ended alike.
 
-use crate::commands::history::detail;
+use crate::commands::history::detail_text;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::Outcome;
@@ -12,11 +12,11 @@ use zeta_bft_untrusted as untrusted;
 pub(super) const TITLE: &str = "Repairs, and who voted for them";
 
 /// How many lines `explain SUBJECT` shows: enough for a ladder and its retries.
-pub(super) const RECENT: usize = 5;
+pub(super) const DEFAULT_LIMIT: usize = 5;
 
 /// Describes the last `limit` attempts or series. `entries` are oldest first, and their outcomes are already in words.
 pub(super) fn lines(entries: &[HistoryEntry], limit: usize) -> Vec<String> {
-    let attempts = attempts(entries);
+    let attempts = collect_attempts(entries);
     let is_alike = |one: &HistoryEntry, next: &HistoryEntry| {
         (&one.action, &one.fault_class, &one.outcome) == (&next.action, &next.fault_class, &next.outcome)
     };
@@ -24,22 +24,24 @@ pub(super) fn lines(entries: &[HistoryEntry], limit: usize) -> Vec<String> {
     let (earlier, shown) = series.split_at(series.len().saturating_sub(limit));
 
     let hint = earlier.first().map(|series| format!("`zeta-bft history {}` has the earlier ones", series[0].subject));
-    hint.into_iter().chain(shown.iter().map(|series| line(series))).collect()
+    hint.into_iter().chain(shown.iter().map(|series| series_line(series))).collect()
 }
 
-/// One entry for each step or undo. A later receipt that only judges a step is merged into it.
-fn attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
+/// Returns one entry for each step or undo. A later receipt that only judges a step is merged into that step's entry.
+fn collect_attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
     let mut attempts: Vec<HistoryEntry> = Vec::new();
     for entry in entries {
         let Some(mut repair) = as_repair(entry) else { continue };
         let record = RunbookRecord::of(entry);
         let is_verdict = record.as_ref().is_some_and(|record| matches!(record.event, Kind::Kept | Kind::Left));
         let is_unconfirmed = entry.outcome == Some(Known(Outcome::Unconfirmed)) && entry.voters.is_empty();
-        repair.voters.extend(record.and_then(|record| record.operator).map(|_| "the operator".to_owned()));
+        if record.is_some_and(|record| record.operator.is_some()) {
+            repair.voters.push("the operator".to_owned());
+        }
 
         match attempts.iter_mut().rfind(|step| step.action == repair.action) {
             Some(step) if is_verdict => step.outcome = repair.outcome,
-            // The step's own outcome says whether it has helped since.
+            // Drop this receipt, because the step's own outcome already says whether the step has helped since.
             Some(step) if is_unconfirmed && step.episode == repair.episode => {}
             _ => attempts.push(repair),
         }
@@ -47,7 +49,7 @@ fn attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
     attempts
 }
 
-fn line(series: &[HistoryEntry]) -> String {
+fn series_line(series: &[HistoryEntry]) -> String {
     let last = series.last().expect("a series is not empty");
     let fault =
         if last.fault_class == FaultClass::Unknown { String::new() } else { format!(" after {}", last.fault_class) };
@@ -55,19 +57,22 @@ fn line(series: &[HistoryEntry]) -> String {
     let voters: BTreeSet<_> = series.iter().flat_map(|attempt| &attempt.voters).map(String::as_str).collect();
     let voters = if voters.is_empty() { String::new() } else { format!(" ({})", Vec::from_iter(voters).join(", ")) };
 
-    let mut text = format!("{}  {}{fault}{voters}: ", to_the_second(&series[0].at), last.action);
+    let mut text = format!("{}  {}{fault}{voters}: ", truncate_to_second(&series[0].at), last.action);
     text += last.outcome.as_deref().unwrap_or("in progress");
     if series.len() > 1 {
-        text += &format!(", {} times until {}", series.len(), to_the_second(&last.at));
+        text += &format!(", {} times until {}", series.len(), truncate_to_second(&last.at));
     }
     if matches!(last.outcome, Some(Known(Outcome::Failed | Outcome::Aborted))) {
-        text += &format!(": {}", untrusted::line(&detail(last)));
+        text += &format!(": {}", untrusted::line(&detail_text(last)));
     }
     text
 }
 
-fn to_the_second(at: &str) -> String {
-    at.parse::<jiff::Timestamp>().map_or_else(|_| at.to_owned(), |at| format!("{at:.0}"))
+fn truncate_to_second(at: &str) -> String {
+    match at.parse::<jiff::Timestamp>() {
+        Ok(time) => format!("{time:.0}"),
+        Err(_) => at.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -103,7 +108,7 @@ mod tests {
              it exited",
             "2027-01-01T03:05:15Z  restart after CRASH (otto, vera): ran and helped",
         ];
-        assert_eq!(lines(&entries, RECENT), wanted);
+        assert_eq!(lines(&entries, DEFAULT_LIMIT), wanted);
         assert_eq!(lines(&entries, 1), ["`zeta-bft history shop` has the earlier ones", wanted[2]]);
     }
 }

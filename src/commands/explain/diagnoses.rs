@@ -11,17 +11,19 @@ use zeta_bft_posts::diagnoses as posts;
 use zeta_bft_posts::state::Diagnosis;
 use zeta_bft_status::health::{Assessment, Health};
 
+/// The models' diagnoses of one subject.
 pub(super) struct Diagnoses {
     is_configured: bool,
     summaries: Vec<Summary>,
-    of_tick: Option<Diagnosis>,
-    of_question: Option<Diagnosis>,
+    from_tick: Option<Diagnosis>,
+    from_question: Option<Diagnosis>,
     /// Why there is no question about the present fault.
     note: Option<String>,
 }
 
 impl Diagnoses {
-    /// `present` is the subject's health, or `None` if `episode` is a past one. `since_ms` is when its fault began.
+    /// Reads the stored diagnoses of `subject`. `present` is its health, or `None` if `episode` is a past one.
+    /// `since_ms` is when its fault began.
     pub(super) fn read(
         paths: &Paths,
         subject: &str,
@@ -30,41 +32,51 @@ impl Diagnoses {
         since_ms: Option<u64>,
     ) -> Self {
         let mut summaries = store::read(paths);
-        summaries.retain(|it| it.subject == subject && (present.is_some() || it.episode == episode));
-        summaries.retain(|it| present.and(since_ms).is_none_or(|since_ms| !it.predates(since_ms)));
+        summaries.retain(|summary| summary.subject == subject);
+        if present.is_none() {
+            summaries.retain(|summary| summary.episode == episode);
+        } else if let Some(since_ms) = since_ms {
+            summaries.retain(|summary| !summary.predates(since_ms));
+        }
 
         let is_configured = zeta_bft_config::load(paths).is_ok_and(|settings| settings.diagnosis.is_some());
-        let has_current = summaries.iter().any(|it| it.workload.is_none() && it.is_current(clock::unix_ms()));
+        let has_current =
+            summaries.iter().any(|summary| summary.workload.is_none() && summary.is_current(clock::unix_ms()));
+        let note = match present {
+            Some(found) if is_configured && !has_current => why_not_asked(subject, found),
+            _ => None,
+        };
+
         Self {
             is_configured,
-            of_tick: posts::of_tick(paths, subject, episode),
-            of_question: posts::of_question(&summaries, subject, episode),
-            note: present.filter(|_| is_configured && !has_current).and_then(|found| why_not_asked(subject, found)),
+            from_tick: posts::of_tick(paths, subject, episode),
+            from_question: posts::of_question(&summaries, subject, episode),
+            note,
             summaries,
         }
     }
 
-    pub(super) fn text(&self, terminal: Terminal) -> String {
+    pub(super) fn render(&self, terminal: Terminal) -> String {
         let mut blocks = Vec::from_iter(self.note.iter().map(|note| ("Diagnosis".to_owned(), vec![note.clone()])));
         blocks.extend(self.summaries.iter().rev().map(|summary| (summary.title(), summary.lines())));
-        if let Some(found) = &self.of_tick {
+        if let Some(found) = &self.from_tick {
             blocks.push((posts::title(found), found.lines.iter().map(|line| format!("> {line}")).collect()));
         }
-        blocks.iter().map(|(title, lines)| "\n".to_owned() + &block(title, lines, terminal)).collect()
+        blocks.iter().map(|(title, lines)| "\n".to_owned() + &render_block(title, lines, terminal)).collect()
     }
 
-    pub(super) fn add_to(&self, json: &mut serde_json::Value) {
+    pub(super) fn add_to_json(&self, json: &mut serde_json::Value) {
         if self.is_configured {
             json["diagnoses"] = self.summaries.iter().map(Summary::to_json).collect();
             json["diagnosis_note"] = serde_json::json!(self.note);
         }
-        if let Some(diagnosis) = self.of_question.as_ref().or(self.of_tick.as_ref()) {
+        if let Some(diagnosis) = self.from_question.as_ref().or(self.from_tick.as_ref()) {
             json["diagnosis"] = posts::to_json(diagnosis);
         }
     }
 }
 
-pub(super) fn block(title: &str, lines: &[String], terminal: Terminal) -> String {
+pub(super) fn render_block(title: &str, lines: &[String], terminal: Terminal) -> String {
     let title = terminal.paint(Tone::Heading, &terminal.fit(&plain(title)));
     let body: String = lines.iter().map(|line| terminal.fit(&format!("  {}\n", plain(line)))).collect();
     format!("{title}\n{body}")

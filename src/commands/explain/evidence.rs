@@ -2,7 +2,7 @@
 
 use crate::commands::ask::{block_on, print};
 use crate::commands::error::Failure;
-use crate::commands::names::Names;
+use crate::commands::names::NameResolver;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -10,7 +10,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 /// The exit code of `explain` for a name that it does not know.
 const UNKNOWN_NAME: u8 = 3;
 
-pub(super) fn workload(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_workload(text: &str) -> Result<String, &'static str> {
     let parts: Vec<_> = text.split('/').collect();
     if matches!(parts[..], [_, _, _]) && !parts.contains(&"") {
         return Ok(text.to_owned());
@@ -24,8 +24,8 @@ pub(super) fn run(paths: &Paths, about: &str, workload: Option<&str>) -> Result<
         return Err(failure.hint("name the subject instead").code(UNKNOWN_NAME));
     }
 
-    let settings = zeta_bft_config::load(paths).map_err(crate::commands::misconfigured)?;
-    let subject = Names::subjects(Some(&settings)).resolve(about, UNKNOWN_NAME)?;
+    let settings = zeta_bft_config::load(paths).map_err(crate::commands::config_failure)?;
+    let subject = NameResolver::for_subjects(Some(&settings)).resolve(about, UNKNOWN_NAME)?;
     if workload.is_some() && !settings.pods.iter().any(|(name, pods)| name.as_str() == subject && pods.has_watch()) {
         let failure = Failure::new(format!("{subject} has no watched workloads"));
         return Err(failure.hint("--workload needs a k3s subject with `pod_namespaces`").code(UNKNOWN_NAME));

@@ -12,7 +12,7 @@ use zeta_bft_untrusted as untrusted;
 pub(super) const TITLE: &str = "Last ticks";
 
 #[derive(Debug, serde::Serialize)]
-pub(super) struct Tick {
+pub(super) struct ListedTick {
     #[serde(flatten)]
     logged: LoggedTick,
     /// The wrapper that ran the tick, if it is not the persona's own.
@@ -22,21 +22,21 @@ pub(super) struct Tick {
 #[derive(Debug, Default)]
 pub(super) struct LastTicks {
     /// Oldest first. `None` if the caller may not see them.
-    pub ticks: Option<Vec<Tick>>,
+    pub ticks: Option<Vec<ListedTick>>,
     /// Why ticks may be missing.
     note: Option<&'static str>,
 }
 
 /// Whether `name` is a persona that only ever runs on other personas' wrappers. The warden does not know it.
 pub(super) fn is_guest_only(paths: &Paths, name: &str) -> bool {
-    zeta_bft_config::load(paths).is_ok_and(|settings| {
-        let has_wrapper = settings.personas.keys().any(|member| member.as_str() == name);
-        !has_wrapper && settings.posts.is_some_and(|posts| posts.profiles.contains_key(name))
-    })
+    let Ok(settings) = zeta_bft_config::load(paths) else { return false };
+    let has_wrapper = settings.personas.keys().any(|member| member.as_str() == name);
+    !has_wrapper && settings.posts.is_some_and(|posts| posts.profiles.contains_key(name))
 }
 
 impl LastTicks {
-    /// Reads on a detached thread, because a persona's home may be on a hung mount.
+    /// Reads a persona's last ticks. It uses a detached thread and a timeout, because the persona's home may be on a
+    /// hung mount.
     pub(super) fn read(paths: &Paths, persona: &str) -> Self {
         let (sender, receiver) = std::sync::mpsc::channel();
         let paths = paths.clone();
@@ -49,16 +49,20 @@ impl LastTicks {
     /// Describes the last `count` ticks.
     pub(super) fn lines(&self, count: usize) -> impl Iterator<Item = String> {
         let ticks = self.ticks.as_deref().unwrap_or_default();
-        ticks[ticks.len().saturating_sub(count)..].iter().flat_map(Tick::lines).chain(self.note.map(str::to_owned))
+        ticks[ticks.len().saturating_sub(count)..]
+            .iter()
+            .flat_map(ListedTick::lines)
+            .chain(self.note.map(str::to_owned))
     }
 }
 
+/// Reads the persona's ticks from the tick log of every wrapper that may have run it.
 fn read_logs(paths: &Paths, persona: &str) -> Option<LastTicks> {
     let settings = zeta_bft_config::load(paths).ok()?;
     let persona = PersonaId::new(persona).ok()?;
     let uid_of = |member| settings.policy.subject(&SubjectName::wrapper(member)).and_then(|wrapper| wrapper.uid);
 
-    // The files' modes enforce this. Under `up`, they alone decide.
+    // This check only selects the message: the files' modes enforce the access. Under `up` there is no check.
     let caller = rustix::process::geteuid();
     let sees_all = caller.is_root() || paths.dir().is_some();
     if !sees_all && uid_of(&persona) != Some(caller.as_raw()) {
@@ -69,7 +73,7 @@ fn read_logs(paths: &Paths, persona: &str) -> Option<LastTicks> {
     for member in settings.personas.keys().filter(|member| **member == persona || settings.posts.is_some()) {
         let Some(log) = TickLog::locate(paths, member, uid_of(member), &persona) else { continue };
         let guest_of = (*member != persona).then(|| member.to_string());
-        ticks.extend(log.read().into_iter().map(|logged| Tick { logged, guest_of: guest_of.clone() }));
+        ticks.extend(log.read().into_iter().map(|logged| ListedTick { logged, guest_of: guest_of.clone() }));
     }
 
     // A tick that is dated in the future must not hide the latest ones.
@@ -77,11 +81,12 @@ fn read_logs(paths: &Paths, persona: &str) -> Option<LastTicks> {
     ticks.sort_by_key(|tick| (tick.logged.ended_ms <= now, tick.logged.ended_ms));
     ticks.drain(..ticks.len().saturating_sub(KEPT));
 
-    let note = (!sees_all && settings.posts.is_some()).then_some("Only root can see ticks that ran as another user.");
+    let may_miss_ticks = !sees_all && settings.posts.is_some();
+    let note = may_miss_ticks.then_some("Only root can see ticks that ran as another user.");
     Some(LastTicks { ticks: Some(ticks), note })
 }
 
-impl Tick {
+impl ListedTick {
     fn lines(&self) -> Vec<String> {
         let tick = &self.logged;
         let ended = jiff::Timestamp::from_millisecond(tick.ended_ms.cast_signed()).unwrap_or_default();
@@ -93,7 +98,7 @@ impl Tick {
 
         let mut facts = vec![format!("{ended:.0}  {result}"), span(Duration::from_millis(tick.duration_ms))];
         facts.extend(self.guest_of.as_ref().map(|member| format!("on {member}'s CLI")));
-        facts.extend(self.tool_calls());
+        facts.extend(self.tool_calls_text());
         facts.extend(tick.tokens.map(|tokens| format!("{tokens} tokens")));
         facts.extend(tick.cost_usd.map(|cost| format!("${cost:.4}")));
 
@@ -105,7 +110,7 @@ impl Tick {
         lines
     }
 
-    fn tool_calls(&self) -> Option<String> {
+    fn tool_calls_text(&self) -> Option<String> {
         let calls = self.logged.tool_calls?;
         let noun = if calls == 1 { "tool call" } else { "tool calls" };
 

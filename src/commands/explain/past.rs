@@ -1,6 +1,6 @@
 //! Rebuilds the timeline of past repairs from their receipts, which outlive the warden and a reboot.
 
-use crate::commands::history::trail::{Event, Trail};
+use crate::commands::history::trail::{HistoryEvent, HistoryReader};
 use std::io;
 use zeta_bft_core::protocol::policy::Action;
 use zeta_bft_core::protocol::statement::{Codec as _, Receipt, ReceiptKind, Vote};
@@ -17,7 +17,7 @@ const RECENT_REPAIRS: usize = 3;
 
 /// The records about a subject or an episode, from the journal and its archive.
 #[derive(Debug, Default)]
-pub(super) struct Recorded {
+pub(super) struct RecordedRepairs {
     /// The repair actions, oldest first. The last may have no outcome yet.
     pub actions: Vec<HistoryEntry>,
     /// The operator's approvals of these actions.
@@ -26,11 +26,13 @@ pub(super) struct Recorded {
     pub has_gaps: bool,
 }
 
-pub(super) fn read(paths: &Paths, about: &str) -> io::Result<Recorded> {
-    let mut trail = Trail::open(&paths.journal())?;
+/// Reads the repairs of `about`, a subject or an episode, from the journal. For a subject, keeps only the latest ones.
+pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
+    let mut trail = HistoryReader::open(&paths.journal())?;
     let mut actions = Vec::new();
     let mut approvals = Vec::new();
     let mut has_gaps = false;
+
     let mut add = |entry: HistoryEntry| {
         let is_of_subject = entry.subject == about;
         if (is_of_subject || entry.episode == about) && !is_checkpoint(&entry) {
@@ -42,21 +44,23 @@ pub(super) fn read(paths: &Paths, about: &str) -> io::Result<Recorded> {
     };
     for event in trail.by_ref() {
         match event {
-            Event::Action(entry) => add(entry),
-            Event::Order(order) => approvals.extend(order.approval()),
-            Event::Missing { .. } | Event::Unreadable { .. } => has_gaps = true,
+            HistoryEvent::Action(entry) => add(entry),
+            HistoryEvent::Order(order) => approvals.extend(order.into_approval()),
+            HistoryEvent::Missing { .. } | HistoryEvent::Unreadable { .. } => has_gaps = true,
         }
     }
     trail.unfinished().for_each(add);
+
     approvals.retain(|(episode, _)| actions.iter().any(|action| action.episode == *episode));
-    Ok(Recorded { actions, approvals: approvals.into_iter().map(|(_, entry)| entry).collect(), has_gaps })
+    Ok(RecordedRepairs { actions, approvals: approvals.into_iter().map(|(_, entry)| entry).collect(), has_gaps })
 }
 
 /// How many of `entries` to skip so that only the last `RECENT_REPAIRS` repairs remain. A runbook's answers, verdict
 /// and undo do not count as separate repairs.
 pub(super) fn count_older(entries: &[HistoryEntry]) -> usize {
-    let begins = |entry| RunbookRecord::of(entry).is_none_or(|it| matches!(it.event, Kind::Question | Kind::Step));
-    (0..entries.len()).rev().filter(|at| begins(&entries[*at])).nth(RECENT_REPAIRS - 1).unwrap_or(0)
+    let begins_repair =
+        |entry| RunbookRecord::of(entry).is_none_or(|record| matches!(record.event, Kind::Question | Kind::Step));
+    (0..entries.len()).rev().filter(|at| begins_repair(&entries[*at])).nth(RECENT_REPAIRS - 1).unwrap_or(0)
 }
 
 /// Prepends the repairs that began before the first entry of the warden's `timeline`.
@@ -67,12 +71,16 @@ pub(super) fn extend_timeline(
 ) {
     let time = |entry: &TimelineEntry| entry.at.parse::<jiff::Timestamp>().ok();
     let first_live = timeline.first().and_then(time);
-    let is_earlier = |entry: &TimelineEntry| first_live.is_none_or(|first| time(entry).is_some_and(|at| at < first));
+    let is_earlier = |entry: &TimelineEntry| match first_live {
+        Some(first) => time(entry).is_some_and(|at| at < first),
+        None => true,
+    };
     let mut approvals: Vec<_> = approvals.iter().filter(|approval| is_earlier(approval)).cloned().collect();
 
     let mut rebuilt = Vec::new();
-    for RepairEntries { votes, certificate, progress } in actions.iter().filter_map(entries) {
-        if !certificate.as_ref().or(progress.first()).is_some_and(is_earlier) {
+    for RepairEntries { votes, certificate, progress } in actions.iter().filter_map(repair_entries) {
+        let start = certificate.as_ref().or(progress.first());
+        if !start.is_some_and(is_earlier) {
             continue;
         }
 
@@ -96,11 +104,13 @@ struct RepairEntries {
     progress: Vec<TimelineEntry>,
 }
 
-fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
+/// Rebuilds the timeline entries of one repair. Returns `None` if its receipt cannot be decoded.
+fn repair_entries(action: &HistoryEntry) -> Option<RepairEntries> {
     if let Some(record) = RunbookRecord::of(action) {
         let progress = vec![TimelineEntry { at: action.at.clone(), text: record.headline() }];
         return Some(RepairEntries { votes: Vec::new(), certificate: None, progress });
     }
+
     let end = decode_receipt(&action.receipt)?;
     let start = action.intent.as_deref().and_then(decode_receipt).unwrap_or_else(|| end.clone());
     let entry = |ms, text: String| TimelineEntry { at: rfc3339_ms(ms), text };
@@ -111,12 +121,15 @@ fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
     } else {
         format!("step {}", action.rung.saturating_add(1))
     };
-    let certificate = start.certificate.is_some().then(|| {
+
+    let certificate = if start.certificate.is_some() {
         let voters = action.voters.join(", ");
         let class = &action.fault_class;
         let text = format!("certificate for episode {episode}: the votes of {voters} allow {step} for {class}");
-        entry(start.wall_ms, text)
-    });
+        Some(entry(start.wall_ms, text))
+    } else {
+        None
+    };
 
     let mut progress = Vec::new();
     if start.kind == ReceiptKind::Intent {
@@ -130,12 +143,12 @@ fn entries(action: &HistoryEntry) -> Option<RepairEntries> {
     };
     progress.push(entry(end.wall_ms, format!("{name}: {outcome}{restart}")));
 
-    let votes = votes(&start).into_iter().map(|(ms, text)| entry(ms, text)).collect();
+    let votes = describe_votes(&start).into_iter().map(|(ms, text)| entry(ms, text)).collect();
     Some(RepairEntries { votes, certificate, progress })
 }
 
 /// The votes in a receipt's certificate, each with the time of its observation.
-fn votes(receipt: &Receipt) -> Vec<(u64, String)> {
+fn describe_votes(receipt: &Receipt) -> Vec<(u64, String)> {
     let sealed = receipt.certificate.iter().flat_map(|certificate| &certificate.votes);
     let describe = |vote: Vote| {
         // A vote's timestamp counts from boot. Convert it to wall time using the receipt, which has readings of both

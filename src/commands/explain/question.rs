@@ -1,7 +1,7 @@
 //! `zeta-bft explain SUBJECT --ask`
 
-use super::diagnoses::block;
-use crate::commands::ask::{ORDER_PATIENCE, Silence, block_on, give_order, json_line, print};
+use super::diagnoses::render_block;
+use crate::commands::ask::{ORDER_TIMEOUT, Silence, block_on, call_operator_socket, json_line, print};
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait beyond the models' time limit, for the evidence and for earlier questions.
 const EXTRA_WAIT: Duration = Duration::from_mins(5);
 
@@ -29,10 +29,12 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
     };
 
     let request = StartRequest { subject: subject.to_owned() };
-    let started = give_order(paths, async |channel| DiagnosisServiceClient::new(channel).start(request).await);
-    let id = block_on(async { started.await.map_err(failure) })?.id;
-    // A persona that fails late is still replaced.
-    let summary = wait(paths, id, diagnosis.time_limit * 2 + EXTRA_WAIT, !json).ok_or_else(|| {
+    let started =
+        call_operator_socket(paths, async |channel| DiagnosisServiceClient::new(channel).start(request).await);
+    let id = block_on(async { started.await.map_err(to_failure) })?.id;
+
+    // Allow twice the time limit, because a persona that fails just before its limit is replaced by another one.
+    let summary = wait_for_answers(paths, id, diagnosis.time_limit * 2 + EXTRA_WAIT, !json).ok_or_else(|| {
         let hint = format!("check `zeta-bft status`; late answers appear in `zeta-bft explain {subject}`");
         Failure::new("the warden has not published the answers").hint(hint).code(3)
     })?;
@@ -40,12 +42,12 @@ pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, 
     if json {
         print(&json_line(&serde_json::json!({ "diagnoses": [summary.to_json()] }))?)?;
     } else {
-        print(&block(&summary.title(), &summary.lines(), Terminal::stdout()))?;
+        print(&render_block(&summary.title(), &summary.lines(), Terminal::stdout()))?;
     }
     Ok(if summary.has_answer() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn failure(silence: Silence) -> Failure {
+fn to_failure(silence: Silence) -> Failure {
     match &silence {
         Silence::Refused(status) if status.code() == Code::Unimplemented => {
             Failure::new("the running warden has not loaded [diagnosis]").hint("run `zeta-bft apply`")
@@ -58,13 +60,13 @@ fn failure(silence: Silence) -> Failure {
 }
 
 /// Waits until the question `id` is finished. Gives up after `limit`, or soon if the warden no longer lists it.
-fn wait(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<Summary> {
+fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<Summary> {
     let deadline = clock::now() + limit;
     let mut listed_at = clock::now();
     let mut shown = None;
 
-    while clock::now() < deadline.min(listed_at + ORDER_PATIENCE) {
-        std::thread::sleep(POLL);
+    while clock::now() < deadline.min(listed_at + ORDER_TIMEOUT) {
+        std::thread::sleep(POLL_INTERVAL);
         let Some(summary) = store::read(paths).into_iter().find(|summary| summary.id == id) else { continue };
         if matches!(summary.state, State::Done | State::NotAsked) {
             return Some(summary);

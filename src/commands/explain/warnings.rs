@@ -4,24 +4,26 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_report::crash::workloads;
 use zeta_bft_status::problems::{Kind, Problem};
 
-pub(super) struct Warning {
+pub(super) struct SubjectWarning {
     problem: Problem,
     log_line: Option<String>,
 }
 
-pub(super) fn with_logs(paths: &Paths, problems: Vec<Problem>) -> Vec<Warning> {
-    let may_have_logs = rustix::process::geteuid().is_root() && problems.iter().any(|it| it.kind == Kind::Workload);
+/// Turns `problems` into warnings. If root is asking, adds each failing workload's last error line.
+pub(super) fn with_logs(paths: &Paths, problems: Vec<Problem>) -> Vec<SubjectWarning> {
+    let has_workload = problems.iter().any(|problem| problem.kind == Kind::Workload);
+    let may_have_logs = has_workload && rustix::process::geteuid().is_root();
     let settings = if may_have_logs { zeta_bft_config::load(paths).ok() } else { None };
     let mut errors = settings.as_ref().map(workloads::last_errors).unwrap_or_default();
 
     let with_log = |problem: Problem| {
         let log_line = problem.key.as_ref().and_then(|key| errors.remove(key));
-        Warning { problem, log_line }
+        SubjectWarning { problem, log_line }
     };
     problems.into_iter().map(with_log).collect()
 }
 
-impl Warning {
+impl SubjectWarning {
     pub(super) fn lines(&self) -> Vec<String> {
         let log = self.log_line.as_ref().map(|line| format!("    Log: \"{line}\""));
         let error = self.problem.error.as_ref().map(|error| format!("    \"{error}\""));

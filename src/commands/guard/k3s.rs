@@ -5,8 +5,8 @@ mod manifests;
 
 use super::service::mention_observe_mode;
 use crate::commands::ask::block_on;
+use crate::commands::config_failure;
 use crate::commands::error::Failure;
-use crate::commands::misconfigured;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use zeta_bft_config as config;
@@ -28,7 +28,7 @@ use zeta_bft_setup::guard::{self, Found};
 use zeta_bft_setup::systemctl;
 
 /// Where the package installs `mint-credential` and `rbac.yaml`.
-const SHARE: &str = "/usr/share/zeta-bft/k3s";
+const SHARE_DIR: &str = "/usr/share/zeta-bft/k3s";
 /// Opens the agents' sandbox for the probe of the `kubernetes` Service.
 const SERVICE_DROP_IN: &str = "/etc/systemd/system/zeta-bft-agent@.service.d/k3s-service.conf";
 /// The same for the probe of the cluster's DNS.
@@ -64,20 +64,23 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if args.renew {
         return renew_credentials(paths);
     }
-    let settings = config::load(paths).map_err(misconfigured)?;
+
+    let settings = config::load(paths).map_err(config_failure)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
         let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
         if let Some(found) = &found {
-            manifests::update(found, args.dry_run)?;
+            manifests::update_installed(found, args.dry_run)?;
         }
         if add_extras(paths, &settings, found.as_ref(), args)? {
-            // The collector names only watched pods. This may fail if the operator has masked it.
-            let _ = systemctl(&["try-restart", "--job-mode=ignore-requirements", "zeta-bft-lookout.service"]);
+            // Restart the collector, which names only the pods that are watched. Ignore a failure, because the operator
+            // may have masked its unit.
+            let _ = run_systemctl(&["try-restart", "--job-mode=ignore-requirements", "zeta-bft-lookout.service"]);
             restart_daemons()?;
         }
-        return list_options(paths);
+        return print_optional_features(paths);
     }
+
     let unit = args.unit.as_deref().map(config::full_unit_name);
     let found = guard::find(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
@@ -89,6 +92,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
                 manual::page("k3s.md")
             )),
         })?;
+
     let file = paths.conf_d().join("k3s.toml");
     let credentials = guard::credential_directory(paths);
     let lacks_kube_proxy = found.lacks_kube_proxy();
@@ -98,16 +102,19 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
              --disable-kube-proxy, add `kube_proxy = false` to [subjects.k3s]."
         );
     }
-    let subject = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
+
+    let subject_table = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
     let has_certificate = || credential::is_installed(&credentials);
     if args.dry_run {
-        say!("# {}\n{}", file.display(), subject(found.setup.server || has_certificate()));
-        found.drop_ins().iter().for_each(|(path, text)| say!("# {}\n{text}", path.display()));
+        say!("# {}\n{}", file.display(), subject_table(found.setup.server || has_certificate()));
+        for (path, text) in found.drop_ins() {
+            say!("# {}\n{text}", path.display());
+        }
         add_extras(paths, &settings, Some(&found), args)?;
         return Ok(ExitCode::SUCCESS);
     }
     if platform().is_nixos() {
-        return Err(managed_by_nixos(platform().guard_k3s()));
+        return Err(nixos_refusal(platform().guard_k3s()));
     }
     if file.exists() {
         return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
@@ -118,11 +125,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         Failure::new(format!("cannot read {}: {error}", found.ca().display()))
             .hint("run it as root, after k3s has started once")
     })?;
-    write_new(&credentials.join("ca.crt"), &ca)?;
+    write_if_absent(&credentials.join("ca.crt"), &ca)?;
     if found.setup.server {
         issue_credential(&found, has_certificate())?;
     }
-    write_new(&file, subject(has_certificate()).as_bytes())?;
+
+    write_if_absent(&file, subject_table(has_certificate()).as_bytes())?;
     if let Err(error) = config::load(paths) {
         files::remove(&file)?;
         return Err(
@@ -130,15 +138,15 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
     for (path, text) in found.drop_ins() {
-        write_new(&path, text.as_bytes())?;
+        write_if_absent(&path, text.as_bytes())?;
     }
     add_extras(paths, &settings, Some(&found), args)?;
 
-    systemctl(&["daemon-reload"])?;
+    run_systemctl(&["daemon-reload"])?;
     // Restart the collector, because it exited while the node had no k3s subject. A failure, such as a masked unit, is
     // only a warning, because agents can check k3s without the collector.
-    if systemctl(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
-        && systemctl(&["restart", "zeta-bft-lookout.service"]).is_err()
+    if run_systemctl(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
+        && run_systemctl(&["restart", "zeta-bft-lookout.service"]).is_err()
     {
         complain!("warning: cannot start zeta-bft-lookout.service, so k3s's log is not read");
     }
@@ -152,30 +160,39 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         credential::explain_how_to_issue(&found);
     }
     mention_observe_mode(&settings);
-    list_options(paths)
+    print_optional_features(paths)
 }
 
 /// Opens the sandbox for the probes, and turns on the options in `args`. Returns whether anything changed.
 fn add_extras(paths: &Paths, settings: &config::Settings, found: Option<&Found>, args: &Args) -> Result<bool, Failure> {
     let mut has_changed = false;
-    if let Some(found) = found.filter(|found| !platform().is_nixos() && found.setup.kubelet.is_some()) {
-        has_changed |= allow_service(found, args.dry_run)?;
-        has_changed |= allow_dns(found, settings, args.dry_run)?;
+    if let Some(found) = found
+        && !platform().is_nixos()
+        && found.setup.kubelet.is_some()
+    {
+        has_changed |= allow_service_probe(found, args.dry_run)?;
+        has_changed |= allow_dns_probe(found, settings, args.dry_run)?;
     }
-    if let Some((name, _)) = settings.k3s.first_key_value().filter(|(_, k3s)| k3s.credential == Credential::Nobody) {
-        has_changed |= credential::add(paths, name.as_str(), args.dry_run)?;
+    if let Some((name, k3s)) = settings.k3s.first_key_value()
+        && k3s.credential == Credential::Nobody
+    {
+        has_changed |= credential::configure_installed(paths, name.as_str(), args.dry_run)?;
     }
-    has_changed |= args.watch_pods && add_pod_watch(paths, found, args.dry_run)?;
-    has_changed |= args.safe_runbooks && add_safe_runbooks(paths, settings, args.dry_run)?;
+    if args.watch_pods {
+        has_changed |= add_pod_watch(paths, found, args.dry_run)?;
+    }
+    if args.safe_runbooks {
+        has_changed |= add_safe_runbooks(paths, settings, args.dry_run)?;
+    }
     Ok(has_changed)
 }
 
-fn managed_by_nixos(hint: &str) -> Failure {
+fn nixos_refusal(hint: &str) -> Failure {
     Failure::new("NixOS manages this node's configuration").hint(hint)
 }
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
-fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
+fn allow_service_probe(found: &Found, dry_run: bool) -> Result<bool, Failure> {
     let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
         Ok(addresses) => addresses.allow_list(),
         Err(why) => {
@@ -184,26 +201,28 @@ fn allow_service(found: &Found, dry_run: bool) -> Result<bool, Failure> {
         }
     };
 
-    allow(Path::new(SERVICE_DROP_IN), &addresses, dry_run)
+    write_allow_drop_in(Path::new(SERVICE_DROP_IN), &addresses, dry_run)
 }
 
 /// Opens the pod network to the agents, or closes it if the DNS probe is off. Returns whether that changed their unit.
-fn allow_dns(found: &Found, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
+fn allow_dns_probe(found: &Found, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
     let path = Path::new(DNS_DROP_IN);
-    if settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS) {
+    let is_probe_off = settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS);
+    if is_probe_off {
         if dry_run || !path.exists() {
             return Ok(false);
         }
         files::remove(path)?;
         say!("removed {DNS_DROP_IN}");
-        return systemctl(&["daemon-reload"]).map(|()| true);
+        run_systemctl(&["daemon-reload"])?;
+        return Ok(true);
     }
 
     let Some(addresses) = block_on(async { Ok(dns::sandbox::allow_list(&found.setup).await) })? else {
         complain!("note: cannot find the pod network or its DNS address. Run this again as root once a pod runs here.");
         return Ok(false);
     };
-    let has_changed = allow(path, &addresses, dry_run)?;
+    let has_changed = write_allow_drop_in(path, &addresses, dry_run)?;
     if has_changed {
         say!(
             "To probe the cluster's DNS, the agents may now reach the whole pod network, on any port ({addresses}). \
@@ -214,17 +233,18 @@ fn allow_dns(found: &Found, settings: &config::Settings, dry_run: bool) -> Resul
 }
 
 /// Writes a drop-in that lets the agents reach `addresses`. Returns whether it changed.
-fn allow(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
+fn write_allow_drop_in(path: &Path, addresses: &str, dry_run: bool) -> Result<bool, Failure> {
     let text = format!("# `zeta-bft guard k3s` rewrites this file.\n[Service]\nIPAddressAllow={addresses}\n");
     if dry_run {
         say!("# {}\n{text}", path.display());
+        return Ok(false);
     }
-    if dry_run || files::read_text(path, files::SMALL_FILE).is_ok_and(|old| old == text) {
+    if files::read_text(path, files::SMALL_FILE).is_ok_and(|old| old == text) {
         return Ok(false);
     }
 
-    write(path, text.as_bytes())?;
-    systemctl(&["daemon-reload"])?;
+    write_and_report(path, text.as_bytes())?;
+    run_systemctl(&["daemon-reload"])?;
     Ok(true)
 }
 
@@ -239,7 +259,7 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
         return Ok(false);
     }
     if platform().is_nixos() && !dry_run {
-        return Err(managed_by_nixos("set zeta.bft.k3s.safeRunbooks = true"));
+        return Err(nixos_refusal("set zeta.bft.k3s.safeRunbooks = true"));
     }
     add_fragment(paths, &file, &text, "some safe runbooks", dry_run)
 }
@@ -247,11 +267,11 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
 /// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
 fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<bool, Failure> {
     if platform().is_nixos() && !dry_run {
-        return Err(managed_by_nixos(platform().watch_pods()));
+        return Err(nixos_refusal(platform().watch_pods()));
     }
 
     // Only a dry run has no subject yet.
-    let settings = config::load(paths).map_err(misconfigured)?;
+    let settings = config::load(paths).map_err(config_failure)?;
     let subject = settings.k3s.iter().next();
     if subject.is_some_and(|(_, k3s)| k3s.credential == Credential::Nobody) {
         complain!(
@@ -260,10 +280,11 @@ fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<
         );
         return Ok(false);
     }
-    match found.filter(|found| found.setup.server) {
-        Some(server) => manifests::PODS.install(server, dry_run)?,
-        None => complain!(
-            "note: the right to watch pods is granted on a server, by this command or with {SHARE}/rbac-pods.yaml."
+
+    match found {
+        Some(found) if found.setup.server => manifests::PODS.install(found, dry_run)?,
+        _ => complain!(
+            "note: the right to watch pods is granted on a server, by this command or with {SHARE_DIR}/rbac-pods.yaml."
         ),
     }
     if watches_pods(&settings) {
@@ -292,7 +313,7 @@ fn add_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: 
         return Ok(false);
     }
 
-    write(file, text.as_bytes())?;
+    write_and_report(file, text.as_bytes())?;
     if let Err(error) = config::load(paths) {
         files::remove(file)?;
         return Err(Failure::new(error).hint(format!("{} was removed again", file.display())));
@@ -302,9 +323,9 @@ fn add_fragment(paths: &Paths, file: &Path, text: &str, feature: &str, dry_run: 
 
 fn restart_daemons() -> Result<(), Failure> {
     // Without this job mode, the restart would also start stopped dependencies.
-    systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
+    run_systemctl(&[&["try-restart", "--job-mode=ignore-requirements"][..], &DAEMONS].concat())?;
 
-    // The evidence service exits while no runbook needs it.
+    // Start the evidence service too, which has exited if no runbook needed it before.
     if systemctl::run(&["is-active", "--quiet", "zeta-bft-warden.service"]).is_ok()
         && systemctl::run(&["restart", collector::UNIT]).is_err()
     {
@@ -313,8 +334,8 @@ fn restart_daemons() -> Result<(), Failure> {
     Ok(())
 }
 
-fn list_options(paths: &Paths) -> Result<ExitCode, Failure> {
-    let settings = config::load(paths).map_err(misconfigured)?;
+fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
+    let settings = config::load(paths).map_err(config_failure)?;
 
     if !watches_pods(&settings) {
         say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED, platform().watch_pods());
@@ -336,15 +357,18 @@ fn list_options(paths: &Paths) -> Result<ExitCode, Failure> {
 fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
     let server = found.setup.data_dir.join("server");
     if !exists {
-        let mut mint = Command::new(Path::new(SHARE).join("mint-credential"));
+        let mut mint = Command::new(Path::new(SHARE_DIR).join("mint-credential"));
         // Discard the script's output: it lists manual steps that this command does itself.
         match mint.arg("--tls").arg(server.join("tls")).stdin(Stdio::null()).stdout(Stdio::null()).status() {
             Ok(status) if status.success() => {
                 say!("issued a client certificate that is valid for 365 days and is renewed automatically")
             }
             failed => {
-                let why = failed.map_or_else(|error| error.to_string(), |status| status.to_string());
-                complain!("warning: {SHARE}/mint-credential failed: {why}");
+                let why = match failed {
+                    Ok(status) => status.to_string(),
+                    Err(error) => error.to_string(),
+                };
+                complain!("warning: {SHARE_DIR}/mint-credential failed: {why}");
                 return Ok(());
             }
         }
@@ -360,7 +384,7 @@ fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let settings = config::load(paths).map_err(misconfigured)?;
+    let settings = config::load(paths).map_err(config_failure)?;
     let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
     let discovered = || guard::find(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
     let Some((Role::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
@@ -380,23 +404,27 @@ fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+fn write_if_absent(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     if path.exists() {
         say!("kept {}", path.display());
         return Ok(());
     }
-    write(path, bytes)
+    write_and_report(path, bytes)
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let written =
-        path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| files::replace(path, bytes, 0o644));
-    written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+fn write_and_report(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    let cannot_write = |error: std::io::Error| Failure::new(format!("cannot write {}: {error}", path.display()));
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(cannot_write)?;
+    }
+    files::replace(path, bytes, 0o644).map_err(cannot_write)?;
+
     say!("wrote {}", path.display());
     Ok(())
 }
 
-fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
+/// Prints a `systemctl` command, and then runs it.
+fn run_systemctl(arguments: &[&str]) -> Result<(), Failure> {
     say!("systemctl {}", arguments.join(" "));
     let hint = "the configuration is complete; see `systemctl --failed`";
     systemctl::run(arguments).map(drop).map_err(|error| Failure::new(error).hint(hint))

@@ -1,7 +1,8 @@
 //! `zeta-bft guard UNIT`: turns the command line into a subject, and has it added or removed.
 
 use crate::commands::error::Failure;
-use crate::commands::{change, misconfigured};
+use crate::commands::{change, config_failure};
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 use zeta_bft_change::{NewProbe, NewSubject, Options, Request};
@@ -50,13 +51,17 @@ impl Args {
         self.unit.is_none() && self.name.is_none() && !has_probe && !self.options.dry_run
     }
 
-    fn probe(&self) -> Result<Option<NewProbe>, Failure> {
+    fn requested_probe(&self) -> Result<Option<NewProbe>, Failure> {
         if let Some((program, arguments)) = self.command.split_first() {
             return Ok(Some(NewProbe::Exec([&[find_program(program)?], arguments].concat())));
         }
 
-        let tcp = |address| NewProbe::Tcp { address, send: self.send.clone(), expect: self.expect.clone() };
-        Ok(self.http.clone().map(NewProbe::Http).or_else(|| self.tcp.clone().map(tcp)))
+        if let Some(url) = &self.http {
+            return Ok(Some(NewProbe::Http(url.clone())));
+        }
+
+        let Some(address) = self.tcp.clone() else { return Ok(None) };
+        Ok(Some(NewProbe::Tcp { address, send: self.send.clone(), expect: self.expect.clone() }))
     }
 }
 
@@ -68,17 +73,17 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new("this node is not set up").hint("run `zeta-bft init` first"));
     }
 
-    let settings = config::load(paths).map_err(misconfigured)?;
+    let settings = config::load(paths).map_err(config_failure)?;
     if args.remove {
-        return remove(paths, &settings, typed, &args.options);
+        return unguard(paths, &settings, typed, &args.options);
     }
 
     let Guardable { unit, is_job, hides_its_exit, final_exits } = guardable::find(typed)?;
-    let name = subject_name(&settings, &unit, args.name.as_ref())?;
-    let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.probe()? };
+    let name = choose_subject_name(&settings, &unit, args.name.as_ref())?;
+    let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
 
-    let code = change::run(paths, &Request::Guard(subject), &args.options)?;
+    let code = change::run_request(paths, &Request::Guard(subject), &args.options)?;
     if args.options.dry_run {
         return Ok(code);
     }
@@ -97,7 +102,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
              with `systemctl stop {unit}`, or hold it first."
         );
     }
-    if let Some(exits) = final_exits.filter(|_| !settings.policy.subjects.contains_key(&name)) {
+    let is_new = !settings.policy.subjects.contains_key(&name);
+    if is_new && let Some(exits) = final_exits {
         say!(
             "Its unit has RestartPreventExitStatus={exits}. After such an exit you are paged, and it is not restarted."
         );
@@ -106,8 +112,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-/// Does not ask systemd, because the unit may be gone.
-fn remove(paths: &Paths, settings: &Settings, typed: &str, options: &Options) -> Result<ExitCode, Failure> {
+/// Stops guarding the subject or unit that `typed` names. It does not ask systemd, because the unit may be gone.
+fn unguard(paths: &Paths, settings: &Settings, typed: &str, options: &Options) -> Result<ExitCode, Failure> {
     let services = || settings.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::Unit);
     let by_unit = || services().find(|(_, subject)| subject.unit == config::full_unit_name(typed));
     let Some((name, subject)) = services().find(|(name, _)| name.as_str() == typed).or_else(by_unit) else {
@@ -116,7 +122,7 @@ fn remove(paths: &Paths, settings: &Settings, typed: &str, options: &Options) ->
         ));
     };
 
-    let code = change::run(paths, &Request::Unguard(name.clone()), options)?;
+    let code = change::run_request(paths, &Request::Unguard(name.clone()), options)?;
     if !options.dry_run {
         say!("{} is no longer guarded.", subject.unit);
     }
@@ -129,8 +135,8 @@ pub(super) fn mention_observe_mode(settings: &Settings) {
     }
 }
 
-/// The subject that already guards `unit`, or a name that is free.
-fn subject_name(settings: &Settings, unit: &str, asked: Option<&SubjectName>) -> Result<SubjectName, Failure> {
+/// Returns the name of the subject that already guards `unit`, or else a free name. `asked` is the value of `--name`.
+fn choose_subject_name(settings: &Settings, unit: &str, asked: Option<&SubjectName>) -> Result<SubjectName, Failure> {
     let subjects = &settings.policy.subjects;
     if let Some((name, subject)) = subjects.iter().find(|(_, subject)| subject.unit == unit) {
         if subject.kind == SubjectKind::Unit && asked.is_none_or(|asked| asked == name) {
@@ -151,16 +157,20 @@ fn subject_name(settings: &Settings, unit: &str, asked: Option<&SubjectName>) ->
     }
 }
 
-/// Such as `postgresql-15-main` for `postgresql@15-main.service`. It has no dot, which a TOML key would have to quote.
+/// Derives a subject's name from its unit, such as `postgresql-15-main` from `postgresql@15-main.service`. The name has
+/// no dot, which a TOML key would have to quote.
 fn default_name(unit: &str) -> String {
     let stem = unit.strip_suffix(".service").unwrap_or(unit);
     let words = stem.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
     Vec::from_iter(words).join("-").to_ascii_lowercase()
 }
 
-/// The absolute path of `program`, found as a shell would. Links stay, because a program may depend on its name.
+/// Finds the absolute path of `program`, as a shell would. Symbolic links are not resolved, because a program may
+/// depend on the name by which it is run.
 fn find_program(program: &str) -> Result<String, Failure> {
-    let search_path = std::env::var_os("PATH").filter(|_| !program.contains('/')).unwrap_or_default();
+    // An empty search path has one empty directory, so a program with a slash is looked up as it is written.
+    let search_path =
+        if program.contains('/') { OsString::new() } else { std::env::var_os("PATH").unwrap_or_default() };
     let mut candidates = std::env::split_paths(&search_path).map(|directory| directory.join(program));
     let found = candidates.find(|path| Path::is_file(path)).ok_or_else(|| {
         Failure::new(format!("the probe's program `{program}` was not found"))
@@ -173,13 +183,16 @@ fn unescape(text: &str) -> Result<String, &'static str> {
     let mut plain = String::new();
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
-        plain.push(match (character == '\\').then(|| characters.next()) {
-            None => character,
-            Some(Some('r')) => '\r',
-            Some(Some('n')) => '\n',
-            Some(Some('t')) => '\t',
-            Some(Some('\\')) => '\\',
-            Some(_) => return Err(r"a backslash must begin \r, \n, \t or \\"),
+        if character != '\\' {
+            plain.push(character);
+            continue;
+        }
+        plain.push(match characters.next() {
+            Some('r') => '\r',
+            Some('n') => '\n',
+            Some('t') => '\t',
+            Some('\\') => '\\',
+            _ => return Err(r"a backslash must begin \r, \n, \t or \\"),
         });
     }
     Ok(plain)

@@ -9,7 +9,7 @@ use zeta_bft_untrusted::mask::mask;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(super) enum Kind {
+pub(super) enum OrderKind {
     Hold,
     Release,
     Approve,
@@ -21,45 +21,49 @@ pub(super) enum Kind {
 #[serde(deny_unknown_fields)]
 pub(crate) struct OrderEntry {
     pub(crate) seq: u64,
-    pub(super) kind: Kind,
+    pub(super) kind: OrderKind,
     pub(super) at: String,
     /// `None` for a hold or release of all subjects, and for an approval.
     pub(super) subject: Option<String>,
     episode: Option<String>,
     until: Option<String>,
     uid: u32,
-    /// As in the journal, where earlier releases stored it unmasked.
+    /// The reason as it is in the journal. Earlier releases stored it unmasked.
     reason: String,
 }
 
 impl OrderEntry {
-    /// `None` if the record is not an operator command.
-    pub(crate) fn new(seq: u64, record: Record) -> Option<Self> {
+    /// Converts a journal record. Returns `None` if it is not an operator command.
+    pub(crate) fn from_record(seq: u64, record: Record) -> Option<Self> {
         let Record::Operator { uid, order, reason, wall, .. } = record else { return None };
         let (kind, subject, episode, until) = match order {
-            OperatorOrder::Hold { subject, until } => (Kind::Hold, subject.map(|name| name.to_string()), None, until),
-            OperatorOrder::Release { subject } => (Kind::Release, subject.map(|name| name.to_string()), None, None),
-            OperatorOrder::Approve { episode } => (Kind::Approve, None, Some(episode.to_string()), None),
-            OperatorOrder::Readmit { persona } => (Kind::Readmit, Some(persona.to_string()), None, None),
+            OperatorOrder::Hold { subject, until } => {
+                (OrderKind::Hold, subject.map(|name| name.to_string()), None, until)
+            }
+            OperatorOrder::Release { subject } => {
+                (OrderKind::Release, subject.map(|name| name.to_string()), None, None)
+            }
+            OperatorOrder::Approve { episode } => (OrderKind::Approve, None, Some(episode.to_string()), None),
+            OperatorOrder::Readmit { persona } => (OrderKind::Readmit, Some(persona.to_string()), None, None),
         };
         Some(Self { seq, kind, at: rfc3339_s(wall), subject, episode, until: until.map(rfc3339_s), uid, reason })
     }
 
     /// If this command is an approval, returns the approved episode and an entry for the timeline of `explain`.
-    pub(crate) fn approval(self) -> Option<(String, TimelineEntry)> {
+    pub(crate) fn into_approval(self) -> Option<(String, TimelineEntry)> {
         let text = format!("approved by uid {}: {}", self.uid, mask(&self.reason));
         Some((self.episode?, TimelineEntry { at: self.at, text }))
     }
 
     /// Formats the command as one line.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn to_line(&self) -> String {
         let Self { seq, at, uid, reason, .. } = self;
         let subject = self.subject.as_deref().unwrap_or("all subjects");
         let command = match self.kind {
-            Kind::Hold => format!("hold on {subject} until {}", self.until.as_deref().unwrap_or("released")),
-            Kind::Release => format!("release of {subject}"),
-            Kind::Approve => format!("approval of episode {}", self.episode.as_deref().unwrap_or_default()),
-            Kind::Readmit => format!("readmission of {subject}"),
+            OrderKind::Hold => format!("hold on {subject} until {}", self.until.as_deref().unwrap_or("released")),
+            OrderKind::Release => format!("release of {subject}"),
+            OrderKind::Approve => format!("approval of episode {}", self.episode.as_deref().unwrap_or_default()),
+            OrderKind::Readmit => format!("readmission of {subject}"),
         };
         let separator = if reason.is_empty() { "" } else { ": " };
         plain(&format!("{seq}  {at}  {command} (uid {uid}){separator}{}", mask(reason)))

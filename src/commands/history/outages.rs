@@ -23,7 +23,7 @@ const INDENT: usize = 4;
 /// One line of `--json`. Fields may be added, never renamed.
 #[derive(Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-enum Line<'a> {
+enum OutagesJsonLine<'a> {
     Outage {
         subject: &'a str,
         start: String,
@@ -47,7 +47,7 @@ enum Line<'a> {
         gap_ms: Option<u64>,
         gap_exact: bool,
     },
-    Total(&'a Total<'a>),
+    Total(&'a SubjectTotals<'a>),
 }
 
 #[derive(Serialize)]
@@ -58,37 +58,38 @@ struct RepairLine<'a> {
 }
 
 #[derive(Serialize)]
-struct Total<'a> {
+struct SubjectTotals<'a> {
     subject: &'a str,
     outages: u64,
     down_ms: u64,
     up_ms: u64,
 }
 
-struct Entry<'a> {
+struct SubjectOutage<'a> {
     name: &'a str,
     subject: &'a Subject,
     outage: Outage,
     spans_reboot: bool,
 }
 
-enum Event<'a> {
-    Outage(Entry<'a>),
+enum OutageOrBoot<'a> {
+    Outage(SubjectOutage<'a>),
     Boot(&'a Boot),
 }
 
 /// Prints the outages and reboots, oldest first, and each subject's totals. Warns if the record is not up to date.
-pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
+pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
     if !args.offline {
         let answer = block_on(async { Ok(ask_view(paths).await) })?;
-        answer
-            .map_err(|silence| silence.into_failure().hint("to read the record without the warden, add --offline"))?;
+        if let Err(silence) = answer {
+            return Err(silence.into_failure().hint("to read the record without the warden, add --offline"));
+        }
     }
 
-    let mut record = read(paths)?;
+    let mut record = read_record(paths)?;
     if let Some(typed) = args.subject() {
         let is_recorded = record.subjects.contains_key(typed);
-        let wanted = if is_recorded { typed.to_owned() } else { names::subject(paths, typed, 3)? };
+        let wanted = if is_recorded { typed.to_owned() } else { names::resolve_subject(paths, typed, 3)? };
         record.subjects.retain(|name, _| *name == wanted);
     }
 
@@ -97,7 +98,7 @@ pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
     let is_current = !args.offline && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
 
-    let mut events = Vec::from_iter(record.boots.iter().filter(|boot| boot.at_ms >= since_ms).map(Event::Boot));
+    let mut events = Vec::from_iter(record.boots.iter().filter(|boot| boot.at_ms >= since_ms).map(OutageOrBoot::Boot));
     let mut totals = Vec::new();
     for (name, subject) in &record.subjects {
         let outages = if args.json {
@@ -105,15 +106,16 @@ pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
         } else {
             subject.incidents_since(since_ms, until_ms)
         };
-        let entry =
-            |outage| Event::Outage(Entry { name, subject, spans_reboot: record.has_reboot_in(&outage), outage });
+        let entry = |outage| {
+            OutageOrBoot::Outage(SubjectOutage { name, subject, spans_reboot: record.has_reboot_in(&outage), outage })
+        };
         events.extend(outages.into_iter().map(entry));
-        totals.push(Total::new(name, subject, since_ms, until_ms));
+        totals.push(SubjectTotals::new(name, subject, since_ms, until_ms));
     }
-    events.sort_by_key(Event::start_ms);
+    events.sort_by_key(OutageOrBoot::start_ms);
 
     let text = if args.json {
-        let lines = events.iter().map(Event::line).chain(totals.iter().map(Line::Total));
+        let lines = events.iter().map(OutageOrBoot::to_json_line).chain(totals.iter().map(OutagesJsonLine::Total));
         lines.map(|line| json_line(&line)).collect::<Result<_, _>>()?
     } else {
         render(&events, &totals, is_current, Terminal::stdout())
@@ -125,7 +127,7 @@ pub(super) fn list(paths: &Paths, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(paths: &Paths) -> Result<Record, Failure> {
+fn read_record(paths: &Paths) -> Result<Record, Failure> {
     Record::read(paths).map_err(|error| {
         let hint = match error.kind() {
             ErrorKind::PermissionDenied => "run as root",
@@ -136,11 +138,12 @@ fn read(paths: &Paths) -> Result<Record, Failure> {
     })
 }
 
-impl<'a> Total<'a> {
+impl<'a> SubjectTotals<'a> {
     fn new(name: &'a str, subject: &Subject, since_ms: u64, until_ms: u64) -> Self {
         let periods = subject.periods(since_ms, until_ms);
         let time_ms = |state| {
-            let lengths = periods.iter().filter(|it| it.state == state).map(|it| it.end_ms - it.start_ms);
+            let lengths =
+                periods.iter().filter(|period| period.state == state).map(|period| period.end_ms - period.start_ms);
             lengths.fold(0, u64::saturating_add)
         };
 
@@ -149,7 +152,7 @@ impl<'a> Total<'a> {
     }
 }
 
-impl Event<'_> {
+impl OutageOrBoot<'_> {
     const fn start_ms(&self) -> u64 {
         match self {
             Self::Outage(entry) => entry.outage.start_ms,
@@ -157,10 +160,10 @@ impl Event<'_> {
         }
     }
 
-    fn line(&self) -> Line<'_> {
+    fn to_json_line(&self) -> OutagesJsonLine<'_> {
         match self {
-            Self::Outage(entry) => entry.line(),
-            Self::Boot(boot) => Line::Boot {
+            Self::Outage(entry) => entry.to_json_line(),
+            Self::Boot(boot) => OutagesJsonLine::Boot {
                 at: rfc3339_ms(boot.at_ms),
                 boot_id: &boot.id,
                 unclean: boot.is_unclean,
@@ -172,13 +175,17 @@ impl Event<'_> {
     }
 }
 
-impl Entry<'_> {
-    fn line(&self) -> Line<'_> {
+impl SubjectOutage<'_> {
+    fn to_json_line(&self) -> OutagesJsonLine<'_> {
         let outage = &self.outage;
         let repairs = self.subject.repairs_of(outage);
-        let repairs = repairs.map(|it| RepairLine { at: rfc3339_ms(it.at_ms), action: &it.action, result: it.result });
+        let repairs = repairs.map(|repair| RepairLine {
+            at: rfc3339_ms(repair.at_ms),
+            action: &repair.action,
+            result: repair.result,
+        });
 
-        Line::Outage {
+        OutagesJsonLine::Outage {
             subject: self.name,
             start: rfc3339_ms(outage.start_ms),
             end: outage.end.map(|end| rfc3339_ms(end.at_ms)),
@@ -201,7 +208,7 @@ impl Entry<'_> {
         let reason = outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason));
         let cause = reason.map_or("no cause was confirmed", wording::cause);
 
-        format!("{} down for {}{times}: {cause}", self.name, length(outage.down_ms))
+        format!("{} down for {}{times}: {cause}", self.name, duration_text(outage.down_ms))
     }
 
     /// How the outage ended, whether it paged, and its repairs.
@@ -214,24 +221,27 @@ impl Entry<'_> {
             None if is_current && self.subject.state == State::Down => "still down".to_owned(),
             None => "no end was recorded".to_owned(),
         };
-        let mut parts = vec![end, if self.outage.paged { "paged" } else { "not paged" }.to_owned()];
+        let paged = if self.outage.paged { "paged" } else { "not paged" };
 
-        parts.extend(self.spans_reboot.then(|| "spans a reboot, whose gap is not counted".to_owned()));
+        let mut parts = vec![end, paged.to_owned()];
+        if self.spans_reboot {
+            parts.push("spans a reboot, whose gap is not counted".to_owned());
+        }
         parts.extend(self.subject.repair_summary(&self.outage));
         parts.join("; ")
     }
 }
 
-fn length(ms: u64) -> String {
+fn duration_text(ms: u64) -> String {
     if ms == 0 { "0 s".to_owned() } else { span(Duration::from_millis(ms)) }
 }
 
-fn render(events: &[Event<'_>], totals: &[Total<'_>], is_current: bool, terminal: Terminal) -> String {
+fn render(events: &[OutageOrBoot<'_>], totals: &[SubjectTotals<'_>], is_current: bool, terminal: Terminal) -> String {
     let mut text = if events.is_empty() { "no outages found\n".to_owned() } else { String::new() };
     for event in events {
         let line = match event {
-            Event::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_current)),
-            Event::Boot(boot) => boot.text(),
+            OutageOrBoot::Outage(entry) => format!("{}; {}", entry.headline(), entry.details(is_current)),
+            OutageOrBoot::Boot(boot) => boot.text(),
         };
         let line = format!("{}  {line}", rfc3339_s(event.start_ms() / 1000));
         text += &(terminal.wrap(&plain(&line), INDENT) + "\n");
@@ -239,7 +249,12 @@ fn render(events: &[Event<'_>], totals: &[Total<'_>], is_current: bool, terminal
 
     let mut rows = vec![["SUBJECT", "OUTAGES", "DOWN", "UP"].map(str::to_owned).to_vec()];
     for total in totals {
-        rows.push(vec![plain(total.subject), total.outages.to_string(), length(total.down_ms), length(total.up_ms)]);
+        rows.push(vec![
+            plain(total.subject),
+            total.outages.to_string(),
+            duration_text(total.down_ms),
+            duration_text(total.up_ms),
+        ]);
     }
     format!("{text}\n{}", terminal.table(&rows))
 }

@@ -10,7 +10,7 @@ const MIN_SERIES: usize = 4;
 
 /// The series of retries in a history. Other subjects' entries do not end a series.
 #[derive(Debug, Default)]
-pub(super) struct Retries {
+pub(super) struct RetrySeries {
     /// The journal positions of the entries of each subject's series, oldest first.
     series: BTreeMap<String, Vec<Vec<u64>>>,
     /// Each subject's latest entry, if that was a retry.
@@ -19,39 +19,42 @@ pub(super) struct Retries {
 
 /// How an entry is printed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Folding {
     Shown,
     Folded,
     /// It ends a series, of which this many entries were folded.
     After(usize),
 }
 
-impl Retries {
-    /// Call it for each entry, oldest first.
+impl RetrySeries {
+    /// Adds `entry` to its subject's series if it is a retry, or else ends that series. Call it for each entry, oldest
+    /// first.
     pub(super) fn add(&mut self, entry: &HistoryEntry) {
         let before = self.latest.remove(&entry.subject);
         if !is_retry(entry) {
             return;
         }
 
+        let continues_series = before.is_some_and(|before| is_alike(&before, entry));
         let all = self.series.entry(entry.subject.clone()).or_default();
-        match all.last_mut().filter(|_| before.is_some_and(|before| is_alike(&before, entry))) {
-            Some(series) => series.push(entry.seq),
-            None => all.push(vec![entry.seq]),
+        if continues_series && let Some(series) = all.last_mut() {
+            series.push(entry.seq);
+        } else {
+            all.push(vec![entry.seq]);
         }
         self.latest.insert(entry.subject.clone(), entry.clone());
     }
 
-    /// The first and the last retry of a series are shown.
-    pub(super) fn place(&self, entry: &HistoryEntry) -> Place {
+    /// Decides how `entry` is printed. The first and the last retry of a series are shown, and the others are folded.
+    pub(super) fn folding(&self, entry: &HistoryEntry) -> Folding {
         let all = self.series.get(&entry.subject).map_or(&[][..], Vec::as_slice);
         let begun = &all[..all.partition_point(|series| series[0] < entry.seq)];
-        let Some(series) = begun.last().filter(|series| series.len() >= MIN_SERIES) else { return Place::Shown };
+        let Some(series) = begun.last().filter(|series| series.len() >= MIN_SERIES) else { return Folding::Shown };
 
         match series.binary_search(&entry.seq) {
-            Ok(index) if index == series.len() - 1 => Place::After(series.len() - 2),
-            Ok(_) => Place::Folded,
-            Err(_) => Place::Shown,
+            Ok(index) if index == series.len() - 1 => Folding::After(series.len() - 2),
+            Ok(_) => Folding::Folded,
+            Err(_) => Folding::Shown,
         }
     }
 }
@@ -61,7 +64,8 @@ pub(super) fn folded_line(subject: &str, count: usize) -> String {
     plain(&format!("...  {count} more retries of {subject} ended alike; --json lists each")) + "\n"
 }
 
-/// A restart and a `reset-failed` differ only in whether systemd had marked the unit as failed.
+/// Whether two retries ended alike. Their actions are not compared, because a restart and a `reset-failed` differ only
+/// in whether systemd had marked the unit as failed.
 fn is_alike(one: &HistoryEntry, other: &HistoryEntry) -> bool {
     (&one.fault_class, &one.outcome, &one.detail) == (&other.fault_class, &other.outcome, &other.detail)
 }
@@ -76,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_middle_of_a_series_is_folded_and_a_step_or_another_result_ends_the_series() {
-        use Place::{After, Folded, Shown};
+        use Folding::{After, Folded, Shown};
         let lines = [
             ("shop", "", "failed", Shown),
             ("shop", "retry", "failed", Shown),
@@ -90,7 +94,7 @@ mod tests {
             ("db", "", "failed", Shown),
             ("db", "retry", "failed", Shown),
         ];
-        let entry = |(seq, (subject, kind, outcome, _)): (u64, &(&str, &str, &str, Place))| HistoryEntry {
+        let entry = |(seq, (subject, kind, outcome, _)): (u64, &(&str, &str, &str, Folding))| HistoryEntry {
             seq,
             subject: (*subject).into(),
             outcome: Some((*outcome).into()),
@@ -99,9 +103,9 @@ mod tests {
         };
         let entries: Vec<_> = (1..).zip(&lines).map(entry).collect();
 
-        let mut retries = Retries::default();
+        let mut retries = RetrySeries::default();
         entries.iter().for_each(|entry| retries.add(entry));
-        let places: Vec<_> = entries.iter().map(|entry| retries.place(entry)).collect();
+        let places: Vec<_> = entries.iter().map(|entry| retries.folding(entry)).collect();
         assert_eq!(places, lines.map(|(.., place)| place));
     }
 }

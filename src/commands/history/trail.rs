@@ -1,6 +1,6 @@
 //! Streams the archive and the journal as one sequence of events, oldest first and without duplicates.
 
-use super::order::{Kind, OrderEntry};
+use super::order::{OrderEntry, OrderKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::receipts::history_entry;
 
 #[derive(Debug)]
-pub(crate) enum Event {
+pub(crate) enum HistoryEvent {
     /// An action that has ended.
     Action(HistoryEntry),
     Order(OrderEntry),
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     },
 }
 
-/// Explains an [`Event::Missing`].
+/// Explains a [`HistoryEvent::Missing`].
 pub(crate) fn describe_gap(first: u64, last: u64) -> String {
     format!(
         "journal records {first} to {last} are not in the archive. They were deleted (by the {} MiB retention limit, on a full \
@@ -41,7 +41,8 @@ pub(crate) fn describe_gap(first: u64, last: u64) -> String {
     )
 }
 
-pub(crate) struct Trail {
+/// An iterator over the events in the archive and the live journal.
+pub(crate) struct HistoryReader {
     journal_path: PathBuf,
     /// The live journal, which is read after the archive. It is opened before the archive is listed, so that no records
     /// are missed if the warden compacts it in the meantime.
@@ -52,17 +53,17 @@ pub(crate) struct Trail {
     segments: VecDeque<Segment>,
     /// The file being read, and its archive segment (`None` for the live journal).
     current: Option<(Reader<File>, Option<Segment>)>,
-    ready: VecDeque<Event>,
+    ready: VecDeque<HistoryEvent>,
     /// Every record up to this sequence number was read or reported as missing.
     covered: u64,
     last_receipt: u64,
     /// The latest operator command of each kind for each subject. Compaction copies commands into the new journal file,
     /// and this is used to recognise those duplicates.
-    last_orders: BTreeMap<(Kind, Option<String>), Vec<u8>>,
+    last_orders: BTreeMap<(OrderKind, Option<String>), Vec<u8>>,
     open_intents: BTreeMap<u64, (Receipt, Envelope)>,
 }
 
-impl Trail {
+impl HistoryReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let journal = files::open_plain(path)?;
         let synced = Reader::new(&journal).flatten().last().map_or(0, |record| record.seq);
@@ -75,7 +76,7 @@ impl Trail {
         let archive = Archive::of(path);
         let mut ready = VecDeque::new();
         let segments = archive.before(&journal).unwrap_or_else(|error| {
-            ready.push_back(Event::Unreadable { path: archive.dir, why: error.to_string() });
+            ready.push_back(HistoryEvent::Unreadable { path: archive.dir, why: error.to_string() });
             Vec::new()
         });
 
@@ -105,51 +106,63 @@ impl Trail {
         match reader.next() {
             Some(Ok(stored)) if segment.is_none() && stored.seq > self.synced => {}
             Some(Ok(stored)) => {
-                if let Err(error) = self.record(&stored) {
-                    self.unreadable(segment.as_ref(), format!("cannot decode record {}: {error}", stored.seq));
+                if let Err(error) = self.process_record(&stored) {
+                    self.report_unreadable(segment.as_ref(), format!("cannot decode record {}: {error}", stored.seq));
                 }
                 self.current = Some((reader, segment));
             }
-            Some(Err(error)) => self.unreadable(segment.as_ref(), format!("{error}; skipped the rest of the file")),
+            Some(Err(error)) => {
+                self.report_unreadable(segment.as_ref(), format!("{error}; skipped the rest of the file"))
+            }
             None => {
-                if let Some(segment) = segment.filter(|segment| !segment.ends_at(reader.head())) {
+                if let Some(segment) = segment
+                    && !segment.ends_at(reader.head())
+                {
                     let why = format!("truncated or altered: ends at record {} of {}", reader.head().seq, segment.last);
-                    self.unreadable(Some(&segment), why);
+                    self.report_unreadable(Some(&segment), why);
                 }
             }
         }
         Some(())
     }
 
+    /// Opens the next archive segment, or the live journal after the last one. Returns `None` once all were opened.
     fn open_next(&mut self) -> Option<()> {
         match self.segments.pop_front() {
             Some(segment) => match files::open_plain(&segment.path) {
                 Ok(file) => self.current = Some((Reader::new(file), Some(segment))),
-                Err(error) => self.unreadable(Some(&segment), error.to_string()),
+                Err(error) => self.report_unreadable(Some(&segment), error.to_string()),
             },
             None => self.current = Some((Reader::new(self.journal.take()?), None)),
         }
         Some(())
     }
 
-    fn unreadable(&mut self, segment: Option<&Segment>, why: String) {
-        self.covered = self.covered.max(segment.map_or(0, |segment| segment.last));
-        let path = segment.map_or(&self.journal_path, |segment| &segment.path).clone();
-        self.ready.push_back(Event::Unreadable { path, why });
+    fn report_unreadable(&mut self, segment: Option<&Segment>, why: String) {
+        let path = match segment {
+            Some(segment) => {
+                self.covered = self.covered.max(segment.last);
+                segment.path.clone()
+            }
+            None => self.journal_path.clone(),
+        };
+        self.ready.push_back(HistoryEvent::Unreadable { path, why });
     }
 
-    fn record(&mut self, stored: &StoredRecord) -> Result<(), DecodeError> {
+    fn process_record(&mut self, stored: &StoredRecord) -> Result<(), DecodeError> {
         if stored.seq.saturating_sub(self.covered) > 1 {
-            self.ready.push_back(Event::Missing { first: self.covered + 1, last: stored.seq - 1 });
+            self.ready.push_back(HistoryEvent::Missing { first: self.covered + 1, last: stored.seq - 1 });
         }
         self.covered = self.covered.max(stored.seq);
+
         match Proto.decode(&stored.encoded)? {
-            Record::Receipt(envelope) => self.receipt(Proto.decode(&envelope.payload)?, envelope),
+            Record::Receipt(envelope) => self.process_receipt(Proto.decode(&envelope.payload)?, envelope),
             record => {
-                if let Some(entry) = OrderEntry::new(stored.seq, record) {
+                if let Some(entry) = OrderEntry::from_record(stored.seq, record) {
                     let previous = self.last_orders.insert((entry.kind, entry.subject.clone()), stored.encoded.clone());
-                    if !stored.carried || previous.as_ref() != Some(&stored.encoded) {
-                        self.ready.push_back(Event::Order(entry));
+                    let is_duplicate = stored.carried && previous.as_ref() == Some(&stored.encoded);
+                    if !is_duplicate {
+                        self.ready.push_back(HistoryEvent::Order(entry));
                     }
                 }
             }
@@ -157,7 +170,7 @@ impl Trail {
         Ok(())
     }
 
-    fn receipt(&mut self, receipt: Receipt, envelope: Envelope) {
+    fn process_receipt(&mut self, receipt: Receipt, envelope: Envelope) {
         // Skip a receipt that was already seen. Compaction copies the newest receipts into the next file.
         if receipt.seq <= self.last_receipt {
             return;
@@ -167,15 +180,15 @@ impl Trail {
             self.open_intents.insert(receipt.seq, (receipt, envelope));
         } else {
             let intent = receipt.intent.and_then(|seq| self.open_intents.remove(&seq));
-            self.ready.push_back(Event::Action(history_entry(&receipt, &envelope, intent.as_ref())));
+            self.ready.push_back(HistoryEvent::Action(history_entry(&receipt, &envelope, intent.as_ref())));
         }
     }
 }
 
-impl Iterator for Trail {
-    type Item = Event;
+impl Iterator for HistoryReader {
+    type Item = HistoryEvent;
 
-    fn next(&mut self) -> Option<Event> {
+    fn next(&mut self) -> Option<HistoryEvent> {
         while self.ready.is_empty() {
             self.advance()?;
         }

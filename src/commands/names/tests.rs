@@ -1,7 +1,7 @@
 use super::*;
 
-fn names(subjects: &[(&str, &str)]) -> Names {
-    let mut names = Names::new("subject");
+fn names(subjects: &[(&str, &str)]) -> NameResolver {
+    let mut names = NameResolver::new("subject");
     for (name, unit) in subjects {
         names.add(name, Some(unit));
     }

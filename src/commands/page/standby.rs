@@ -18,20 +18,24 @@ use zeta_bft_paging::pager::outside::ANSWER_LIMIT;
 use zeta_bft_paging::settings::Address;
 use zeta_bft_report::{client, error_watch};
 
-/// Identifies the original of the heartbeat's secret.
+/// Identifies the version of the file from which systemd copied the heartbeat's secret URL.
 #[derive(PartialEq, Eq)]
 pub(super) struct SecretVersion {
     inode: u64,
     changed_at: (i64, i64),
-    /// Its line of the mount table. That has the original's path, which changes if its directory is moved away.
+    /// The file's line in the mount table. The line has the file's path, which changes if its directory is moved away.
     mount: Option<String>,
 }
 
 impl SecretVersion {
-    /// `None` if the file was missing when the unit started, or has been replaced.
+    /// Reads the file's current version. Returns `None` if it was missing when the unit started, or has been replaced.
     pub(super) fn read(paths: &Paths) -> Option<Self> {
         const ORIGINAL: &str = "page-originals/heartbeat-url";
-        let file = fs::metadata(paths.run().join(ORIGINAL)).ok().filter(|file| file.nlink() > 0)?;
+        let file = fs::metadata(paths.run().join(ORIGINAL)).ok()?;
+        if file.nlink() == 0 {
+            return None;
+        }
+
         let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
         let mount = String::from_utf8_lossy(&mounts).lines().find(|line| line.contains(ORIGINAL)).map(str::to_owned);
 
@@ -39,7 +43,8 @@ impl SecretVersion {
     }
 }
 
-/// Checks the warden once per `interval`. `loaded` is the version of the secret with which the unit started.
+/// Checks the warden once per `interval` and sends its heartbeats, until there is more to do. `loaded` is the version
+/// of the secret with which the unit started.
 pub(super) async fn run(
     paths: &Paths,
     interval: Duration,
@@ -47,7 +52,7 @@ pub(super) async fn run(
     needs_new_run: impl Fn() -> bool,
 ) {
     let checks = async {
-        while !needs_new_run() && is_all_well(paths).await {
+        while !needs_new_run() && can_stay_on_standby(paths).await {
             tokio::time::sleep(interval).await;
         }
     };
@@ -58,12 +63,16 @@ pub(super) async fn run(
     }
 }
 
-async fn is_all_well(paths: &Paths) -> bool {
-    let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
-    answer.ok().flatten().is_some_and(|view| !error_watch::is_due(&view))
+/// Whether the warden answers, and no unit's error lines need to be read.
+async fn can_stay_on_standby(paths: &Paths) -> bool {
+    match tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await {
+        Ok(Some(view)) => !error_watch::is_due(&view),
+        Ok(None) | Err(_) => false,
+    }
 }
 
-/// Returns when the warden exits, or a heartbeat has failed or needs a newer secret.
+/// Sends a heartbeat whenever the warden asks for one. Returns when the warden exits, or when a heartbeat has failed or
+/// needs a newer secret.
 async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option<()> {
     let mut warden = BufReader::new(UnixStream::connect(heartbeat::socket_path(paths)).await.ok()?);
     loop {
@@ -78,6 +87,8 @@ async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option
         let notice = Notice::once(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
         let result = super::deliver(&settings, notice).await.map_err(|failure| failure.to_line());
         socket::write_line(&mut warden, &result).await.ok()?;
-        result.ok()?;
+        if result.is_err() {
+            return None;
+        }
     }
 }

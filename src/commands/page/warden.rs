@@ -24,12 +24,12 @@ use zeta_bft_report::{client, error_watch};
 
 /// The timer's period. If checks are due more often, one run makes all those of its period.
 const PERIOD: Duration = Duration::from_secs(60);
-/// Shorter than [`PERIOD`], so that the next check starts on time.
+/// How long one run watches for error lines. It is shorter than [`PERIOD`], so that the next run starts on time.
 const ERROR_WATCH_TIME: Duration = Duration::from_secs(55);
 const SYSTEMD_LIMIT: Duration = Duration::from_secs(10);
 
-const WARDEN: &str = "zeta-bft-warden.service";
-const TARGET: &str = "zeta-bft.target";
+const WARDEN_UNIT: &str = "zeta-bft-warden.service";
+const TARGET_UNIT: &str = "zeta-bft.target";
 const PROPERTIES: &str = "Id,LoadState,UnitFileState,ActiveState,FreezerState,Job,Result,ConditionResult,\
     NRestarts,ExecMainStatus,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic";
 
@@ -54,6 +54,7 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// A value that changes whenever a configuration file does.
 fn configuration_stamp(paths: &Paths) -> u64 {
     files::stamp(config_watch::inputs(paths))
 }
@@ -72,7 +73,8 @@ async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, st
         digests.update(&settings.page, &courier),
     );
 
-    // Without the unit's drop-in, which sets the watchdog, systemd waits for this process to exit.
+    // Go on standby only if the unit's drop-in, which also sets the watchdog, is installed. Without it, systemd waits
+    // for this process to exit.
     if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
         // A new run sends the digest, because it has the current time of day, destinations and secrets.
         let needs_new_run = || digests.is_due(&settings.page) || configuration_stamp(&settings.paths) != stamp;
@@ -84,7 +86,7 @@ async fn check_for_one_period(settings: &Settings, watch: &mut Watch, courier: &
     let end = clock::now() + PERIOD;
 
     loop {
-        watch.update(&check(&settings.paths).await, courier).await;
+        watch.update(&check_warden(&settings.paths).await, courier).await;
         if clock::now() + watch.interval() >= end {
             return;
         }
@@ -92,63 +94,67 @@ async fn check_for_one_period(settings: &Settings, watch: &mut Watch, courier: &
     }
 }
 
-async fn check(paths: &Paths) -> Seen {
+async fn check_warden(paths: &Paths) -> Seen {
     let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
 
-    // Without an answer from systemd, nothing shows that the operator stopped the warden.
-    let shown = systemctl::show(&[WARDEN, TARGET], PROPERTIES, SYSTEMD_LIMIT).await;
+    // If systemd does not answer, the properties are empty, so a silent warden does not count as stopped on purpose.
+    let shown = systemctl::show(&[WARDEN_UNIT, TARGET_UNIT], PROPERTIES, SYSTEMD_LIMIT).await;
     let mut units = shown.unwrap_or_default().by_unit();
-    let mut unit = |name| Unit(units.remove(name).unwrap_or_default());
+    let mut unit = |name| ShownUnit(units.remove(name).unwrap_or_default());
 
     let uptime = Duration::from_nanos(clock::monotonic().as_nanos());
-    judge(matches!(answer, Ok(Some(_))), &unit(WARDEN), &unit(TARGET), uptime)
+    classify_warden(matches!(answer, Ok(Some(_))), &unit(WARDEN_UNIT), &unit(TARGET_UNIT), uptime)
 }
 
-fn judge(answers: bool, warden: &Unit, target: &Unit, uptime: Duration) -> Seen {
-    let age = uptime.saturating_sub(Duration::from_micros(warden.number("ActiveEnterTimestampMonotonic")));
+/// Decides whether the warden works, was stopped by the operator, or has failed. `answers` is whether it answered.
+fn classify_warden(answers: bool, warden: &ShownUnit, target: &ShownUnit, uptime: Duration) -> Seen {
+    let age = uptime.saturating_sub(Duration::from_micros(warden.numeric_property("ActiveEnterTimestampMonotonic")));
     if answers {
-        return Seen::Answers { since_crash: (warden.number("NRestarts") > 0).then_some(age) };
+        let has_crashed = warden.numeric_property("NRestarts") > 0;
+        return Seen::Answers { since_crash: has_crashed.then_some(age) };
     }
 
     if warden.is_turned_off() || target.is_turned_off() || warden.was_stopped() {
         return Seen::Stopped;
     }
-    Seen::Silent { how: warden.how_it_fails() }
+    Seen::Silent { how: warden.failure_text() }
 }
 
-struct Unit(UnitFacts);
+/// A unit's properties, from `systemctl show`.
+struct ShownUnit(UnitFacts);
 
-impl Unit {
-    fn text(&self, property: &str) -> &str {
+impl ShownUnit {
+    fn property(&self, property: &str) -> &str {
         self.0.get(property).map_or("", String::as_str)
     }
 
-    fn number(&self, property: &str) -> u64 {
-        self.text(property).parse().unwrap_or(0)
+    fn numeric_property(&self, property: &str) -> u64 {
+        self.property(property).parse().unwrap_or(0)
     }
 
     fn is_turned_off(&self) -> bool {
-        matches!(self.text("UnitFileState"), "disabled" | "masked" | "masked-runtime")
-            || self.text("LoadState") == "masked"
-            || self.text("FreezerState") == "frozen"
+        matches!(self.property("UnitFileState"), "disabled" | "masked" | "masked-runtime")
+            || self.property("LoadState") == "masked"
+            || self.property("FreezerState") == "frozen"
     }
 
-    /// A unit with `Restart=always` that has run rests only after a stop, or when systemd refuses to start it again. A
-    /// stop that times out leaves it failed.
+    /// Whether the operator stopped the unit. Once a unit with `Restart=always` has run, it stays down only after a
+    /// stop, or when systemd refuses to start it again. A stop that times out leaves it failed.
     fn was_stopped(&self) -> bool {
-        let state = (self.text("ActiveState"), self.text("Result"));
-        let rests = matches!(state, ("inactive", _) | ("failed", "timeout")) && self.text("Job").is_empty();
-        let can_start = self.text("LoadState") == "loaded" && self.text("ConditionResult") == "yes";
-        rests && can_start && self.number("InactiveExitTimestampMonotonic") > 0
+        let state = (self.property("ActiveState"), self.property("Result"));
+        let stays_down = matches!(state, ("inactive", _) | ("failed", "timeout")) && self.property("Job").is_empty();
+        let can_start = self.property("LoadState") == "loaded" && self.property("ConditionResult") == "yes";
+        let has_run = self.numeric_property("InactiveExitTimestampMonotonic") > 0;
+        stays_down && can_start && has_run
     }
 
-    fn how_it_fails(&self) -> String {
-        let status = self.number("ExecMainStatus");
-        match (self.text("LoadState"), self.text("ActiveState"), self.text("Result")) {
+    fn failure_text(&self) -> String {
+        let status = self.numeric_property("ExecMainStatus");
+        match (self.property("LoadState"), self.property("ActiveState"), self.property("Result")) {
             ("", ..) => "it does not answer, and neither does systemd".to_owned(),
             (state, ..) if state != "loaded" => format!("the load state of its unit is {state}"),
             (_, "active", _) => "it runs, but does not answer".to_owned(),
-            _ if self.text("ConditionResult") == "no" => {
+            _ if self.property("ConditionResult") == "no" => {
                 "systemd does not start it; check that /etc/zeta-bft/roster exists".to_owned()
             }
             (.., "success") => "it has not finished starting".to_owned(),
@@ -164,16 +170,17 @@ mod tests {
     use super::*;
 
     /// Constructed properties: those of a stopped warden, with `changes`.
-    fn unit(changes: &str) -> Unit {
+    fn unit(changes: &str) -> ShownUnit {
         let stopped = "LoadState=loaded UnitFileState=enabled ActiveState=inactive Result=success ConditionResult=yes \
                        InactiveExitTimestampMonotonic=5";
         let pairs = stopped.split(' ').chain(changes.split(' ')).filter_map(|pair| pair.split_once('='));
-        Unit(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+        ShownUnit(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     #[test]
     fn a_silent_warden_is_excused_only_by_evidence_of_the_operators_intent() {
-        let is_excused = |warden: &Unit, target| judge(false, warden, &unit(target), Duration::ZERO) == Seen::Stopped;
+        let is_excused =
+            |warden: &ShownUnit, target| classify_warden(false, warden, &unit(target), Duration::ZERO) == Seen::Stopped;
 
         for intent in [
             "",
@@ -199,6 +206,6 @@ mod tests {
         ] {
             assert!(!is_excused(&unit(fault), ""), "{fault}");
         }
-        assert!(!is_excused(&Unit(UnitFacts::new()), ""), "systemd does not answer");
+        assert!(!is_excused(&ShownUnit(UnitFacts::new()), ""), "systemd does not answer");
     }
 }

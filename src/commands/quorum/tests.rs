@@ -3,7 +3,7 @@
 mod health;
 
 use super::*;
-use crate::commands::overview::agents;
+use crate::commands::overview::local_agents;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_net::v1::{ActionView, PersonaView, VerdictView, VoteView};
 use zeta_bft_status::problems::{Kind, Problem, Severity};
@@ -138,7 +138,7 @@ fn without_a_quorum_the_first_line_says_that_nothing_can_be_repaired() {
 fn without_the_warden_no_agent_is_blamed() {
     let outage = Problem::new(Kind::WardenDown, Severity::Error, "the warden is down", "Start it.");
     let agent = Holder::Agent(PersonaId::new("otto").unwrap());
-    let text = text::without_warden(&view(), &agent, &outage, Terminal::PIPE);
+    let text = text::render_without_warden(&view(), &agent, &outage, Terminal::PIPE);
 
     assert!(text.starts_with("unknown (unverified): the warden is down\n  Next step: Start it.\n"), "{text}");
     assert!(!text.contains("can vote") && !text.contains("is held by"), "{text}");
@@ -206,20 +206,20 @@ fn quorum_exits_with_3_if_neither_the_warden_nor_an_agent_answers() {
 fn agents_are_found_by_their_sockets() {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());
-    assert!(agents(&paths).is_empty());
+    assert!(local_agents(&paths).is_empty());
     for name in ["agent-vera/agent.sock", "agent-otto/agent.sock", "warden/warden.sock", "agent-lior/metrics"] {
         let path = paths.run().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, "").unwrap();
     }
-    assert_eq!(agents(&paths), ["otto", "vera"].map(|name| PersonaId::new(name).unwrap()).into());
+    assert_eq!(local_agents(&paths), ["otto", "vera"].map(|name| PersonaId::new(name).unwrap()).into());
 }
 
 #[test]
 fn an_agent_cannot_pass_off_its_view_as_another_agents() {
     let lie = "unverified: this view comes from the agent of vera alone".to_owned();
     let said = QuorumView { notes: vec![lie.clone()], ..view() };
-    let shown = unverified(&Holder::Agent(PersonaId::new("otto").unwrap()), said).view;
+    let shown = unverified_overview(&Holder::Agent(PersonaId::new("otto").unwrap()), said).view;
     assert_eq!(shown.notes, ["unverified: this view comes from the agent of otto alone".to_owned(), lie]);
     assert_eq!(exit_code(&shown), 3);
 }

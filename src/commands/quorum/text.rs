@@ -16,8 +16,8 @@ use zeta_bft_status::results::Results;
 use zeta_bft_status::{votes_missing, wording};
 
 /// The columns before the agents' verdicts.
-const HEADS: [&str; 5] = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"];
-/// The position of PID. It, and then BUDGET, is left out if that keeps each subject on one row.
+const COLUMN_TITLES: [&str; 5] = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"];
+/// The index of the column PID. That column, and then BUDGET, is left out if this keeps each subject on one row.
 const FIRST_OPTIONAL: usize = 3;
 
 pub(super) fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> String {
@@ -31,7 +31,7 @@ pub(super) fn render(overview: &Overview, staffing: Option<&str>, terminal: Term
         view.vendors_live,
         vendors.len(),
         view.threshold,
-        repairability(overview)
+        repairability_text(overview)
     );
     head.extend(staffing.map(|staffing| format!("{staffing}\n")));
     head += &format!(
@@ -43,44 +43,47 @@ pub(super) fn render(overview: &Overview, staffing: Option<&str>, terminal: Term
         plain(&view.warden_instance)
     );
 
-    let of_subject = |it: &SubjectView| Some(format!("{}: {}", cell(&it.name), last_repair(it, &overview.results)?));
-    let repairs: Vec<_> = view.subjects.iter().take(MAX_ATTESTATIONS).filter_map(of_subject).collect();
+    let repair_line = |subject: &SubjectView| {
+        let line = last_repair_line(subject, &overview.results)?;
+        Some(format!("{}: {line}", safe_cell(&subject.name)))
+    };
+    let repairs: Vec<_> = view.subjects.iter().take(MAX_ATTESTATIONS).filter_map(repair_line).collect();
     terminal.fit(&head)
-        + &table(view, terminal)
-        + &paragraph(&notes(overview), terminal)
-        + &paragraph(&repairs, terminal)
+        + &render_table(view, terminal)
+        + &render_paragraph(&note_lines(overview), terminal)
+        + &render_paragraph(&repairs, terminal)
 }
 
-/// The text while the warden is down. An agent takes the loss of its connection for the loss of its own vote, so its
-/// count of the votes and its notes are left out.
-pub(super) fn without_warden(view: &QuorumView, agent: &Holder, outage: &Problem, terminal: Terminal) -> String {
+/// Renders one agent's view while the warden is down. The agent's count of the votes and its notes are left out,
+/// because it treats the loss of its connection as the loss of its own vote.
+pub(super) fn render_without_warden(view: &QuorumView, agent: &Holder, outage: &Problem, terminal: Terminal) -> String {
     let mut text = terminal.fit(&format!("{} (unverified): {}\n", terminal.word("unknown"), plain(&outage.text)));
     text.extend(outage.error.iter().map(|error| terminal.field("Error", &plain(&format!("\"{error}\"")))));
     text.extend(outage.next_step.iter().map(|step| terminal.field("Next step", &plain(step))));
 
-    text + &terminal.fit(&format!("\nThis view comes from {agent} alone:\n")) + &table(view, terminal)
+    text + &terminal.fit(&format!("\nThis view comes from {agent} alone:\n")) + &render_table(view, terminal)
 }
 
-fn notes(overview: &Overview) -> Vec<String> {
+fn note_lines(overview: &Overview) -> Vec<String> {
     let view = &overview.view;
-    // An agent sends only notes.
+    // A view that comes from an agent has notes, but no list of problems.
     if overview.problems.is_empty() {
         return view.notes.clone();
     }
 
-    let problems = fold::missing_agents(&overview.problems, view);
+    let problems = fold::merge_missing_agents(&overview.problems, view);
     let mut notes = Overview::new(view.clone(), problems, Results::default()).view.notes;
     notes.push("`zeta-bft status` has the details and next steps.".to_owned());
     notes
 }
 
-fn paragraph(lines: &[String], terminal: Terminal) -> String {
+fn render_paragraph(lines: &[String], terminal: Terminal) -> String {
     let text: String = lines.iter().map(|line| terminal.fit(&plain(line)) + "\n").collect();
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 /// Describes whether a failure would be repaired now.
-fn repairability(overview: &Overview) -> String {
+fn repairability_text(overview: &Overview) -> String {
     let view = &overview.view;
     let has = |kinds: &[Kind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
     let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
@@ -104,45 +107,47 @@ fn repairability(overview: &Overview) -> String {
 }
 
 /// Renders the subject table. Rows and columns are capped, so that a malicious agent's view cannot exhaust memory.
-fn table(view: &QuorumView, terminal: Terminal) -> String {
+fn render_table(view: &QuorumView, terminal: Terminal) -> String {
     let personas: Vec<_> = view.personas.iter().take(MAX_AGENTS).map(|persona| persona.persona.as_str()).collect();
-    let agents = personas.iter().map(|persona| cell(&persona.to_uppercase()));
-    let mut rows: Vec<Vec<_>> = vec![HEADS.map(str::to_owned).into_iter().chain(agents).collect()];
-    rows.extend(view.subjects.iter().take(MAX_ATTESTATIONS).map(|subject| row(view, subject, &personas)));
+    let agents = personas.iter().map(|persona| safe_cell(&persona.to_uppercase()));
+    let mut rows: Vec<Vec<_>> = vec![COLUMN_TITLES.map(str::to_owned).into_iter().chain(agents).collect()];
+    rows.extend(view.subjects.iter().take(MAX_ATTESTATIONS).map(|subject| subject_row(view, subject, &personas)));
 
     let without_columns_until =
         |end: usize| Vec::from_iter(rows.iter().map(|row| [&row[..FIRST_OPTIONAL], &row[end..]].concat()));
-    match (FIRST_OPTIONAL..=HEADS.len()).map(without_columns_until).find(|rows| terminal.fits_table(rows)) {
+    match (FIRST_OPTIONAL..=COLUMN_TITLES.len()).map(without_columns_until).find(|rows| terminal.fits_table(rows)) {
         Some(rows) => terminal.table(&rows),
-        None => terminal.table_with(&rows, Some(HEADS.len())),
+        None => terminal.table_with(&rows, Some(COLUMN_TITLES.len())),
     }
 }
 
 /// Sanitises a cell and cuts it to 100 characters, more than any valid name has.
-fn cell(text: &str) -> String {
+fn safe_cell(text: &str) -> String {
     plain(text).chars().take(100).collect()
 }
 
-fn row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
-    let verdict = |persona: &str| {
+fn subject_row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> Vec<String> {
+    let verdict_text = |persona: &str| {
         // The last verdict of an agent that has gone says nothing about the present.
         let is_gone = view.verified && view.personas.iter().any(|agent| agent.persona == persona && !agent.live);
-        let said = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone);
-        match said.map(|said| (health::reported(subject, said), said)) {
-            None => "-",
-            // Its fault class, ENVIRONMENT, is too wide for three columns.
-            Some((Health::Blocked, _)) => Health::Blocked.as_str(),
-            Some((reported, said)) => wording::verdict(reported, said),
+        let Some(verdict) = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone) else {
+            return "-";
+        };
+        match health::reported(subject, verdict) {
+            // Show `blocked` instead of its fault class, ENVIRONMENT, which is too wide for three agents' columns.
+            Health::Blocked => Health::Blocked.as_str(),
+            reported => wording::verdict(reported, verdict),
         }
     };
+
     let mut cells = vec![
-        cell(&subject.name),
+        safe_cell(&subject.name),
         health::assess(view, subject).health.as_str().to_owned(),
-        cell(wording::repair_state(subject)),
+        safe_cell(wording::repair_state(subject)),
         subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
         subject.budget.to_string(),
     ];
-    cells.extend(personas.iter().map(|persona| cell(verdict(persona))));
+    cells.extend(personas.iter().map(|persona| safe_cell(verdict_text(persona))));
     cells
 }
 
@@ -156,11 +161,11 @@ pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
             vote.persona, vote.vendor, vote.fault_class, vote.age_ms
         ));
     }
-    lines.extend(last_repair(subject, &Results::default()));
+    lines.extend(last_repair_line(subject, &Results::default()));
     lines.iter().map(|line| plain(line)).collect()
 }
 
-fn last_repair(subject: &SubjectView, results: &Results) -> Option<String> {
+fn last_repair_line(subject: &SubjectView, results: &Results) -> Option<String> {
     let last = subject.last_action.as_ref()?;
     let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
     let outcome = wording::outcome(results.last_outcome(last));

@@ -1,9 +1,11 @@
 //! Sends the operator's order to run or undo a runbook, and waits for its receipt.
 
-use super::Node;
-use crate::commands::ask::{Silence, ask_history, ask_view, give_order, plain, print, read_all, within};
+use super::WardenSnapshot;
+use crate::commands::ask::{
+    Silence, ask_history, ask_view, call_operator_socket, plain, print, read_all, with_timeout,
+};
 use crate::commands::error::Failure;
-use crate::commands::names::Names;
+use crate::commands::names::NameResolver;
 use crate::commands::terminal::Terminal;
 use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{Runbook, to_json};
@@ -19,10 +21,10 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 
-const POLL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The extra time to wait for an order's receipt, beyond twice the runbook's own time limit. It covers the wait for a
 /// repair slot, the precondition check and a restart.
-const WARDEN_TIME: Duration = Duration::from_secs(300);
+const EXTRA_WAIT: Duration = Duration::from_secs(300);
 /// While waiting for the receipt, give up if the warden is unreachable for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(15);
 
@@ -38,58 +40,65 @@ pub(super) struct Args {
     reason: String,
 }
 
-pub(super) async fn give(node: &Node<'_>, args: &Args, undo: bool) -> Result<(), Failure> {
-    let settings = zeta_bft_config::load(node.paths).map_err(crate::commands::misconfigured)?;
-    let loaded = node.status.runbooks.iter().map(|it| &it.runbook);
-    let known: Vec<_> = loaded.chain(settings.runbooks.iter().map(|it| &it.runbook)).collect();
+/// Orders the warden to run the runbook that `args` names, or with `undo` to undo it, and reports the outcome.
+pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, undo: bool) -> Result<(), Failure> {
+    let settings = zeta_bft_config::load(node.paths).map_err(crate::commands::config_failure)?;
+    let loaded = node.status.runbooks.iter().map(|entry| &entry.runbook);
+    let known: Vec<_> = loaded.chain(settings.runbooks.iter().map(|entry| &entry.runbook)).collect();
     if known.is_empty() {
         return Err(Failure::new("no runbooks are configured")
             .hint(format!("add {}", platform().setting("a [runbooks.NAME] table to node.toml", "runbooks.NAME"))));
     }
-    let name = Names::runbooks(known.iter().map(|runbook| runbook.name.as_str())).resolve(&args.name, 1)?;
+
+    let name = NameResolver::for_runbooks(known.iter().map(|runbook| runbook.name.as_str())).resolve(&args.name, 1)?;
     let is_applied = settings.policy.digest.to_string() == node.status.policy;
-    let Some(own) = settings.runbooks.iter().find(|it| is_applied && it.runbook.name == name) else {
+    let Some(configured) = settings.runbooks.iter().find(|entry| is_applied && entry.runbook.name == name) else {
         return Err(Failure::new("the configuration has changed since the warden started").hint("run `zeta-bft apply`"));
     };
+
     let request = OrderRequest { runbook: name, undo, dry_run: args.dry_run, reason: args.reason.clone() };
     if args.dry_run {
-        return dry_run(node.paths, own, request).await;
+        return dry_run(node.paths, configured, request).await;
     }
-    let after = send(node.paths, request).await?;
-    report(&own.runbook, &wait(node, &own.runbook, after).await?)
+    let after = submit_order(node.paths, request).await?;
+    report_outcome(&configured.runbook, &wait_for_receipt(node, &configured.runbook, after).await?)
 }
 
 /// Sends the order to the warden. Returns a journal position that precedes all of the order's receipts.
-async fn send(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
-    let sent = give_order(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
+async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failure> {
+    let sent = call_operator_socket(paths, async |channel| RunbookServiceClient::new(channel).order(request).await);
     sent.await.map(|response| response.after).map_err(|silence| silence.into_failure().code(1))
 }
 
 /// Prints the runbook's commands, and fails if the operator's order would not run now.
-async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
-    let Runbook { name, subject, description, undo, .. } = &own.runbook;
+async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
+    let Runbook { name, subject, description, undo, .. } = &configured.runbook;
     let terminal = Terminal::stdout();
     let field = |label, text: &str| print(&terminal.field(label, &plain(text)));
     print(&terminal.fit(&format!("{name} ({subject}): {description}\n")))?;
 
     let mut holds = Ok(true);
     if !request.undo {
-        field("Check", &to_json(&own.check))?;
-        let checked = check(paths, own).await;
+        field("Check", &to_json(&configured.check))?;
+        let checked = check_precondition(paths, configured).await;
         holds = checked.as_ref().map(|exit| exit.code == 0).map_err(String::clone);
-        field("Result", &holds.as_ref().map_or_else(|why| format!("unknown: {why}"), bool::to_string))?;
+        let result = match &holds {
+            Ok(holds) => holds.to_string(),
+            Err(why) => format!("unknown: {why}"),
+        };
+        field("Result", &result)?;
         if let Some(reason) = checked.iter().flat_map(|exit| exit.output.lines()).next_back() {
             field("Reason", &zeta_bft_untrusted::line(reason))?;
         }
-        field("Run", &to_json(&own.run))?;
+        field("Run", &to_json(&configured.run))?;
     }
 
     field("Undo", &if undo.is_empty() { "none".to_owned() } else { to_json(undo) })?;
-    if own.restart {
+    if configured.restart {
         field("Then", &format!("{subject} is restarted"))?;
     }
 
-    send(paths, request).await?;
+    submit_order(paths, request).await?;
     match holds {
         Ok(true) => print("dry run: the order would be accepted; nothing was changed\n"),
         Ok(false) => Err(Failure::new(format!("runbook {name} would not run: its precondition is false"))),
@@ -99,36 +108,39 @@ async fn dry_run(paths: &Paths, own: &RunbookSettings, request: OrderRequest) ->
 
 /// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
 /// check a non-preventive runbook's precondition only during a fault.
-async fn check(paths: &Paths, own: &RunbookSettings) -> Result<command::Exit, String> {
+async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Result<command::Exit, String> {
     let on_node = Manager::of(paths) == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
         return Err("run this command as root".to_owned());
     }
 
-    let unit = own.persona_unit.as_deref().filter(|_| on_node);
-    match command::run_for(unit, &own.check, on_node.then_some(trusted_part(&own.check)), CHECK_LIMIT).await {
+    let unit = if on_node { configured.persona_unit.as_deref() } else { None };
+    let trusted = on_node.then_some(trusted_part(&configured.check));
+    match command::run_for(unit, &configured.check, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(zeta_bft_untrusted::line(&exit.to_string())),
         Err(error) => Err(zeta_bft_untrusted::line(&error.to_string())),
     }
 }
 
-async fn wait(node: &Node<'_>, runbook: &Runbook, after: u64) -> Result<RunbookRecord, Failure> {
+/// Polls the warden until the order's receipt appears after the journal position `after`.
+async fn wait_for_receipt(node: &WardenSnapshot<'_>, runbook: &Runbook, after: u64) -> Result<RunbookRecord, Failure> {
     let unknown = |why: &str| {
         Failure::new(format!("the order's result is unknown: {why}"))
             .hint(format!("`zeta-bft history {}` shows whether it ran", runbook.subject))
     };
-    let deadline = clock::now() + runbook.limit * 2 + WARDEN_TIME;
+
+    let deadline = clock::now() + runbook.limit * 2 + EXTRA_WAIT;
     let mut heard_at = clock::now();
     while clock::now() < deadline {
-        match within(MAX_SILENCE, find_receipt(node.paths, runbook, after)).await {
+        match with_timeout(MAX_SILENCE, find_receipt(node.paths, runbook, after)).await {
             Ok((_, Some(record))) => return Ok(record),
             Ok((warden, None)) if warden != node.view.warden_instance => return Err(unknown("the warden restarted")),
             Ok(_) => heard_at = clock::now(),
             Err(silence) if clock::now() >= heard_at + MAX_SILENCE => return Err(unknown(&silence.to_string()).code(3)),
             Err(_) => {}
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(unknown("no receipt came in time"))
 }
@@ -151,7 +163,8 @@ async fn find_receipt(
     Ok((warden, entries.iter().filter(|entry| entry.seq > after).filter_map(RunbookRecord::of).find(ends_order)))
 }
 
-fn report(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failure> {
+/// Prints the order's outcome and what happens next. Fails unless its command succeeded.
+fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failure> {
     let Runbook { name, subject, .. } = runbook;
     let line = plain(&record.line());
     let next = match (record.receipt.outcome, record.event) {

@@ -1,11 +1,12 @@
-//! Shows a missing agent as one problem in text. JSON lists its vote, its unit and the repairs that it blocks apart.
+//! Shows a missing agent as one problem in text. JSON has separate problems for its vote, its unit and the repairs that
+//! it blocks.
 
 use zeta_bft_net::v1::{PersonaView, QuorumView};
 use zeta_bft_status::problems::{self, Kind, Problem};
 
-/// Merges the problems that one missing agent causes. What is known of its unit says more than its silence, and so
-/// gives the text and the next step.
-pub(in crate::commands) fn missing_agents(listed: &[Problem], view: &QuorumView) -> Vec<Problem> {
+/// Merges the problems that each missing agent causes. If the state of the agent's unit is known, that problem supplies
+/// the text and the next step, because it is more specific than the missing vote.
+pub(in crate::commands) fn merge_missing_agents(listed: &[Problem], view: &QuorumView) -> Vec<Problem> {
     // A quarantine or a wrong configuration needs a step of its own, even once the agent runs again.
     let is_only_missing =
         |agent: &&PersonaView| !agent.live && !agent.quarantined && agent.policy_matches != Some(false);
@@ -14,15 +15,19 @@ pub(in crate::commands) fn missing_agents(listed: &[Problem], view: &QuorumView)
     let mut shown = listed.to_vec();
     for agent in view.personas.iter().filter(is_only_missing) {
         let name = format!("{}/agent", agent.persona);
-        let is_silence = |it: &Problem| it.kind == Kind::Agent && it.key.as_ref() == Some(&agent.persona);
-        let Some(silence) = take(&mut shown, is_silence) else { continue };
+        let is_silence =
+            |problem: &Problem| problem.kind == Kind::Agent && problem.key.as_ref() == Some(&agent.persona);
+        let Some(silence) = take_first(&mut shown, is_silence) else { continue };
 
-        let unit = take(&mut shown, |it| it.kind.is_health() && it.subject.as_ref() == Some(&name));
-        let mut merged = match unit.filter(|unit| unit.kind != Kind::Unknown) {
-            Some(unit) => Problem { severity: unit.severity.max(silence.severity), ..unit },
-            None => silence,
+        let unit =
+            take_first(&mut shown, |problem| problem.kind.is_health() && problem.subject.as_ref() == Some(&name));
+        let mut merged = match unit {
+            Some(unit) if unit.kind != Kind::Unknown => {
+                Problem { severity: unit.severity.max(silence.severity), ..unit }
+            }
+            _ => silence,
         };
-        if let Some(effect) = take(&mut shown, |it| is_sole_cause && it.kind == Kind::TooFewVotes) {
+        if let Some(effect) = take_first(&mut shown, |problem| is_sole_cause && problem.kind == Kind::TooFewVotes) {
             merged.text = format!("{}. {}", merged.text.trim_end_matches('.'), effect.text);
         }
         shown.push(merged);
@@ -32,7 +37,7 @@ pub(in crate::commands) fn missing_agents(listed: &[Problem], view: &QuorumView)
     shown
 }
 
-fn take(problems: &mut Vec<Problem>, is_wanted: impl Fn(&Problem) -> bool) -> Option<Problem> {
+fn take_first(problems: &mut Vec<Problem>, is_wanted: impl Fn(&Problem) -> bool) -> Option<Problem> {
     let at = problems.iter().position(is_wanted)?;
     Some(problems.remove(at))
 }
@@ -53,7 +58,7 @@ mod tests {
         let otto = PersonaView { persona: "otto".into(), quarantined, ..PersonaView::default() };
         let view = QuorumView { personas: vec![otto], ..QuorumView::default() };
 
-        missing_agents(&listed, &view).into_iter().map(|it| (it.text, it.next_step.unwrap())).collect()
+        merge_missing_agents(&listed, &view).into_iter().map(|it| (it.text, it.next_step.unwrap())).collect()
     }
 
     #[test]

@@ -18,7 +18,7 @@ use zeta_bft_status::problems::warden::Absence;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 use zeta_bft_status::wording;
 
-/// Each report opens two connections to the warden, which allows each user 24.
+/// How many reports are collected at once. Each opens two connections to the warden, which allows each user 24.
 const REPORTS_AT_ONCE: usize = 8;
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
@@ -52,7 +52,7 @@ async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) ->
         (Kind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.
             let is_fleet_hold = view.holds.iter().any(wording::is_fleet_hold) && problem.subject.is_none();
-            let placed = since::hold(&paths, problem.subject.as_deref()).filter(|_| !is_fleet_hold);
+            let placed = if is_fleet_hold { None } else { since::hold_start_ms(&paths, problem.subject.as_deref()) };
             problem.since(placed)
         }
         _ => problem,
@@ -60,7 +60,7 @@ async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) ->
 }
 
 /// The subjects that are not working according to one agent's view.
-pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
+pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
     // Count every agent's last verdict, live or not. While the warden is down, the view does not mark the other agents
     // as live, but their verdicts are still the best evidence.
     let problem = |subject: &SubjectView| {
@@ -80,7 +80,7 @@ pub(super) fn of_agent_view(view: &QuorumView) -> Vec<Problem> {
 
 /// Builds the problem that explains why the warden does not answer. `bad_config` is the error from loading the
 /// configuration, if any.
-pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
+pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
     let silence = ask_view(paths).await.err();
     let absence = match (&silence, paths.dir()) {
         (Some(Silence::NoConnection(ConnectError::Refused { source, .. })), _)
@@ -107,7 +107,7 @@ pub(in crate::commands) async fn no_warden(paths: &Paths, bad_config: Option<&Co
 }
 
 /// Lists holds on personas that are not committee members. The warden does not know these personas.
-pub(super) fn of_held_guests(paths: &Paths, settings: Option<&Settings>) -> Vec<Problem> {
+pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Problem> {
     let Some(config) = settings.and_then(|settings| settings.posts.as_ref()) else { return Vec::new() };
     let guests = config.plan.personas.iter().filter(|persona| persona.vendor.is_none());
     let held =
@@ -120,11 +120,10 @@ pub(super) fn of_held_guests(paths: &Paths, settings: Option<&Settings>) -> Vec<
 }
 
 /// Converts the fleet's `troubles` to problems, omitting those that `listed` already reports.
-pub(super) fn of_fleet(troubles: Vec<Trouble>, listed: &[Problem]) -> Vec<Problem> {
+pub(super) fn from_fleet_troubles(troubles: Vec<Trouble>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
-    let news = troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed));
-    news.map(|trouble| {
+    let to_problem = |trouble: Trouble| {
         Problem::new(Kind::Fleet, Severity::Notice, trouble.text, trouble.next_step).since(trouble.since_ms)
-    })
-    .collect()
+    };
+    troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed)).map(to_problem).collect()
 }

@@ -8,15 +8,20 @@ use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::duration::span;
 
-/// One line about all quiet personas, or only about `wanted`. `None` if there is none.
-pub(super) fn last_runs(paths: &Paths, view: &QuorumView, wanted: Option<&str>) -> Option<String> {
+/// Says in one line when each quiet persona, or only `wanted`, last ran its model. Returns `None` if there is no such
+/// persona.
+pub(super) fn last_runs_note(paths: &Paths, view: &QuorumView, wanted: Option<&str>) -> Option<String> {
     let is_shown = |subject: &&SubjectView| subject.pid.is_some() && wanted.is_none_or(|name| name == subject.name);
     let last_run = |subject: &SubjectView| {
-        let since_ms = Notes::read(paths, &PersonaId::new(&subject.name).ok()?)?.quiet_since_ms?;
+        let persona = PersonaId::new(&subject.name).ok()?;
+        let since_ms = Notes::read(paths, &persona)?.quiet_since_ms?;
         let age = Duration::from_millis(clock::unix_ms().saturating_sub(since_ms));
         Some(format!("{} {} ago", subject.name, span(age)))
     };
 
     let runs: Vec<_> = view.subjects.iter().filter(is_shown).filter_map(last_run).collect();
-    (!runs.is_empty()).then(|| format!("last model runs of quiet personas: {}", runs.join(", ")))
+    if runs.is_empty() {
+        return None;
+    }
+    Some(format!("last model runs of quiet personas: {}", runs.join(", ")))
 }

@@ -10,11 +10,13 @@ use zeta_bft_journal::reader::Reader;
 
 /// When the hold on `subject` (`None` for all subjects) was placed. Returns `None` if the journal cannot be read, which
 /// on an installed node needs root.
-pub(super) fn hold(paths: &Paths, subject: Option<&str>) -> Option<u64> {
+pub(super) fn hold_start_ms(paths: &Paths, subject: Option<&str>) -> Option<u64> {
     let records = Reader::new(files::open_plain(&paths.journal()).ok()?).map_while(Result::ok);
     let placed = records.filter_map(|stored| match Proto.decode(&stored.encoded) {
-        Ok(Record::Operator { order: OperatorOrder::Hold { subject: held, .. }, wall, .. }) => {
-            (held.as_ref().map(SubjectName::as_str) == subject).then_some(wall)
+        Ok(Record::Operator { order: OperatorOrder::Hold { subject: held, .. }, wall, .. })
+            if held.as_ref().map(SubjectName::as_str) == subject =>
+        {
+            Some(wall)
         }
         _ => None,
     });

@@ -14,7 +14,7 @@ use zeta_bft_status::runbooks::record::RunbookRecord;
 /// The maximum number of verification failures listed per file. Further failures are only counted.
 const MAX_LISTED_FAULTS: usize = 100;
 
-pub(super) struct Checker<'a> {
+pub(super) struct StatementChecker<'a> {
     /// The trusted roster, followed by the earlier rosters that it replaced, newest first.
     rosters: Vec<Roster>,
     output: &'a mut dyn FnMut(String),
@@ -27,7 +27,7 @@ pub(super) struct Checker<'a> {
     pub(super) empty: usize,
 }
 
-impl<'a> Checker<'a> {
+impl<'a> StatementChecker<'a> {
     pub(super) fn new(roster: Roster, output: &'a mut dyn FnMut(String)) -> Self {
         Self { rosters: vec![roster], output, faults: 0, found: 0, empty: 0 }
     }
@@ -45,24 +45,26 @@ impl<'a> Checker<'a> {
     }
 
     /// Succeeds if the check passes with any trusted roster; otherwise returns the error for the newest.
-    pub(super) fn by_any<T, E>(&self, check: impl Fn(&Roster) -> Result<T, E>) -> Result<T, E> {
-        check(&self.rosters[0])
-            .or_else(|error| self.rosters[1..].iter().find_map(|roster| check(roster).ok()).ok_or(error))
+    pub(super) fn with_any_roster<T, E>(&self, check: impl Fn(&Roster) -> Result<T, E>) -> Result<T, E> {
+        match check(&self.rosters[0]) {
+            Ok(checked) => Ok(checked),
+            Err(error) => self.rosters[1..].iter().find_map(|roster| check(roster).ok()).ok_or(error),
+        }
     }
 
-    pub(super) fn note(&mut self, what: impl Display, text: impl Display) {
+    pub(super) fn report_note(&mut self, what: impl Display, text: impl Display) {
         (self.output)(plain(&format!("{what}: {text}")));
     }
 
-    pub(super) fn good(&mut self, what: impl Display) {
-        self.note(what, "ok");
+    pub(super) fn report_ok(&mut self, what: impl Display) {
+        self.report_note(what, "ok");
     }
 
-    pub(super) fn fault(&mut self, what: impl Display, why: impl Display) {
+    pub(super) fn report_fault(&mut self, what: impl Display, why: impl Display) {
         self.found += 1;
         if self.found <= MAX_LISTED_FAULTS {
             self.faults += 1;
-            self.note(what, format_args!("NOT OK: {why}"));
+            self.report_note(what, format_args!("NOT OK: {why}"));
         }
     }
 
@@ -71,22 +73,29 @@ impl<'a> Checker<'a> {
     pub(super) fn end_file(&mut self, name: &str) {
         let found = std::mem::take(&mut self.found);
         if found > MAX_LISTED_FAULTS {
-            self.fault(name, format!("{} further faults", found - MAX_LISTED_FAULTS));
+            self.report_fault(name, format!("{} further faults", found - MAX_LISTED_FAULTS));
         }
     }
 
-    pub(super) fn receipt(&mut self, what: &str, envelope: &Envelope) -> Option<CheckedReceipt> {
-        let receipt = self.by_any(|roster| check_receipt(envelope, roster, &Proto));
-        receipt.map_err(|error| self.fault(what, error)).ok()
+    /// Verifies a receipt. If it is invalid, reports the fault under the label `what` and returns `None`.
+    pub(super) fn verify_receipt(&mut self, what: &str, envelope: &Envelope) -> Option<CheckedReceipt> {
+        match self.with_any_roster(|roster| check_receipt(envelope, roster, &Proto)) {
+            Ok(receipt) => Some(receipt),
+            Err(error) => {
+                self.report_fault(what, error);
+                None
+            }
+        }
     }
 
     /// Accepts the roster in `envelope` only if it is the trusted roster or an ancestor. Its signature alone proves
     /// nothing, because a roster is self-signed.
-    pub(super) fn roster(&self, envelope: &Envelope) -> Result<Roster, String> {
+    pub(super) fn verify_roster(&self, envelope: &Envelope) -> Result<Roster, String> {
         let roster = Roster::open(envelope, &Proto).map_err(|error| error.to_string())?;
         if self.rosters.iter().any(|known| known.digest() == roster.digest()) {
             return Ok(roster);
         }
+
         let epoch = roster.epoch();
         let newest = self.rosters[0].epoch();
         let oldest = self.rosters.last().map_or(newest, Roster::epoch);
@@ -103,31 +112,34 @@ impl<'a> Checker<'a> {
         })
     }
 
-    pub(super) fn compacted_head(&self, envelope: &Envelope) -> Result<JournalHead, String> {
-        self.by_any(|roster| {
+    /// Checks the warden's signature on a compaction record, and returns the journal head that the record states.
+    pub(super) fn verify_compacted_head(&self, envelope: &Envelope) -> Result<JournalHead, String> {
+        self.with_any_roster(|roster| {
             let key = VerifyingKey::new(roster.statement().warden).map_err(|error| error.to_string())?;
             let head: Verified<CompactedHead> = envelope.open(&key, &Proto).map_err(|error| error.to_string())?;
             Ok(head.0)
         })
     }
 
-    pub(super) fn proof(&mut self, name: &str, proof: &EquivocationProof, against: Option<&PersonaId>) {
-        match self.by_any(|roster| proof.check(roster, &Proto)) {
+    /// Verifies a proof of equivocation and reports the result. If `against` is set, the proof must be about that
+    /// persona.
+    pub(super) fn verify_proof(&mut self, name: &str, proof: &EquivocationProof, against: Option<&PersonaId>) {
+        match self.with_any_roster(|roster| proof.check(roster, &Proto)) {
             Ok(proven) if against.is_some_and(|accused| *accused != proven.persona) => {
-                self.fault(name, format!("the proof is against {}", proven.persona));
+                self.report_fault(name, format!("the proof is against {}", proven.persona));
             }
             Ok(proven) => {
                 let persona = &proven.persona;
                 let vendor = &proven.vendor;
                 let seq = proven.seq;
-                self.good(format!("{name}: {persona} ({vendor}) signed two statements with number {seq}"));
+                self.report_ok(format!("{name}: {persona} ({vendor}) signed two statements with number {seq}"));
             }
-            Err(error) => self.fault(name, error),
+            Err(error) => self.report_fault(name, error),
         }
     }
 }
 
-pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
+pub(super) fn describe_receipt(receipt: &CheckedReceipt) -> String {
     let seq = receipt.seq;
     let action = receipt.action;
     let subject = &receipt.subject;
@@ -140,6 +152,7 @@ pub(super) fn sentence(receipt: &CheckedReceipt) -> String {
         (None, Some(_)) => about,
         (None, None) => format!("{about}: {} {}", receipt.kind, receipt.outcome.map_or("", |outcome| outcome.as_str())),
     };
+
     match (receipt.certificate(), receipt.intent) {
         (Some(certificate), _) => {
             let vendors: Vec<_> = certificate.vendors().iter().map(VendorId::as_str).collect();

@@ -1,6 +1,6 @@
 //! Verifies the output of `history --json`, line by line.
 
-use super::checker::{Checker, sentence};
+use super::checker::{StatementChecker, describe_receipt};
 use super::journal_file::JournalFile;
 use super::sequence::SlidingSequence;
 use crate::commands::history::order::OrderEntry;
@@ -21,7 +21,7 @@ const MAX_LINE: u64 = 1024 * 1024;
 /// they ended, so their start receipts (INTENT) can be out of order.
 const SORT_WINDOW: usize = 1024;
 
-enum Item {
+enum ExportItem {
     /// A receipt from one line of the exported history. `paired` is true if that line held both the action's start
     /// receipt (INTENT) and its matching result.
     Receipt {
@@ -31,8 +31,9 @@ enum Item {
     Order(OrderEntry),
 }
 
+/// Verifies each line of the export `source`, and compares its receipts and operator commands with `journals`.
 pub(super) fn verify(
-    checker: &mut Checker<'_>,
+    checker: &mut StatementChecker<'_>,
     journals: &mut [JournalFile],
     name: &str,
     mut source: impl BufRead,
@@ -48,10 +49,10 @@ pub(super) fn verify(
         if len == 0 {
             break;
         } else if len > MAX_LINE {
-            checker.fault(what, format!("longer than {MAX_LINE} bytes; skipped the rest of the file"));
+            checker.report_fault(what, format!("longer than {MAX_LINE} bytes; skipped the rest of the file"));
             break;
         } else if !line.trim_ascii().is_empty() {
-            read_line(checker, &what, &line, &mut pending);
+            check_and_queue_line(checker, &what, &line, &mut pending);
         }
 
         while pending.len() > SORT_WINDOW
@@ -62,87 +63,122 @@ pub(super) fn verify(
     }
 
     if pending.is_empty() {
-        checker.fault(name, "contains no valid entry");
+        checker.report_fault(name, "contains no valid entry");
     }
-    pending.into_values().for_each(|item| verify_item(checker, journals, &mut sequence, item));
+    for item in pending.into_values() {
+        verify_item(checker, journals, &mut sequence, item);
+    }
     Ok(())
 }
 
-fn read_line(checker: &mut Checker<'_>, what: &str, line: &[u8], pending: &mut BTreeMap<(u64, Digest), Item>) {
+/// Checks one line against its own signed receipts, and adds its items to `pending`, which sorts them.
+fn check_and_queue_line(
+    checker: &mut StatementChecker<'_>,
+    what: &str,
+    line: &[u8],
+    pending: &mut BTreeMap<(u64, Digest), ExportItem>,
+) {
     if let Ok(order) = serde_json::from_slice::<OrderEntry>(line) {
-        pending.insert((order.seq, Digest::of(line)), Item::Order(order));
+        pending.insert((order.seq, Digest::of(line)), ExportItem::Order(order));
         return;
     }
     let entry: HistoryEntry = match serde_json::from_slice(line) {
         Ok(entry) => entry,
-        Err(error) => return checker.fault(what, format!("not a line of `history --json`: {error}")),
+        Err(error) => return checker.report_fault(what, format!("not a line of `history --json`: {error}")),
     };
+
     let intent = entry.intent.as_ref().and_then(|text| decode_receipt(checker, what, text));
     let end = decode_receipt(checker, what, &entry.receipt);
+    let has_invalid_intent = entry.intent.is_some() && intent.is_none();
     if let Some(end) = &end
-        && (intent.is_some() || entry.intent.is_none())
-        && let Some(field) = differing_field(&entry, end, intent.as_ref())
-            .or_else(|| (!runbook_matches(line, &entry)).then_some("runbook"))
+        && !has_invalid_intent
     {
-        checker.fault(what, format!("its `{field}` differs from the signed receipt"));
-    }
-    let mut pair = ReceiptSequence::default();
-    let paired =
-        [&intent, &end].into_iter().all(|half| half.as_ref().is_some_and(|half| pair.take(half, &Proto).is_ok()));
-    for receipt in intent.into_iter().chain(end) {
-        pending.insert((receipt.seq, receipt.envelope().digest()), Item::Receipt { receipt, paired });
-    }
-}
-
-fn decode_receipt(checker: &mut Checker<'_>, what: &str, text: &str) -> Option<CheckedReceipt> {
-    let envelope = data_encoding::BASE64.decode(text.as_bytes()).ok().and_then(|bytes| decode_envelope(&bytes).ok());
-    if envelope.is_none() {
-        checker.fault(what, "the receipt is not a base64-encoded signed statement");
-    }
-    checker.receipt(what, &envelope?)
-}
-
-fn verify_item(checker: &mut Checker<'_>, journals: &mut [JournalFile], sequence: &mut SlidingSequence, item: Item) {
-    let (receipt, paired) = match item {
-        Item::Receipt { receipt, paired } => (receipt, paired),
-        Item::Order(order) => return verify_order(checker, journals, &order),
-    };
-    let what = sentence(&receipt);
-    match sequence.take(&receipt) {
-        Ok(()) => checker.good(what),
-        // Only `SORT_WINDOW` records are sorted at a time, so an action's start and end receipts look out of order if
-        // they are further apart. Accept them if `read_line` has already checked them as a pair.
-        Err(SequenceError::OutOfOrder { .. }) if paired && receipt.kind == ReceiptKind::Intent => checker.good(what),
-        Err(SequenceError::NoIntent { .. }) if paired => checker.good(what),
-        Err(SequenceError::OutOfOrder { last, .. }) => {
-            return checker.fault(what, format!("comes after receipt {last}; sort the lines by `seq`"));
+        let field = match differing_field(&entry, end, intent.as_ref()) {
+            None if !runbook_matches(line, &entry) => Some("runbook"),
+            field => field,
+        };
+        if let Some(field) = field {
+            checker.report_fault(what, format!("its `{field}` differs from the signed receipt"));
         }
-        Err(error) => checker.fault(what, error),
     }
-    journals.iter_mut().for_each(|journal| journal.compare(checker, &receipt));
+
+    let paired = match (&intent, &end) {
+        (Some(intent), Some(end)) => {
+            let mut pair = ReceiptSequence::default();
+            pair.take(intent, &Proto).is_ok() && pair.take(end, &Proto).is_ok()
+        }
+        _ => false,
+    };
+    for receipt in intent.into_iter().chain(end) {
+        pending.insert((receipt.seq, receipt.envelope().digest()), ExportItem::Receipt { receipt, paired });
+    }
 }
 
-fn verify_order(checker: &mut Checker<'_>, journals: &mut [JournalFile], order: &OrderEntry) {
+/// Decodes and verifies a receipt in base64. If it is invalid, reports the fault and returns `None`.
+fn decode_receipt(checker: &mut StatementChecker<'_>, what: &str, text: &str) -> Option<CheckedReceipt> {
+    let envelope = data_encoding::BASE64.decode(text.as_bytes()).ok().and_then(|bytes| decode_envelope(&bytes).ok());
+    let Some(envelope) = envelope else {
+        checker.report_fault(what, "the receipt is not a base64-encoded signed statement");
+        return None;
+    };
+    checker.verify_receipt(what, &envelope)
+}
+
+fn verify_item(
+    checker: &mut StatementChecker<'_>,
+    journals: &mut [JournalFile],
+    sequence: &mut SlidingSequence,
+    item: ExportItem,
+) {
+    let (receipt, paired) = match item {
+        ExportItem::Receipt { receipt, paired } => (receipt, paired),
+        ExportItem::Order(order) => return verify_order(checker, journals, &order),
+    };
+
+    let what = describe_receipt(&receipt);
+    match sequence.check_next(&receipt) {
+        Ok(()) => checker.report_ok(what),
+        // Only `SORT_WINDOW` records are sorted at a time, so an action's start and end receipts look out of order if
+        // they are further apart. Accept them if `check_and_queue_line` has already checked them as a pair.
+        Err(SequenceError::OutOfOrder { .. }) if paired && receipt.kind == ReceiptKind::Intent => {
+            checker.report_ok(what)
+        }
+        Err(SequenceError::NoIntent { .. }) if paired => checker.report_ok(what),
+        Err(SequenceError::OutOfOrder { last, .. }) => {
+            return checker.report_fault(what, format!("comes after receipt {last}; sort the lines by `seq`"));
+        }
+        Err(error) => checker.report_fault(what, error),
+    }
+
+    for journal in journals {
+        journal.check_for_rollback(checker, &receipt);
+    }
+}
+
+fn verify_order(checker: &mut StatementChecker<'_>, journals: &mut [JournalFile], order: &OrderEntry) {
     let what = format!("operator command {}", order.seq);
     let Some(journal) = journals.iter_mut().find(|journal| journal.contains(order.seq)) else {
-        return checker.note(what, "unsigned, not checked: pass the journal that contains it");
+        return checker.report_note(what, "unsigned, not checked: pass the journal that contains it");
     };
-    if journal.record(order.seq).and_then(|record| OrderEntry::new(order.seq, record)).as_ref() == Some(order) {
-        checker.good(format!("{what} matches the journal"));
+
+    let recorded = journal.find_record(order.seq).and_then(|record| OrderEntry::from_record(order.seq, record));
+    if recorded.as_ref() == Some(order) {
+        checker.report_ok(format!("{what} matches the journal"));
     } else {
-        checker.fault(what, format!("differs from the record in {}", journal.name));
+        checker.report_fault(what, format!("differs from the record in {}", journal.name));
     }
 }
 
 /// Whether each field of the line's `runbook` object matches the signed receipts. An older export may have fewer fields.
 fn runbook_matches(line: &[u8], entry: &HistoryEntry) -> bool {
     #[derive(serde::Deserialize)]
-    struct Line {
+    struct RunbookPart {
         runbook: Option<BTreeMap<String, Value>>,
     }
+
+    let Ok(part) = serde_json::from_slice::<RunbookPart>(line) else { return false };
     let signed = serde_json::json!(RunbookRecord::of(entry));
-    let matches = |line: Line| line.runbook.iter().flatten().all(|(key, value)| signed.get(key) == Some(value));
-    serde_json::from_slice(line).is_ok_and(matches)
+    part.runbook.iter().flatten().all(|(key, value)| signed.get(key) == Some(value))
 }
 
 /// Compares the unsigned fields of an exported history entry with its signed receipts. Returns the name of the first
@@ -152,7 +188,7 @@ fn differing_field(
     receipt: &CheckedReceipt,
     intent: Option<&CheckedReceipt>,
 ) -> Option<&'static str> {
-    let certificate = intent.map_or(receipt, |intent| intent).certificate();
+    let certificate = intent.unwrap_or(receipt).certificate();
     let voters =
         certificate.map(CheckedCertificate::votes).unwrap_or_default().iter().map(|vote| vote.persona.as_str());
 

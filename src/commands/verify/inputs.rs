@@ -1,6 +1,6 @@
 //! Opens the inputs of `verify`, recognises their formats and checks them, journals first.
 
-use super::checker::{Checker, sentence};
+use super::checker::{StatementChecker, describe_receipt};
 use super::export;
 use super::journal_file::JournalFile;
 use crate::commands::history::trail::describe_gap;
@@ -27,14 +27,14 @@ struct Document {
 }
 
 #[derive(Default)]
-pub(super) struct Inputs {
+pub(super) struct InputFiles {
     journals: Vec<JournalFile>,
     documents: Vec<Document>,
     /// Gaps in the history, each as directory name, first missing record and last missing record.
     gaps: Vec<(String, u64, u64)>,
 }
 
-impl Inputs {
+impl InputFiles {
     pub(super) fn add_bytes(&mut self, name: String, bytes: Vec<u8>) {
         if bytes.starts_with(MAGIC) {
             self.journals.push(JournalFile::new(name, Box::new(Cursor::new(bytes)), None));
@@ -43,7 +43,8 @@ impl Inputs {
         }
     }
 
-    pub(super) fn add_path(&mut self, checker: &mut Checker<'_>, path: &Path) {
+    /// Adds a file, or the journal and the archive in a directory. Reports a fault if it cannot be read.
+    pub(super) fn add_path(&mut self, checker: &mut StatementChecker<'_>, path: &Path) {
         let journal = path.join("warden.journal");
         let (path, added) = if path.is_dir() {
             (&*journal, self.add_with_archive(checker, &journal))
@@ -51,7 +52,7 @@ impl Inputs {
             (path, self.add_file(path))
         };
         if let Err(error) = added {
-            checker.fault(path.display(), format!("cannot read: {error}"));
+            checker.report_fault(path.display(), format!("cannot read: {error}"));
             checker.end_file(&path.display().to_string());
         }
     }
@@ -62,12 +63,14 @@ impl Inputs {
         let mut start = Vec::new();
         let len = (&file).take(MAX_STATEMENT).read_to_end(&mut start)? as u64;
         if !start.starts_with(MAGIC) {
-            self.documents.push(Document { name, start, rest: (len == MAX_STATEMENT).then_some(file) });
+            let rest = if len == MAX_STATEMENT { Some(file) } else { None };
+            self.documents.push(Document { name, start, rest });
         } else if file.metadata()?.is_file() {
             self.journals.push(JournalFile::new(name, Box::new(file), None));
         } else {
             // Read a piped journal into memory, because it is needed more than once.
-            if len + file.take(MAX_FILE).read_to_end(&mut start)? as u64 > MAX_FILE {
+            let rest_len = file.take(MAX_FILE).read_to_end(&mut start)? as u64;
+            if len + rest_len > MAX_FILE {
                 return Err(io::Error::other(format!("larger than {MAX_FILE} bytes")));
             }
             self.add_bytes(name, start);
@@ -75,30 +78,41 @@ impl Inputs {
         Ok(())
     }
 
-    fn add_with_archive(&mut self, checker: &mut Checker<'_>, path: &Path) -> io::Result<()> {
+    /// Adds the live journal at `path` and its archived files, and checks that they form one chain.
+    fn add_with_archive(&mut self, checker: &mut StatementChecker<'_>, path: &Path) -> io::Result<()> {
         let live = files::open_plain(path)?;
         let archive = Archive::of(path);
 
         let mut chain = Vec::new();
         let dir = archive.dir.display();
-        let segments = archive.before(&live).map_err(|error| checker.fault(&dir, format!("cannot read: {error}")));
-        for segment in segments.unwrap_or_default() {
+        let segments = match archive.before(&live) {
+            Ok(segments) => segments,
+            Err(error) => {
+                checker.report_fault(&dir, format!("cannot read: {error}"));
+                Vec::new()
+            }
+        };
+        for segment in segments {
             let name = segment.path.display().to_string();
             match files::open_plain(&segment.path) {
                 Ok(file) => chain.push(JournalFile::new(name, Box::new(file), Some(segment))),
-                Err(error) => checker.fault(name, format!("cannot read: {error}")),
+                Err(error) => checker.report_fault(name, format!("cannot read: {error}")),
             }
         }
         chain.push(JournalFile::new(path.display().to_string(), Box::new(live), None));
 
-        if let Some(start) = chain[0].follows.filter(|start| *start != JournalHead::default()) {
+        if let Some(start) = chain[0].follows
+            && start != JournalHead::default()
+        {
             self.gaps.push((dir.to_string(), 1, start.seq));
         }
         for pair in chain.windows(2) {
-            if let Some(expected) = pair[1].follows.filter(|expected| *expected != pair[0].head) {
+            if let Some(expected) = pair[1].follows
+                && expected != pair[0].head
+            {
                 let from = pair[0].head.seq;
                 let to = expected.seq.saturating_add(1);
-                checker.fault(
+                checker.report_fault(
                     &dir,
                     format!("the chain is broken between records {from} and {to}: a file is missing or damaged"),
                 );
@@ -109,9 +123,10 @@ impl Inputs {
         Ok(())
     }
 
-    pub(super) fn verify(self, checker: &mut Checker<'_>) {
+    pub(super) fn verify(self, checker: &mut StatementChecker<'_>) {
         let Self { mut journals, documents, gaps } = self;
         checker.trust_ancestors(|_, digest| journals.iter().find_map(|journal| journal.rosters.get(&digest)).cloned());
+
         let starts: Vec<_> =
             journals.iter().filter_map(|journal| journal.follows).filter(|start| start.seq > 0).collect();
         for journal in &mut journals {
@@ -122,59 +137,65 @@ impl Inputs {
             document.verify(checker, &mut journals);
         }
         for (name, first, last) in gaps {
-            checker.note(name, format!("incomplete: {}", describe_gap(first, last)));
+            checker.report_note(name, format!("incomplete: {}", describe_gap(first, last)));
         }
     }
 }
 
 impl Document {
-    fn verify(self, checker: &mut Checker<'_>, journals: &mut [JournalFile]) {
+    fn verify(self, checker: &mut StatementChecker<'_>, journals: &mut [JournalFile]) {
         let Self { name, start, rest } = self;
         match (start.trim_ascii().first(), rest) {
             (None, None) => {
                 checker.empty += 1;
-                checker.note(&name, "empty: there is nothing to verify");
+                checker.report_note(&name, "empty: there is nothing to verify");
             }
             (Some(b'{'), rest) => {
                 let read = match rest {
                     Some(rest) => export::verify(checker, journals, &name, start.chain(BufReader::new(rest))),
                     None => export::verify(checker, journals, &name, &start[..]),
                 };
-                read.unwrap_or_else(|error| checker.fault(&name, format!("cannot read: {error}")));
+                if let Err(error) = read {
+                    checker.report_fault(&name, format!("cannot read: {error}"));
+                }
             }
             (_, rest) => match (rest, decode_envelope(&start), Codec::<EquivocationProof>::decode(&Proto, &start)) {
                 (None, Ok(envelope), _) => verify_envelope(checker, journals, &name, &envelope),
-                (None, _, Ok(proof)) => checker.proof(&name, &proof, None),
-                _ => checker
-                    .fault(&name, "unknown format: expected a journal, `history --json` output, a receipt or a proof"),
+                (None, _, Ok(proof)) => checker.verify_proof(&name, &proof, None),
+                _ => checker.report_fault(
+                    &name,
+                    "unknown format: expected a journal, `history --json` output, a receipt or a proof",
+                ),
             },
         }
         checker.end_file(&name);
     }
 }
 
-fn verify_envelope(checker: &mut Checker<'_>, journals: &mut [JournalFile], name: &str, envelope: &Envelope) {
+fn verify_envelope(checker: &mut StatementChecker<'_>, journals: &mut [JournalFile], name: &str, envelope: &Envelope) {
     match envelope.domain {
         Domain::Receipt => {
-            if let Some(receipt) = checker.receipt(name, envelope) {
-                checker.good(sentence(&receipt));
-                journals.iter_mut().for_each(|journal| journal.compare(checker, &receipt));
+            if let Some(receipt) = checker.verify_receipt(name, envelope) {
+                checker.report_ok(describe_receipt(&receipt));
+                for journal in journals {
+                    journal.check_for_rollback(checker, &receipt);
+                }
             }
         }
-        Domain::Roster => match checker.roster(envelope) {
-            Ok(roster) => checker.good(format!("{name}: roster {} of node {}", roster.epoch(), roster.node())),
-            Err(why) => checker.fault(name, why),
+        Domain::Roster => match checker.verify_roster(envelope) {
+            Ok(roster) => checker.report_ok(format!("{name}: roster {} of node {}", roster.epoch(), roster.node())),
+            Err(why) => checker.report_fault(name, why),
         },
-        Domain::Session => match checker.by_any(|roster| verify_session(envelope, roster, &Proto)) {
-            Ok(session) => checker.good(format!("{name}: session {} of {}", session.incarnation, session.persona)),
-            Err(error) => checker.fault(name, error),
+        Domain::Session => match checker.with_any_roster(|roster| verify_session(envelope, roster, &Proto)) {
+            Ok(session) => checker.report_ok(format!("{name}: session {} of {}", session.incarnation, session.persona)),
+            Err(error) => checker.report_fault(name, error),
         },
-        Domain::JournalHead => match checker.compacted_head(envelope) {
-            Ok(head) => checker.good(format!("{name}: head of a journal at record {}", head.seq)),
-            Err(why) => checker.fault(name, why),
+        Domain::JournalHead => match checker.verify_compacted_head(envelope) {
+            Ok(head) => checker.report_ok(format!("{name}: head of a journal at record {}", head.seq)),
+            Err(why) => checker.report_fault(name, why),
         },
         Domain::SessionRequest | Domain::Heartbeat | Domain::Episode | Domain::Vote => {
-            checker.fault(name, format!("{} cannot be verified on its own", envelope.domain.tag()));
+            checker.report_fault(name, format!("{} cannot be verified on its own", envelope.domain.tag()));
         }
     }
 }

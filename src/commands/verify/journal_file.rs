@@ -1,6 +1,6 @@
 //! Verifies a journal file, and looks up records in it for comparison with other inputs.
 
-use super::checker::{Checker, sentence};
+use super::checker::{StatementChecker, describe_receipt};
 use super::sequence::SlidingSequence;
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
@@ -14,12 +14,12 @@ use zeta_bft_journal::StoredRecord;
 use zeta_bft_journal::archive::Segment;
 use zeta_bft_journal::reader::Reader;
 
-pub(super) trait Source: Read + Seek {}
-impl<T: Read + Seek> Source for T {}
+pub(super) trait ReadSeek: Read + Seek {}
+impl<T: Read + Seek> ReadSeek for T {}
 
 pub(super) struct JournalFile {
     pub(super) name: String,
-    reader: Reader<Box<dyn Source>>,
+    reader: Reader<Box<dyn ReadSeek>>,
     /// The record just before this file's first record; `None` if the file has no records.
     pub(super) follows: Option<JournalHead>,
     pub(super) head: JournalHead,
@@ -35,7 +35,7 @@ pub(super) struct JournalFile {
 
 impl JournalFile {
     /// Scans the file once for its range of records and its rosters. Errors are reported later by [`Self::verify`].
-    pub(super) fn new(name: String, source: Box<dyn Source>, segment: Option<Segment>) -> Self {
+    pub(super) fn new(name: String, source: Box<dyn ReadSeek>, segment: Option<Segment>) -> Self {
         let mut reader = Reader::new(source);
         let mut follows = None;
         let mut rosters = BTreeMap::new();
@@ -48,39 +48,47 @@ impl JournalFile {
         Self { name, reader, follows, head, rosters, segment, continued, carried: BTreeMap::new() }
     }
 
-    pub(super) fn verify(&mut self, checker: &mut Checker<'_>) {
-        let faults = checker.faults;
+    /// Verifies every record, and then reports a summary of the file.
+    pub(super) fn verify(&mut self, checker: &mut StatementChecker<'_>) {
+        let faults_before = checker.faults;
         let mut sequence = SlidingSequence::new();
         let mut records = 0_u64;
         let mut receipts = 0_u64;
 
         self.reader.rewind();
-        let read = self.reader.try_for_each(|stored| {
-            stored.map(|stored| {
-                records += 1;
-                let Some(receipt) = verify_record(checker, &stored, records == 1) else { return };
-                receipts += 1;
-                match sequence.take(&receipt) {
-                    Ok(()) => checker.good(sentence(&receipt)),
-                    Err(error) => checker.fault(sentence(&receipt), error),
+        let mut read = Ok(());
+        for stored in self.reader.by_ref() {
+            let stored = match stored {
+                Ok(stored) => stored,
+                Err(error) => {
+                    read = Err(error);
+                    break;
                 }
-                if stored.carried {
-                    self.carried.insert(receipt.seq, receipt.envelope().digest());
-                }
-            })
-        });
+            };
+            records += 1;
+
+            let Some(receipt) = verify_record(checker, &stored, records == 1) else { continue };
+            receipts += 1;
+            match sequence.check_next(&receipt) {
+                Ok(()) => checker.report_ok(describe_receipt(&receipt)),
+                Err(error) => checker.report_fault(describe_receipt(&receipt), error),
+            }
+            if stored.carried {
+                self.carried.insert(receipt.seq, receipt.envelope().digest());
+            }
+        }
 
         checker.end_file(&self.name);
         self.head = self.reader.head();
         let what = format!("{}: {records} records, {receipts} receipts, up to record {}", self.name, self.head.seq);
         match (read, &self.segment, self.reader.torn_bytes()) {
-            (Err(error), ..) => checker.fault(what, error),
+            (Err(error), ..) => checker.report_fault(what, error),
             (_, Some(segment), _) if !segment.ends_at(self.head) => {
-                checker.fault(what, format!("truncated or altered: it should end at record {}", segment.last));
+                checker.report_fault(what, format!("truncated or altered: it should end at record {}", segment.last));
             }
-            _ if checker.faults > faults => checker.fault(what, "see above"),
-            (.., 0) => checker.good(format!("{what}, chained without a gap")),
-            (.., torn) => checker.good(format!("{what}, then {torn} bytes of a partly written record")),
+            _ if checker.faults > faults_before => checker.report_fault(what, "see above"),
+            (.., 0) => checker.report_ok(format!("{what}, chained without a gap")),
+            (.., torn) => checker.report_ok(format!("{what}, then {torn} bytes of a partly written record")),
         }
     }
 
@@ -89,7 +97,7 @@ impl JournalFile {
     }
 
     /// Looks up record `seq`. Lookups in ascending order need only one pass over the file.
-    pub(super) fn record(&mut self, seq: u64) -> Option<Record> {
+    pub(super) fn find_record(&mut self, seq: u64) -> Option<Record> {
         if seq <= self.reader.head().seq {
             self.reader.rewind();
         }
@@ -98,22 +106,22 @@ impl JournalFile {
     }
 
     /// Reports a rollback of the journal if the journal should contain `receipt` but does not.
-    pub(super) fn compare(&mut self, checker: &mut Checker<'_>, receipt: &CheckedReceipt) {
+    pub(super) fn check_for_rollback(&mut self, checker: &mut StatementChecker<'_>, receipt: &CheckedReceipt) {
         let seq = receipt.seq;
         let digest = receipt.envelope().digest();
         let differs = if self.contains(seq) {
-            !matches!(self.record(seq), Some(Record::Receipt(stored)) if stored.digest() == digest)
+            !matches!(self.find_record(seq), Some(Record::Receipt(stored)) if stored.digest() == digest)
         } else {
             self.carried.get(&seq).is_some_and(|carried| *carried != digest)
         };
         if differs {
-            checker.fault(
+            checker.report_fault(
                 &self.name,
                 format!("record {seq} differs from signed receipt {seq}: the journal was rolled back"),
             );
         } else if seq > self.head.seq && !self.continued {
             let last = self.head.seq;
-            checker.fault(
+            checker.report_fault(
                 &self.name,
                 format!("ends at record {last}, before receipt {seq}: it was rolled back or is an older copy"),
             );
@@ -122,36 +130,44 @@ impl JournalFile {
 }
 
 /// Checks one journal record and reports its faults. Returns the record's receipt, if it has a valid one.
-fn verify_record(checker: &mut Checker<'_>, stored: &StoredRecord, first: bool) -> Option<CheckedReceipt> {
+fn verify_record(checker: &mut StatementChecker<'_>, stored: &StoredRecord, first: bool) -> Option<CheckedReceipt> {
     let what = format!("record {}", stored.seq);
     let position = (stored.seq, stored.previous);
-    let record: Record = Proto.decode(&stored.encoded).map_err(|error| checker.fault(&what, error)).ok()?;
+    let record: Record = match Proto.decode(&stored.encoded) {
+        Ok(record) => record,
+        Err(error) => {
+            checker.report_fault(&what, error);
+            return None;
+        }
+    };
     if first && position != (1, Digest::default()) && !matches!(record, Record::Head(_)) {
-        checker.fault(&what, "the journal starts with neither record 1 nor a signed compaction record");
+        checker.report_fault(&what, "the journal starts with neither record 1 nor a signed compaction record");
     }
 
     match record {
         Record::Receipt(envelope) => {
-            let receipt = checker.receipt(&what, &envelope)?;
+            let receipt = checker.verify_receipt(&what, &envelope)?;
             if !stored.carried && (receipt.seq, receipt.previous) != position {
-                checker
-                    .fault(&what, format!("receipt {} was signed for a different position in the chain", receipt.seq));
+                checker.report_fault(
+                    &what,
+                    format!("receipt {} was signed for a different position in the chain", receipt.seq),
+                );
             }
             return Some(receipt);
         }
         Record::Quarantine { persona, proof } => {
-            checker.proof(&format!("quarantine of {persona}"), &proof, Some(&persona))
+            checker.verify_proof(&format!("quarantine of {persona}"), &proof, Some(&persona))
         }
-        Record::Head(envelope) => match checker.compacted_head(&envelope) {
+        Record::Head(envelope) => match checker.verify_compacted_head(&envelope) {
             Ok(head) if first && (head.seq.wrapping_add(1), head.hash) == position => {
-                checker.good(format!("compacted after record {}", head.seq));
+                checker.report_ok(format!("compacted after record {}", head.seq));
             }
-            Ok(_) => checker.fault(what, "the compaction record is in the wrong position"),
-            Err(why) => checker.fault(what, why),
+            Ok(_) => checker.report_fault(what, "the compaction record is in the wrong position"),
+            Err(why) => checker.report_fault(what, why),
         },
-        Record::Roster(envelope) => match checker.roster(&envelope) {
-            Ok(roster) => checker.good(format!("{what}: roster {}", roster.epoch())),
-            Err(why) => checker.fault(what, why),
+        Record::Roster(envelope) => match checker.verify_roster(&envelope) {
+            Ok(roster) => checker.report_ok(format!("{what}: roster {}", roster.epoch())),
+            Err(why) => checker.report_fault(what, why),
         },
         Record::Boot { .. } | Record::Ledger(_) | Record::Operator { .. } => {}
     }

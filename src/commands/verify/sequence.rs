@@ -27,7 +27,7 @@ impl SlidingSequence {
         Self { older: ReceiptSequence::default(), newer: ReceiptSequence::default(), taken: 0, window }
     }
 
-    pub(super) fn take(&mut self, receipt: &CheckedReceipt) -> Result<(), SequenceError> {
+    pub(super) fn check_next(&mut self, receipt: &CheckedReceipt) -> Result<(), SequenceError> {
         self.older.take(receipt, &Proto)?;
         // Ignore `newer`'s result: `older`, which has seen more of the history, has already accepted the receipt.
         let _ = self.newer.take(receipt, &Proto);

@@ -394,8 +394,8 @@ fn only_the_trusted_roster_and_its_ancestors_are_accepted() {
 
     let mut lines = Vec::new();
     let mut output = |line| lines.push(line);
-    let mut checker = Checker::new(bench.roster.clone(), &mut output);
-    let mut inputs = Inputs::default();
+    let mut checker = StatementChecker::new(bench.roster.clone(), &mut output);
+    let mut inputs = InputFiles::default();
     checker.trust_ancestors(|_, _| Roster::open(&first, &Proto).ok());
     inputs.add_bytes("roster.1".into(), encode_envelope(&first));
     inputs.verify(&mut checker);

@@ -22,15 +22,16 @@ pub(super) fn explain_how_to_issue(found: &Found) {
     );
 }
 
-/// Gives `subject`, which has no credential, the installed one. Returns whether the configuration changed.
-pub(super) fn add(paths: &Paths, subject: &str, dry_run: bool) -> Result<bool, Failure> {
+/// Configures the installed credential for `subject`, which has none. Returns whether the configuration changed.
+pub(super) fn configure_installed(paths: &Paths, subject: &str, dry_run: bool) -> Result<bool, Failure> {
     let directory = guard::credential_directory(paths);
     if platform().is_nixos() || !is_installed(&directory) {
         return Ok(false);
     }
 
     let line = guard::credential_line(&directory);
-    // Files from before the last edit may have been left out on purpose. An automatic renewal does not write ca.crt.
+    // A credential that is older than the last edit of k3s.toml may have been left out on purpose. Its age is that of
+    // ca.crt, which an automatic renewal does not rewrite.
     if !is_newer(&directory.join("ca.crt"), &paths.conf_d().join("k3s.toml")) {
         complain!(
             "note: the agents do not use the installed credential. To use it, add `{line}` to [subjects.{subject}], \
@@ -45,5 +46,8 @@ pub(super) fn add(paths: &Paths, subject: &str, dry_run: bool) -> Result<bool, F
 
 fn is_newer(file: &Path, other: &Path) -> bool {
     let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
-    modified(file).zip(modified(other)).is_some_and(|(file, other)| file > other)
+    match (modified(file), modified(other)) {
+        (Some(file), Some(other)) => file > other,
+        _ => false,
+    }
 }

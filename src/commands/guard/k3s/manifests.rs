@@ -1,6 +1,6 @@
 //! Installs the RBAC manifests on a k3s server, and keeps them up to date. One that the operator has edited is kept.
 
-use super::{SHARE, write};
+use super::{SHARE_DIR, write_and_report};
 use crate::commands::error::Failure;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::Digest;
@@ -8,8 +8,8 @@ use zeta_bft_host::files;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::guard::Found;
 
-pub(super) struct Manifest {
-    /// The file's name in [`SHARE`].
+pub(super) struct RbacManifest {
+    /// The file's name in [`SHARE_DIR`].
     source: &'static str,
     /// Its name in `server/manifests`.
     target: &'static str,
@@ -19,7 +19,7 @@ pub(super) struct Manifest {
     update_note: Option<&'static str>,
 }
 
-pub(super) const PROBES: Manifest = Manifest {
+pub(super) const PROBES: RbacManifest = RbacManifest {
     source: "rbac.yaml",
     target: "zeta-bft.yaml",
     versions: &[
@@ -29,7 +29,7 @@ pub(super) const PROBES: Manifest = Manifest {
     update_note: None,
 };
 
-pub(super) const PODS: Manifest = Manifest {
+pub(super) const PODS: RbacManifest = RbacManifest {
     source: "rbac-pods.yaml",
     target: "zeta-bft-pods.yaml",
     versions: &[
@@ -41,16 +41,22 @@ pub(super) const PODS: Manifest = Manifest {
     ),
 };
 
-/// Updates the installed manifests. A missing one stays so, because the operator may have withdrawn its rights.
-pub(super) fn update(found: &Found, dry_run: bool) -> Result<(), Failure> {
+/// Updates the installed manifests. A missing one is not installed, because the operator may have withdrawn its rights.
+pub(super) fn update_installed(found: &Found, dry_run: bool) -> Result<(), Failure> {
     if platform().is_nixos() {
         return Ok(());
     }
-    [PROBES, PODS].iter().filter(|it| it.path(found).exists()).try_for_each(|it| it.install(found, dry_run))
+
+    for manifest in [PROBES, PODS] {
+        if manifest.installed_path(found).exists() {
+            manifest.install(found, dry_run)?;
+        }
+    }
+    Ok(())
 }
 
-impl Manifest {
-    fn path(&self, found: &Found) -> PathBuf {
+impl RbacManifest {
+    fn installed_path(&self, found: &Found) -> PathBuf {
         found.setup.data_dir.join("server/manifests").join(self.target)
     }
 
@@ -58,9 +64,10 @@ impl Manifest {
         self.versions.contains(&Digest::of(text).to_string().as_str())
     }
 
+    /// Copies the manifest into k3s's `server/manifests`, unless the operator has edited the copy that is there.
     pub(super) fn install(&self, found: &Found, dry_run: bool) -> Result<(), Failure> {
-        let path = self.path(found);
-        let source = Path::new(SHARE).join(self.source);
+        let path = self.installed_path(found);
+        let source = Path::new(SHARE_DIR).join(self.source);
         let new = files::read_regular(&source, files::SMALL_FILE)
             .map_err(|error| Failure::new(format!("cannot read {}: {error}", source.display())))?;
         let old = files::read_regular(&path, files::SMALL_FILE).ok();
@@ -68,7 +75,8 @@ impl Manifest {
             return Ok(());
         }
 
-        if path.is_symlink() || (path.exists() && !old.as_ref().is_some_and(|old| self.was_shipped(old))) {
+        let is_shipped_version = old.as_ref().is_some_and(|old| self.was_shipped(old));
+        if path.is_symlink() || (path.exists() && !is_shipped_version) {
             say!("kept {}, because it was edited. Compare it with {}", path.display(), source.display());
             return Ok(());
         }
@@ -76,9 +84,11 @@ impl Manifest {
         if dry_run {
             say!("# {} would become a copy of {}", path.display(), source.display());
         } else {
-            write(&path, &new)?;
+            write_and_report(&path, &new)?;
         }
-        if let Some(note) = self.update_note.filter(|_| old.is_some()) {
+        if old.is_some()
+            && let Some(note) = self.update_note
+        {
             say!("{}{note}", if dry_run { "# " } else { "" });
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Tests compaction, the archive, `history` and `verify` together, on real files with constructed receipts.
 
 use super::*;
-use crate::commands::history::trail::{Event, Trail};
+use crate::commands::history::trail::{HistoryEvent, HistoryReader};
 use std::fs;
 use zeta_bft_core::protocol::certificate::{SequenceError, check_receipt};
 use zeta_bft_core::protocol::record::OperatorOrder;
@@ -67,18 +67,18 @@ impl Bench {
 
     fn read_history(&self) -> History {
         let mut history = History::default();
-        for event in Trail::open(&self.path()).unwrap() {
+        for event in HistoryReader::open(&self.path()).unwrap() {
             match event {
-                Event::Action(entry) => {
+                HistoryEvent::Action(entry) => {
                     history.rounds.push(entry.round);
                     history.json += &(serde_json::to_string(&entry).unwrap() + "\n");
                 }
-                Event::Order(entry) => {
+                HistoryEvent::Order(entry) => {
                     history.orders += 1;
                     history.json += &(serde_json::to_string(&entry).unwrap() + "\n");
                 }
-                Event::Missing { first, last } => history.missing.push((first, last)),
-                Event::Unreadable { path, .. } => history.unreadable.push(path),
+                HistoryEvent::Missing { first, last } => history.missing.push((first, last)),
+                HistoryEvent::Unreadable { path, .. } => history.unreadable.push(path),
             }
         }
         history
@@ -87,8 +87,8 @@ impl Bench {
     fn verify_directory(&self, export: &str) -> (usize, String) {
         let mut lines = Vec::new();
         let mut output = |line| lines.push(line);
-        let mut checker = Checker::new(roster(), &mut output);
-        let mut inputs = Inputs::default();
+        let mut checker = StatementChecker::new(roster(), &mut output);
+        let mut inputs = InputFiles::default();
         inputs.add_path(&mut checker, self.dir.path());
         inputs.add_bytes("export".into(), export.into());
         inputs.verify(&mut checker);
@@ -207,7 +207,7 @@ fn a_duplicate_repair_attempt_is_detected_at_any_window_position() {
         let mut sequence = sequence::SlidingSequence::with_window(window);
         let mut receipts =
             bench.receipts.iter().map(|(_, sealed)| check_receipt(sealed, &bench.roster, &Proto).unwrap());
-        let result = receipts.try_for_each(|receipt| sequence.take(&receipt));
+        let result = receipts.try_for_each(|receipt| sequence.check_next(&receipt));
         assert!(matches!(result, Err(SequenceError::BegunTwice { second: 8, .. })), "window {window}: {result:?}");
     }
 }
