@@ -4,8 +4,8 @@ use crate::commands::error::Failure;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
-use zeta_bft_adopt::change::Changer;
-use zeta_bft_adopt::plan::{self, PROGRAM, Plan, Request, Step};
+use zeta_bft_adopt::change::Adopter;
+use zeta_bft_adopt::plan::{self, AdoptRequest, AdoptionPlan, INSTALLED_PROGRAM, UnitDecision};
 use zeta_bft_adopt::{AdoptError, root_access};
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
@@ -46,7 +46,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
 
     let say = |line: &str| say!("{line}");
-    let changer = if args.apply || args.undo { Some(Changer::lock(paths, &say).map_err(with_hint)?) } else { None };
+    let changer = if args.apply || args.undo { Some(Adopter::lock(paths, &say).map_err(with_hint)?) } else { None };
     if args.undo
         && let Some(changer) = &changer
     {
@@ -58,11 +58,11 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     let node = NodeId::new(&super::init::host_name()).or_else(|_| NodeId::new("node"))?;
-    let request = Request { personas, command: args.command, interval: args.interval };
-    let plan = plan::make(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(with_hint)?;
+    let request = AdoptRequest { personas, command: args.command, interval: args.interval };
+    let plan = plan::build(paths, default_node_toml(&ClusterId::new("zeta")?, &node), &request).map_err(with_hint)?;
     print_plan(paths, &plan);
     for (user, units) in &plan.kept_users {
-        let lines = super::ask::block_on(async { Ok(root_access::describe(user, units).await) })?;
+        let lines = super::ask::block_on(async { Ok(root_access::warning_lines(user, units).await) })?;
         for line in &lines {
             say!("{}", untrusted::plain(line).replace(['\n', '\r'], " "));
         }
@@ -71,15 +71,15 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     }
 
-    let any_step = |test: fn(&Step) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
-    if any_step(|step| matches!(step, Step::Refuse(_))) {
+    let any_step = |test: fn(&UnitDecision) -> bool| plan.personas.iter().any(|entry| test(&entry.step));
+    if any_step(|step| matches!(step, UnitDecision::Refuse(_))) {
         return Err(Failure::new("some units cannot be adopted; nothing was changed").hint(
             "fix the cause, name only the other personas, or give the command of one tick: \
              `zeta-bft adopt PERSONA --interval 60s -- PROGRAM ARGUMENTS`",
         ));
     }
 
-    let adopts = any_step(|step| matches!(step, Step::Adopt(_)));
+    let adopts = any_step(|step| matches!(step, UnitDecision::Adopt(_)));
     match changer {
         Some(changer) => changer.apply(&plan).map_err(with_hint)?,
         None if adopts => {
@@ -89,7 +89,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         None => {}
     }
 
-    if !adopts && !any_step(|step| matches!(step, Step::Adopted)) {
+    if !adopts && !any_step(|step| matches!(step, UnitDecision::Adopted)) {
         say!("Nothing to adopt.");
     } else if setup::is_initialised(paths) {
         say!("\nnext: check the result with `zeta-bft quorum`. To revert: zeta-bft adopt --undo");
@@ -133,7 +133,7 @@ fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
         ("units on NixOS come from its configuration", "set the personas' options in the zeta-bft NixOS module")
     } else if !systemctl::is_booted() {
         ("systemd is not running", "run `adopt` on the node that has the units")
-    } else if !Path::new(PROGRAM).exists() {
+    } else if !Path::new(INSTALLED_PROGRAM).exists() {
         ("/usr/bin/zeta-bft does not exist", "install the zeta-bft package first")
     } else {
         return Ok(());
@@ -141,16 +141,18 @@ fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
     Err(Failure::new(problem).hint(hint))
 }
 
-fn print_plan(paths: &Paths, plan: &Plan) {
+fn print_plan(paths: &Paths, plan: &AdoptionPlan) {
     let mut adopts = false;
     for entry in &plan.personas {
         let persona = &entry.persona;
         let unit = &entry.unit;
         match &entry.step {
-            Step::Adopted => say!("{persona}: {unit} is already adopted"),
-            Step::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),
-            Step::Refuse(reason) => say!("{persona}: cannot adopt {unit}: {}", untrusted::plain(&reason.to_string())),
-            Step::Adopt(adoption) => {
+            UnitDecision::Adopted => say!("{persona}: {unit} is already adopted"),
+            UnitDecision::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),
+            UnitDecision::Refuse(reason) => {
+                say!("{persona}: cannot adopt {unit}: {}", untrusted::plain(&reason.to_string()))
+            }
+            UnitDecision::Adopt(adoption) => {
                 adopts = true;
                 say!("{persona}: adopt {unit}");
                 let files = adoption.files.iter().map(|file| ("new file", file.path.display().to_string()));

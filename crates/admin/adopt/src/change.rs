@@ -7,7 +7,7 @@
 
 use super::AdoptError;
 use super::generated::{self, NewFile};
-use super::plan::{Plan, Step};
+use super::plan::{AdoptionPlan, UnitDecision};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -44,36 +44,42 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Applies and undoes adoptions. It holds a lock, so that only one `zeta-bft adopt` changes the node at a time.
-pub struct Changer<'a> {
+pub struct Adopter<'a> {
     paths: &'a Paths,
     /// Prints a progress message.
     say: &'a dyn Fn(&str),
     _lock: Lock,
 }
 
-impl<'a> Changer<'a> {
+impl<'a> Adopter<'a> {
+    /// Takes the adoption lock. Fails if another `zeta-bft adopt` holds it, or if a repair step is running.
     pub fn lock(paths: &'a Paths, say: &'a dyn Fn(&str)) -> Result<Self, AdoptError> {
         fs::create_dir_all(paths.run()).map_err(AdoptError::io(paths.run()))?;
         let path = paths.run().join("adopt.lock");
         let file = File::options().create(true).append(true).mode(0o600).open(&path).map_err(AdoptError::io(&path))?;
         let lock = Lock::try_take(file).map_err(|_| AdoptError::Locked)?;
+
         // Refuse while a repair step runs, because restarting the executor would leave the repair half done.
-        let steps = ["list-units", "--no-legend", "--state=activating"];
-        let steps = [&steps[..], &UNIT_PATTERNS].concat();
-        if systemctl::is_booted() && !systemctl::run(&steps)?.trim().is_empty() {
+        let list_activating = ["list-units", "--no-legend", "--state=activating"];
+        let list_running_steps = [&list_activating[..], &UNIT_PATTERNS].concat();
+        if systemctl::is_booted() && !systemctl::run(&list_running_steps)?.trim().is_empty() {
             return Err(AdoptError::Repairing);
         }
         Ok(Self { paths, say, _lock: lock })
     }
 
-    pub fn apply(&self, plan: &Plan) -> Result<(), AdoptError> {
-        let earlier = self.records()?.into_values().find_map(|record| record.node_toml);
-        let node_toml = plan.new_node_toml.as_ref().map(|text| checksum(text.as_bytes())).or(earlier);
+    /// Writes the files of each adoption in `plan`, restarts the daemons, and switches the units to the wrapper.
+    pub fn apply(&self, plan: &AdoptionPlan) -> Result<(), AdoptError> {
+        let recorded_checksum = self.read_records()?.into_values().find_map(|record| record.node_toml);
+        let node_toml_checksum = match &plan.new_node_toml {
+            Some(text) => Some(checksum(text.as_bytes())),
+            None => recorded_checksum,
+        };
 
         for entry in &plan.personas {
-            let Step::Adopt(adoption) = &entry.step else { continue };
-            self.mark_pending()?;
-            if let Some(interrupted) = self.records()?.get(&entry.persona) {
+            let UnitDecision::Adopt(adoption) = &entry.step else { continue };
+            self.mark_restart_pending()?;
+            if let Some(interrupted) = self.read_records()?.get(&entry.persona) {
                 self.remove_files(interrupted)?;
             }
 
@@ -81,27 +87,31 @@ impl<'a> Changer<'a> {
                 unit: entry.unit.clone(),
                 created_directory: !adoption_drop_in(&entry.unit).parent().is_some_and(Path::exists),
                 files: adoption.files.iter().map(|file| (file.path.clone(), checksum(file.text.as_bytes()))).collect(),
-                node_toml: node_toml.clone(),
+                node_toml: node_toml_checksum.clone(),
             };
             let text = serde_json::json!(record).to_string();
-            self.write(&NewFile { path: self.record_path(&entry.persona), text, private_to: Some(0) })?;
+            self.write_file(&NewFile { path: self.record_path(&entry.persona), text, private_to: Some(0) })?;
 
-            if let Some(text) = plan.new_node_toml.clone().filter(|_| !self.paths.node_toml().exists()) {
-                self.write(&NewFile { path: self.paths.node_toml(), text, private_to: None })?;
+            if let Some(text) = &plan.new_node_toml
+                && !self.paths.node_toml().exists()
+            {
+                self.write_file(&NewFile { path: self.paths.node_toml(), text: text.clone(), private_to: None })?;
             }
-            adoption.files.iter().try_for_each(|file| self.write(file))?;
+            adoption.files.iter().try_for_each(|file| self.write_file(file))?;
         }
 
-        let adopted = || plan.personas.iter().filter(|entry| matches!(entry.step, Step::Adopt(_) | Step::Adopted));
+        let adopted = || {
+            plan.personas.iter().filter(|entry| matches!(entry.step, UnitDecision::Adopt(_) | UnitDecision::Adopted))
+        };
         if adopted().next().is_some() {
             systemctl::run(&["daemon-reload"])?;
         }
         self.restart_daemons()?;
-        adopted().try_for_each(|entry| self.switch(&entry.persona, &entry.unit))
+        adopted().try_for_each(|entry| self.switch_to_wrapper(&entry.persona, &entry.unit))
     }
 
     /// Restarts a running unit so that it runs the wrapper. If that fails, restores the unit's original loop.
-    fn switch(&self, persona: &PersonaId, unit: &str) -> Result<(), AdoptError> {
+    fn switch_to_wrapper(&self, persona: &PersonaId, unit: &str) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         let (why, was_restarted) = if status.starts_wrapper(persona.as_str()) {
             // Mount the wrapper's tmpfs now, because the restart below does not start the unit's dependencies. If
@@ -112,7 +122,7 @@ impl<'a> Changer<'a> {
                 let _ = fs::remove_dir_all(self.paths.run().join(format!("wrap-{persona}")));
                 let _ = systemctl::run(&["start", &format!("zeta-bft-room@wrap-{persona}.service")]);
             }
-            match self.restart_if(unit, false) {
+            match self.restart_if_outdated(unit, false) {
                 Ok(()) => return Ok(()),
                 Err(error) => (error.to_string(), true),
             }
@@ -133,30 +143,38 @@ impl<'a> Changer<'a> {
         Err(AdoptError::RolledBack { unit: unit.to_owned(), why })
     }
 
-    /// Undoes the adoption of `personas` (all if empty) and returns the count. Works with an invalid configuration.
+    /// Undoes the adoption of `personas`, or of all personas if the list is empty, and returns how many it undid. This
+    /// works even if the configuration is invalid.
     pub fn undo(&self, personas: &[PersonaId]) -> Result<usize, AdoptError> {
-        let mut records = self.records()?;
+        let mut records = self.read_records()?;
         records.retain(|persona, _| personas.is_empty() || personas.contains(persona));
-        let mut failure = None;
+
+        let mut first_error = None;
         for (persona, record) in &records {
-            self.mark_pending()?;
-            self.remove(&adoption_drop_in(&record.unit), record)?;
+            self.mark_restart_pending()?;
+            self.remove_file(&adoption_drop_in(&record.unit), record)?;
             if systemctl::is_booted() {
                 systemctl::run(&["daemon-reload"])?;
                 // If one unit fails to restart, still undo the others.
-                failure = failure.or(self.restart_if(&record.unit, true).err());
+                if let Err(error) = self.restart_if_outdated(&record.unit, true) {
+                    first_error.get_or_insert(error);
+                }
             }
             self.remove_files(record)?;
-            self.forget(persona, record)?;
+            self.remove_record(persona, record)?;
         }
-        let _ = fs::remove_dir(generated::directory(self.paths));
+
+        let _ = fs::remove_dir(generated::adoption_directory(self.paths));
         self.restart_daemons()?;
-        failure.map_or(Ok(records.len()), Err)
+        match first_error {
+            Some(error) => Err(error),
+            None => Ok(records.len()),
+        }
     }
 
     /// Restarts `unit` only if it still runs the program being replaced. That is the wrapper if `runs_wrapper` is true,
     /// and otherwise the original shell loop. Skips a unit that is masked or frozen (`systemctl freeze`).
-    fn restart_if(&self, unit: &str, runs_wrapper: bool) -> Result<(), AdoptError> {
+    fn restart_if_outdated(&self, unit: &str, runs_wrapper: bool) -> Result<(), AdoptError> {
         let status = UnitStatus::read(unit)?;
         if !status.is_started() || status.runs_wrapper() != Some(runs_wrapper) {
             return Ok(());
@@ -170,14 +188,16 @@ impl<'a> Changer<'a> {
 
     /// Restarts the running daemons if the configuration has changed.
     fn restart_daemons(&self) -> Result<(), AdoptError> {
-        let marker = self.pending_marker();
+        let marker = self.restart_marker_path();
         if marker.exists() && systemctl::is_booted() {
             let daemons = ["zeta-bft-hand.service", "zeta-bft-warden.service", "zeta-bft-agent@*.service"];
             let listed = systemctl::run(&[&["list-units", "--plain", "--no-legend", "--full"], &daemons[..]].concat())?;
             let mut running = Vec::new();
             for unit in listed.lines().filter_map(|line| line.split_whitespace().next()) {
                 let status = UnitStatus::read(unit)?;
-                running.extend((status.is_started() && !status.is_masked() && !status.is_frozen()).then_some(unit));
+                if status.is_started() && !status.is_masked() && !status.is_frozen() {
+                    running.push(unit);
+                }
             }
             if !running.is_empty() {
                 // Validate the configuration first, because the daemons would fail to start with an invalid one.
@@ -196,42 +216,45 @@ impl<'a> Changer<'a> {
         Ok(())
     }
 
-    fn pending_marker(&self) -> PathBuf {
+    fn restart_marker_path(&self) -> PathBuf {
         self.paths.run().join("adopt.pending")
     }
 
-    fn mark_pending(&self) -> Result<(), AdoptError> {
-        fs::write(self.pending_marker(), "").map_err(AdoptError::io(&self.pending_marker()))
+    /// Records that the daemons must restart to load the changed configuration.
+    fn mark_restart_pending(&self) -> Result<(), AdoptError> {
+        fs::write(self.restart_marker_path(), "").map_err(AdoptError::io(&self.restart_marker_path()))
     }
 
     fn record_path(&self, persona: &PersonaId) -> PathBuf {
-        generated::directory(self.paths).join(format!("{persona}.json"))
+        generated::adoption_directory(self.paths).join(format!("{persona}.json"))
     }
 
-    fn records(&self) -> Result<BTreeMap<PersonaId, Record>, AdoptError> {
+    fn read_records(&self) -> Result<BTreeMap<PersonaId, Record>, AdoptError> {
         let mut records = BTreeMap::new();
-        for entry in fs::read_dir(generated::directory(self.paths)).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(generated::adoption_directory(self.paths)).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let path = entry.path();
-            let persona = name.to_str().and_then(|name| PersonaId::new(name.strip_suffix(".json")?).ok());
-            let Some(persona) = persona else { continue };
+            let Some(stem) = name.to_str().and_then(|name| name.strip_suffix(".json")) else { continue };
+            let Ok(persona) = PersonaId::new(stem) else { continue };
             records.insert(persona, StoredFile::new(&path).read().map_err(AdoptError::io(&path))?);
         }
         Ok(records)
     }
 
-    fn write(&self, NewFile { path, text, private_to }: &NewFile) -> Result<(), AdoptError> {
-        path.parent()
-            .map_or(Ok(()), fs::create_dir_all)
-            .and_then(|()| files::replace(path, text.as_bytes(), if private_to.is_some() { 0o600 } else { 0o644 }))
-            .and_then(|()| std::os::unix::fs::lchown(path, *private_to, None))
-            .map_err(AdoptError::io(path))?;
+    fn write_file(&self, NewFile { path, text, private_to }: &NewFile) -> Result<(), AdoptError> {
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory).map_err(AdoptError::io(path))?;
+        }
+        let mode = if private_to.is_some() { 0o600 } else { 0o644 };
+        files::replace(path, text.as_bytes(), mode).map_err(AdoptError::io(path))?;
+        std::os::unix::fs::lchown(path, *private_to, None).map_err(AdoptError::io(path))?;
+
         (self.say)(&format!("wrote {}", path.display()));
         Ok(())
     }
 
     /// Deletes a file listed in `record`. An edited file is renamed instead, to keep the edit.
-    fn remove(&self, path: &Path, record: &Record) -> Result<(), AdoptError> {
+    fn remove_file(&self, path: &Path, record: &Record) -> Result<(), AdoptError> {
         files::remove(&with_suffix(path, ".new")).map_err(AdoptError::io(path))?;
         let bytes = match files::read_regular(path, zeta_bft_config::files::MAX_BYTES) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -248,9 +271,12 @@ impl<'a> Changer<'a> {
         files::sync_parent(path).map_err(AdoptError::io(path))
     }
 
+    /// Removes all files listed in `record`, and the unit's drop-in directory if `adopt` created it.
     fn remove_files(&self, record: &Record) -> Result<(), AdoptError> {
-        record.files.keys().try_for_each(|path| self.remove(path, record))?;
-        if let Some(directory) = adoption_drop_in(&record.unit).parent().filter(|_| record.created_directory) {
+        record.files.keys().try_for_each(|path| self.remove_file(path, record))?;
+        if record.created_directory
+            && let Some(directory) = adoption_drop_in(&record.unit).parent()
+        {
             // Removing the directory fails, as intended, if the operator has added a drop-in.
             let _ = fs::remove_dir(directory);
         }
@@ -259,11 +285,11 @@ impl<'a> Changer<'a> {
 
     /// Deletes the record of a persona's adoption. If that was the last record, also deletes node.toml, provided that
     /// `adopt` created it, it is unchanged and the node has no roster.
-    fn forget(&self, persona: &PersonaId, record: &Record) -> Result<(), AdoptError> {
+    fn remove_record(&self, persona: &PersonaId, record: &Record) -> Result<(), AdoptError> {
         let node_toml = self.paths.node_toml();
         let unchanged = files::read_regular(&node_toml, zeta_bft_config::files::MAX_BYTES)
             .is_ok_and(|bytes| record.node_toml == Some(checksum(&bytes)));
-        if unchanged && !self.paths.roster().exists() && self.records()?.len() == 1 {
+        if unchanged && !self.paths.roster().exists() && self.read_records()?.len() == 1 {
             files::remove(&node_toml).map_err(AdoptError::io(&node_toml))?;
             (self.say)(&format!("removed {}", node_toml.display()));
         }

@@ -1,6 +1,6 @@
 //! The files that `zeta-bft adopt --apply` writes.
 
-use super::tick::{Run, Tick};
+use super::tick::{AdoptedTick, TickProgram};
 use std::path::PathBuf;
 use zeta_bft_harness::Harness;
 use zeta_bft_host::paths::Paths;
@@ -8,7 +8,7 @@ use zeta_bft_host::users::Login;
 use zeta_bft_setup::activation::adoption_drop_in;
 
 /// The path at which the Debian package installs `zeta-bft`.
-pub const PROGRAM: &str = "/usr/bin/zeta-bft";
+pub const INSTALLED_PROGRAM: &str = "/usr/bin/zeta-bft";
 const HEADER: &str = "# Written by `zeta-bft adopt --apply`; removed by `zeta-bft adopt --undo`.\n";
 
 /// A file to be written. Not `Debug`, since a tick script may hold secrets.
@@ -20,65 +20,75 @@ pub struct NewFile {
 }
 
 /// The directory for tick scripts and adoption records.
-pub(super) fn directory(paths: &Paths) -> PathBuf {
+pub(super) fn adoption_directory(paths: &Paths) -> PathBuf {
     paths.config().join("adopted")
 }
 
+/// The path of the file in `conf.d` that holds an adopted persona's settings.
 pub(super) fn fragment_path(paths: &Paths, persona: &str) -> PathBuf {
     paths.conf_d().join(format!("90-adopt-{persona}.toml"))
 }
 
 fn script_path(paths: &Paths, persona: &str) -> PathBuf {
-    directory(paths).join(format!("{persona}.sh"))
+    adoption_directory(paths).join(format!("{persona}.sh"))
 }
 
-pub(super) fn command(paths: &Paths, persona: &str, tick: &Tick) -> Vec<String> {
+/// The persona's `command` setting: the CLI's command line, or a shell that runs the generated script.
+pub(super) fn tick_command(paths: &Paths, persona: &str, tick: &AdoptedTick) -> Vec<String> {
     match &tick.run {
-        Run::Command(argv) => argv.clone(),
-        Run::Script { shell, .. } => [&shell[..], &[script_path(paths, persona).display().to_string()]].concat(),
+        TickProgram::Command(argv) => argv.clone(),
+        TickProgram::Script { shell, .. } => {
+            [&shell[..], &[script_path(paths, persona).display().to_string()]].concat()
+        }
     }
 }
 
 /// The files of an adoption, in write order. The drop-in is last, because it needs the other files.
-pub(super) fn files(
+pub(super) fn adoption_files(
     paths: &Paths,
     persona: &str,
     unit: &str,
     login: &Login,
-    shared: bool,
-    tick: &Tick,
+    shares_user: bool,
+    tick: &AdoptedTick,
 ) -> Vec<NewFile> {
-    let public = |path, text: String| NewFile { path, text: HEADER.to_owned() + &text, private_to: None };
-    let script = match &tick.run {
-        Run::Script { text, .. } => {
-            Some(NewFile { private_to: Some(login.uid), ..public(script_path(paths, persona), text.clone()) })
-        }
-        Run::Command(_) => None,
-    };
-    let fragment = public(fragment_path(paths, persona), fragment(paths, persona, login, shared, tick));
-    script.into_iter().chain([fragment, public(adoption_drop_in(unit), drop_in(persona))]).collect()
+    let public_file = |path, text: String| NewFile { path, text: HEADER.to_owned() + &text, private_to: None };
+
+    let mut new_files = Vec::new();
+    if let TickProgram::Script { text, .. } = &tick.run {
+        new_files
+            .push(NewFile { private_to: Some(login.uid), ..public_file(script_path(paths, persona), text.clone()) });
+    }
+    new_files.push(public_file(fragment_path(paths, persona), fragment_text(paths, persona, login, shares_user, tick)));
+    new_files.push(public_file(adoption_drop_in(unit), drop_in_text(persona)));
+    new_files
 }
 
-fn fragment(paths: &Paths, persona: &str, login: &Login, shared: bool, tick: &Tick) -> String {
-    let command = command(paths, persona, tick);
-    let length = |length| toml::Value::from(humantime::format_duration(length).to_string());
-    let harness = tick.harness.filter(|_| Harness::of_command(&command).is_none());
+/// The TOML for an adopted persona's file in `conf.d`.
+fn fragment_text(paths: &Paths, persona: &str, login: &Login, shares_user: bool, tick: &AdoptedTick) -> String {
+    let command = tick_command(paths, persona, tick);
+    let duration_value = |duration| toml::Value::from(humantime::format_duration(duration).to_string());
+    // Name the harness only if the command does not reveal it.
+    let harness = if Harness::of_command(&command).is_none() { tick.harness } else { None };
+    // A generated script has its own `cd`.
+    let working_dir = if matches!(tick.run, TickProgram::Command(_)) { tick.directory.as_deref() } else { None };
+
     let keys = [
         ("user", Some(login.name.to_string_lossy().as_ref().into())),
         ("command", Some(command.into())),
         ("harness", harness.map(|harness| harness.name().into())),
-        ("working_dir", tick.directory.as_deref().filter(|_| matches!(tick.run, Run::Command(_))).map(Into::into)),
-        ("tick_interval", tick.interval.map(length)),
-        ("tick_limit", tick.limit.map(length)),
+        ("working_dir", working_dir.map(Into::into)),
+        ("tick_interval", tick.interval.map(duration_value)),
+        ("tick_limit", tick.limit.map(duration_value)),
     ];
     let keys: String = keys.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}\n", value?))).collect();
-    format!("{}\n[personas.{persona}]\n{keys}", if shared { "allow_shared_uid = true\n" } else { "" })
+    format!("{}\n[personas.{persona}]\n{keys}", if shares_user { "allow_shared_uid = true\n" } else { "" })
 }
 
 /// The systemd drop-in that makes an adopted unit run the wrapper instead of its old shell loop. It omits the shipped
 /// units' `KillMode=mixed`. The drop-in is already in effect when systemd stops the old loop, and with `mixed` the
 /// loop's CLI would get no SIGTERM.
-fn drop_in(persona: &str) -> String {
+fn drop_in_text(persona: &str) -> String {
     format!(
         "[Unit]
 Wants=zeta-bft-room@wrap-{persona}.service
@@ -89,7 +99,7 @@ StartLimitIntervalSec=0
 Type=notify
 NotifyAccess=main
 ExecStart=
-ExecStart={PROGRAM} wrap --persona {persona}
+ExecStart={INSTALLED_PROGRAM} wrap --persona {persona}
 RuntimeDirectory=zeta-bft/wrap-{persona}
 TimeoutStartSec=30s
 TimeoutStopSec=10s

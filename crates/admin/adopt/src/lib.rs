@@ -29,7 +29,7 @@ use zeta_bft_setup::systemctl::CommandError;
 pub struct Refusal(String);
 
 impl Refusal {
-    fn at(line: usize, problem: &str) -> Self {
+    fn at_line(line: usize, problem: &str) -> Self {
         Self(format!("line {line}: {problem}"))
     }
 }
@@ -55,6 +55,7 @@ pub enum AdoptError {
 }
 
 impl AdoptError {
+    /// Returns a function for `map_err` that adds `path` to an I/O error.
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }

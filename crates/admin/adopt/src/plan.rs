@@ -1,10 +1,10 @@
 //! Plans how `zeta-bft adopt` takes over each persona's existing systemd unit.
 
 use super::generated::{self, NewFile};
-use super::root_access::KeptUnit;
-use super::script::Script;
-use super::service::Service;
-use super::tick::{Run, Tick};
+use super::root_access::UnitPrivileges;
+use super::script::ShellScript;
+use super::service::ServiceProperties;
+use super::tick::{AdoptedTick, TickProgram};
 use super::{AdoptError, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,16 +16,16 @@ use zeta_bft_harness::checks::TICK_LIMIT;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::users::Users;
+use zeta_bft_host::users::{Login, Users};
 use zeta_bft_posts::command_line::CommandLine;
 use zeta_bft_setup::activation::adoption_drop_in;
 use zeta_bft_setup::systemctl::UnitStatus;
 
-pub use generated::PROGRAM;
+pub use generated::INSTALLED_PROGRAM;
 
 /// The arguments of `zeta-bft adopt`.
 #[derive(Debug, Default)]
-pub struct Request {
+pub struct AdoptRequest {
     /// The personas to adopt. Empty means all of them.
     pub personas: Vec<PersonaId>,
     /// If not empty, the command to use instead of the one found in the adopted shell loop.
@@ -34,23 +34,25 @@ pub struct Request {
     pub interval: Option<Duration>,
 }
 
-pub struct Plan {
+/// What `zeta-bft adopt --apply` would do on this node.
+pub struct AdoptionPlan {
     pub personas: Vec<PersonaPlan>,
     /// The text of node.toml, if the node has none yet.
     pub new_node_toml: Option<String>,
     /// Maps a user to the personas that run as that user. Lists only root and users that run more than one persona.
     pub shared_users: BTreeMap<String, Vec<String>>,
     /// The units to adopt, grouped by the user that they will keep running as.
-    pub kept_users: BTreeMap<String, Vec<KeptUnit>>,
+    pub kept_users: BTreeMap<String, Vec<UnitPrivileges>>,
 }
 
 pub struct PersonaPlan {
     pub persona: PersonaId,
     pub unit: String,
-    pub step: Step,
+    pub step: UnitDecision,
 }
 
-pub enum Step {
+/// What `adopt` does with one persona's unit.
+pub enum UnitDecision {
     Adopt(Adoption),
     /// The unit already has the drop-in from `adopt`. If that adoption was interrupted, it may still need finishing.
     Adopted,
@@ -59,6 +61,7 @@ pub enum Step {
     Refuse(Refusal),
 }
 
+/// The files that adopt one unit, and their description.
 pub struct Adoption {
     /// A description of the adoption for the operator, as (label, text) pairs. It contains no secrets.
     pub details: Vec<(&'static str, String)>,
@@ -66,14 +69,15 @@ pub struct Adoption {
 }
 
 /// The configuration files as text, so that an adoption can be checked before it is written.
-struct Configuration<'a> {
+struct ConfigTexts<'a> {
     paths: &'a Paths,
     node_toml: String,
     fragments: BTreeMap<PathBuf, String>,
 }
 
-impl Configuration<'_> {
-    fn settings(&self, added: Option<&NewFile>) -> Result<Settings, ConfigError> {
+impl ConfigTexts<'_> {
+    /// Parses the configuration as it would be with the fragment `added`, if one is given.
+    fn parse_with(&self, added: Option<&NewFile>) -> Result<Settings, ConfigError> {
         let mut fragments: BTreeMap<_, _> = self.fragments.iter().collect();
         fragments.extend(added.map(|file| (&file.path, &file.text)));
         let node_toml = self.paths.node_toml();
@@ -84,17 +88,21 @@ impl Configuration<'_> {
 }
 
 /// Inspects the node and builds the plan. `default_node_toml` is used if node.toml is missing.
-pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Result<Plan, AdoptError> {
+pub fn build(paths: &Paths, default_node_toml: String, request: &AdoptRequest) -> Result<AdoptionPlan, AdoptError> {
     let read = |path: &PathBuf| files::read_text(path, config::files::MAX_BYTES).map_err(AdoptError::io(path));
-    let new_node_toml = (!paths.node_toml().exists()).then_some(default_node_toml);
+    let new_node_toml = if paths.node_toml().exists() { None } else { Some(default_node_toml) };
     let node_toml = match &new_node_toml {
         Some(text) => text.clone(),
-        None => config::load(paths).map_err(AdoptError::from).and_then(|_| read(&paths.node_toml()))?,
+        None => {
+            config::load(paths)?;
+            read(&paths.node_toml())?
+        }
     };
     let found = std::fs::read_dir(paths.conf_d()).into_iter().flatten().flatten().map(|entry| entry.path());
     let fragments = found.filter(|path| config::is_fragment(path)).map(|path| read(&path).map(|text| (path, text)));
-    let configuration = Configuration { paths, node_toml, fragments: fragments.collect::<Result<_, _>>()? };
-    let settings = configuration.settings(None)?;
+    let configuration = ConfigTexts { paths, node_toml, fragments: fragments.collect::<Result<_, _>>()? };
+
+    let settings = configuration.parse_with(None)?;
     if let Some(name) = request.personas.iter().find(|name| !settings.personas.contains_key(name)) {
         let known = settings.personas.keys().map(PersonaId::as_str).collect::<Vec<_>>().join(", ");
         return Err(AdoptError::UnknownPersona { name: name.to_string(), known });
@@ -104,14 +112,14 @@ pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Resu
     let mut users = BTreeMap::<_, Vec<_>>::new();
     for persona in settings.personas.keys() {
         let unit = &settings.policy.subjects[&SubjectName::wrapper(persona)].unit;
-        let service = Service::read(unit)?;
-        if let (Ok(login), "loaded") = (service.login(), service.text("LoadState")) {
+        let service = ServiceProperties::read(unit)?;
+        if let (Ok(login), "loaded") = (service.login(), service.text_property("LoadState")) {
             users.entry((login.uid, login.name.to_string_lossy().into_owned())).or_default().push(persona.to_string());
         }
         services.push((persona, unit, service));
     }
     users.retain(|(uid, _), personas| *uid == 0 || personas.len() > 1);
-    let shared: BTreeSet<_> = users.keys().map(|(uid, _)| *uid).collect();
+    let shared_uids: BTreeSet<_> = users.keys().map(|(uid, _)| *uid).collect();
 
     let mut personas = Vec::new();
     let mut kept_users = BTreeMap::<_, Vec<_>>::new();
@@ -121,27 +129,32 @@ pub fn make(paths: &Paths, default_node_toml: String, request: &Request) -> Resu
         }
         let status = UnitStatus::read(unit)?;
         let step = if status.is_masked() {
-            Step::Skip("it is masked")
+            UnitDecision::Skip("it is masked")
         } else if status.is_missing() {
-            Step::Skip("it does not exist")
+            UnitDecision::Skip("it does not exist")
         } else if adoption_drop_in(unit).exists() {
-            Step::Adopted
-        } else if service.flag("NeedDaemonReload") {
-            Step::Refuse(Refusal("its files changed after systemd loaded them; run `systemctl daemon-reload`".into()))
+            UnitDecision::Adopted
+        } else if service.bool_property("NeedDaemonReload") {
+            UnitDecision::Refuse(Refusal(
+                "its files changed after systemd loaded them; run `systemctl daemon-reload`".into(),
+            ))
         } else if status.starts_wrapper(persona.as_str()) || status.runs_wrapper() == Some(true) {
-            Step::Skip("it already runs the wrapper")
+            UnitDecision::Skip("it already runs the wrapper")
         } else {
-            let candidate = Candidate { persona, unit, service: &service, status: &status };
-            candidate.adoption(&configuration, &shared, request).map_or_else(Step::Refuse, Step::Adopt)
+            let candidate = CandidateUnit { persona, unit, service: &service, status: &status };
+            match candidate.plan_adoption(&configuration, &shared_uids, request) {
+                Ok(adoption) => UnitDecision::Adopt(adoption),
+                Err(refusal) => UnitDecision::Refuse(refusal),
+            }
         };
-        if let (Step::Adopt(_), Ok(login)) = (&step, service.login()) {
-            let kept = KeptUnit::new(persona, unit, &service, &login);
+        if let (UnitDecision::Adopt(_), Ok(login)) = (&step, service.login()) {
+            let kept = UnitPrivileges::new(persona, unit, &service, &login);
             kept_users.entry(login.name.to_string_lossy().into_owned()).or_default().push(kept);
         }
         personas.push(PersonaPlan { persona: persona.clone(), unit: unit.clone(), step });
     }
     let shared_users = users.into_iter().map(|((_, name), personas)| (name, personas)).collect();
-    Ok(Plan { personas, new_node_toml, shared_users, kept_users })
+    Ok(AdoptionPlan { personas, new_node_toml, shared_users, kept_users })
 }
 
 /// Whether the persona has the `tick_limit` that `init` writes for a report, which would cut a loop's real work short.
@@ -150,102 +163,134 @@ fn has_limit_for_reports(persona: &PersonaSettings) -> bool {
 }
 
 /// A persona's unit that may be adopted, because it does not run the wrapper yet.
-struct Candidate<'a> {
+struct CandidateUnit<'a> {
     persona: &'a PersonaId,
     unit: &'a str,
-    service: &'a Service,
+    service: &'a ServiceProperties,
     status: &'a UnitStatus,
 }
 
-impl Candidate<'_> {
-    fn adoption(
+impl CandidateUnit<'_> {
+    /// Builds the files that adopt this unit, checks the resulting configuration, and describes the change.
+    fn plan_adoption(
         &self,
-        config: &Configuration<'_>,
-        shared: &BTreeSet<u32>,
-        request: &Request,
+        config: &ConfigTexts<'_>,
+        shared_uids: &BTreeSet<u32>,
+        request: &AdoptRequest,
     ) -> Result<Adoption, Refusal> {
         let service = self.service;
         let name = self.persona.as_str();
         let paths = config.paths;
-        if service.text("LoadState") != "loaded" {
+        if service.text_property("LoadState") != "loaded" {
             return Err(Refusal(format!("systemd cannot load it; see `systemctl status {}`", self.unit)));
         }
-        service.check()?;
+        service.check_adoptable()?;
         let login = service.login()?;
+
         let mut tick = if request.command.is_empty() {
-            Tick::of(&Script::find(&service.argv(), login.uid)?, &service.environment(&login), request.interval)?
+            AdoptedTick::from_loop(
+                &ShellScript::from_exec_start(&service.argv(), login.uid)?,
+                &service.environment(&login),
+                request.interval,
+            )?
         } else {
-            Tick::given(&request.command, request.interval)?
+            AdoptedTick::from_command(&request.command, request.interval)?
         };
-        if config.settings(None).is_ok_and(|before| has_limit_for_reports(&before.personas[self.persona])) {
+        if config.parse_with(None).is_ok_and(|before| has_limit_for_reports(&before.personas[self.persona])) {
             tick.limit.get_or_insert(TICK_LIMIT);
         }
-        let files = generated::files(paths, name, self.unit, &login, shared.contains(&login.uid), &tick);
+
+        let files = generated::adoption_files(paths, name, self.unit, &login, shared_uids.contains(&login.uid), &tick);
         let fragment = generated::fragment_path(paths, name);
-        let settings = config.settings(files.iter().find(|file| file.path == fragment));
+        let settings = config.parse_with(files.iter().find(|file| file.path == fragment));
         let settings = settings.map_err(|error| Refusal(format!("the new configuration would be invalid: {error}")))?;
         let uid = settings.policy.subjects[&SubjectName::wrapper(self.persona)].uid;
-        let own = &settings.personas[self.persona];
-        if own.command != generated::command(paths, name, &tick) || uid != Some(login.uid) {
+        let persona = &settings.personas[self.persona];
+        if persona.command != generated::tick_command(paths, name, &tick) || uid != Some(login.uid) {
             let fragment = fragment.display();
             return Err(Refusal(format!("a file that sorts after {fragment} sets the command or user of {name}")));
         }
 
-        let group = Some(service.text("Group").to_owned()).filter(|group| !group.is_empty());
-        let group = group.or_else(|| Some(uzers::get_group_by_gid(login.gid)?.name().to_string_lossy().into_owned()));
-        let directory = tick.directory.clone().or_else(|| Some(own.working_dir.as_ref()?.display().to_string()));
-        let directory =
-            directory.unwrap_or_else(|| match service.text("WorkingDirectory").trim_start_matches(['!', '-']) {
-                "" => "/".to_owned(),
-                "~" => login.home.display().to_string(),
-                directory => directory.to_owned(),
-            });
-        let interval = humantime::format_duration(own.tick_interval);
-        let limit = humantime::format_duration(own.tick_limit);
+        let group = self.group_name(&login);
+        let directory = self.working_directory(&tick, persona, &login);
+        let interval = humantime::format_duration(persona.tick_interval);
+        let limit = humantime::format_duration(persona.tick_limit);
         let mut details = vec![
-            ("state", self.state()),
+            ("state", self.describe_state()),
             ("user", login.name.to_string_lossy().into_owned()),
-            ("group", group.unwrap_or_else(|| login.gid.to_string())),
+            ("group", group),
             ("directory", directory),
-            ("environment", self.environment()),
+            ("environment", self.describe_environment()),
             ("command", tick.shown.clone()),
             ("ticks", format!("{interval} apart; killed after {limit}")),
         ];
+
         let mut notes = tick.notes;
-        match CommandLine::parse(&own.command) {
+        match CommandLine::parse(&persona.command) {
             Ok(line) => {
                 details.push(("preset", format!("{}; guard posts can move its prompt", line.preset.harness.name())))
             }
             Err(why) => notes.push(format!("with guard posts it cannot fail over or host a guest: its command {why}")),
         }
-        if matches!(tick.run, Run::Script { .. }) {
+        if matches!(tick.run, TickProgram::Script { .. }) {
             notes.push("the lines up to the CLI are copied to a private script and run on every tick".into());
             notes.push("`rollback` needs `install_paths` to find a CLI behind a script".into());
         }
-        if let Some(harness) = tick.harness.filter(|harness| harness.vendor() != own.vendor.as_str()) {
-            notes.push(format!("it runs {}, but its configured vendor is {}", harness.program(), own.vendor));
+        if let Some(harness) = tick.harness.filter(|harness| harness.vendor() != persona.vendor.as_str()) {
+            notes.push(format!("it runs {}, but its configured vendor is {}", harness.program(), persona.vendor));
         }
-        for other in
-            service.list("After").iter().filter(|other| other.starts_with("k3s") || **other == "network-online.target")
-        {
-            notes.push(format!("remove After={other} from the unit, or it may not start when repairs are needed"));
+        for other in service.list_property("After") {
+            if other.starts_with("k3s") || other == "network-online.target" {
+                notes.push(format!("remove After={other} from the unit, or it may not start when repairs are needed"));
+            }
         }
+
         details.extend(notes.into_iter().map(|note| ("note", note)));
         Ok(Adoption { details, files })
     }
 
-    fn state(&self) -> String {
+    /// The unit's `Group=`, or else the primary group of its user.
+    fn group_name(&self, login: &Login) -> String {
+        let configured = self.service.text_property("Group");
+        if !configured.is_empty() {
+            return configured.to_owned();
+        }
+        match uzers::get_group_by_gid(login.gid) {
+            Some(group) => group.name().to_string_lossy().into_owned(),
+            None => login.gid.to_string(),
+        }
+    }
+
+    /// The directory in which ticks will run. The loop's `cd` overrides the persona's setting, and that overrides the
+    /// unit's `WorkingDirectory=`.
+    fn working_directory(&self, tick: &AdoptedTick, persona: &PersonaSettings, login: &Login) -> String {
+        if let Some(directory) = &tick.directory {
+            return directory.clone();
+        }
+        if let Some(directory) = &persona.working_dir {
+            return directory.display().to_string();
+        }
+        match self.service.text_property("WorkingDirectory").trim_start_matches(['!', '-']) {
+            "" => "/".to_owned(),
+            "~" => login.home.display().to_string(),
+            directory => directory.to_owned(),
+        }
+    }
+
+    /// Describes whether the unit is enabled and running, and whether the adoption restarts it.
+    fn describe_state(&self) -> String {
         let effect = match (self.status.is_started(), self.status.is_frozen()) {
             (true, false) => "running; will be restarted, which interrupts a tick in progress",
             (true, true) => "frozen; will not be restarted",
             (false, _) => "stopped; stays stopped",
         };
-        format!("{}, {effect}", self.service.text("UnitFileState"))
+        format!("{}, {effect}", self.service.text_property("UnitFileState"))
     }
 
     /// Lists the unit's environment variables and files by name, never their values.
-    fn environment(&self) -> String {
-        let names = self.service.list("Environment").into_iter().filter_map(|item| Some(item.split_once('=')?.0));
+    fn describe_environment(&self) -> String {
+        let names =
+            self.service.list_property("Environment").into_iter().filter_map(|item| Some(item.split_once('=')?.0));
         let sources: Vec<_> = names.chain(self.service.environment_files()).collect();
         if sources.is_empty() { "none".to_owned() } else { format!("{} (kept in the unit)", sources.join(", ")) }
     }

@@ -1,6 +1,6 @@
 //! Checks whether the users of adopted units can become root, with the same checks as `doctor`.
 
-use super::service::Service;
+use super::service::ServiceProperties;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -11,19 +11,20 @@ use zeta_bft_doctor::{rights, sudo_rights};
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::users::Login;
 
+/// The end of the sentences "This voids ..." and "That would void ...".
 const VOIDS: &str = "the quorum's guarantee: one persona can then forge votes or stop k3s by itself.";
 
 /// A persona's unit, with the extra groups and kubeconfig files that the unit gives its user.
-pub struct KeptUnit {
+pub struct UnitPrivileges {
     persona: PersonaId,
     name: String,
     groups: Vec<String>,
     kubeconfigs: Vec<PathBuf>,
 }
 
-impl KeptUnit {
-    pub(super) fn new(persona: &PersonaId, name: &str, service: &Service, login: &Login) -> Self {
-        let groups = service.list("SupplementaryGroups").into_iter().chain([service.text("Group")]);
+impl UnitPrivileges {
+    pub(super) fn new(persona: &PersonaId, name: &str, service: &ServiceProperties, login: &Login) -> Self {
+        let groups = service.list_property("SupplementaryGroups").into_iter().chain([service.text_property("Group")]);
         let kubeconfig = service.environment(login).values.remove("KUBECONFIG").unwrap_or_default();
         Self {
             persona: persona.clone(),
@@ -33,13 +34,14 @@ impl KeptUnit {
         }
     }
 
-    fn cast(&self, account: &Account) -> Cast {
+    /// A table of daemon users with one entry: this unit's wrapper runs as `account`.
+    fn daemon_users(&self, account: &Account) -> Cast {
         Cast { names: [(Role::Wrapper(self.persona.clone()), account.name.clone())].into() }
     }
 }
 
 /// The lines that `adopt` prints about the root access of `user`, which runs `units`. Empty if every check passed.
-pub async fn describe(user: &str, units: &[KeptUnit]) -> Vec<String> {
+pub async fn warning_lines(user: &str, units: &[UnitPrivileges]) -> Vec<String> {
     let node = Node::this();
     let mut accounts = Accounts::of(&node).unwrap_or_default();
     accounts.ask_for(user);
@@ -47,11 +49,12 @@ pub async fn describe(user: &str, units: &[KeptUnit]) -> Vec<String> {
         return vec![format!("Root access: not checked, because the user {user} was not found.")];
     };
     let Some(first) = units.first() else { return Vec::new() };
-    let sudo = sudo_rights(&first.cast(account), &accounts).await;
-    paragraph(account, findings(&node, account, &accounts, &sudo, units))
+    let sudo = sudo_rights(&first.daemon_users(account), &accounts).await;
+    format_warning(account, check_rights(&node, account, &accounts, &sudo, units))
 }
 
-fn paragraph(account: &Account, findings: Vec<Finding>) -> Vec<String> {
+/// Formats `findings` as a headline and a list. Returns no lines if there are no findings and `account` is not root.
+fn format_warning(account: &Account, findings: Vec<Finding>) -> Vec<String> {
     let user = &account.name;
     if account.uid == 0 {
         return vec![format!("Root access: a persona runs as root. This voids {VOIDS}")];
@@ -72,16 +75,16 @@ fn paragraph(account: &Account, findings: Vec<Finding>) -> Vec<String> {
 }
 
 /// Checks the user's own rights, then the extra rights that each unit grants through its groups or `KUBECONFIG`.
-fn findings(
+fn check_rights(
     node: &Node,
     account: &Account,
     accounts: &Accounts,
     sudo: &BTreeMap<String, SudoRights>,
-    units: &[KeptUnit],
+    units: &[UnitPrivileges],
 ) -> Vec<Finding> {
-    let check = |unit: &KeptUnit, accounts: &Accounts| {
+    let check = |unit: &UnitPrivileges, accounts: &Accounts| {
         let mut section = Section::new(Group::Rights);
-        rights::check_users(node, &unit.cast(account), accounts, sudo, &mut section);
+        rights::check_users(node, &unit.daemon_users(account), accounts, sudo, &mut section);
         section.findings
     };
 
@@ -89,10 +92,10 @@ fn findings(
     all.findings = units.first().map(|first| check(first, accounts)).unwrap_or_default();
 
     for unit in units {
-        let of_user = check(unit, accounts);
+        let user_findings = check(unit, accounts);
         let joined = accounts.joined(&account.name, unit.groups.iter().map(String::as_str));
         let fix = format!("remove the group from Group= or SupplementaryGroups= of {}", unit.name);
-        let added = check(unit, &joined).into_iter().filter(|finding| !of_user.contains(finding));
+        let added = check(unit, &joined).into_iter().filter(|finding| !user_findings.contains(finding));
         all.findings.extend(added.map(|finding| Finding { fix: Some(fix.clone()), ..finding }));
         for path in &unit.kubeconfigs {
             rights::kubeconfig::check(node, account, &joined, path, &mut all);
@@ -116,14 +119,14 @@ mod tests {
         let account = accounts.user(user).unwrap();
         let listed = |rule| of_sudo(&format!("User {user} may run the following commands on n:\n    {rule}\n"));
         let sudo = sudo_rule.and_then(listed).map(|rights| (user.to_owned(), rights)).into_iter().collect();
-        let units = [("otto", ""), ("lior", unit_group)].map(|(persona, group)| KeptUnit {
+        let units = [("otto", ""), ("lior", unit_group)].map(|(persona, group)| UnitPrivileges {
             persona: PersonaId::new(persona).unwrap(),
             name: format!("zeta-{persona}.service"),
             groups: vec![group.to_owned()],
             kubeconfigs: vec![ADMIN.into()],
         });
         let tree = tree.mode("/", 0o755);
-        paragraph(account, findings(&tree.node(), account, &accounts, &sudo, &units)).join("\n")
+        format_warning(account, check_rights(&tree.node(), account, &accounts, &sudo, &units)).join("\n")
     }
 
     const ADMIN: &str = "/etc/rancher/k3s/k3s.yaml";

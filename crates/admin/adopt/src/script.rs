@@ -7,13 +7,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_host::files;
 
-const MAX_BYTES: u64 = 64 * 1024;
+const MAX_SCRIPT_BYTES: u64 = 64 * 1024;
 /// A script may do nothing but start another script. This limits how many such hand-overs are followed.
-const MAX_CHAIN: usize = 4;
+const MAX_CHAINED_SCRIPTS: usize = 4;
 
 /// A script and how it is started. The text may hold secrets, so this type is not `Debug`.
 #[derive(Default)]
-pub(super) struct Script {
+pub(super) struct ShellScript {
     /// The shell and its options, without `-c`.
     pub(super) shell: Vec<String>,
     /// Whether the shell is a login shell (`-l`), which reads the user's profile first.
@@ -29,9 +29,9 @@ pub(super) struct Script {
     pub(super) private: bool,
 }
 
-impl Script {
+impl ShellScript {
     /// The script of a service that runs `argv` as user `uid`.
-    pub(super) fn find(argv: &[String], uid: u32) -> Result<Self, Refusal> {
+    pub(super) fn from_exec_start(argv: &[String], uid: u32) -> Result<Self, Refusal> {
         let mut script = Self::started_by(argv, uid)?;
         let uses_variables = script.args.iter().chain(&script.file).any(|word| word.contains('$'));
         if uses_variables || (script.file.is_none() && has_quoted_variable(&script.text)) {
@@ -41,8 +41,9 @@ impl Script {
             // Undo systemd's `$$` escape. `${NAME}` is left for the shell to expand.
             script.text = script.text.replace("$$", "$");
         }
-        for _ in 0..MAX_CHAIN {
-            let Some(argv) = script.delegate() else { break };
+
+        for _ in 0..MAX_CHAINED_SCRIPTS {
+            let Some(argv) = script.delegated_command() else { break };
             let mut inner = Self::started_by(&argv, uid)?;
             inner.private |= script.private;
             if script.login && !inner.login {
@@ -51,39 +52,43 @@ impl Script {
             }
             script = inner;
         }
+
         if script.text.contains('\r') {
-            return Err(Refusal(format!("{} has Windows line endings", script.name())));
+            return Err(Refusal(format!("{} has Windows line endings", script.location())));
         }
         Ok(script)
     }
 
     /// The script's location, for messages.
-    pub(super) fn name(&self) -> &str {
+    pub(super) fn location(&self) -> &str {
         self.file.as_deref().unwrap_or("the script in ExecStart=")
     }
 
     /// If the script only runs one program, by absolute path, with constant arguments and no redirection, returns that
     /// command line.
-    fn delegate(&self) -> Option<Vec<String>> {
+    fn delegated_command(&self) -> Option<Vec<String>> {
         let statements = shell::parse(&self.text).ok()?;
         let [statement] = &statements[..] else { return None };
         let [command] = &statement.commands[..] else { return None };
-        let words: Vec<_> = command.words.iter().map(shell::Word::literal).collect::<Option<_>>()?;
+        let words: Vec<_> = command.words.iter().map(shell::ShellWord::literal).collect::<Option<_>>()?;
         let argv: Vec<_> = words.into_iter().skip_while(|word| word == "exec").collect();
-        (argv.first()?.starts_with('/') && command.redirects.is_empty()).then_some(argv)
+        let is_absolute = argv.first()?.starts_with('/');
+        if is_absolute && command.redirects.is_empty() { Some(argv) } else { None }
     }
 
+    /// Reads the script that the command line `argv` runs as user `uid`, either through a shell or through a `#!` line.
     fn started_by(argv: &[String], uid: u32) -> Result<Self, Refusal> {
         let (program, args) = argv.split_first().ok_or_else(|| Refusal("it has no ExecStart=".into()))?;
-        let Some((mut script, operands)) = Self::of_shell(argv)? else {
+        let Some((mut script, operands)) = Self::parse_shell_options(argv)? else {
             let (text, private) = read_script(program, uid)?;
             let shebang = text.lines().next().and_then(|line| line.strip_prefix("#!")).unwrap_or_default();
             let interpreter: Vec<_> = shebang.split_whitespace().map(str::to_owned).collect();
-            let Some((script @ Self { inline: false, .. }, [])) = Self::of_shell(&interpreter)? else {
+            let Some((script @ Self { inline: false, .. }, [])) = Self::parse_shell_options(&interpreter)? else {
                 return Err(not_a_script(program));
             };
             return Ok(Self { text, private, file: Some(program.clone()), args: args.to_vec(), ..script });
         };
+
         let (first, rest) = operands.split_first().ok_or_else(|| Refusal("its shell is given no script".into()))?;
         if script.inline {
             // Skip the first argument after an inline script, because the shell takes it as `$0`.
@@ -98,15 +103,15 @@ impl Script {
     }
 
     /// If `argv` starts a shell, returns that shell with its options, and the arguments after the options.
-    fn of_shell(argv: &[String]) -> Result<Option<(Self, &[String])>, Refusal> {
-        let name = |at: usize| argv.get(at).and_then(|word| word.rsplit('/').next()).unwrap_or_default();
-        let at = usize::from(name(0) == "env");
-        if !matches!(name(at), "sh" | "bash" | "dash") {
+    fn parse_shell_options(argv: &[String]) -> Result<Option<(Self, &[String])>, Refusal> {
+        let file_name = |index: usize| argv.get(index).and_then(|word| word.rsplit('/').next()).unwrap_or_default();
+        let shell_index = if file_name(0) == "env" { 1 } else { 0 };
+        if !matches!(file_name(shell_index), "sh" | "bash" | "dash") {
             return Ok(None);
         }
 
-        let mut script = Self { shell: argv[..=at].to_vec(), ..Self::default() };
-        let mut rest = &argv[at + 1..];
+        let mut script = Self { shell: argv[..=shell_index].to_vec(), ..Self::default() };
+        let mut rest = &argv[shell_index + 1..];
         while let Some((option, after)) = rest.split_first().filter(|(word, _)| word.starts_with('-')) {
             rest = after;
             let letters = if option == "--login" { "l" } else { &option[1..] };
@@ -133,7 +138,7 @@ impl Script {
 fn has_quoted_variable(text: &str) -> bool {
     let statements = shell::parse(&text.replace("$$", "")).unwrap_or_default();
     let words = statements.iter().flat_map(|statement| &statement.commands).flat_map(|command| &command.words);
-    words.flat_map(|word| &word.parts).any(|part| matches!(part, shell::Part::Text(text) if text.contains("${")))
+    words.flat_map(|word| &word.parts).any(|part| matches!(part, shell::WordPart::Text(text) if text.contains("${")))
 }
 
 fn not_a_script(program: &str) -> Refusal {
@@ -150,22 +155,26 @@ fn read_script(path: &str, uid: u32) -> Result<(String, bool), Refusal> {
         _ => Refusal(format!("cannot read {path}: {error}")),
     })?;
     let private = meta.mode() & 0o004 == 0;
+
     // Require that the unit's user can already read the script, because its lines may be copied to a file that this
     // user can read. Otherwise the user could obtain a secret file by replacing the script with a link to it.
-    let in_group = || {
-        let user = uzers::get_user_by_uid(uid);
-        user.and_then(|user| user.groups()).is_some_and(|groups| groups.iter().any(|group| group.gid() == meta.gid()))
-    };
-    if private && uid != 0 && meta.uid() != uid && !(meta.mode() & 0o040 != 0 && in_group()) {
+    let group_may_read = meta.mode() & 0o040 != 0;
+    let user_may_read = !private || uid == 0 || meta.uid() == uid || (group_may_read && is_in_group(uid, meta.gid()));
+    if !user_may_read {
         return Err(Refusal(format!("the unit's user cannot read {path}")));
     }
     Ok((text, private))
+}
+
+fn is_in_group(uid: u32, gid: u32) -> bool {
+    let groups = uzers::get_user_by_uid(uid).and_then(|user| user.groups());
+    groups.unwrap_or_default().iter().any(|group| group.gid() == gid)
 }
 
 /// Reads a small regular text file. Never blocks on a pipe.
 pub(super) fn read_text(path: &Path) -> io::Result<(String, Metadata)> {
     let file = files::open_plain(&path.canonicalize()?)?;
     let meta = file.metadata()?;
-    let text = io::read_to_string(&files::read_limited(file, MAX_BYTES)?[..])?;
+    let text = io::read_to_string(&files::read_limited(file, MAX_SCRIPT_BYTES)?[..])?;
     Ok((text, meta))
 }

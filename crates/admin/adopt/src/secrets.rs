@@ -6,12 +6,13 @@ use zeta_bft_untrusted::is_secret_name;
 use zeta_bft_untrusted::mask::mask;
 
 /// Text is treated as a secret key if it mixes letters and digits for at least this many characters in a row.
-const RANDOM_LENGTH: usize = 16;
+const MIN_KEY_LENGTH: usize = 16;
 
+/// Whether a command line has a known form of secret, a name that suggests one, or text that looks like a random key.
 pub(super) fn may_hold_secret(words: &[String]) -> bool {
     let line = words.join(" ");
     let is_random =
-        |run: &str| run.len() >= RANDOM_LENGTH && run.contains(char::is_numeric) && run.contains(char::is_alphabetic);
+        |run: &str| run.len() >= MIN_KEY_LENGTH && run.contains(char::is_numeric) && run.contains(char::is_alphabetic);
     let names_secret = |word: &String| match word.rsplit_once(['=', ':']) {
         // Matches forms such as `env NAME=value`, `--api-key=value` and `{"token": ...}`.
         Some((name, _)) => {

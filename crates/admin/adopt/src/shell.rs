@@ -1,7 +1,8 @@
 //! Splits a shell script into statements, commands and words.
 //!
-//! This is only as much of the shell grammar as is needed to find the parts of a loop. Every word keeps its source text, so whatever
-//! is not understood here can still be handed to the shell unchanged. Subshells, background jobs and here-documents are refused.
+//! This is only as much of the shell grammar as is needed to find the parts of a loop. Every word keeps its source
+//! text, so whatever is not understood here can still be handed to the shell unchanged. Subshells, background jobs and
+//! here-documents are refused.
 
 use super::Refusal;
 
@@ -10,7 +11,7 @@ const KEYWORDS: [&str; 10] = ["while", "until", "do", "done", "if", "then", "eli
 const MAX_DEPTH: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum WordPart {
     Text(String),
     /// `$NAME`, `${NAME}`, `${NAME:-default}` or a leading `~`.
     Variable {
@@ -23,35 +24,39 @@ pub(super) enum Part {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Word {
+pub(super) struct ShellWord {
     pub(super) source: String,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<WordPart>,
 }
 
-impl Word {
+impl ShellWord {
     /// The word's value, if it needs no expansion.
     pub(super) fn literal(&self) -> Option<String> {
-        self.parts.iter().map(|part| if let Part::Text(text) = part { Some(text.as_str()) } else { None }).collect()
+        self.parts.iter().map(|part| if let WordPart::Text(text) = part { Some(text.as_str()) } else { None }).collect()
     }
 
     /// The name and value of `NAME=value`.
-    pub(super) fn assignment(&self) -> Option<(&str, Vec<Part>)> {
-        let name = self.source.split_once('=').map(|(name, _)| name).filter(|name| is_name(name))?;
+    pub(super) fn assignment(&self) -> Option<(&str, Vec<WordPart>)> {
+        let (name, _) = self.source.split_once('=')?;
+        if !is_variable_name(name) {
+            return None;
+        }
+
         let mut value = self.parts.clone();
-        let Part::Text(first) = value.first_mut()? else { return None };
+        let WordPart::Text(first) = value.first_mut()? else { return None };
         *first = first.get(name.len() + 1..)?.to_owned();
         Some((name, value))
     }
 
     fn push(&mut self, c: char) {
         match self.parts.last_mut() {
-            Some(Part::Text(text)) => text.push(c),
-            _ => self.parts.push(Part::Text(c.into())),
+            Some(WordPart::Text(text)) => text.push(c),
+            _ => self.parts.push(WordPart::Text(c.into())),
         }
     }
 }
 
-fn is_name(text: &str) -> bool {
+fn is_variable_name(text: &str) -> bool {
     text.starts_with(|c: char| !c.is_ascii_digit()) && text.chars().all(is_name_char)
 }
 
@@ -63,23 +68,23 @@ const fn is_name_char(c: char) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Redirect {
     pub(super) operator: String,
-    pub(super) target: Word,
+    pub(super) target: ShellWord,
 }
 
 /// A simple command in the shell's grammar: its words and redirections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Command {
+pub(super) struct SimpleCommand {
     /// The `&&`, `||` or `|` before this command; empty if it starts the statement.
     pub(super) link: &'static str,
     /// Reserved words before this command, such as `do`.
     pub(super) keywords: Vec<&'static str>,
-    pub(super) words: Vec<Word>,
+    pub(super) words: Vec<ShellWord>,
     pub(super) redirects: Vec<Redirect>,
 }
 
-impl Command {
+impl SimpleCommand {
     /// The program and its arguments, without the assignments before them.
-    pub(super) fn argv(&self) -> &[Word] {
+    pub(super) fn argv(&self) -> &[ShellWord] {
         &self.words[self.words.iter().take_while(|word| word.assignment().is_some()).count()..]
     }
 
@@ -90,13 +95,13 @@ impl Command {
 
 /// Commands joined by `&&`, `||` and `|`. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Statement {
+pub(super) struct ShellStatement {
     pub(super) line: usize,
-    pub(super) commands: Vec<Command>,
+    pub(super) commands: Vec<SimpleCommand>,
 }
 
 /// The commands as shell source.
-pub(super) fn source(commands: &[Command]) -> String {
+pub(super) fn to_source(commands: &[SimpleCommand]) -> String {
     let mut words: Vec<String> = Vec::new();
     for command in commands {
         words.extend([command.link].iter().chain(&command.keywords).map(ToString::to_string));
@@ -113,41 +118,42 @@ pub(super) fn quote(text: &str) -> String {
     if plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-pub(super) fn parse(script: &str) -> Result<Vec<Statement>, Refusal> {
+/// Splits `script` into statements. Refuses syntax that this parser does not support.
+pub(super) fn parse(script: &str) -> Result<Vec<ShellStatement>, Refusal> {
     let mut parser = Parser { script, at: 0 };
     let mut statements = Vec::new();
     let mut commands = Vec::new();
-    let mut command = Command::default();
+    let mut command = SimpleCommand::default();
     let mut line = 0;
 
     loop {
         parser.skip_blanks();
         if commands.is_empty() && command.is_empty() {
-            line = parser.line();
+            line = parser.line_number();
         }
 
         if let Some(link) = parser.eat_any(&["&&", "||", "|&", "|"]) {
             if command.is_empty() {
-                return Err(parser.refuse("a command is missing before an operator"));
+                return Err(parser.refusal("a command is missing before an operator"));
             }
             let link = if link == "|&" { "|" } else { link };
-            commands.push(std::mem::replace(&mut command, Command { link, ..Command::default() }));
-        } else if let Some(operator) = parser.redirect()? {
+            commands.push(std::mem::replace(&mut command, SimpleCommand { link, ..SimpleCommand::default() }));
+        } else if let Some(operator) = parser.parse_redirect_operator()? {
             parser.skip_blanks();
-            command.redirects.push(Redirect { operator, target: parser.word()? });
+            command.redirects.push(Redirect { operator, target: parser.parse_word()? });
         } else if matches!(parser.peek(), None | Some('\n' | ';')) {
-            let end = parser.next();
+            let end = parser.next_char();
             if !command.is_empty() {
                 commands.push(std::mem::take(&mut command));
-                statements.push(Statement { line, commands: std::mem::take(&mut commands) });
+                statements.push(ShellStatement { line, commands: std::mem::take(&mut commands) });
             } else if !commands.is_empty() && end != Some('\n') {
-                return Err(parser.refuse("a command is missing after an operator"));
+                return Err(parser.refusal("a command is missing after an operator"));
             }
             if end.is_none() {
                 return Ok(statements);
             }
         } else {
-            let word = parser.word()?;
+            let word = parser.parse_word()?;
             match KEYWORDS.iter().find(|keyword| command.words.is_empty() && **keyword == word.source) {
                 Some(keyword) => command.keywords.push(keyword),
                 None => command.words.push(word),
@@ -158,6 +164,7 @@ pub(super) fn parse(script: &str) -> Result<Vec<Statement>, Refusal> {
 
 struct Parser<'a> {
     script: &'a str,
+    /// The byte offset of the next character.
     at: usize,
 }
 
@@ -170,12 +177,17 @@ impl<'a> Parser<'a> {
         self.rest().chars().next()
     }
 
-    fn next(&mut self) -> Option<char> {
-        self.peek().inspect(|c| self.at += c.len_utf8())
+    fn next_char(&mut self) -> Option<char> {
+        let c = self.peek()?;
+        self.at += c.len_utf8();
+        Some(c)
     }
 
+    /// Consumes and returns the first of `texts` that the remaining input starts with.
     fn eat_any(&mut self, texts: &[&'static str]) -> Option<&'static str> {
-        texts.iter().copied().find(|text| self.rest().starts_with(text)).inspect(|text| self.at += text.len())
+        let text = texts.iter().copied().find(|text| self.rest().starts_with(text))?;
+        self.at += text.len();
+        Some(text)
     }
 
     fn take_while(&mut self, test: impl Fn(char) -> bool) -> &'a str {
@@ -184,18 +196,20 @@ impl<'a> Parser<'a> {
         taken
     }
 
-    fn line(&self) -> usize {
+    fn line_number(&self) -> usize {
         self.script[..self.at].matches('\n').count() + 1
     }
 
-    fn refuse(&self, problem: &str) -> Refusal {
-        Refusal::at(self.line(), problem)
+    fn refusal(&self, problem: &str) -> Refusal {
+        Refusal::at_line(self.line_number(), problem)
     }
 
-    fn inside(&mut self) -> Result<char, Refusal> {
-        self.next().ok_or_else(|| self.refuse("a quote or substitution is not closed"))
+    /// Consumes the next character inside a quote or substitution, where the end of the script is an error.
+    fn next_quoted_char(&mut self) -> Result<char, Refusal> {
+        self.next_char().ok_or_else(|| self.refusal("a quote or substitution is not closed"))
     }
 
+    /// Skips spaces, tabs, line continuations and a comment.
     fn skip_blanks(&mut self) {
         while self.eat_any(&[" ", "\t", "\\\n"]).is_some() {}
         if self.peek() == Some('#') {
@@ -203,11 +217,12 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn redirect(&mut self) -> Result<Option<String>, Refusal> {
+    /// Consumes and returns a redirection operator such as `2>>`, if one comes next.
+    fn parse_redirect_operator(&mut self) -> Result<Option<String>, Refusal> {
         let start = self.at;
         self.take_while(|c| c.is_ascii_digit());
         match self.eat_any(&["&>>", "&>", "<<<", "<<", ">>", ">&", ">|", "<&", ">", "<"]) {
-            Some("<<") => Err(self.refuse("here-documents (`<<`) are not supported")),
+            Some("<<") => Err(self.refusal("here-documents (`<<`) are not supported")),
             Some(_) => Ok(Some(self.script[start..self.at].to_owned())),
             None => {
                 self.at = start;
@@ -216,33 +231,36 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn word(&mut self) -> Result<Word, Refusal> {
+    fn parse_word(&mut self) -> Result<ShellWord, Refusal> {
         let start = self.at;
-        let mut word = Word::default();
+        let mut word = ShellWord::default();
 
         while let Some(c) = self.peek().filter(|c| !" \t\n;&|<>()".contains(*c)) {
             let before = &self.script[start..self.at];
-            self.next();
+            self.next_char();
             match c {
-                '\\' => self.next().filter(|c| *c != '\n').into_iter().for_each(|c| word.push(c)),
+                '\\' => match self.next_char() {
+                    Some('\n') | None => {}
+                    Some(escaped) => word.push(escaped),
+                },
                 '\'' => {
                     self.take_while(|c| c != '\'').chars().for_each(|c| word.push(c));
-                    self.inside()?;
+                    self.next_quoted_char()?;
                 }
-                '"' => self.double_quoted(&mut word, 0)?,
-                '$' | '`' => self.expansion(c, &mut word, false, 0)?,
-                '~' if before.is_empty() || before.strip_suffix('=').is_some_and(is_name) => {
+                '"' => self.parse_double_quoted(&mut word, 0)?,
+                '$' | '`' => self.parse_expansion(c, &mut word, false, 0)?,
+                '~' if before.is_empty() || before.strip_suffix('=').is_some_and(is_variable_name) => {
                     let is_home = self.peek().is_none_or(|c| "/ \t\n;".contains(c));
-                    let home = Part::Variable { name: "HOME".into(), default: None, quoted: true };
-                    word.parts.push(if is_home { home } else { Part::Dynamic });
+                    let home = WordPart::Variable { name: "HOME".into(), default: None, quoted: true };
+                    word.parts.push(if is_home { home } else { WordPart::Dynamic });
                 }
-                '*' | '?' | '[' | '{' | '~' => word.parts.push(Part::Dynamic),
+                '*' | '?' | '[' | '{' | '~' => word.parts.push(WordPart::Dynamic),
                 c => word.push(c),
             }
         }
 
         if self.at == start {
-            return Err(self.refuse(match self.peek() {
+            return Err(self.refusal(match self.peek() {
                 Some('&') => "background jobs (`&`) are not supported",
                 Some('(' | ')') => "functions, subshells, arrays and `case` are not supported",
                 _ => "a redirection needs a file name",
@@ -252,78 +270,103 @@ impl<'a> Parser<'a> {
         Ok(word)
     }
 
-    fn double_quoted(&mut self, word: &mut Word, depth: usize) -> Result<(), Refusal> {
+    /// Appends the input up to the closing `"` to `word`.
+    fn parse_double_quoted(&mut self, word: &mut ShellWord, depth: usize) -> Result<(), Refusal> {
         loop {
-            match self.inside()? {
+            match self.next_quoted_char()? {
                 '"' => return Ok(()),
-                '\\' => match self.inside()? {
+                '\\' => match self.next_quoted_char()? {
                     '\n' => {}
                     c @ ('"' | '\\' | '$' | '`') => word.push(c),
-                    c => ['\\', c].into_iter().for_each(|c| word.push(c)),
+                    c => {
+                        word.push('\\');
+                        word.push(c);
+                    }
                 },
-                c @ ('$' | '`') => self.expansion(c, word, true, depth)?,
+                c @ ('$' | '`') => self.parse_expansion(c, word, true, depth)?,
                 c => word.push(c),
             }
         }
     }
 
     /// Parses the expansion that starts with `first`, which is `$` or a backquote.
-    fn expansion(&mut self, first: char, word: &mut Word, quoted: bool, depth: usize) -> Result<(), Refusal> {
-        let variable = |name: &str, default: Option<&str>| Part::Variable {
+    fn parse_expansion(
+        &mut self,
+        first: char,
+        word: &mut ShellWord,
+        quoted: bool,
+        depth: usize,
+    ) -> Result<(), Refusal> {
+        let variable = |name: &str, default: Option<&str>| WordPart::Variable {
             name: name.to_owned(),
             default: default.map(str::to_owned),
             quoted,
         };
 
         let part = match self.peek() {
-            _ if first == '`' => self.skip_escaped('`').map(|()| Part::Dynamic)?,
-            Some('\'') if !quoted => self.inside().and_then(|_| self.skip_escaped('\'')).map(|()| Part::Dynamic)?,
-            Some('(') => self.inside().and_then(|_| self.nested(')', depth)).map(|_| Part::Dynamic)?,
+            _ if first == '`' => {
+                self.skip_past_unescaped('`')?;
+                WordPart::Dynamic
+            }
+            Some('\'') if !quoted => {
+                self.next_quoted_char()?;
+                self.skip_past_unescaped('\'')?;
+                WordPart::Dynamic
+            }
+            Some('(') => {
+                self.next_quoted_char()?;
+                self.take_substitution(')', depth)?;
+                WordPart::Dynamic
+            }
             Some('{') => {
-                let inner = self.inside().and_then(|_| self.nested('}', depth))?;
+                self.next_quoted_char()?;
+                let inner = self.take_substitution('}', depth)?;
                 let (name, rest) = inner.split_at(inner.find(|c| !is_name_char(c)).unwrap_or(inner.len()));
                 match rest.strip_prefix(":-").filter(|default| !default.contains(['$', '`', '"', '\'', '\\', '~'])) {
                     Some(default) => variable(name, Some(default)),
                     None if rest.is_empty() || rest.starts_with(":?") => variable(name, None),
-                    None => Part::Dynamic,
+                    None => WordPart::Dynamic,
                 }
             }
-            Some(c) if c.is_ascii_digit() || "@*#?$!-".contains(c) => variable(&self.inside()?.to_string(), None),
+            Some(c) if c.is_ascii_digit() || "@*#?$!-".contains(c) => {
+                variable(&self.next_quoted_char()?.to_string(), None)
+            }
             Some(c) if is_name_char(c) => variable(self.take_while(is_name_char), None),
-            _ => Part::Dynamic,
+            _ => WordPart::Dynamic,
         };
 
         word.parts.push(part);
         Ok(())
     }
 
-    fn skip_escaped(&mut self, end: char) -> Result<(), Refusal> {
+    /// Skips the input up to and including the first `end` that no backslash escapes.
+    fn skip_past_unescaped(&mut self, end: char) -> Result<(), Refusal> {
         loop {
-            match self.inside()? {
-                '\\' => drop(self.inside()?),
+            match self.next_quoted_char()? {
+                '\\' => drop(self.next_quoted_char()?),
                 c if c == end => return Ok(()),
                 _ => {}
             }
         }
     }
 
-    /// The text up to the `end` that closes the current substitution.
-    fn nested(&mut self, end: char, depth: usize) -> Result<&'a str, Refusal> {
+    /// Consumes the rest of the current substitution, and returns its text without the closing `end`.
+    fn take_substitution(&mut self, end: char, depth: usize) -> Result<&'a str, Refusal> {
         if depth > MAX_DEPTH {
-            return Err(self.refuse("substitutions are nested too deeply"));
+            return Err(self.refusal("substitutions are nested too deeply"));
         }
         let start = self.at;
         loop {
-            match self.inside()? {
+            match self.next_quoted_char()? {
                 c if c == end => return Ok(&self.script[start..self.at - 1]),
-                '\\' => drop(self.inside()?),
+                '\\' => drop(self.next_quoted_char()?),
                 '\'' => {
                     self.take_while(|c| c != '\'');
-                    self.inside()?;
+                    self.next_quoted_char()?;
                 }
-                '"' => self.double_quoted(&mut Word::default(), depth + 1)?,
-                '(' if end == ')' => drop(self.nested(')', depth + 1)?),
-                c @ ('$' | '`') => self.expansion(c, &mut Word::default(), false, depth + 1)?,
+                '"' => self.parse_double_quoted(&mut ShellWord::default(), depth + 1)?,
+                '(' if end == ')' => drop(self.take_substitution(')', depth + 1)?),
+                c @ ('$' | '`') => self.parse_expansion(c, &mut ShellWord::default(), false, depth + 1)?,
                 _ => {}
             }
         }

@@ -7,20 +7,21 @@
 
 use super::Refusal;
 use super::idioms::{
-    CONTROL, LAUNCHERS, LOGGING, SETUP, TESTS, describe, duration, file_name, find_loop, is_logging, name, split_setup,
+    CONTROL_FLOW_COMMANDS, LAUNCHERS, LOGGING_COMMANDS, SETUP_COMMANDS, TEST_COMMANDS, describe_command, file_name,
+    find_loop, is_logging, parse_duration, program_name, split_setup,
 };
-use super::script::Script;
+use super::script::ShellScript;
 use super::secrets::may_hold_secret;
-use super::service::Environment;
-use super::shell::{self, Command, Statement, Word};
-use super::variables::Variables;
+use super::service::ServiceEnvironment;
+use super::shell::{self, ShellStatement, ShellWord, SimpleCommand};
+use super::variables::ShellVariables;
 use std::time::Duration;
 use zeta_bft_harness::Harness;
 
 /// The command or script that the wrapper runs on each tick.
 #[derive(Clone, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
-pub(super) enum Run {
+pub(super) enum TickProgram {
     Command(Vec<String>),
     /// A generated script. `text` may hold secrets.
     Script {
@@ -31,8 +32,8 @@ pub(super) enum Run {
 
 /// The tick extracted from a shell loop: one iteration of the loop.
 #[cfg_attr(test, derive(Debug))]
-pub(super) struct Tick {
-    pub(super) run: Run,
+pub(super) struct AdoptedTick {
+    pub(super) run: TickProgram,
     /// The CLI's command line, safe to print.
     pub(super) shown: String,
     pub(super) harness: Option<Harness>,
@@ -45,24 +46,28 @@ pub(super) struct Tick {
     pub(super) notes: Vec<String>,
 }
 
-impl Tick {
+impl AdoptedTick {
     /// Builds a tick from a command that the operator supplied.
-    pub(super) fn given(command: &[String], interval: Option<Duration>) -> Result<Self, Refusal> {
+    pub(super) fn from_command(command: &[String], interval: Option<Duration>) -> Result<Self, Refusal> {
         if may_hold_secret(command) {
             let advice = "put it in a script that only the unit's user can read, and pass that script";
             return Err(Refusal(format!("the command may hold a secret, and the configuration is public; {advice}")));
         }
-        let run = Run::Command(command.to_vec());
-        let shown = quoted(command);
+        let run = TickProgram::Command(command.to_vec());
+        let shown = quote_words(command);
         let harness = Harness::of_command(command);
         Ok(Self { run, shown, harness, directory: None, interval, limit: None, notes: Vec::new() })
     }
 
     /// Builds a tick from one iteration of the shell loop in `script`. If given, `interval` replaces the duration of
     /// the loop's `sleep`.
-    pub(super) fn of(script: &Script, environment: &Environment, interval: Option<Duration>) -> Result<Self, Refusal> {
-        let mut reader = Reader {
-            variables: Variables::new(environment, &script.args),
+    pub(super) fn from_loop(
+        script: &ShellScript,
+        environment: &ServiceEnvironment,
+        interval: Option<Duration>,
+    ) -> Result<Self, Refusal> {
+        let mut analyser = LoopAnalyser {
+            variables: ShellVariables::new(environment, &script.args),
             lines: Vec::new(),
             needs_shell: script.login || script.private || script.shell.iter().any(|word| word == "allexport"),
             directory: None,
@@ -72,108 +77,155 @@ impl Tick {
             notes: Vec::new(),
         };
         if script.login {
-            reader.variables.forget();
+            analyser.variables.forget_all();
         }
+
         let statements = shell::parse(&script.text).map(|all| all.into_iter().flat_map(split_setup).collect());
-        let tick = statements.and_then(|statements| reader.read(statements, script));
-        tick.map_err(|Refusal(problem)| Refusal(format!("{}: {problem}", script.name())))
+        let tick = statements.and_then(|statements| analyser.extract_tick(statements, script));
+        tick.map_err(|Refusal(problem)| Refusal(format!("{}: {problem}", script.location())))
     }
 }
 
-fn quoted(words: &[String]) -> String {
+fn quote_words(words: &[String]) -> String {
     words.iter().map(|word| shell::quote(word)).collect::<Vec<_>>().join(" ")
 }
 
-struct Reader<'a> {
-    variables: Variables<'a>,
+/// Walks through the statements of a script, and collects what one tick needs.
+struct LoopAnalyser<'a> {
+    variables: ShellVariables<'a>,
     /// The lines of the tick script so far.
     lines: Vec<String>,
+    /// Whether the tick must be a script, because a plain command would behave differently.
     needs_shell: bool,
     directory: Option<String>,
+    /// The value of `--interval`.
     given_interval: Option<Duration>,
+    /// The sum of the loop's `sleep` commands so far.
     slept: Option<Duration>,
     /// The current nesting depth of shell `if` statements.
     depth: usize,
     notes: Vec<String>,
 }
 
-impl Reader<'_> {
-    fn read(mut self, mut statements: Vec<Statement>, script: &Script) -> Result<Tick, Refusal> {
+impl LoopAnalyser<'_> {
+    /// Finds the loop and its CLI command in `statements`, checks the statements around them, and builds the tick.
+    fn extract_tick(
+        mut self,
+        mut statements: Vec<ShellStatement>,
+        script: &ShellScript,
+    ) -> Result<AdoptedTick, Refusal> {
         let (start, end) = find_loop(&statements)?;
+        // Remove the `do`, so that the body's first statement looks like any other.
         statements[start + 1].commands[0].keywords.remove(0);
         for statement in &statements[..start] {
-            self.prepare(statement, false)?;
+            self.handle_before_cli(statement, false)?;
         }
-        let condition = &statements[start].commands[0];
-        match (&condition.keywords[..], name(condition), &*shell::source(&statements[start].commands)) {
-            _ if self.depth > 0 || statements[start].commands.len() > 1 => None,
-            (["while"], "sleep", _) => Some(self.sleep(&statements[start])?),
-            (["while"], "true" | ":", _) | (["until"], "false", _) | (.., "while [ 1 ]" | "while [ true ]") => Some(()),
-            _ => None,
-        }
-        .ok_or_else(|| {
-            Refusal::at(statements[start].line, "the loop has a condition; only `while true` is supported")
-        })?;
+        self.check_endless(&statements[start])?;
         self.drop_output(&statements[end], 0)?;
 
         let mut body = statements[start + 1..end].iter();
-        let (main, at) = loop {
+        let (cli_statement, at) = loop {
             let missing = || Refusal("the loop runs no CLI command".into());
             let statement = body.next().ok_or_else(missing)?;
             match self.find_cli(statement, body.as_slice()) {
                 Some(at) if self.depth == 0 => break (statement, at),
-                Some(_) => return Err(Refusal::at(statement.line, "the CLI runs only under a condition")),
-                None => self.prepare(statement, true)?,
+                Some(_) => return Err(Refusal::at_line(statement.line, "the CLI runs only under a condition")),
+                None => self.handle_before_cli(statement, true)?,
             }
         };
-        self.track_depth(main);
-        self.drop_output(main, at)?;
+        self.track_if_depth(cli_statement);
+        self.drop_output(cli_statement, at)?;
+
         for statement in body {
-            self.after_cli(statement)?;
+            self.handle_after_cli(statement)?;
         }
-        self.finish(main, at, script)
+        self.into_tick(cli_statement, at, script)
     }
 
-    fn harness(&self, command: &Command) -> Option<Harness> {
-        let words = command.argv().iter().take(if LAUNCHERS.contains(&name(command)) { usize::MAX } else { 1 });
-        words.into_iter().find_map(|word| {
-            let expanded = self.variables.expand(word).and_then(|words| words.into_iter().next());
-            let value = expanded.or_else(|| Some(self.variables.join(&word.parts)?.text));
-            Harness::of_command(&[value.unwrap_or_else(|| file_name(word).to_owned())])
-        })
+    /// Refuses a loop unless its `header` makes it run for ever. For `while sleep N`, also records the sleep.
+    fn check_endless(&mut self, header: &ShellStatement) -> Result<(), Refusal> {
+        let refusal = || Refusal::at_line(header.line, "the loop has a condition; only `while true` is supported");
+        if self.depth > 0 || header.commands.len() > 1 {
+            return Err(refusal());
+        }
+
+        let condition = &header.commands[0];
+        let header_text = shell::to_source(&header.commands);
+        match (&condition.keywords[..], program_name(condition), header_text.as_str()) {
+            (["while"], "sleep", _) => self.record_sleep(header),
+            (["while"], "true" | ":", _) | (["until"], "false", _) | (.., "while [ 1 ]" | "while [ true ]") => Ok(()),
+            _ => Err(refusal()),
+        }
+    }
+
+    /// The known CLI that `command` runs, either directly or through a launcher such as `env`.
+    fn detect_harness(&self, command: &SimpleCommand) -> Option<Harness> {
+        let candidates = if LAUNCHERS.contains(&program_name(command)) { usize::MAX } else { 1 };
+        command.argv().iter().take(candidates).find_map(|word| Harness::of_command(&[self.resolve_program(word)]))
+    }
+
+    /// The program that `word` names. Its variables are expanded if their values are known.
+    fn resolve_program(&self, word: &ShellWord) -> String {
+        if let Some(program) = self.variables.expand_word(word).and_then(|words| words.into_iter().next()) {
+            return program;
+        }
+        match self.variables.expand_parts(&word.parts) {
+            Some(value) => value.text,
+            None => file_name(word).to_owned(),
+        }
+    }
+
+    /// The duration that `word` gives to `sleep` or `timeout`, if it is constant.
+    fn resolve_duration(&self, word: &ShellWord) -> Option<Duration> {
+        parse_duration(&self.variables.expand_parts(&word.parts)?.text)
     }
 
     /// The index of the command in `statement` that runs the CLI, if any. An unknown program counts as the CLI if the
     /// `later` statements contain only helper commands, such as logging, tests or `sleep`.
-    fn find_cli(&self, statement: &Statement, later: &[Statement]) -> Option<usize> {
-        let is_real = |command: &Command| {
-            let minor = [&LOGGING[..], &TESTS, &SETUP, &CONTROL, &["sleep", "set", "shift", "exit", "cat"]];
-            !minor.iter().any(|names| names.contains(&name(command)))
+    fn find_cli(&self, statement: &ShellStatement, later: &[ShellStatement]) -> Option<usize> {
+        if let Some(index) = statement.commands.iter().position(|command| self.detect_harness(command).is_some()) {
+            return Some(index);
+        }
+
+        let may_be_cli = |command: &SimpleCommand| {
+            let helpers = [
+                &LOGGING_COMMANDS[..],
+                &TEST_COMMANDS,
+                &SETUP_COMMANDS,
+                &CONTROL_FLOW_COMMANDS,
+                &["sleep", "set", "shift", "exit", "cat"],
+            ];
+            !helpers.iter().any(|names| names.contains(&program_name(command)))
         };
-        let known = statement.commands.iter().position(|command| self.harness(command).is_some());
-        let is_last = !later.iter().flat_map(|statement| &statement.commands).any(is_real);
-        known.or_else(|| statement.commands.iter().position(is_real).filter(|_| is_last))
+        if later.iter().flat_map(|statement| &statement.commands).any(may_be_cli) {
+            return None;
+        }
+        statement.commands.iter().position(may_be_cli)
     }
 
-    fn track_depth(&mut self, statement: &Statement) {
+    fn track_if_depth(&mut self, statement: &ShellStatement) {
         for keyword in statement.commands.iter().flat_map(|command| &command.keywords) {
-            self.depth = (self.depth + usize::from(*keyword == "if")).saturating_sub(usize::from(*keyword == "fi"));
+            match *keyword {
+                "if" => self.depth += 1,
+                "fi" => self.depth = self.depth.saturating_sub(1),
+                _ => {}
+            }
         }
     }
 
     /// Handles a statement that comes before the CLI command: adds it to the tick script, drops it (logging, `sleep`,
     /// `trap`), or refuses it.
-    fn prepare(&mut self, statement: &Statement, in_loop: bool) -> Result<(), Refusal> {
+    fn handle_before_cli(&mut self, statement: &ShellStatement, in_loop: bool) -> Result<(), Refusal> {
         let first = &statement.commands[0];
         let line = statement.line;
-        let conditional = self.depth > 0 || !first.keywords.is_empty() && first.keywords != ["!"];
-        self.track_depth(statement);
+        let conditional = self.depth > 0 || (!first.keywords.is_empty() && first.keywords != ["!"]);
+        self.track_if_depth(statement);
 
         let alone = !conditional && statement.commands.len() == 1;
-        match name(first) {
+        match program_name(first) {
             "" if first.words.is_empty() && alone => return Ok(()),
             _ if !conditional && statement.commands.iter().all(is_logging) => return Ok(()),
-            "sleep" if alone => return if in_loop { self.sleep(statement) } else { Ok(()) },
+            "sleep" if alone => return if in_loop { self.record_sleep(statement) } else { Ok(()) },
             "trap" if alone => {
                 self.notes.push(format!("the `trap` on line {line} is dropped: the wrapper handles signals"));
                 return Ok(());
@@ -183,53 +235,64 @@ impl Reader<'_> {
         }
 
         for command in &statement.commands {
-            let name = name(command);
-            let what = describe(command);
-            let repeatable =
-                [&SETUP[..], &TESTS, &LOGGING, &["set", "shift", "exit"]].iter().any(|all| all.contains(&name));
-            let stops = name == "exit" && in_loop && !SETUP.contains(&self::name(first));
-            let counts = in_loop && command.words.iter().any(|word| word.source.contains("$(("));
+            let program = program_name(command);
+            let what = describe_command(command);
+            let repeatable = [&SETUP_COMMANDS[..], &TEST_COMMANDS, &LOGGING_COMMANDS, &["set", "shift", "exit"]]
+                .iter()
+                .any(|all| all.contains(&program));
+            let ends_loop = program == "exit" && in_loop && !SETUP_COMMANDS.contains(&program_name(first));
+            let has_counter = in_loop && command.words.iter().any(|word| word.source.contains("$(("));
 
-            let problem = match name {
-                _ if CONTROL.contains(&name) || stops || name == "exec" => format!("{what} is not supported"),
-                _ if counts => "a counter cannot be carried from one tick to the next".to_owned(),
-                _ if self.harness(command).is_some() && !in_loop => "the CLI also runs before the loop".to_owned(),
-                _ if !repeatable && !in_loop => format!("{what} runs once before the loop; move it to ExecStartPre="),
-                _ => continue,
+            let problem = if CONTROL_FLOW_COMMANDS.contains(&program) || ends_loop || program == "exec" {
+                format!("{what} is not supported")
+            } else if has_counter {
+                "a counter cannot be carried from one tick to the next".to_owned()
+            } else if self.detect_harness(command).is_some() && !in_loop {
+                "the CLI also runs before the loop".to_owned()
+            } else if !repeatable && !in_loop {
+                format!("{what} runs once before the loop; move it to ExecStartPre=")
+            } else {
+                continue;
             };
-            return Err(Refusal::at(line, &problem));
+            return Err(Refusal::at_line(line, &problem));
         }
 
-        self.lines.push(shell::source(&statement.commands));
-        let or_exit = statement.commands[1..].iter().all(|command| command.link == "||" && name(command) == "exit");
-        if conditional || !or_exit || !self.follow(first) {
+        self.lines.push(shell::to_source(&statement.commands));
+        let or_exit =
+            statement.commands[1..].iter().all(|command| command.link == "||" && program_name(command) == "exit");
+        if conditional || !or_exit || !self.record_effect(first) {
             self.needs_shell = true;
             if conditional || statement.commands.iter().any(|command| self.may_change_variables(command, or_exit)) {
-                self.variables.forget();
+                self.variables.forget_all();
             }
         }
         Ok(())
     }
 
-    fn may_change_variables(&self, command: &Command, followed: bool) -> bool {
-        match name(command) {
+    /// Whether `command` may change variables in a way that is not tracked. `is_recorded` says that its assignments
+    /// went through `record_effect`.
+    fn may_change_variables(&self, command: &SimpleCommand, is_recorded: bool) -> bool {
+        match program_name(command) {
             "source" | "." | "eval" | "unset" | "declare" | "printf" => true,
-            "" | "export" | "readonly" | "shift" => !followed,
+            "" | "export" | "readonly" | "shift" => !is_recorded,
             _ => false,
         }
     }
 
     /// Records a shell command's effect on the variables or the working directory. Returns true if the command has no
     /// other effect that matters, so the generated tick command can leave it out.
-    fn follow(&mut self, command: &Command) -> bool {
+    fn record_effect(&mut self, command: &SimpleCommand) -> bool {
         let args = command.argv().get(1..).unwrap_or_default();
-        let values: Option<Vec<_>> = args.iter().map(|word| self.variables.expand(word)).collect();
+        let values: Option<Vec<_>> = args.iter().map(|word| self.variables.expand_word(word)).collect();
         let values = values.map(|values| values.concat());
 
-        match (name(command), values.as_deref()) {
-            (name @ ("" | "readonly" | "export"), _) => {
-                let assignments = command.words.iter().filter_map(Word::assignment);
-                assignments.fold(name != "export", |local, (name, value)| self.variables.assign(name, &value) && local)
+        match (program_name(command), values.as_deref()) {
+            (program @ ("" | "readonly" | "export"), _) => {
+                let mut all_local = program != "export";
+                for (variable, value) in command.words.iter().filter_map(ShellWord::assignment) {
+                    all_local &= self.variables.assign(variable, &value);
+                }
+                all_local
             }
             ("cd", Some([directory])) if directory.starts_with('/') => {
                 self.directory = Some(directory.clone());
@@ -239,9 +302,14 @@ impl Reader<'_> {
                 self.directory = None;
                 false
             }
-            ("shift", Some(count)) => {
-                let count = count.first().map_or(Some(1), |count| count.parse().ok());
-                count.inspect(|count| self.variables.shift(*count)).is_some()
+            ("shift", Some([])) => {
+                self.variables.shift_args(1);
+                true
+            }
+            ("shift", Some([count, ..])) => {
+                let Ok(count) = count.parse::<usize>() else { return false };
+                self.variables.shift_args(count);
+                true
             }
             ("set", Some(options)) => options.iter().all(|option| match option.strip_prefix(['-', '+']) {
                 Some(letters) => !letters.is_empty() && letters.chars().all(|letter| "euxoE".contains(letter)),
@@ -251,93 +319,128 @@ impl Reader<'_> {
         }
     }
 
-    fn sleep(&mut self, statement: &Statement) -> Result<(), Refusal> {
-        let lengths = statement.commands[0].argv().iter().skip(1);
-        let mut lengths = lengths.map(|word| duration(&self.variables.join(&word.parts)?.text));
-        self.slept = lengths.try_fold(self.slept.unwrap_or_default(), |sum, length| sum.checked_add(length?));
+    /// Adds a `sleep` to the tick interval. Refuses a length that is not constant, unless `--interval` was given.
+    fn record_sleep(&mut self, statement: &ShellStatement) -> Result<(), Refusal> {
+        let mut lengths = statement.commands[0].argv().iter().skip(1);
+        let so_far = self.slept.unwrap_or_default();
+        self.slept = lengths.try_fold(so_far, |sum, word| sum.checked_add(self.resolve_duration(word)?));
         if self.slept.is_none() && self.given_interval.is_none() {
-            return Err(Refusal::at(statement.line, "the length of `sleep` is not constant; pass `--interval`"));
+            return Err(Refusal::at_line(statement.line, "the length of `sleep` is not constant; pass `--interval`"));
         }
         Ok(())
     }
 
-    /// The adopted tick runs the CLI command at index `at`, without the rest of its statement. This checks that the
-    /// rest is only logging or `|| exit`. It adds a note for the operator if an output redirection or a pipe is lost.
-    fn drop_output(&mut self, statement: &Statement, at: usize) -> Result<(), Refusal> {
+    /// Checks that the commands after index `at` in `statement` can be dropped, because they are only logging or
+    /// `|| exit`. Adds a note for the operator if an output redirection or a pipe is lost.
+    fn drop_output(&mut self, statement: &ShellStatement, at: usize) -> Result<(), Refusal> {
         let after = &statement.commands[at + 1..];
-        let is_handler = |command: &&Command| is_logging(command) || (command.link == "||" && name(command) == "exit");
+        let is_handler =
+            |command: &&SimpleCommand| is_logging(command) || (command.link == "||" && program_name(command) == "exit");
         if let Some(other) = after.iter().find(|command| !is_handler(command)) {
-            return Err(Refusal::at(
+            return Err(Refusal::at_line(
                 statement.line,
-                &format!("{} depends on the CLI's output or result", describe(other)),
+                &format!("{} depends on the CLI's output or result", describe_command(other)),
             ));
         }
-        let mut outputs = statement.commands[at].redirects.iter().filter(|to| !to.operator.ends_with(['&', '<']));
-        if outputs.next().is_some() || after.iter().any(|command| command.link == "|") {
+
+        let writes_file = statement.commands[at].redirects.iter().any(|to| !to.operator.ends_with(['&', '<']));
+        if writes_file || after.iter().any(|command| command.link == "|") {
             let line = statement.line;
             self.notes.push(format!("output goes to the journal; the redirection or pipe on line {line} is dropped"));
         }
         Ok(())
     }
 
-    fn after_cli(&mut self, statement: &Statement) -> Result<(), Refusal> {
+    /// Handles a statement that comes after the CLI command: records a `sleep`, drops logging and tests, and refuses
+    /// anything else.
+    fn handle_after_cli(&mut self, statement: &ShellStatement) -> Result<(), Refusal> {
         let conditional = self.depth > 0 || !statement.commands[0].keywords.is_empty();
-        self.track_depth(statement);
-        if name(&statement.commands[0]) == "sleep" && !conditional && statement.commands[1..].iter().all(is_logging) {
-            return self.sleep(statement);
+        self.track_if_depth(statement);
+        if program_name(&statement.commands[0]) == "sleep"
+            && !conditional
+            && statement.commands[1..].iter().all(is_logging)
+        {
+            return self.record_sleep(statement);
         }
-        let only_reports = |command: &&Command| {
+
+        let only_reports = |command: &&SimpleCommand| {
             let saves_status =
-                name(command).is_empty() && command.words.iter().all(|word| word.source.ends_with("=$?"));
-            is_logging(command) || TESTS.contains(&name(command)) || saves_status
+                program_name(command).is_empty() && command.words.iter().all(|word| word.source.ends_with("=$?"));
+            is_logging(command) || TEST_COMMANDS.contains(&program_name(command)) || saves_status
         };
         match statement.commands.iter().find(|command| !only_reports(command)) {
-            Some(other) => Err(Refusal::at(statement.line, &format!("{} runs after the CLI", describe(other)))),
+            Some(other) => {
+                Err(Refusal::at_line(statement.line, &format!("{} runs after the CLI", describe_command(other))))
+            }
             None => Ok(()),
         }
     }
 
-    fn finish(self, main: &Statement, at: usize, script: &Script) -> Result<Tick, Refusal> {
-        let mut commands = main.commands[..=at].to_vec();
-        if commands.iter().any(|command| command.link == "||" || TESTS.contains(&name(command))) {
-            return Err(Refusal::at(main.line, "the CLI runs only under a condition"));
+    /// The time limit of `timeout DURATION COMMAND`, if `command` has that form and the limit is constant and not zero.
+    fn timeout_limit(&self, command: &SimpleCommand) -> Option<Duration> {
+        let [program, limit, _, ..] = &command.words[..] else { return None };
+        if file_name(program) != "timeout" {
+            return None;
+        }
+        self.resolve_duration(limit).filter(|limit| !limit.is_zero())
+    }
+
+    /// Builds the tick around the CLI command, which is at index `at` in `statement`.
+    fn into_tick(self, statement: &ShellStatement, at: usize, script: &ShellScript) -> Result<AdoptedTick, Refusal> {
+        let mut commands = statement.commands[..=at].to_vec();
+        if commands.iter().any(|command| command.link == "||" || TEST_COMMANDS.contains(&program_name(command))) {
+            return Err(Refusal::at_line(statement.line, "the CLI runs only under a condition"));
         }
         let interval = self.given_interval.or(self.slept);
         let interval = interval.ok_or_else(|| Refusal("the loop has no `sleep`; pass `--interval`".into()))?;
+
         commands.iter_mut().for_each(|command| command.keywords.clear());
         let cli = &mut commands[at];
         cli.redirects.retain(|from| from.operator.ends_with('<') && from.target.source != "/dev/null");
-        let limit = cli.words.get(1).filter(|_| file_name(&cli.words[0]) == "timeout" && cli.words.len() > 2);
-        let limit = limit.and_then(|word| duration(&self.variables.join(&word.parts)?.text)).filter(|d| !d.is_zero());
+        let limit = self.timeout_limit(cli);
         if limit.is_some() {
             cli.words.drain(..2);
         }
 
-        let expanded: Vec<_> = cli.argv().iter().map(|word| self.variables.expand(word)).collect();
+        let expanded: Vec<_> = cli.argv().iter().map(|word| self.variables.expand_word(word)).collect();
         let words = cli.argv().iter().zip(&expanded);
         let words: Vec<_> = words.flat_map(|(word, to)| to.clone().unwrap_or(vec![word.source.clone()])).collect();
         let secret = script.private || may_hold_secret(&words);
         let constant = expanded.iter().all(Option::is_some) && !words.is_empty();
-        let harness = self.harness(cli);
-        let shown = match harness {
-            _ if !secret && constant => quoted(&words),
-            _ if !secret => cli.argv().iter().map(|word| word.source.as_str()).collect::<Vec<_>>().join(" "),
-            _ => format!("{} (arguments hidden: they may be secret)", harness.map_or("a command", Harness::program)),
+        let harness = self.detect_harness(cli);
+        let shown = if secret {
+            format!("{} (arguments hidden: they may be secret)", harness.map_or("a command", Harness::program))
+        } else if constant {
+            quote_words(&words)
+        } else {
+            cli.argv().iter().map(|word| word.source.as_str()).collect::<Vec<_>>().join(" ")
         };
-        let bare = at == 0 && cli.redirects.is_empty() && cli.argv().len() == cli.words.len();
-        let run =
-            if constant && bare && !secret && !self.needs_shell && !matches!(name(cli), "time" | "command" | "exec") {
-                Run::Command(words)
-            } else {
-                let args = (!script.args.is_empty()).then(|| format!("set -- {}", quoted(&script.args)));
-                let lines: Vec<_> = args.into_iter().chain(self.lines).chain([shell::source(&commands)]).collect();
-                let text = lines.join("\n") + "\n";
-                if ["$0", "${0", "BASH_SOURCE"].iter().any(|own| text.contains(own)) {
-                    return Err(Refusal("it uses its own path (`$0`), which would change".into()));
-                }
-                Run::Script { shell: script.shell.clone(), text }
-            };
-        Ok(Tick { run, shown, harness, directory: self.directory, interval: Some(interval), limit, notes: self.notes })
+
+        let stands_alone = at == 0 && cli.redirects.is_empty() && cli.argv().len() == cli.words.len();
+        let is_builtin = matches!(program_name(cli), "time" | "command" | "exec");
+        let run = if constant && stands_alone && !secret && !self.needs_shell && !is_builtin {
+            TickProgram::Command(words)
+        } else {
+            let mut lines = self.lines;
+            if !script.args.is_empty() {
+                lines.insert(0, format!("set -- {}", quote_words(&script.args)));
+            }
+            lines.push(shell::to_source(&commands));
+            let text = lines.join("\n") + "\n";
+            if ["$0", "${0", "BASH_SOURCE"].iter().any(|own| text.contains(own)) {
+                return Err(Refusal("it uses its own path (`$0`), which would change".into()));
+            }
+            TickProgram::Script { shell: script.shell.clone(), text }
+        };
+        Ok(AdoptedTick {
+            run,
+            shown,
+            harness,
+            directory: self.directory,
+            interval: Some(interval),
+            limit,
+            notes: self.notes,
+        })
     }
 }
 

@@ -6,21 +6,25 @@ use std::os::unix::fs::PermissionsExt as _;
 
 const SECRET: &str = "hunter2";
 
-fn environment() -> Environment {
+fn environment() -> ServiceEnvironment {
     let values = [("HOME", "/home/zeta"), ("TICK", "90"), ("MODEL", SECRET)];
-    Environment { values: values.map(|(name, value)| (name.into(), value.into())).into(), complete: true }
+    ServiceEnvironment { values: values.map(|(name, value)| (name.into(), value.into())).into(), complete: true }
 }
 
-fn of_argv(argv: &[&str]) -> Result<Tick, Refusal> {
+fn of_argv(argv: &[&str]) -> Result<AdoptedTick, Refusal> {
     let argv: Vec<_> = argv.iter().map(ToString::to_string).collect();
-    Tick::of(&Script::find(&argv, rustix::process::geteuid().as_raw())?, &environment(), None)
+    AdoptedTick::from_loop(
+        &ShellScript::from_exec_start(&argv, rustix::process::geteuid().as_raw())?,
+        &environment(),
+        None,
+    )
 }
 
-fn inline(text: &str) -> Result<Tick, Refusal> {
+fn inline(text: &str) -> Result<AdoptedTick, Refusal> {
     of_argv(&["/bin/bash", "-c", text])
 }
 
-fn looping(body: &str) -> Result<Tick, Refusal> {
+fn looping(body: &str) -> Result<AdoptedTick, Refusal> {
     inline(&format!("while true; do {body}; sleep 60; done"))
 }
 
@@ -31,8 +35,8 @@ fn write(dir: &tempfile::TempDir, text: &str, mode: u32) -> String {
     path.display().to_string()
 }
 
-fn command(words: &[&str]) -> Run {
-    Run::Command(words.iter().map(ToString::to_string).collect())
+fn command(words: &[&str]) -> TickProgram {
+    TickProgram::Command(words.iter().map(ToString::to_string).collect())
 }
 
 #[test]
@@ -87,7 +91,7 @@ fn a_tick_script_runs_the_cli_as_the_loop_did_and_returns_its_status() {
         "cd {home}\nexport A='a  b'\nif [ -f env ]; then set -a; . ./env; set +a; fi\nwhile true; do\n echo tick\n \
          echo in | C=c sh {cli} \"$(echo \"x)\" y)\" >>log 2>&1 || true\n sleep 1\ndone"
     );
-    let Run::Script { shell, text } = inline(&text).unwrap().run else { panic!("it needs a shell") };
+    let TickProgram::Script { shell, text } = inline(&text).unwrap().run else { panic!("it needs a shell") };
     let ran = std::process::Command::new(&shell[0]).args(["-c", &text]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&ran.stdout), format!("{home}|a  b|sourced|c|1|x) y|in\n"), "{text}");
     assert_eq!(ran.status.code(), Some(7));
@@ -111,11 +115,11 @@ fn secrets_appear_neither_in_the_command_nor_in_the_output() {
         "claude --proxy https://me:hunter2@proxy",
     ];
     for tick in ticks.map(looping).into_iter().chain([of_argv(&[&private])]).map(Result::unwrap) {
-        assert!(matches!(tick.run, Run::Script { .. }), "{tick:?}");
+        assert!(matches!(tick.run, TickProgram::Script { .. }), "{tick:?}");
         assert!(tick.shown.contains("claude") && !tick.shown.contains(SECRET), "{tick:?}");
     }
     let harmless = looping("claude --model claude-sonnet-4-5-20250929 --permission-mode bypassPermissions").unwrap();
-    assert!(matches!(harmless.run, Run::Command(_)), "{harmless:?}");
+    assert!(matches!(harmless.run, TickProgram::Command(_)), "{harmless:?}");
 }
 
 #[test]
@@ -161,8 +165,8 @@ proptest! {
     #[test]
     fn quoting_and_parsing_arguments_leaves_them_unchanged(args in prop::collection::vec("[ -#%-~é\n]{0,12}", 0..4)) {
         let argv: Vec<_> = ["claude".to_owned()].into_iter().chain(args).collect();
-        let statements = shell::parse(&quoted(&argv)).unwrap();
-        let read: Option<Vec<_>> = statements[0].commands[0].words.iter().map(Word::literal).collect();
+        let statements = shell::parse(&quote_words(&argv)).unwrap();
+        let read: Option<Vec<_>> = statements[0].commands[0].words.iter().map(ShellWord::literal).collect();
         prop_assert_eq!(read, Some(argv));
     }
 }
