@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use zeta_bft_config::{self as config, ConfigError, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_doctor::clis;
-use zeta_bft_doctor::finding::Level;
+use zeta_bft_doctor::finding::FindingLevel;
 use zeta_bft_doctor::set_up;
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::paths::Paths;
@@ -52,7 +52,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         }
     };
 
-    let (errors, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.level == Level::Error);
+    let (errors, notes): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.level == FindingLevel::Error);
     for note in notes {
         say!("note: {}", note.text);
     }
@@ -68,7 +68,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("note: {id}: {message}");
         }
     }
-    for note in clis::notes(&settings).into_iter().chain(config::limits::without_effect(&settings)) {
+    for note in clis::setup_notes(&settings).into_iter().chain(config::limits::without_effect(&settings)) {
         complain!("note: {note}");
     }
     for (family, text) in clis::shared_families(&settings) {

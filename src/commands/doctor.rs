@@ -4,8 +4,8 @@ use super::ask::{ask_history, ask_overview, block_on, json_line, print, read_all
 use super::terminal::Terminal;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_doctor::finding::Report;
-use zeta_bft_doctor::{self as doctor, Asked};
+use zeta_bft_doctor::finding::DoctorReport;
+use zeta_bft_doctor::{self as doctor, WardenAnswers};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_status::problems::Problem;
@@ -25,9 +25,9 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let sections = block_on(async {
         let (asked, problems) = query_warden(paths).await;
-        Ok(doctor::examine_with(paths, &asked, &problems).await)
+        Ok(doctor::examine_with_problems(paths, &asked, &problems).await)
     })?;
-    let report = Report::of(&sections);
+    let report = DoctorReport::of(&sections);
     print(&if args.json { json_line(&report)? } else { format_for_terminal(&report.render(), Terminal::stdout()) })?;
     Ok(ExitCode::from(report.exit_code()))
 }
@@ -53,14 +53,14 @@ fn may_be_bare_command(line: &str) -> bool {
 }
 
 /// Asks the warden for the committee's status, the repair history and its list of problems.
-async fn query_warden(paths: &Paths) -> (Asked, Vec<Problem>) {
+async fn query_warden(paths: &Paths) -> (WardenAnswers, Vec<Problem>) {
     let history = async { read_all(ask_history(paths, None).await?).await };
     match ask_overview(paths, QuorumRequest::default()).await.map_err(|silence| silence.to_string()) {
         Ok(overview) => {
             let history = history.await.map_err(|silence| silence.to_string());
-            (Asked { view: Ok(overview.view), history }, overview.problems)
+            (WardenAnswers { view: Ok(overview.view), history }, overview.problems)
         }
-        Err(why) => (Asked { view: Err(why.clone()), history: Err(why) }, Vec::new()),
+        Err(why) => (WardenAnswers { view: Err(why.clone()), history: Err(why) }, Vec::new()),
     }
 }
 

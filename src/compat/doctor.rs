@@ -17,11 +17,11 @@ pub mod port;
 pub mod runtime;
 
 released! {
-    bus = zeta_bft_doctor::bus::{Answers, SOCKET, check, is_pid_1};
-    filter = zeta_bft_doctor::filter::{Filter};
-    finding = zeta_bft_doctor::finding::{Finding, Group, Level, Report, Section};
-    host = zeta_bft_doctor::host::{Clocks, Space, clock, disk, kernel};
-    tools = zeta_bft_doctor::tools::{ask, value};
+    bus = zeta_bft_doctor::bus::{BusProbeResults as Answers, SOCKET, check, is_systemd_running as is_pid_1};
+    filter = zeta_bft_doctor::filter::{IpFilter as Filter};
+    finding = zeta_bft_doctor::finding::{Finding, CheckGroup as Group, FindingLevel as Level, DoctorReport as Report, ReportSection as Section};
+    host = zeta_bft_doctor::host::{HostClocks as Clocks, FreeSpace as Space, check_clocks as clock, check_disk_space as disk, check_kernel as kernel};
+    tools = zeta_bft_doctor::tools::{read_output as ask, find_value as value};
 }
 
 /// The warden's responses to the queries that `doctor` needs, or why each could not be read.
@@ -32,8 +32,8 @@ pub struct Asked {
 }
 
 impl Asked {
-    fn current(&self) -> doctor::Asked {
-        doctor::Asked {
+    fn current(&self) -> doctor::WardenAnswers {
+        doctor::WardenAnswers {
             view: self.view.clone().map(|view| recode(&view)),
             history: self.history.clone().map(|entries| entries.iter().map(recode).collect()),
         }
@@ -46,7 +46,7 @@ pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
 }
 
 pub mod k3s {
-    pub use zeta_bft_doctor::k3s::Agent;
+    pub use zeta_bft_doctor::k3s::AgentUnit as Agent;
 
     use super::{Accounts, BTreeMap, Cast, Node, Section, Settings, UnitFacts, doctor};
     use crate::config::k3s::K3sConfig;
@@ -64,7 +64,10 @@ pub mod k3s {
 
     pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -> Section {
         let Facts { node, cast, accounts, agents, now } = *facts;
-        doctor::k3s::check(&doctor::k3s::Facts { node, cast: &cast.current(), accounts, agents, now }, configured)
+        doctor::k3s::check(
+            &doctor::k3s::K3sCheckInputs { node, cast: &cast.current(), accounts, agents, now },
+            configured,
+        )
     }
 
     pub fn agents<'a>(
@@ -75,7 +78,9 @@ pub mod k3s {
     ) -> Vec<Agent<'a>> {
         let cast = cast.current();
         let subjects = settings.policy.subjects.values();
-        subjects.filter_map(|subject| doctor::k3s::agent(&subject.kind, &subject.unit, &cast, accounts, said)).collect()
+        subjects
+            .filter_map(|subject| doctor::k3s::agent_unit(&subject.kind, &subject.unit, &cast, accounts, said))
+            .collect()
     }
 }
 
@@ -85,7 +90,7 @@ pub mod lookout {
     use super::{Settings, doctor};
 
     pub fn of(settings: &Settings) -> Vec<(crate::protocol::types::SubjectName, crate::k3s::lookout::Lookout)> {
-        doctor::collector::of(&settings.current())
+        doctor::collector::report_files(&settings.current())
     }
 }
 
@@ -125,7 +130,7 @@ pub mod rights {
 }
 
 pub mod set_up {
-    pub use zeta_bft_doctor::set_up::unreadable;
+    pub use zeta_bft_doctor::set_up::report_load_error as unreadable;
 
     use super::{Accounts, Cast, Node, Section, Settings, doctor};
     use crate::config::paths::Paths;
@@ -148,12 +153,15 @@ pub mod tcp {
     }
 
     pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section: &mut Section) {
-        doctor::tcp::filters(&settings.current(), said, section);
+        doctor::tcp::check_ip_filters(&settings.current(), said, section);
     }
 }
 
 pub mod units {
-    pub use zeta_bft_doctor::units::{Part, UnitFacts, ask, files, parse};
+    pub use zeta_bft_doctor::units::{
+        UnitPropertyMap as UnitFacts, UnitRole as Part, parse_properties as parse, query_properties as ask,
+        unit_files as files,
+    };
 
     use super::{Accounts, BTreeMap, Cast, Section, Settings, doctor};
 
@@ -167,7 +175,7 @@ pub mod units {
     }
 
     pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
-        doctor::units::wanted(&settings.current())
+        doctor::units::required_units(&settings.current())
     }
 }
 

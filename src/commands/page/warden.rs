@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_config::Settings;
-use zeta_bft_doctor::units::UnitFacts;
+use zeta_bft_doctor::units::UnitPropertyMap;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::feed_watchdog;
 use zeta_bft_host::systemd::BackendError;
@@ -121,7 +121,7 @@ fn classify_warden(answers: bool, warden: &ShownUnit, target: &ShownUnit, uptime
 }
 
 /// A unit's properties, from `systemctl show`.
-struct ShownUnit(UnitFacts);
+struct ShownUnit(UnitPropertyMap);
 
 impl ShownUnit {
     fn property(&self, property: &str) -> &str {
@@ -206,6 +206,6 @@ mod tests {
         ] {
             assert!(!is_excused(&unit(fault), ""), "{fault}");
         }
-        assert!(!is_excused(&ShownUnit(UnitFacts::new()), ""), "systemd does not answer");
+        assert!(!is_excused(&ShownUnit(UnitPropertyMap::new()), ""), "systemd does not answer");
     }
 }

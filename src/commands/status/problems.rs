@@ -97,7 +97,7 @@ pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option
         }
         (Some(Silence::NoConnection(_)), Some(_)) => Absence::NotRunning { start_step: None },
         (Some(Silence::NoConnection(_)), None) => {
-            Absence::NotRunning { start_step: Some(StartAdvice::ask(paths, PATIENCE).await.for_warden()) }
+            Absence::NotRunning { start_step: Some(StartAdvice::load(paths, PATIENCE).await.for_warden()) }
         }
         _ => Absence::NoAnswer,
     };

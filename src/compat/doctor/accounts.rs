@@ -1,10 +1,10 @@
 //! Keeps the public API `zeta_bft::doctor::accounts` of earlier releases working.
 
-pub use zeta_bft_doctor::accounts::{Account, Accounts, GroupEntry, Role, may_read};
+pub use zeta_bft_doctor::accounts::{Account, Accounts, DaemonRole as Role, GroupEntry, may_read};
 
 use crate::config::Settings;
 use std::collections::BTreeMap;
-use zeta_bft_doctor::accounts::Cast as Current;
+use zeta_bft_doctor::accounts::DaemonUsers as Current;
 
 /// The user that each daemon runs as.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,7 +18,7 @@ impl Cast {
     }
 
     pub fn of(settings: &Settings, accounts: &Accounts) -> Self {
-        Self { names: Current::configured(&settings.current(), accounts).names }
+        Self { names: Current::from_settings(&settings.current(), accounts).names }
     }
 
     pub fn account<'a>(&self, role: &Role, accounts: &'a Accounts) -> Option<&'a Account> {

@@ -5,7 +5,7 @@ use super::finding::Section;
 use crate::ownership::Unread;
 use std::net::SocketAddr;
 use tokio::net::unix::UCred;
-use zeta_bft_doctor::port::Port as Current;
+use zeta_bft_doctor::port::AgentPort as Current;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {

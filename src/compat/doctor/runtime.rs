@@ -28,18 +28,18 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    fn released(current: runtime::Daemon) -> Self {
-        let runtime::Daemon { role, unit, directory: folder, socket, connected, scrape, port } = current;
+    fn released(current: runtime::ProbedDaemon) -> Self {
+        let runtime::ProbedDaemon { role, unit, directory: folder, socket, connected, scrape, port } = current;
         let scrape = (scrape.0, scrape.1.map_err(|error| error.to_string()));
         Self { role, unit, folder, socket, connected, scrape, port: port.map(Port::released) }
     }
 
-    fn current(&self) -> runtime::Daemon {
+    fn current(&self) -> runtime::ProbedDaemon {
         let Self { role, unit, folder, socket, connected, scrape, port } = self.clone();
         let typed =
             |why: String| if why == ScrapeError::PortTaken.to_string() { ScrapeError::PortTaken } else { why.into() };
         let scrape = (scrape.0, scrape.1.map_err(typed));
-        runtime::Daemon {
+        runtime::ProbedDaemon {
             role,
             unit,
             directory: folder,
@@ -52,7 +52,7 @@ impl Daemon {
 }
 
 pub async fn ask(settings: &Settings) -> Vec<Daemon> {
-    runtime::ask(&settings.current()).await.into_iter().map(Daemon::released).collect()
+    runtime::probe_daemons(&settings.current()).await.into_iter().map(Daemon::released).collect()
 }
 
 pub fn check(

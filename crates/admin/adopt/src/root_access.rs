@@ -4,10 +4,10 @@ use super::service::ServiceProperties;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_doctor::accounts::{Account, Accounts, Cast, Role};
-use zeta_bft_doctor::finding::{Finding, Group, Level, Section};
+use zeta_bft_doctor::accounts::{Account, Accounts, DaemonRole, DaemonUsers};
+use zeta_bft_doctor::finding::{CheckGroup, Finding, FindingLevel, ReportSection};
 use zeta_bft_doctor::sudoers::SudoRights;
-use zeta_bft_doctor::{rights, sudo_rights};
+use zeta_bft_doctor::{query_sudo_rights, rights};
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::users::Login;
 
@@ -35,8 +35,8 @@ impl UnitPrivileges {
     }
 
     /// A table of daemon users with one entry: this unit's wrapper runs as `account`.
-    fn daemon_users(&self, account: &Account) -> Cast {
-        Cast { names: [(Role::Wrapper(self.persona.clone()), account.name.clone())].into() }
+    fn daemon_users(&self, account: &Account) -> DaemonUsers {
+        DaemonUsers { names: [(DaemonRole::Wrapper(self.persona.clone()), account.name.clone())].into() }
     }
 }
 
@@ -49,7 +49,7 @@ pub async fn warning_lines(user: &str, units: &[UnitPrivileges]) -> Vec<String> 
         return vec![format!("Root access: not checked, because the user {user} was not found.")];
     };
     let Some(first) = units.first() else { return Vec::new() };
-    let sudo = sudo_rights(&first.daemon_users(account), &accounts).await;
+    let sudo = query_sudo_rights(&first.daemon_users(account), &accounts).await;
     format_warning(account, check_rights(&node, account, &accounts, &sudo, units))
 }
 
@@ -67,7 +67,7 @@ fn format_warning(account: &Account, findings: Vec<Finding>) -> Vec<String> {
         vec![format!("Root access: check whether {user} can become root. That would void {VOIDS}")]
     };
     for Finding { level, subject, text, fix, .. } in findings {
-        let label = if level == Level::Skipped { "not checked: " } else { "" };
+        let label = if level == FindingLevel::Skipped { "not checked: " } else { "" };
         lines.push(format!("  - {label}{subject}: {text}"));
         lines.extend(fix.map(|fix| format!("    fix: {fix}")));
     }
@@ -83,12 +83,12 @@ fn check_rights(
     units: &[UnitPrivileges],
 ) -> Vec<Finding> {
     let check = |unit: &UnitPrivileges, accounts: &Accounts| {
-        let mut section = Section::new(Group::Rights);
+        let mut section = ReportSection::new(CheckGroup::Rights);
         rights::check_users(node, &unit.daemon_users(account), accounts, sudo, &mut section);
         section.findings
     };
 
-    let mut all = Section::new(Group::Rights);
+    let mut all = ReportSection::new(CheckGroup::Rights);
     all.findings = units.first().map(|first| check(first, accounts)).unwrap_or_default();
 
     for unit in units {
@@ -102,7 +102,7 @@ fn check_rights(
         }
     }
 
-    all.findings.retain(|finding| finding.level != Level::Ok);
+    all.findings.retain(|finding| finding.level != FindingLevel::Ok);
     all.findings
 }
 

@@ -31,6 +31,7 @@ pub struct GroupEntry {
     pub members: Vec<String>,
 }
 
+/// The node's Unix users and groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
     users: Vec<Account>,
@@ -47,6 +48,7 @@ impl Accounts {
         Ok(Self::parse(&node.read("/etc/passwd")?, &node.read("/etc/group")?))
     }
 
+    /// Parses the texts of `/etc/passwd` and `/etc/group`.
     pub fn parse(passwd: &str, group: &str) -> Self {
         let users = passwd.lines().filter_map(|line| {
             let [name, _, uid, gid, ..] = line.split(':').collect::<Vec<_>>()[..] else { return None };
@@ -64,21 +66,21 @@ impl Accounts {
     /// because it may have more groups in LDAP.
     pub fn ask_for(&mut self, name: &str) {
         if let Some(user) = uzers::get_user_by_name(name) {
-            self.add(name, &user);
+            self.add_from_name_service(name, &user);
         }
     }
 
-    /// Like [`Self::ask_for`], by uid. Does nothing if the uid is already known.
+    /// Adds the user with this uid, and its groups, from the name service. Does nothing if the uid is already known.
     pub fn ask_for_uid(&mut self, uid: u32) {
         if self.user_of(uid).is_none()
             && let Some(user) = uzers::get_user_by_uid(uid)
         {
             let name = user.name().to_string_lossy().into_owned();
-            self.add(&name, &user);
+            self.add_from_name_service(&name, &user);
         }
     }
 
-    fn add(&mut self, name: &str, user: &uzers::User) {
+    fn add_from_name_service(&mut self, name: &str, user: &uzers::User) {
         let uid = user.uid();
         let gid = user.primary_group_id();
         for group in uzers::get_user_groups(name, gid).unwrap_or_default() {
@@ -107,6 +109,7 @@ impl Accounts {
         self.users.iter().find(|user| user.uid == uid)
     }
 
+    /// The name of the user with this uid, or `uid N` if there is none.
     pub fn name_of(&self, uid: u32) -> String {
         self.user_of(uid).map_or_else(|| format!("uid {uid}"), |user| user.name.clone())
     }
@@ -141,9 +144,11 @@ impl Accounts {
 
     /// Whether the permission bits give a user these rights (4 read, 2 write, 1 enter).
     pub fn may(&self, account: &Account, info: &FileInfo, rights: u32) -> bool {
-        let shift = if account.uid == 0 {
+        if account.uid == 0 {
             return true;
-        } else if info.uid == account.uid {
+        }
+
+        let shift = if info.uid == account.uid {
             6
         } else if info.gid == account.gid || self.groups_of(account).any(|group| group.gid == info.gid) {
             3
@@ -156,16 +161,16 @@ impl Accounts {
     /// Whether the user can access a path: it needs `rights` on the path itself, and must be able to enter every parent
     /// directory. `steps` describes the path's components in order.
     pub fn reaches(&self, account: &Account, steps: &[FileInfo], rights: u32) -> bool {
-        let Some((end, way)) = steps.split_last() else { return false };
-        let through =
-            way.iter().filter(|step| step.kind == Kind::Folder).all(|directory| self.may(account, directory, 1));
-        through && self.may(account, end, rights)
+        let Some((target, parents)) = steps.split_last() else { return false };
+        let may_enter_parents =
+            parents.iter().filter(|step| step.kind == Kind::Folder).all(|directory| self.may(account, directory, 1));
+        may_enter_parents && self.may(account, target, rights)
     }
 }
 
 /// The daemon that a system user runs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub enum DaemonRole {
     Warden,
     /// A persona's sidecar.
     Agent(PersonaId),
@@ -175,7 +180,7 @@ pub enum Role {
     Page,
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for DaemonRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Warden => f.write_str("the warden"),
@@ -188,44 +193,44 @@ impl fmt::Display for Role {
 
 /// The user that each daemon runs as.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cast {
-    pub names: BTreeMap<Role, String>,
+pub struct DaemonUsers {
+    pub names: BTreeMap<DaemonRole, String>,
 }
 
-impl Cast {
+impl DaemonUsers {
     /// Finds the Unix user that each daemon runs as. Configured users are also looked up through NSS and added to
     /// `accounts`. Without a configuration, returns those of the package's default users that exist.
     pub fn resolve(settings: Option<&Settings>, accounts: &mut Accounts) -> Self {
-        let Some(settings) = settings else { return Self::shipped(accounts) };
+        let Some(settings) = settings else { return Self::package_defaults(accounts) };
         settings.policy.subjects.values().filter_map(|subject| subject.uid).for_each(|uid| accounts.ask_for_uid(uid));
-        let cast = Self::configured(settings, accounts);
+        let cast = Self::from_settings(settings, accounts);
         cast.names.values().for_each(|name| accounts.ask_for(name));
         cast
     }
 
     /// The default users of the Debian package, limited to those that exist on this node.
-    fn shipped(accounts: &Accounts) -> Self {
+    fn package_defaults(accounts: &Accounts) -> Self {
         let personas =
             ["alexa", "lior", "otto", "riven", "vera"].into_iter().filter_map(|name| PersonaId::new(name).ok());
-        let of_personas = personas.flat_map(|persona| {
+        let persona_users = personas.flat_map(|persona| {
             let agent = format!("zeta-bft-{persona}");
             let wrapper = format!("zeta-{persona}");
-            [(Role::Agent(persona.clone()), agent), (Role::Wrapper(persona), wrapper)]
+            [(DaemonRole::Agent(persona.clone()), agent), (DaemonRole::Wrapper(persona), wrapper)]
         });
-        let names = of_personas.chain([(Role::Warden, WARDEN.to_owned())]);
+        let names = persona_users.chain([(DaemonRole::Warden, WARDEN.to_owned())]);
         Self { names: names.filter(|(_, name)| accounts.user(name).is_some()).collect() }
     }
 
     /// The configured users, with default names for roles that set none.
-    pub fn configured(settings: &Settings, accounts: &Accounts) -> Self {
-        let mut names = BTreeMap::from([(Role::Warden, WARDEN.to_owned())]);
+    pub fn from_settings(settings: &Settings, accounts: &Accounts) -> Self {
+        let mut names = BTreeMap::from([(DaemonRole::Warden, WARDEN.to_owned())]);
         if settings.page.command.is_some() {
-            names.insert(Role::Page, PAGE.to_owned());
+            names.insert(DaemonRole::Page, PAGE.to_owned());
         }
         for subject in settings.policy.subjects.values() {
             let (role, default) = match &subject.kind {
-                SubjectKind::Wrapper(persona) => (Role::Wrapper(persona.clone()), format!("zeta-{persona}")),
-                SubjectKind::Agent(persona) => (Role::Agent(persona.clone()), format!("zeta-bft-{persona}")),
+                SubjectKind::Wrapper(persona) => (DaemonRole::Wrapper(persona.clone()), format!("zeta-{persona}")),
+                SubjectKind::Agent(persona) => (DaemonRole::Agent(persona.clone()), format!("zeta-bft-{persona}")),
                 SubjectKind::K3s | SubjectKind::Unit => continue,
             };
             names.insert(role, subject.uid.map_or(default, |uid| accounts.name_of(uid)));
@@ -233,12 +238,12 @@ impl Cast {
         Self { names }
     }
 
-    pub fn account<'a>(&self, role: &Role, accounts: &'a Accounts) -> Option<&'a Account> {
+    pub fn account<'a>(&self, role: &DaemonRole, accounts: &'a Accounts) -> Option<&'a Account> {
         accounts.user(self.names.get(role)?)
     }
 
     /// Each role whose user exists, with its account.
-    pub fn accounts<'a>(&'a self, accounts: &'a Accounts) -> impl Iterator<Item = (&'a Role, &'a Account)> {
+    pub fn accounts<'a>(&'a self, accounts: &'a Accounts) -> impl Iterator<Item = (&'a DaemonRole, &'a Account)> {
         self.names.iter().filter_map(|(role, name)| Some((role, accounts.user(name)?)))
     }
 }

@@ -1,8 +1,8 @@
 //! Checks systemd, the D-Bus system bus, polkit, and the polkit rule that lets the warden send pages.
 
-use super::finding::{Group, Section};
+use super::finding::{CheckGroup, ReportSection};
 use super::rights::OUR_RULE;
-use super::units::{UnitFacts, property};
+use super::units::{UnitPropertyMap, property};
 use std::path::Path;
 use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_settings::platform::platform;
@@ -18,19 +18,19 @@ const RULE_DIRECTORIES: &[&str] =
 
 /// The results of probing systemd, polkit and the bus.
 #[derive(Clone, Debug)]
-pub struct Answers {
+pub struct BusProbeResults {
     /// The output of `systemctl --version`.
     pub systemd: Result<String, Unread>,
     /// The output of `pkaction --version`.
     pub polkit: Result<String, Unread>,
-    pub polkit_unit: Option<UnitFacts>,
+    pub polkit_unit: Option<UnitPropertyMap>,
     pub connected: Result<(), Unread>,
 }
 
 /// Checks systemd, D-Bus and polkit. `rule` is the expected text of the polkit rule, if known.
-pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
-    let mut section = Section::new(Group::Bus);
-    if !is_pid_1(node) {
+pub fn check(node: &Node, answers: &BusProbeResults, rule: Option<&str>) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Bus);
+    if !is_systemd_running(node) {
         section.error(
             "systemd-absent",
             "PID 1",
@@ -38,11 +38,11 @@ pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
             "use a node that runs systemd, or try `zeta-bft up`, which does not need it",
         );
     }
-    systemd(&answers.systemd, &mut section);
-    bus(node, &answers.connected, &mut section);
-    polkit(answers, &mut section);
+    check_systemd_version(&answers.systemd, &mut section);
+    check_system_bus(node, &answers.connected, &mut section);
+    check_polkit(answers, &mut section);
     match rule {
-        Some(rule) => compare(node, rule, &mut section),
+        Some(rule) => check_polkit_rule(node, rule, &mut section),
         None => {
             section.skipped("polkit-rule", "polkit", "rule not checked, because the configuration could not be loaded")
         }
@@ -50,15 +50,20 @@ pub fn check(node: &Node, answers: &Answers, rule: Option<&str>) -> Section {
     section.summed_up("systemd is PID 1, D-Bus responds, the polkit rule is current")
 }
 
-pub fn is_pid_1(node: &Node) -> bool {
+/// Whether systemd is the node's init system. This is the test of sd_booted(3).
+pub fn is_systemd_running(node: &Node) -> bool {
     node.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == Kind::Folder)
 }
 
-fn systemd(output: &Result<String, Unread>, section: &mut Section) {
-    let version = output.as_ref().ok().and_then(|output| output.split_whitespace().nth(1)).and_then(|word| {
-        let digits: String = word.chars().take_while(char::is_ascii_digit).collect();
-        digits.parse::<u32>().ok()
-    });
+/// The major version in the output of `systemctl --version`, which starts like `systemd 258~rc1`.
+fn parse_systemd_version(output: &str) -> Option<u32> {
+    let word = output.split_whitespace().nth(1)?;
+    let digits: String = word.chars().take_while(char::is_ascii_digit).collect();
+    digits.parse().ok()
+}
+
+fn check_systemd_version(output: &Result<String, Unread>, section: &mut ReportSection) {
+    let version = output.as_deref().ok().and_then(parse_systemd_version);
     match (version, output) {
         (Some(version), _) if version < MIN_SYSTEMD => section.error(
             "systemd-old",
@@ -72,7 +77,7 @@ fn systemd(output: &Result<String, Unread>, section: &mut Section) {
     }
 }
 
-fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
+fn check_system_bus(node: &Node, connected: &Result<(), Unread>, section: &mut ReportSection) {
     let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus());
     match (node.look(Path::new(SOCKET)), connected) {
         (Err(Unread::Absent), _) => {
@@ -90,7 +95,7 @@ fn bus(node: &Node, connected: &Result<(), Unread>, section: &mut Section) {
     }
 }
 
-fn polkit(answers: &Answers, section: &mut Section) {
+fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
     let without = "the warden needs polkit to send pages";
     match answers.polkit_unit.as_ref().map(|unit| (property(unit, "LoadState"), property(unit, "ActiveState"))) {
         None => section.skipped("polkit", "polkit", "cannot query systemd about polkit.service"),
@@ -109,42 +114,45 @@ fn polkit(answers: &Answers, section: &mut Section) {
     }
 
     // The format is `pkaction version 0.105` up to 0.120, then `pkaction version 121`.
-    let version = answers.polkit.as_ref().ok().and_then(|output| output.split_whitespace().last());
-    let minor = version.and_then(|version| version.strip_prefix("0.").unwrap_or(version).parse::<u32>().ok());
-    if let Some(version) = version.filter(|_| minor.is_some_and(|minor| minor < MIN_POLKIT)) {
+    if let Ok(output) = &answers.polkit
+        && let Some(version) = output.split_whitespace().last()
+        && let Ok(minor) = version.strip_prefix("0.").unwrap_or(version).parse::<u32>()
+        && minor < MIN_POLKIT
+    {
         let text =
             format!("version {version} ignores rules.d (needs 0.{MIN_POLKIT} or newer), so pages cannot be sent");
         section.error("polkit-old", "polkit", text, "upgrade polkit (Debian 12 has 122)");
     }
 }
 
-fn compare(node: &Node, rule: &str, section: &mut Section) {
-    let write = platform().write_polkit_rule();
+/// Checks that zeta-bft's polkit rule is installed and has the text `rule`. Only the first copy found is compared.
+fn check_polkit_rule(node: &Node, rule: &str, section: &mut ReportSection) {
+    let fix = platform().write_polkit_rule();
     for directory in RULE_DIRECTORIES {
         let path = format!("{directory}/{OUR_RULE}");
         match node.read(&path) {
             Ok(text) if text.trim() == rule.trim() => return,
             Ok(_) => {
                 let text = "differs from the output of `zeta-bft polkit`: it may block pages or grant too much";
-                return section.error("polkit-rule-differs", &path, text, write);
+                return section.error("polkit-rule-differs", &path, text, fix);
             }
             Err(Unread::Absent) => {}
             Err(error) => return section.skipped("polkit-rule-differs", &path, error.to_string()),
         }
     }
     let text = format!("{OUR_RULE} is missing, so the warden cannot send pages");
-    section.error("polkit-rule-missing", "polkit", text, write);
+    section.error("polkit-rule-missing", "polkit", text, fix);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
     use zeta_bft_host::ownership::fixture::Tree;
 
-    fn answers() -> Answers {
+    fn answers() -> BusProbeResults {
         let unit = [("LoadState", "loaded"), ("ActiveState", "inactive")];
-        Answers {
+        BusProbeResults {
             systemd: Ok("systemd 252 (252.39-1~deb12u2)\n+PAM".into()),
             polkit: Ok("pkaction version 122\n".into()),
             polkit_unit: Some(unit.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
@@ -159,7 +167,7 @@ mod tests {
             .file("/etc/polkit-1/rules.d/49-zeta-bft.rules", "rule\n")
     }
 
-    fn found(tree: &Tree, answers: &Answers) -> Vec<(&'static str, Level)> {
+    fn found(tree: &Tree, answers: &BusProbeResults) -> Vec<(&'static str, FindingLevel)> {
         let section = check(&tree.node(), answers, Some("rule"));
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
     }
@@ -172,27 +180,30 @@ mod tests {
     #[test]
     fn the_polkit_rule_check_is_skipped_if_the_expected_rule_is_unknown() {
         let section = check(&node().node(), &answers(), None);
-        assert_eq!(section.level(), Level::Skipped);
+        assert_eq!(section.level(), FindingLevel::Skipped);
     }
 
     #[test]
     fn missing_systemd_or_dbus_is_an_error() {
         let tree = Tree::new().file("/etc/polkit-1/rules.d/49-zeta-bft.rules", "rule");
-        assert_eq!(found(&tree, &answers()), [("systemd-absent", Level::Error), ("bus-absent", Level::Error)]);
-        let refused = Answers { connected: Err(Unread::Other("refused".into())), ..answers() };
-        assert_eq!(found(&node(), &refused), [("bus-silent", Level::Error)]);
+        assert_eq!(
+            found(&tree, &answers()),
+            [("systemd-absent", FindingLevel::Error), ("bus-absent", FindingLevel::Error)]
+        );
+        let refused = BusProbeResults { connected: Err(Unread::Other("refused".into())), ..answers() };
+        assert_eq!(found(&node(), &refused), [("bus-silent", FindingLevel::Error)]);
     }
 
     #[test]
     fn a_too_old_systemd_or_polkit_is_an_error_but_an_unknown_version_is_not() {
         let of = |systemd: &str, polkit: &str| {
-            found(&node(), &Answers { systemd: Ok(systemd.into()), polkit: Ok(polkit.into()), ..answers() })
+            found(&node(), &BusProbeResults { systemd: Ok(systemd.into()), polkit: Ok(polkit.into()), ..answers() })
         };
-        assert_eq!(of("systemd 251 (251.3)", "pkaction version 122"), [("systemd-old", Level::Error)]);
-        assert_eq!(of("systemd 252", "pkaction version 0.105"), [("polkit-old", Level::Error)]);
+        assert_eq!(of("systemd 251 (251.3)", "pkaction version 122"), [("systemd-old", FindingLevel::Error)]);
+        assert_eq!(of("systemd 252", "pkaction version 0.105"), [("polkit-old", FindingLevel::Error)]);
         assert_eq!(of("systemd 258~rc1", "pkaction version 0.120"), []);
-        assert_eq!(of("", ""), [("systemd-old", Level::Skipped)]);
-        assert_eq!(of("é 99999999999999999999", "x\u{0}y é"), [("systemd-old", Level::Skipped)]);
+        assert_eq!(of("", ""), [("systemd-old", FindingLevel::Skipped)]);
+        assert_eq!(of("é 99999999999999999999", "x\u{0}y é"), [("systemd-old", FindingLevel::Skipped)]);
     }
 
     #[test]
@@ -200,19 +211,22 @@ mod tests {
         let of = |load: &str, active: &str| {
             let unit = [("LoadState", load), ("ActiveState", active)];
             let unit = unit.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-            found(&node(), &Answers { polkit_unit: Some(unit), ..answers() })
+            found(&node(), &BusProbeResults { polkit_unit: Some(unit), ..answers() })
         };
-        assert_eq!(of("loaded", "failed"), [("polkit-failed", Level::Error)]);
-        assert_eq!(of("not-found", "inactive"), [("polkit-absent", Level::Error)]);
-        assert_eq!(of("masked", "inactive"), [("polkit-absent", Level::Error)]);
-        assert_eq!(found(&node(), &Answers { polkit_unit: None, ..answers() }), [("polkit", Level::Skipped)]);
+        assert_eq!(of("loaded", "failed"), [("polkit-failed", FindingLevel::Error)]);
+        assert_eq!(of("not-found", "inactive"), [("polkit-absent", FindingLevel::Error)]);
+        assert_eq!(of("masked", "inactive"), [("polkit-absent", FindingLevel::Error)]);
+        assert_eq!(
+            found(&node(), &BusProbeResults { polkit_unit: None, ..answers() }),
+            [("polkit", FindingLevel::Skipped)]
+        );
     }
 
     #[test]
     fn a_missing_or_outdated_polkit_rule_is_an_error() {
         let rule = "/etc/polkit-1/rules.d/49-zeta-bft.rules";
-        assert_eq!(found(&node().file(rule, "older"), &answers()), [("polkit-rule-differs", Level::Error)]);
-        assert_eq!(found(&node().gone(rule), &answers()), [("polkit-rule-missing", Level::Error)]);
+        assert_eq!(found(&node().file(rule, "older"), &answers()), [("polkit-rule-differs", FindingLevel::Error)]);
+        assert_eq!(found(&node().gone(rule), &answers()), [("polkit-rule-missing", FindingLevel::Error)]);
         let tree = node().gone(rule).file("/usr/share/polkit-1/rules.d/49-zeta-bft.rules", "rule");
         assert_eq!(found(&tree, &answers()), []);
     }

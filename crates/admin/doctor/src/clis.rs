@@ -14,10 +14,11 @@ pub const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a diff
 pub fn shared_families(settings: &Settings) -> Vec<(String, String)> {
     let mut families = BTreeMap::<&str, BTreeMap<&PersonaId, Option<String>>>::new();
     for (id, persona) in &settings.personas {
-        for (family, source) in families_of(persona, settings) {
+        for (family, source) in model_families(persona, settings) {
             families.entry(family).or_default().entry(id).or_insert(source);
         }
     }
+
     let mut warnings = Vec::new();
     // Warn when several personas run models of the same family. At least one of them must use a known AI CLI, because
     // any other command may not run a model at all.
@@ -36,27 +37,31 @@ pub fn shared_families(settings: &Settings) -> Vec<(String, String)> {
 
 /// The model families that a persona can run, each with a description of the CLI or model that it was inferred from.
 /// The description is `None` if only the persona's vendor is known.
-fn families_of<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'a str, Option<String>)> {
+fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<(&'a str, Option<String>)> {
     let vendor = persona.vendor.as_str();
     let Some(cli) = persona.cli() else { return vec![(vendor, None)] };
-    let named = |model: &str| {
+    let family_of_model = |model: &str| {
         let family = model_family(model).unwrap_or(vendor);
         (family, Some(format!("{} with {}", cli.name(), untrusted::line(model))))
     };
-    let own = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {
-        Some(model) => named(model),
+
+    let main_family = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {
+        Some(model) => family_of_model(model),
         None => {
             let choice = preset::adapter(cli).foreign_default.map(|model| format!(", which can choose {}", model.name));
             (default_family(cli), Some(format!("{}{}", cli.name(), choice.unwrap_or_default())))
         }
     };
+
+    // With guard posts, a tick may also run any model that the catalogue lists for the persona's vendor.
     let tiers = settings.posts.iter().filter_map(|posts| posts.catalogue.models.get(vendor));
-    [own].into_iter().chain(tiers.flat_map(BTreeMap::values).map(|model| named(model))).collect()
+    let tier_families = tiers.flat_map(BTreeMap::values).map(|model| family_of_model(model));
+    [main_family].into_iter().chain(tier_families).collect()
 }
 
 /// Set-up notes for each configured CLI. They cover requirements that cannot be checked from the configuration, such as
 /// the kind of login.
-pub fn notes(settings: &Settings) -> Vec<String> {
+pub fn setup_notes(settings: &Settings) -> Vec<String> {
     let note = |(id, persona): (&PersonaId, &PersonaSettings)| {
         let cli = persona.cli()?;
         let adapter = preset::adapter(cli);

@@ -1,6 +1,6 @@
 //! Checks that the k3s collector (`zeta-bft-lookout.service`) publishes samples that agents accept.
 
-use super::finding::Section;
+use super::finding::ReportSection;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_k3s::collector::report::{CollectedFile, Disbelief};
@@ -8,14 +8,14 @@ use zeta_bft_k3s::collector::report::{CollectedFile, Disbelief};
 const UNIT: &str = "zeta-bft-lookout.service";
 
 /// The collector's sample file for each configured k3s.
-pub fn of(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
+pub fn report_files(settings: &Settings) -> Vec<(SubjectName, CollectedFile)> {
     let k3s = settings.k3s.keys();
     k3s.map(|name| (name.clone(), CollectedFile::new(settings.paths.lookout(name), name.clone()))).collect()
 }
 
 /// Reads each of the collector's k3s report files as an agent would. Adds a finding if a report is incomplete, or if an
 /// agent would reject it.
-pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut Section) {
+pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: &mut ReportSection) {
     // If no daemon is running, that has already been reported, so add no finding for the collector.
     if section.findings.iter().any(|finding| finding.id == "not-running") {
         return;
@@ -46,15 +46,15 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::{Group, Level};
+    use super::super::finding::{CheckGroup, FindingLevel};
     use super::*;
     use std::time::Duration;
     use zeta_bft_host::clock;
     use zeta_bft_k3s::FileFacts;
     use zeta_bft_k3s::collector::report::{FRESH, RootFacts, owned_by, publish};
 
-    fn found(report: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, Level)> {
-        let mut section = Section::new(Group::Runtime);
+    fn found(report: &CollectedFile, subject: &SubjectName, now: Timestamp) -> Vec<(&'static str, FindingLevel)> {
+        let mut section = ReportSection::new(CheckGroup::Runtime);
         check(&[(subject.clone(), report.clone())], now, &mut section);
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
     }
@@ -67,7 +67,7 @@ mod tests {
         let me = rustix::process::getuid().as_raw();
         let report = owned_by(CollectedFile::new(path.clone(), subject.clone()), me);
         let now = clock::now();
-        assert_eq!(found(&report, &subject, now), [("lookout-silent", Level::Warning)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-silent", FindingLevel::Warning)]);
         let publish_sample = |unseen: &[&str]| {
             let files = FileFacts { unseen: unseen.iter().map(ToString::to_string).collect(), ..FileFacts::default() };
             let facts = RootFacts { files, ..RootFacts::default() };
@@ -76,18 +76,18 @@ mod tests {
         publish_sample(&[]);
         assert_eq!(found(&report, &subject, now), []);
         let late = now + FRESH + Duration::from_secs(1);
-        assert_eq!(found(&report, &subject, late), [("lookout-silent", Level::Warning)]);
-        assert_eq!(found(&owned_by(report.clone(), me + 1), &subject, now), [("lookout-forged", Level::Error)]);
+        assert_eq!(found(&report, &subject, late), [("lookout-silent", FindingLevel::Warning)]);
+        assert_eq!(found(&owned_by(report.clone(), me + 1), &subject, now), [("lookout-forged", FindingLevel::Error)]);
         let facts = RootFacts::default();
         publish(&path, &subject, zeta_bft_core::protocol::types::BootId([1; 16]), now, &facts).unwrap();
-        assert_eq!(found(&report, &subject, now), [("lookout-unread", Level::Skipped)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-unread", FindingLevel::Skipped)]);
         publish_sample(&["/var/lib/kubelet: gone"]);
-        assert_eq!(found(&report, &subject, now), [("lookout-unseen", Level::Skipped)]);
+        assert_eq!(found(&report, &subject, now), [("lookout-unseen", FindingLevel::Skipped)]);
     }
 
     #[test]
     fn the_collector_is_not_checked_while_the_committee_is_stopped() {
-        let mut section = Section::new(Group::Runtime);
+        let mut section = ReportSection::new(CheckGroup::Runtime);
         section.error("not-running", "committee", "x", "y");
         let subject = SubjectName::new("k3s").unwrap();
         let report = CollectedFile::new("/nowhere/at/all".into(), subject.clone());

@@ -1,33 +1,34 @@
 //! Checks that k3s cannot starve the committee of CPU time: `zetabft.slice` needs the weight of `system.slice`.
 
-use super::finding::Section;
+use super::finding::ReportSection;
 use super::tools;
 use zeta_bft_host::ownership::Unread;
 use zeta_bft_host::tools::systemctl::Properties;
 use zeta_bft_settings::platform::platform;
 
 const ID: &str = "cpu-weight";
-const OURS: &str = "zetabft.slice";
-const SYSTEM: &str = "system.slice";
+const OUR_SLICE: &str = "zetabft.slice";
+const SYSTEM_SLICE: &str = "system.slice";
 /// The weight of a unit that sets none (systemd.resource-control(5)).
 const DEFAULT_WEIGHT: u16 = 100;
 
-pub(super) async fn ask() -> Result<Properties, Unread> {
-    tools::show(&[OURS, SYSTEM], "Id,CPUWeight").await
+pub(super) async fn query_slice_weights() -> Result<Properties, Unread> {
+    tools::systemctl_show(&[OUR_SLICE, SYSTEM_SLICE], "Id,CPUWeight").await
 }
 
-pub(super) fn check(answer: Result<Properties, Unread>, section: &mut Section) {
-    let Some(answer) = section.or_skipped(ID, OURS, answer) else { return };
+/// Warns if zeta-bft's slice has a lower CPU weight than `system.slice`. `answer` is from [`query_slice_weights`].
+pub(super) fn check(answer: Result<Properties, Unread>, section: &mut ReportSection) {
+    let Some(answer) = section.ok_or_record_skip(ID, OUR_SLICE, answer) else { return };
     let slices = answer.by_unit();
     let weight = |slice| Some(slices.get(slice)?.get("CPUWeight")?.parse().unwrap_or(DEFAULT_WEIGHT));
 
-    match weight(OURS).zip(weight(SYSTEM)) {
-        None => section.skipped(ID, OURS, "systemd did not report CPUWeight"),
+    match weight(OUR_SLICE).zip(weight(SYSTEM_SLICE)) {
+        None => section.skipped(ID, OUR_SLICE, "systemd did not report CPUWeight"),
         Some((ours, system)) if ours < system => {
             let text = format!(
-                "its CPU weight is {ours} and that of {SYSTEM} is {system}, so a busy k3s or persona can delay repairs"
+                "its CPU weight is {ours} and that of {SYSTEM_SLICE} is {system}, so a busy k3s or persona can delay repairs"
             );
-            section.warning(ID, OURS, text, platform().edit_unit(OURS, &format!("CPUWeight={system}")));
+            section.warning(ID, OUR_SLICE, text, platform().edit_unit(OUR_SLICE, &format!("CPUWeight={system}")));
         }
         Some(_) => {}
     }
@@ -36,10 +37,10 @@ pub(super) fn check(answer: Result<Properties, Unread>, section: &mut Section) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Group, Level};
+    use crate::finding::{CheckGroup, FindingLevel};
 
-    fn checked(answer: &str) -> Section {
-        let mut section = Section::new(Group::Units);
+    fn checked(answer: &str) -> ReportSection {
+        let mut section = ReportSection::new(CheckGroup::Units);
         check(Ok(answer.into()), &mut section);
         section
     }
@@ -47,15 +48,16 @@ mod tests {
     #[test]
     fn only_a_lower_weight_than_that_of_the_system_slice_is_a_warning() {
         for (ours, system, expected) in [
-            ("100", "[not set]", Level::Ok),
-            ("1000", "1000", Level::Ok),
-            ("100", "50", Level::Ok),
-            ("100", "1000", Level::Warning),
-            ("50", "[not set]", Level::Warning),
+            ("100", "[not set]", FindingLevel::Ok),
+            ("1000", "1000", FindingLevel::Ok),
+            ("100", "50", FindingLevel::Ok),
+            ("100", "1000", FindingLevel::Warning),
+            ("50", "[not set]", FindingLevel::Warning),
         ] {
-            let section = checked(&format!("CPUWeight={ours}\nId={OURS}\n\nCPUWeight={system}\nId={SYSTEM}\n"));
+            let section =
+                checked(&format!("CPUWeight={ours}\nId={OUR_SLICE}\n\nCPUWeight={system}\nId={SYSTEM_SLICE}\n"));
             assert_eq!(section.level(), expected, "{section:?}");
         }
-        assert_eq!(checked("").level(), Level::Skipped);
+        assert_eq!(checked("").level(), FindingLevel::Skipped);
     }
 }

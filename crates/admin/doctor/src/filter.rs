@@ -1,33 +1,36 @@
 //! A unit's effective IP filter: `IPAddressAllow=` and `IPAddressDeny=` as systemd reports them, drop-ins included.
 
-use super::units::{UnitFacts, property};
+use super::units::{UnitPropertyMap, property};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// A unit's IP filter. As in systemd, allow wins over deny, and an address on neither list is allowed.
 #[derive(Debug, Default)]
-pub struct Filter {
-    allowed: Vec<Prefix>,
-    denied: Vec<Prefix>,
+pub struct IpFilter {
+    allowed: Vec<IpPrefix>,
+    denied: Vec<IpPrefix>,
 }
 
-impl Filter {
+impl IpFilter {
     /// Reads the filter from a unit's properties. A missing property is an empty list.
-    pub fn of(properties: &UnitFacts) -> Self {
-        let list = |name: &str| Prefix::list(property(properties, name));
+    pub fn of(properties: &UnitPropertyMap) -> Self {
+        let list = |name: &str| IpPrefix::parse_list(property(properties, name));
         Self { allowed: list("IPAddressAllow"), denied: list("IPAddressDeny") }
     }
 
     /// Whether traffic to and from `address` is blocked.
     pub fn blocks(&self, address: IpAddr) -> bool {
-        let within = |list: &[Prefix]| list.iter().any(|prefix| prefix.contains(address));
+        let within = |list: &[IpPrefix]| list.iter().any(|prefix| prefix.contains(address));
         within(&self.denied) && !within(&self.allowed)
     }
 
-    /// The blocked ones of `addresses`, sorted and as a value for `IPAddressAllow=`. `None` if none is blocked.
-    pub(super) fn blocked(&self, addresses: impl Iterator<Item = IpAddr>) -> Option<String> {
+    /// Lists those of `addresses` that are blocked, sorted and formatted for `IPAddressAllow=`. `None` if all pass.
+    pub(super) fn list_blocked(&self, addresses: impl Iterator<Item = IpAddr>) -> Option<String> {
         let blocked: BTreeSet<_> = addresses.filter(|address| self.blocks(*address)).collect();
-        (!blocked.is_empty()).then(|| blocked.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" "))
+        if blocked.is_empty() {
+            return None;
+        }
+        Some(blocked.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" "))
     }
 
     /// Whether the allow list has only loopback ranges.
@@ -38,21 +41,27 @@ impl Filter {
 
 /// A range of addresses, as systemd prints it: `10.0.0.0/8`, `::1/128`.
 #[derive(Debug)]
-pub(super) struct Prefix {
+pub(super) struct IpPrefix {
     first: IpAddr,
     length: u32,
 }
 
-impl Prefix {
-    pub(super) fn list(text: &str) -> Vec<Self> {
+impl IpPrefix {
+    pub(super) fn parse_list(text: &str) -> Vec<Self> {
         text.split_whitespace().filter_map(Self::parse).collect()
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (address, length) = text.split_once('/').map_or((text, None), |(address, length)| (address, Some(length)));
+        let (address, length) = match text.split_once('/') {
+            Some((address, length)) => (address, Some(length)),
+            None => (text, None),
+        };
         let first: IpAddr = address.parse().ok()?;
         let bits = if first.is_ipv4() { 32 } else { 128 };
-        let length = length.map_or(Some(bits), |length| length.parse().ok())?;
+        let length: u32 = match length {
+            Some(length) => length.parse().ok()?,
+            None => bits,
+        };
         (length <= bits).then_some(Self { first, length })
     }
 

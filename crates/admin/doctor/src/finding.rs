@@ -4,19 +4,20 @@ use serde::Serialize;
 use std::fmt::{self, Write as _};
 use zeta_bft_host::ownership::Unread;
 
-/// Conditions of a fix that changes a file's owner or mode.
-pub(super) const UNALTERED: &str = "its contents are as you expect";
-pub(super) const ONLY_OURS: &str = "only zeta-bft uses it";
+/// This and [`IF_ONLY_OURS`] are what the operator should confirm before changing a file's owner or mode.
+pub(super) const IF_UNALTERED: &str = "its contents are as you expect";
+pub(super) const IF_ONLY_OURS: &str = "only zeta-bft uses it";
 
-/// This warning leaves the exit code at 0, because nodes without a heartbeat passed in earlier releases.
-pub(super) const NO_HEARTBEAT: &str = "no-heartbeat";
-/// A failed unit that is no subject, or a low disk. Such a warning does not change the exit code either.
-pub(crate) const NODE_WATCH: &str = "node-watch";
+/// The ID of the warning that no heartbeat is configured. It leaves the exit code at 0, because nodes without a
+/// heartbeat passed in earlier releases.
+pub(super) const NO_HEARTBEAT_ID: &str = "no-heartbeat";
+/// The ID of warnings about an unguarded unit that has failed, or a low disk. They also leave the exit code at 0.
+pub(crate) const NODE_WATCH_ID: &str = "node-watch";
 
 /// The severity of a finding, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub enum FindingLevel {
     Ok,
     /// The check could not run, so it neither passed nor failed.
     Skipped,
@@ -26,7 +27,7 @@ pub enum Level {
     Error,
 }
 
-impl Level {
+impl FindingLevel {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -37,9 +38,10 @@ impl Level {
     }
 }
 
+/// The part of the node that a check is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Group {
+pub enum CheckGroup {
     /// Configuration files, roster, keys and journal.
     Configuration,
     Users,
@@ -61,7 +63,7 @@ pub enum Group {
     Mode,
 }
 
-impl Group {
+impl CheckGroup {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Configuration => "configuration",
@@ -79,7 +81,7 @@ impl Group {
     }
 }
 
-impl fmt::Display for Group {
+impl fmt::Display for CheckGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
@@ -88,10 +90,10 @@ impl fmt::Display for Group {
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    pub group: Group,
+    pub group: CheckGroup,
     /// A stable identifier for scripts, such as `user-missing`.
     pub id: &'static str,
-    pub level: Level,
+    pub level: FindingLevel,
     /// The affected file, user, unit or subject.
     pub subject: String,
     /// A description of the finding and its consequence.
@@ -100,33 +102,42 @@ pub struct Finding {
     pub fix: Option<String>,
 }
 
+/// The findings of one group of checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Section {
-    pub group: Group,
+pub struct ReportSection {
+    pub group: CheckGroup,
     /// The line that is printed if there are no findings.
     pub summary: String,
     pub findings: Vec<Finding>,
 }
 
-impl Section {
-    pub fn new(group: Group) -> Self {
+impl ReportSection {
+    pub fn new(group: CheckGroup) -> Self {
         Self { group, summary: String::new(), findings: Vec::new() }
     }
 
     /// A section for a group whose checks could not run.
-    pub fn skipped_whole(group: Group, why: &str) -> Self {
+    pub fn skipped_whole(group: CheckGroup, why: &str) -> Self {
         let mut section = Self::new(group);
         section.skipped("not-checked", group.as_str(), why);
         section
     }
 
+    /// Sets the line that is printed if there are no findings.
     #[must_use]
     pub fn summed_up(mut self, summary: impl Into<String>) -> Self {
         self.summary = summary.into();
         self
     }
 
-    pub(super) fn push(&mut self, level: Level, id: &'static str, subject: &str, text: String, fix: Option<String>) {
+    pub(super) fn push(
+        &mut self,
+        level: FindingLevel,
+        id: &'static str,
+        subject: &str,
+        text: String,
+        fix: Option<String>,
+    ) {
         let finding = Finding { group: self.group, id, level, subject: subject.to_owned(), text, fix };
         // Skip duplicates, because several checks can produce the same finding.
         if !self.findings.contains(&finding) {
@@ -135,42 +146,60 @@ impl Section {
     }
 
     pub fn error(&mut self, id: &'static str, subject: &str, text: impl Into<String>, fix: impl Into<String>) {
-        self.push(Level::Error, id, subject, text.into(), Some(fix.into()));
+        self.push(FindingLevel::Error, id, subject, text.into(), Some(fix.into()));
     }
 
     pub fn warning(&mut self, id: &'static str, subject: &str, text: impl Into<String>, fix: impl Into<String>) {
-        self.push(Level::Warning, id, subject, text.into(), Some(fix.into()));
+        self.push(FindingLevel::Warning, id, subject, text.into(), Some(fix.into()));
     }
 
+    /// Records that a check could not run.
     pub fn skipped(&mut self, id: &'static str, subject: &str, why: impl Into<String>) {
-        self.push(Level::Skipped, id, subject, why.into(), None);
+        self.push(FindingLevel::Skipped, id, subject, why.into(), None);
     }
 
     /// Returns the value of `read`, or records its error as a skipped check.
-    pub(super) fn or_skipped<T>(&mut self, id: &'static str, subject: &str, read: Result<T, Unread>) -> Option<T> {
-        read.map_err(|error| self.skipped(id, subject, error.to_string())).ok()
+    pub(super) fn ok_or_record_skip<T>(
+        &mut self,
+        id: &'static str,
+        subject: &str,
+        read: Result<T, Unread>,
+    ) -> Option<T> {
+        match read {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.skipped(id, subject, error.to_string());
+                None
+            }
+        }
     }
 
-    /// As [`Self::or_skipped`], but nothing is recorded for a file that does not exist.
-    pub(super) fn if_present<T>(&mut self, id: &'static str, subject: &str, read: Result<T, Unread>) -> Option<T> {
-        if matches!(read, Err(Unread::Absent)) { None } else { self.or_skipped(id, subject, read) }
+    /// Returns the value of `read`, or records its error as a skipped check. A missing file is not recorded.
+    pub(super) fn present_or_record_skip<T>(
+        &mut self,
+        id: &'static str,
+        subject: &str,
+        read: Result<T, Unread>,
+    ) -> Option<T> {
+        if matches!(read, Err(Unread::Absent)) { None } else { self.ok_or_record_skip(id, subject, read) }
     }
 
     /// Records information that does not affect the exit code.
     pub fn note(&mut self, id: &'static str, subject: &str, text: impl Into<String>, fix: Option<String>) {
-        self.push(Level::Ok, id, subject, text.into(), fix);
+        self.push(FindingLevel::Ok, id, subject, text.into(), fix);
     }
 
-    pub fn level(&self) -> Level {
-        let counted = self.findings.iter().filter(|finding| ![NO_HEARTBEAT, NODE_WATCH].contains(&finding.id));
-        counted.map(|finding| finding.level).max().unwrap_or(Level::Ok)
+    /// The highest level among the findings that count for the exit code.
+    pub fn level(&self) -> FindingLevel {
+        let counted = self.findings.iter().filter(|finding| ![NO_HEARTBEAT_ID, NODE_WATCH_ID].contains(&finding.id));
+        counted.map(|finding| finding.level).max().unwrap_or(FindingLevel::Ok)
     }
 }
 
 /// The findings of all sections, with totals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Report {
-    pub level: Level,
+pub struct DoctorReport {
+    pub level: FindingLevel,
     pub errors: usize,
     pub warnings: usize,
     /// The number of checks that could not run.
@@ -178,8 +207,9 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
-impl Report {
-    pub fn of(sections: &[Section]) -> Self {
+impl DoctorReport {
+    /// Collects and counts the findings of `sections`. A section without findings contributes its summary as a note.
+    pub fn of(sections: &[ReportSection]) -> Self {
         let mut findings = Vec::new();
         for mut section in sections.iter().cloned() {
             if section.findings.is_empty() {
@@ -188,12 +218,13 @@ impl Report {
             }
             findings.extend(section.findings);
         }
+
         let count = |level| findings.iter().filter(|finding: &&Finding| finding.level == level).count();
         Self {
-            level: sections.iter().map(Section::level).max().unwrap_or(Level::Ok),
-            errors: count(Level::Error),
-            warnings: count(Level::Warning),
-            skipped: count(Level::Skipped),
+            level: sections.iter().map(ReportSection::level).max().unwrap_or(FindingLevel::Ok),
+            errors: count(FindingLevel::Error),
+            warnings: count(FindingLevel::Warning),
+            skipped: count(FindingLevel::Skipped),
             findings,
         }
     }
@@ -201,9 +232,9 @@ impl Report {
     /// The exit code: 0 without problems, 1 with warnings, 2 with errors. Skipped checks do not count.
     pub fn exit_code(&self) -> u8 {
         match self.level {
-            Level::Ok | Level::Skipped => 0,
-            Level::Warning => 1,
-            Level::Error => 2,
+            FindingLevel::Ok | FindingLevel::Skipped => 0,
+            FindingLevel::Warning => 1,
+            FindingLevel::Error => 2,
         }
     }
 
@@ -211,19 +242,20 @@ impl Report {
     pub fn render(&self) -> String {
         let mut text = String::new();
         for Finding { group, level, subject, text: message, fix, .. } in &self.findings {
-            let about = if subject == group.as_str() { String::new() } else { format!("{}: ", plain(subject)) };
-            let _ = writeln!(text, "{:7}  {group}: {about}{}", level.as_str(), plain(message));
+            let about =
+                if subject == group.as_str() { String::new() } else { format!("{}: ", replace_control_chars(subject)) };
+            let _ = writeln!(text, "{:7}  {group}: {about}{}", level.as_str(), replace_control_chars(message));
             if let Some(fix) = fix {
                 // A finding at level `Ok` is only informational, so its advice is labelled "next" instead of "fix".
-                let word = if *level == Level::Ok { "next" } else { "fix" };
-                let _ = writeln!(text, "         {word}: {}", plain(fix));
+                let word = if *level == FindingLevel::Ok { "next" } else { "fix" };
+                let _ = writeln!(text, "         {word}: {}", replace_control_chars(fix));
             }
         }
-        let _ = writeln!(text, "{}", self.verdict());
+        let _ = writeln!(text, "{}", self.summary_line());
         text
     }
 
-    fn verdict(&self) -> String {
+    fn summary_line(&self) -> String {
         let counted = |n: usize, one: &str| match n {
             1 => format!("1 {one}"),
             n => format!("{n} {one}s"),
@@ -233,20 +265,20 @@ impl Report {
             n => format!("; {n} not checked"),
         };
         match self.level {
-            Level::Error | Level::Warning => {
+            FindingLevel::Error | FindingLevel::Warning => {
                 format!("{}, {}{skipped}", counted(self.errors, "error"), counted(self.warnings, "warning"))
             }
-            _ if self.findings.iter().any(|finding| finding.id == NODE_WATCH) => {
+            _ if self.findings.iter().any(|finding| finding.id == NODE_WATCH_ID) => {
                 format!("no problems found in zeta-bft; {}{skipped}", counted(self.warnings, "warning"))
             }
             _ if self.warnings > 0 => format!("no problems found, apart from the missing heartbeat{skipped}"),
-            Level::Ok | Level::Skipped => format!("no problems found{skipped}"),
+            FindingLevel::Ok | FindingLevel::Skipped => format!("no problems found{skipped}"),
         }
     }
 }
 
-/// Replaces control characters, because names and messages can come from files that other users wrote.
-fn plain(text: &str) -> String {
+/// Makes `text` safe for a terminal, because names and messages can come from files that other users wrote.
+fn replace_control_chars(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
@@ -264,25 +296,25 @@ mod tests {
 
     #[test]
     fn a_group_of_checks_without_findings_prints_its_summary() {
-        let report = Report::of(&[Section::new(Group::Clock).summed_up("synchronised")]);
+        let report = DoctorReport::of(&[ReportSection::new(CheckGroup::Clock).summed_up("synchronised")]);
         assert_eq!(report.render(), "ok       clock: synchronised\nno problems found\n");
         assert_eq!(report.exit_code(), 0);
     }
 
     #[test]
     fn a_skipped_check_is_counted_but_does_not_affect_the_exit_code() {
-        let report = Report::of(&[Section::skipped_whole(Group::Units, "no systemd here")]);
+        let report = DoctorReport::of(&[ReportSection::skipped_whole(CheckGroup::Units, "no systemd here")]);
         assert_eq!(report.render(), "skipped  units: no systemd here\nno problems found; 1 not checked\n");
         assert_eq!(report.exit_code(), 0);
     }
 
     #[test]
     fn the_exit_code_is_that_of_the_worst_finding() {
-        let mut section = Section::new(Group::Users);
+        let mut section = ReportSection::new(CheckGroup::Users);
         section.warning("shared-uid", "zeta", "two share it", "give each its own");
-        assert_eq!(Report::of(&[section.clone()]).exit_code(), 1);
+        assert_eq!(DoctorReport::of(&[section.clone()]).exit_code(), 1);
         section.error("user-missing", "zeta-otto", "there is no such user", "systemd-sysusers");
-        let report = Report::of(&[section]);
+        let report = DoctorReport::of(&[section]);
         assert_eq!(report.exit_code(), 2);
         assert!(report.render().ends_with(
             "error    users: zeta-otto: there is no such user\n         fix: systemd-sysusers\n1 error, 1 warning\n"
@@ -291,15 +323,15 @@ mod tests {
 
     #[test]
     fn control_characters_in_findings_never_reach_the_terminal() {
-        let mut section = Section::new(Group::Rights);
+        let mut section = ReportSection::new(CheckGroup::Rights);
         section.error("sudo", "a\u{1b}[2J", "b\nc", "d\u{7}");
-        let text = Report::of(&[section]).render();
+        let text = DoctorReport::of(&[section]).render();
         assert!(!text.contains('\u{1b}') && !text.contains('\u{7}') && text.lines().count() == 3, "{text:?}");
     }
 
     #[test]
     fn duplicate_findings_are_reported_once() {
-        let mut section = Section::new(Group::Rights);
+        let mut section = ReportSection::new(CheckGroup::Rights);
         for _ in 0..3 {
             section.error("sudo", "zeta-otto", "may", "do not");
         }

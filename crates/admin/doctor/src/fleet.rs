@@ -1,8 +1,8 @@
 //! Checks a node with `[fleet]`: its fleet process, certificates, enrolment and etcd.
 
-use super::finding::Section;
+use super::finding::ReportSection;
 use super::metrics::MetricsPage;
-use super::runtime::PATIENCE;
+use super::runtime::ANSWER_LIMIT;
 use zeta_bft_config::ports;
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
@@ -18,9 +18,9 @@ use zeta_bft_settings::platform::platform;
 const SUBJECT: &str = "fleet";
 const JOIN: &str = "run `zeta-bft fleet join` with this node's bundle";
 
-pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section: &mut Section) {
+pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section: &mut ReportSection) {
     let committee_runs = !section.findings.iter().any(|finding| finding.id == "not-running");
-    if committee_runs && tokio::time::timeout(PATIENCE, process_answers(paths)).await != Ok(Some(true)) {
+    if committee_runs && tokio::time::timeout(ANSWER_LIMIT, is_process_answering(paths)).await != Ok(true) {
         let fix = match paths.0.dir() {
             Some(_) => "restart `zeta-bft up`".to_owned(),
             None if platform().is_nixos() => format!("check `journalctl -u {UNIT}`, then run `systemctl start {UNIT}`"),
@@ -29,17 +29,19 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
         let text = "the fleet process does not answer, so a running k3s cannot be restarted";
         section.error("fleet-process", SUBJECT, text, fix);
     }
+
     let mut expiries = expiry::read(paths, settings);
     let now = clock::unix().as_secs();
     if Manager::of(&paths.0) == Manager::Systemd && !rustix::process::geteuid().is_root() {
         // Skip the client certificate, because only root can see whether it was renewed.
         expiries.retain(|expiry| !expiry.file.ends_with(identity::CLIENT_CERTIFICATE));
-        certificates(&expiries, now, section);
+        check_certificates(&expiries, now, section);
         let text = "the client certificate, enrolment and etcd are checked only as root";
         return section.skipped("fleet-unchecked", SUBJECT, text);
     }
-    certificates(&expiries, now, section);
-    enrolment(paths, settings, section);
+    check_certificates(&expiries, now, section);
+    check_enrolment(paths, settings, section);
+
     let mut store = identity::store(paths, settings);
     let (etcd, _) = store.probe(PROBE_LIMIT).await;
     for alarm in etcd.raised() {
@@ -73,13 +75,13 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
 
 /// Whether the fleet process answers a request on its metrics port. Connecting is not enough, because the kernel still
 /// accepts connections for a suspended process.
-async fn process_answers(paths: &FleetPaths) -> Option<bool> {
-    let address = ports::announced(&paths.0, "fleet")?;
-    let stream = tokio::net::TcpStream::connect(address).await.ok()?;
-    Some(MetricsPage::get(stream, address, PATIENCE).await.ok()?.has("zeta_bft_fleet_"))
+async fn is_process_answering(paths: &FleetPaths) -> bool {
+    let Some(address) = ports::announced(&paths.0, "fleet") else { return false };
+    let Ok(stream) = tokio::net::TcpStream::connect(address).await else { return false };
+    MetricsPage::fetch(stream, address, ANSWER_LIMIT).await.is_ok_and(|page| page.has_series("zeta_bft_fleet_"))
 }
 
-fn certificates(all: &[Expiry], now: u64, section: &mut Section) {
+fn check_certificates(all: &[Expiry], now: u64, section: &mut ReportSection) {
     for expiry in all {
         match (&expiry.ends, expiry.within(WARN_DAYS, now)) {
             (Err(why), _) => {
@@ -99,12 +101,14 @@ fn certificates(all: &[Expiry], now: u64, section: &mut Section) {
     }
 }
 
-fn enrolment(paths: &FleetPaths, settings: &FleetSettings, section: &mut Section) {
-    let (enrolment, key) = match identity::listed(paths, settings).and_then(|all| Ok((all, identity::load_key(paths)?)))
-    {
+/// Checks that the fleet's enrolment file lists this node with the status key that the node has.
+fn check_enrolment(paths: &FleetPaths, settings: &FleetSettings, section: &mut ReportSection) {
+    let loaded = identity::listed(paths, settings).and_then(|all| Ok((all, identity::load_key(paths)?)));
+    let (enrolment, key) = match loaded {
         Ok(read) => read,
         Err(error) => return section.error("fleet-enrolment", SUBJECT, error.to_string(), JOIN),
     };
+
     let node = &settings.node;
     let file = paths.enrolment();
     let fix = format!("{JOIN}, or pass the output of `zeta-bft fleet key` to `zeta-bft fleet enroll` on every node");

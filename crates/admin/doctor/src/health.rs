@@ -1,8 +1,8 @@
 //! Turns the warden's list of problems into findings, so that `doctor` agrees with `status`. A finding about a
 //! subject's health includes the details that `zeta-bft explain` shows.
 
-use super::finding::{Level, NODE_WATCH, Section};
-use super::runtime::PATIENCE;
+use super::finding::{FindingLevel, NODE_WATCH_ID, ReportSection};
+use super::runtime::ANSWER_LIMIT;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
@@ -12,62 +12,70 @@ use zeta_bft_status::health;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
-const NOT_WORKING: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
-const ABOUT_DISKS: [Kind; 3] = [Kind::Disk, Kind::DiskLow, Kind::DiskReadOnly];
+const NOT_WORKING_KINDS: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
+const DISK_KINDS: [Kind; 3] = [Kind::Disk, Kind::DiskLow, Kind::DiskReadOnly];
 
-/// Adds findings for the warden's `problems`, and for each other subject whose last tick failed. The personas
-/// `without_cli` already have a finding, so their waiting for it gets no second one.
+/// Adds findings for the warden's `listed_problems`, and for each other subject whose last tick failed. The personas in
+/// `without_cli` already have a finding about their missing CLI, so they get no second one while they wait for it.
 pub(super) async fn check(
     paths: &Paths,
     view: &QuorumView,
     listed_problems: &[Problem],
     without_cli: &[PersonaId],
-    section: &mut Section,
+    section: &mut ReportSection,
 ) {
     let mut problems = listed_problems.to_vec();
     for subject in &view.subjects {
         if without_cli.iter().any(|persona| persona.as_str() == subject.name) && awaits_cli(view, subject) {
-            problems.retain(|problem| !is_health_of(problem, subject));
+            problems.retain(|problem| !is_health_problem_of(problem, subject));
             continue;
         }
 
         let listed = Listed { view, problems: listed_problems, subject };
-        let response = Report::collect(Reader::Operator, paths, listed, PATIENCE).await.response;
-        if let Some(problem) = problems.iter_mut().find(|problem| is_health_of(problem, subject)) {
+        let response = Report::collect(Reader::Operator, paths, listed, ANSWER_LIMIT).await.response;
+        if let Some(problem) = problems.iter_mut().find(|problem| is_health_problem_of(problem, subject)) {
             *problem = response.in_problem(problem.clone());
         } else if response.evidence.has_last_tick_failed() {
-            let text = with_error("the last tick failed", response.evidence.error_line.as_deref());
-            section.warning("tick-failed", &subject.name, text, explain(&subject.name));
+            let text = append_error_line("the last tick failed", response.evidence.error_line.as_deref());
+            section.warning("tick-failed", &subject.name, text, explain_hint(&subject.name));
         }
     }
 
-    // `runtime::sessions` reports the agents' problems, each under an ID of its own.
-    let others = problems.iter().filter(|problem| problem.kind != Kind::Agent && !ABOUT_DISKS.contains(&problem.kind));
-    others.for_each(|problem| listed(problem, section));
-    view.subjects.iter().for_each(|subject| pause(subject, section));
-    shared_cause(view, &problems, section);
+    // `runtime::check_sessions` reports the agents' problems, each under an ID of its own.
+    let others = problems.iter().filter(|problem| problem.kind != Kind::Agent && !DISK_KINDS.contains(&problem.kind));
+    others.for_each(|problem| report_problem(problem, section));
+    view.subjects.iter().for_each(|subject| report_exhausted_repairs(subject, section));
+    report_if_no_persona_works(view, &problems, section);
 }
 
-/// Adds the warden's problems with disks to the section about disks, which [`check`] leaves out.
-pub(super) fn check_disks(problems: &[Problem], section: &mut Section) {
-    problems.iter().filter(|problem| ABOUT_DISKS.contains(&problem.kind)).for_each(|problem| listed(problem, section));
+/// Adds the warden's disk problems to `section`. [`check`] leaves them out, because disks have their own section.
+pub(super) fn check_disks(problems: &[Problem], section: &mut ReportSection) {
+    problems
+        .iter()
+        .filter(|problem| DISK_KINDS.contains(&problem.kind))
+        .for_each(|problem| report_problem(problem, section));
 }
 
-/// Whether a persona's ticks do not start, and no repair will follow. That includes its first tick.
+/// Whether a persona is only waiting for its CLI to be installed, or for its first successful tick. No repair follows
+/// in either case.
 fn awaits_cli(view: &QuorumView, persona: &SubjectView) -> bool {
     let found = health::assess(view, persona);
     found.awaits_cli() || found.first_tick.is_some()
 }
 
-fn is_health_of(problem: &Problem, subject: &SubjectView) -> bool {
+fn is_health_problem_of(problem: &Problem, subject: &SubjectView) -> bool {
     problem.kind.is_health() && problem.subject.as_ref() == Some(&subject.name)
 }
 
-fn listed(problem: &Problem, section: &mut Section) {
+/// Adds the finding for one of the warden's problems.
+fn report_problem(problem: &Problem, section: &mut ReportSection) {
     let subject = problem.subject.as_deref().unwrap_or("node");
     let text = problem.text.strip_prefix(&format!("{subject}: ")).unwrap_or(&problem.text);
-    let text = with_error(text, problem.error.as_deref());
-    let text = problem.repair.iter().fold(text, |text, repair| format!("{text}; {repair}"));
+    let text = append_error_line(text, problem.error.as_deref());
+    let text = match &problem.repair {
+        Some(repair) => format!("{text}; {repair}"),
+        None => text,
+    };
 
     let (id, subject) = match problem.kind {
         Kind::Starting => return section.skipped("starting", subject, text),
@@ -82,47 +90,49 @@ fn listed(problem: &Problem, section: &mut Section) {
         Kind::CollectorDown => ("collector-down", subject),
         Kind::Unchecked => ("subject-unchecked", subject),
         Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed if problem.severity < Severity::Error => {
-            (NODE_WATCH, subject)
+            (NODE_WATCH_ID, subject)
         }
         _ => ("node-problem", subject),
     };
-    section.push(level(problem), id, subject, text, Some(fix(problem)));
+    section.push(finding_level(problem), id, subject, text, Some(fix_text(problem)));
 }
 
-/// The level decides `doctor`'s exit code, which is about the node's set-up. So a hold or a running repair does not
-/// count.
-fn level(problem: &Problem) -> Level {
+/// The level of the finding for `problem`. It decides `doctor`'s exit code, which is about the node's set-up, so a hold
+/// or a running repair does not count.
+fn finding_level(problem: &Problem) -> FindingLevel {
     match (problem.kind, problem.shown_severity()) {
-        // Crashes are still repaired, and a silent collector was released as a warning.
-        (Kind::CollectorDown, _) => Level::Warning,
-        (_, Severity::Error) => Level::Error,
-        (Kind::Unknown, _) => Level::Skipped,
+        // Crashes are still repaired without the collector, and earlier releases reported this as a warning.
+        (Kind::CollectorDown, _) => FindingLevel::Warning,
+        (_, Severity::Error) => FindingLevel::Error,
+        (Kind::Unknown, _) => FindingLevel::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
-        (Kind::CheckFails, _) => Level::Warning,
-        (Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => Level::Warning,
-        (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => Level::Ok,
-        (_, Severity::Warning) => Level::Warning,
+        (Kind::CheckFails, _) => FindingLevel::Warning,
+        (Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => FindingLevel::Warning,
+        (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => FindingLevel::Ok,
+        (_, Severity::Warning) => FindingLevel::Warning,
     }
 }
 
-fn with_error(text: &str, error: Option<&str>) -> String {
+fn append_error_line(text: &str, error: Option<&str>) -> String {
     error.map_or_else(|| text.to_owned(), |line| format!("{text}: \"{line}\""))
 }
 
-fn fix(problem: &Problem) -> String {
+fn fix_text(problem: &Problem) -> String {
     match (&problem.next_step, &problem.subject) {
         (Some(step), _) => step.clone(),
-        (None, Some(subject)) => explain(subject),
+        (None, Some(subject)) => explain_hint(subject),
         (None, None) => "fix the other findings first, then see the warden's log".to_owned(),
     }
 }
 
-fn explain(subject: &str) -> String {
+fn explain_hint(subject: &str) -> String {
     format!("run `zeta-bft explain {subject}`")
 }
 
-fn pause(subject: &SubjectView, section: &mut Section) {
-    if let Some(limit) = subject.held_by.as_ref().filter(|_| subject.is_out_of_repairs()) {
+fn report_exhausted_repairs(subject: &SubjectView, section: &mut ReportSection) {
+    if let Some(limit) = &subject.held_by
+        && subject.is_out_of_repairs()
+    {
         let name = &subject.name;
         let text = format!("repairs are paused: the {limit} is exhausted");
         let fix = format!("run `zeta-bft status {name}` to see how to resume them");
@@ -130,10 +140,12 @@ fn pause(subject: &SubjectView, section: &mut Section) {
     }
 }
 
-/// Reports it if every persona is listed as not working. A missing CLI is a persona's own cause.
-fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) {
-    let is_fault = |problem: &Problem| NOT_WORKING.contains(&problem.kind) && !problem.is_held_down();
-    let is_listed = |persona| problems.iter().any(|problem| is_health_of(problem, persona) && is_fault(problem));
+/// Reports an error if every persona is failing or blocked, which suggests a shared cause. A persona that lacks its CLI
+/// does not count as failing, because that cause is its own.
+fn report_if_no_persona_works(view: &QuorumView, problems: &[Problem], section: &mut ReportSection) {
+    let is_fault = |problem: &Problem| NOT_WORKING_KINDS.contains(&problem.kind) && !problem.is_held_down();
+    let is_listed =
+        |persona| problems.iter().any(|problem| is_health_problem_of(problem, persona) && is_fault(problem));
     let is_down = |persona| is_listed(persona) && !health::assess(view, persona).awaits_cli();
     let mut personas = view.subjects.iter().filter(|subject| subject.kind == KindName::Persona).peekable();
 
@@ -146,16 +158,16 @@ fn shared_cause(view: &QuorumView, problems: &[Problem], section: &mut Section) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Group;
+    use crate::finding::CheckGroup;
     use zeta_bft_status::attention::Attention;
 
     #[test]
     fn a_listed_error_of_any_kind_is_an_error_with_its_next_step() {
         for &kind in Kind::ALL.iter().filter(|kind| ![Kind::Starting, Kind::CollectorDown].contains(kind)) {
-            let mut section = Section::new(Group::Runtime);
-            listed(&Problem::new(kind, Severity::Error, "broken", "Mend it."), &mut section);
+            let mut section = ReportSection::new(CheckGroup::Runtime);
+            report_problem(&Problem::new(kind, Severity::Error, "broken", "Mend it."), &mut section);
 
-            assert_eq!(section.level(), Level::Error, "{kind:?}");
+            assert_eq!(section.level(), FindingLevel::Error, "{kind:?}");
             assert_eq!(section.findings[0].fix.as_deref(), Some("Mend it."), "{kind:?}");
         }
     }
@@ -163,24 +175,25 @@ mod tests {
     #[test]
     fn a_subject_that_is_held_and_down_is_a_warning() {
         let down = Problem::new(Kind::Failing, Severity::Error, "", "");
-        assert_eq!(level(&Problem { attention: Some(Attention::IfUnintended), ..down }), Level::Warning);
+        assert_eq!(finding_level(&Problem { attention: Some(Attention::IfUnintended), ..down }), FindingLevel::Warning);
     }
 
     #[test]
     fn the_disks_are_not_called_ok_beside_a_full_volume() {
-        let mut section = Section::new(Group::Disk).summed_up("free: plenty");
+        let mut section = ReportSection::new(CheckGroup::Disk).summed_up("free: plenty");
         check_disks(&[Problem::new(Kind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")], &mut section);
 
-        let report = crate::finding::Report::of(&[section]);
+        let report = crate::finding::DoctorReport::of(&[section]);
         assert!(report.render().starts_with("warning  disk: node: /srv is 100% full"), "{report:?}");
         assert_eq!((report.findings.len(), report.exit_code()), (1, 0));
     }
 
     #[test]
     fn a_hold_a_quota_and_a_lost_login_keep_their_released_exit_codes() {
-        let of = |kind, attention| level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
-        assert_eq!(of(Kind::Hold, None), Level::Ok);
-        assert_eq!(of(Kind::Blocked, Some(Attention::IfItLasts)), Level::Warning);
-        assert_eq!(of(Kind::Blocked, Some(Attention::Needed)), Level::Error);
+        let of =
+            |kind, attention| finding_level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
+        assert_eq!(of(Kind::Hold, None), FindingLevel::Ok);
+        assert_eq!(of(Kind::Blocked, Some(Attention::IfItLasts)), FindingLevel::Warning);
+        assert_eq!(of(Kind::Blocked, Some(Attention::Needed)), FindingLevel::Error);
     }
 }

@@ -1,6 +1,6 @@
 //! Checks the host's clocks, disk space and kernel features.
 
-use super::finding::{Group, Section};
+use super::finding::{CheckGroup, ReportSection};
 use procfs_core::{FromBufRead as _, MountEntry};
 use std::path::Path;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use zeta_bft_settings::platform::platform;
 const FIRST_RELEASE: Duration = Duration::from_secs(1_767_225_600);
 const LOW_BYTES: u64 = 64 * 1024 * 1024;
 const LOW_INODES: u64 = 1000;
-const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
-const NEEDED_KERNEL: (u32, u32) = (5, 3);
+const SYNCHRONISED_MARKER: &str = "/run/systemd/timesync/synchronized";
+const MIN_KERNEL: (u32, u32) = (5, 3);
 
 #[derive(Clone, Debug)]
-pub struct Clocks {
+pub struct HostClocks {
     /// The time since boot, including suspends (`CLOCK_BOOTTIME`).
     pub boottime: Duration,
     /// `CLOCK_MONOTONIC`, read just before `boottime`. On a correct system it is therefore never greater than
@@ -31,8 +31,9 @@ pub struct Clocks {
     pub synchronised: Option<bool>,
 }
 
-pub fn clock(node: &Node, clocks: &Clocks) -> Section {
-    let mut section = Section::new(Group::Clock);
+/// Checks that the boot ID is readable, and that the clocks are consistent, not in the past, and synchronised.
+pub fn check_clocks(node: &Node, clocks: &HostClocks) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Clock);
     let file = "/proc/sys/kernel/random/boot_id";
     let problem = match node.read(file).as_deref().map(str::trim) {
         Ok(text) if is_uuid(text) => None,
@@ -70,8 +71,9 @@ pub fn clock(node: &Node, clocks: &Clocks) -> Section {
         );
     }
 
-    match clocks.synchronised.or_else(|| node.look(Path::new(SYNCHRONISED)).is_ok().then_some(true)) {
+    match clocks.synchronised {
         Some(true) => {}
+        None if node.look(Path::new(SYNCHRONISED_MARKER)).is_ok() => {}
         Some(false) => section.warning(
             "clock-unsynchronised",
             "system time",
@@ -94,7 +96,7 @@ fn is_uuid(text: &str) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct FreeSpace {
     /// Bytes available to unprivileged users.
     pub bytes: u64,
     /// Free inodes; `None` if the file system does not count them.
@@ -102,7 +104,8 @@ pub struct Space {
     pub read_only: bool,
 }
 
-impl Space {
+impl FreeSpace {
+    /// Measures the file system that holds `path`.
     pub fn of(path: &Path) -> Result<Self, Unread> {
         let stat = rustix::fs::statvfs(path).map_err(std::io::Error::from)?;
         Ok(Self {
@@ -114,12 +117,15 @@ impl Space {
 }
 
 /// Checks the free space of each directory, and the journal's size in bytes.
-pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Unread>) -> Section {
-    let mut section = Section::new(Group::Disk);
+pub fn check_disk_space(
+    spaces: &[(String, Result<FreeSpace, Unread>)],
+    journal: &Result<u64, Unread>,
+) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Disk);
     let mut free = Vec::new();
     for (path, space) in spaces {
-        let Some(space) = section.or_skipped("disk", path, space.clone()) else { continue };
-        let left = mebibytes(space.bytes);
+        let Some(space) = section.ok_or_record_skip("disk", path, space.clone()) else { continue };
+        let left = format_mebibytes(space.bytes);
         free.push(format!("{left} in {path}"));
 
         if space.read_only {
@@ -155,9 +161,9 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
     }
 
     // Treat a missing journal as empty here, because the configuration checks already report it.
-    let size = section.if_present("journal-size", "journal", journal.clone()).unwrap_or(0);
-    let shown = mebibytes(size);
-    let limit = mebibytes(MAX_FILE);
+    let size = section.present_or_record_skip("journal-size", "journal", journal.clone()).unwrap_or(0);
+    let shown = format_mebibytes(size);
+    let limit = format_mebibytes(MAX_FILE);
     if size > MAX_FILE {
         let text = format!("its size is {shown}, above the limit of {limit}; the warden will not start");
         let fix =
@@ -171,14 +177,15 @@ pub fn disk(spaces: &[(String, Result<Space, Unread>)], journal: &Result<u64, Un
     section.summed_up(format!("free: {}", free.join(", ")))
 }
 
-fn mebibytes(bytes: u64) -> String {
+fn format_mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / (1024.0 * 1024.0))
 }
 
-pub fn kernel(node: &Node) -> Section {
-    let mut section = kernel_for_up(node);
+/// Checks the kernel's version, its scheduler statistics, and how cgroups and `/proc` are mounted.
+pub fn check_kernel(node: &Node) -> ReportSection {
+    let mut section = check_kernel_for_up(node);
     match node.read("/proc/self/mounts") {
-        Ok(mounts) => mounted(&mounts, &mut section),
+        Ok(mounts) => check_mounts(&mounts, &mut section),
         Err(error) => section.skipped("mounts", "/proc/self/mounts", error.to_string()),
     }
     section.summary.push_str(", cgroup v2, /proc is not restricted");
@@ -187,8 +194,8 @@ pub fn kernel(node: &Node) -> Section {
 
 /// Checks only the kernel features that `zeta-bft up` needs. The cgroup and `hidepid` checks are left out, because `up`
 /// uses no cgroups and runs everything as one user.
-pub(super) fn kernel_for_up(node: &Node) -> Section {
-    let mut section = Section::new(Group::Kernel);
+pub(super) fn check_kernel_for_up(node: &Node) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Kernel);
     if let Err(error) = node.read("/proc/self/schedstat") {
         let text = format!(
             "cannot be read ({error}); a hung process cannot be told from one that waits for a CPU, so hangs \
@@ -196,10 +203,11 @@ pub(super) fn kernel_for_up(node: &Node) -> Section {
         );
         section.warning("schedstat", "/proc/PID/schedstat", text, "use a kernel with CONFIG_SCHED_INFO");
     }
-    let release = section.or_skipped("kernel-old", "kernel", node.read("/proc/sys/kernel/osrelease"));
+
+    let release = section.ok_or_record_skip("kernel-old", "kernel", node.read("/proc/sys/kernel/osrelease"));
     let Some(release) = release.as_deref().map(str::trim) else { return section };
-    match version(release) {
-        Some(version) if version < NEEDED_KERNEL => section.error(
+    match parse_kernel_version(release) {
+        Some(version) if version < MIN_KERNEL => section.error(
             "kernel-old",
             "kernel",
             format!("{release} is too old: pidfd_open needs Linux 5.3 or newer"),
@@ -211,27 +219,29 @@ pub(super) fn kernel_for_up(node: &Node) -> Section {
     section.summed_up(format!("Linux {release}, scheduler statistics are readable"))
 }
 
-fn version(release: &str) -> Option<(u32, u32)> {
+fn parse_kernel_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn mounted(mounts: &str, section: &mut Section) {
-    let mut unified = false;
-    let mut hidden = None;
+/// Checks in the mount table `mounts` that cgroup v2 is mounted, and that `/proc` does not hide other users' processes.
+fn check_mounts(mounts: &str, section: &mut ReportSection) {
+    let mut has_cgroup_v2 = false;
+    let mut hidepid_option = None;
     for mount in Vec::<MountEntry>::from_buf_read(mounts.as_bytes()).unwrap_or_default() {
         // Let the last entry for each path win, because a later mount hides an earlier one.
         match (mount.fs_file.as_str(), mount.fs_vfstype.as_str()) {
-            ("/sys/fs/cgroup", kind) => unified = kind == "cgroup2",
+            ("/sys/fs/cgroup", kind) => has_cgroup_v2 = kind == "cgroup2",
             ("/proc", "proc") => {
                 let level = mount.fs_mntops.get("hidepid").cloned().flatten();
-                hidden = level.filter(|level| level != "0" && level != "off").map(|level| format!("hidepid={level}"));
+                hidepid_option =
+                    level.filter(|level| level != "0" && level != "off").map(|level| format!("hidepid={level}"));
             }
             _ => {}
         }
     }
 
-    if !unified {
+    if !has_cgroup_v2 {
         section.error(
             "cgroup",
             "/sys/fs/cgroup",
@@ -240,7 +250,7 @@ fn mounted(mounts: &str, section: &mut Section) {
         );
     }
 
-    if let Some(option) = hidden {
+    if let Some(option) = hidepid_option {
         section.warning(
             "hidepid",
             "/proc",
@@ -253,20 +263,20 @@ fn mounted(mounts: &str, section: &mut Section) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
     use proptest::prelude::*;
     use zeta_bft_host::ownership::fixture::Tree;
 
     const UUID: &str = "0b7f2f3e-7a1e-4c43-9d5e-0d7a5d2f9a11\n";
     const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-    fn ids(section: Section) -> Vec<(&'static str, Level)> {
+    fn ids(section: ReportSection) -> Vec<(&'static str, FindingLevel)> {
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
     }
 
-    fn clocks() -> Clocks {
+    fn clocks() -> HostClocks {
         let second = Duration::from_secs(1);
-        Clocks {
+        HostClocks {
             boottime: second * 100,
             monotonic: second * 90,
             unix: FIRST_RELEASE + second * 1000,
@@ -277,59 +287,65 @@ mod tests {
 
     #[test]
     fn correct_clocks_have_no_findings() {
-        assert_eq!(ids(clock(&Tree::new().file(BOOT_ID, UUID).node(), &clocks())), []);
+        assert_eq!(ids(check_clocks(&Tree::new().file(BOOT_ID, UUID).node(), &clocks())), []);
     }
 
     #[test]
     fn a_missing_or_malformed_boot_id_is_an_error() {
-        assert_eq!(ids(clock(&Tree::new().node(), &clocks())), [("boot-id", Level::Error)]);
+        assert_eq!(ids(check_clocks(&Tree::new().node(), &clocks())), [("boot-id", FindingLevel::Error)]);
         for text in ["", "not a uuid", "0b7f2f3e-7a1e-4c43-9d5e-0d7a5d2f9aé", &"-".repeat(36)] {
             let tree = Tree::new().file(BOOT_ID, text);
-            assert_eq!(ids(clock(&tree.node(), &clocks())), [("boot-id", Level::Error)], "{text:?}");
+            assert_eq!(ids(check_clocks(&tree.node(), &clocks())), [("boot-id", FindingLevel::Error)], "{text:?}");
         }
     }
 
     #[test]
     fn a_time_before_the_build_date_is_an_error_and_an_unsynchronised_clock_is_a_warning() {
         let node = Tree::new().file(BOOT_ID, UUID);
-        let past = Clocks { unix: Duration::from_secs(86_400), ..clocks() };
-        assert_eq!(ids(clock(&node.node(), &past)), [("clock-past", Level::Error)]);
-        let before = Clocks { program_made: Some(clocks().unix + Duration::from_secs(1)), ..clocks() };
-        assert_eq!(ids(clock(&node.node(), &before)), [("clock-past", Level::Error)]);
-        let free = Clocks { synchronised: Some(false), ..clocks() };
-        assert_eq!(ids(clock(&node.node(), &free)), [("clock-unsynchronised", Level::Warning)]);
+        let past = HostClocks { unix: Duration::from_secs(86_400), ..clocks() };
+        assert_eq!(ids(check_clocks(&node.node(), &past)), [("clock-past", FindingLevel::Error)]);
+        let before = HostClocks { program_made: Some(clocks().unix + Duration::from_secs(1)), ..clocks() };
+        assert_eq!(ids(check_clocks(&node.node(), &before)), [("clock-past", FindingLevel::Error)]);
+        let free = HostClocks { synchronised: Some(false), ..clocks() };
+        assert_eq!(ids(check_clocks(&node.node(), &free)), [("clock-unsynchronised", FindingLevel::Warning)]);
     }
 
     #[test]
     fn the_clock_sync_check_is_skipped_if_the_sync_state_is_unknown() {
-        let unknown = Clocks { synchronised: None, ..clocks() };
+        let unknown = HostClocks { synchronised: None, ..clocks() };
         let tree = Tree::new().file(BOOT_ID, UUID);
-        assert_eq!(ids(clock(&tree.node(), &unknown)), [("clock-unsynchronised", Level::Skipped)]);
-        assert_eq!(ids(clock(&tree.file(SYNCHRONISED, "").node(), &unknown)), []);
+        assert_eq!(ids(check_clocks(&tree.node(), &unknown)), [("clock-unsynchronised", FindingLevel::Skipped)]);
+        assert_eq!(ids(check_clocks(&tree.file(SYNCHRONISED_MARKER, "").node(), &unknown)), []);
     }
 
     #[test]
     fn a_boottime_behind_the_monotonic_clock_is_an_error() {
-        let behind = Clocks { boottime: Duration::from_secs(1), ..clocks() };
-        assert_eq!(ids(clock(&Tree::new().file(BOOT_ID, UUID).node(), &behind)), [("boottime", Level::Error)]);
+        let behind = HostClocks { boottime: Duration::from_secs(1), ..clocks() };
+        assert_eq!(
+            ids(check_clocks(&Tree::new().file(BOOT_ID, UUID).node(), &behind)),
+            [("boottime", FindingLevel::Error)]
+        );
     }
 
-    fn of_disk(space: Space, journal: Result<u64, Unread>) -> Vec<(&'static str, Level)> {
-        ids(disk(&[("/var".into(), Ok(space))], &journal))
+    fn of_disk(space: FreeSpace, journal: Result<u64, Unread>) -> Vec<(&'static str, FindingLevel)> {
+        ids(check_disk_space(&[("/var".into(), Ok(space))], &journal))
     }
 
     #[test]
     fn low_space_a_read_only_disk_and_an_oversized_journal_are_reported() {
-        let ample = Space { bytes: 1 << 40, files: None, read_only: false };
+        let ample = FreeSpace { bytes: 1 << 40, files: None, read_only: false };
         assert_eq!(of_disk(ample, Ok(1000)), []);
-        assert_eq!(of_disk(Space { bytes: 1 << 25, ..ample }, Ok(0)), [("disk-low", Level::Warning)]);
-        assert_eq!(of_disk(Space { bytes: 0, ..ample }, Ok(0)), [("disk-full", Level::Error)]);
-        assert_eq!(of_disk(Space { files: Some(3), ..ample }, Ok(0)), [("inodes-low", Level::Warning)]);
-        assert_eq!(of_disk(Space { read_only: true, ..ample }, Ok(0)), [("disk-read-only", Level::Error)]);
-        assert_eq!(of_disk(ample, Ok(MAX_FILE)), [("journal-size", Level::Warning)]);
-        assert_eq!(of_disk(ample, Ok(MAX_FILE + 1)), [("journal-size", Level::Error)]);
-        assert_eq!(of_disk(ample, Err(Unread::Denied)), [("journal-size", Level::Skipped)]);
-        assert_eq!(ids(disk(&[("/var".into(), Err(Unread::Denied))], &Ok(0))), [("disk", Level::Skipped)]);
+        assert_eq!(of_disk(FreeSpace { bytes: 1 << 25, ..ample }, Ok(0)), [("disk-low", FindingLevel::Warning)]);
+        assert_eq!(of_disk(FreeSpace { bytes: 0, ..ample }, Ok(0)), [("disk-full", FindingLevel::Error)]);
+        assert_eq!(of_disk(FreeSpace { files: Some(3), ..ample }, Ok(0)), [("inodes-low", FindingLevel::Warning)]);
+        assert_eq!(of_disk(FreeSpace { read_only: true, ..ample }, Ok(0)), [("disk-read-only", FindingLevel::Error)]);
+        assert_eq!(of_disk(ample, Ok(MAX_FILE)), [("journal-size", FindingLevel::Warning)]);
+        assert_eq!(of_disk(ample, Ok(MAX_FILE + 1)), [("journal-size", FindingLevel::Error)]);
+        assert_eq!(of_disk(ample, Err(Unread::Denied)), [("journal-size", FindingLevel::Skipped)]);
+        assert_eq!(
+            ids(check_disk_space(&[("/var".into(), Err(Unread::Denied))], &Ok(0))),
+            [("disk", FindingLevel::Skipped)]
+        );
     }
 
     const MOUNTS: &str = "proc /proc proc rw,nosuid 0 0\ncgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n";
@@ -343,30 +359,33 @@ mod tests {
 
     #[test]
     fn a_kernel_with_all_required_features_has_no_findings() {
-        assert_eq!(ids(kernel(&machine().node())), []);
+        assert_eq!(ids(check_kernel(&machine().node())), []);
     }
 
     #[test]
     fn hidepid_a_missing_cgroup_v2_and_an_old_kernel_are_reported() {
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("nosuid", "hidepid=invisible"));
-        assert_eq!(ids(kernel(&tree.node())), [("hidepid", Level::Warning)]);
+        assert_eq!(ids(check_kernel(&tree.node())), [("hidepid", FindingLevel::Warning)]);
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("nosuid", "hidepid=off"));
-        assert_eq!(ids(kernel(&tree.node())), []);
+        assert_eq!(ids(check_kernel(&tree.node())), []);
         let tree = machine().file("/proc/self/mounts", &MOUNTS.replace("cgroup2 rw", "tmpfs rw"));
-        assert_eq!(ids(kernel(&tree.node())), [("cgroup", Level::Error)]);
-        assert_eq!(ids(kernel_for_up(&tree.node())), []);
-        assert_eq!(ids(kernel(&machine().gone("/proc/self/schedstat").node())), [("schedstat", Level::Warning)]);
+        assert_eq!(ids(check_kernel(&tree.node())), [("cgroup", FindingLevel::Error)]);
+        assert_eq!(ids(check_kernel_for_up(&tree.node())), []);
+        assert_eq!(
+            ids(check_kernel(&machine().gone("/proc/self/schedstat").node())),
+            [("schedstat", FindingLevel::Warning)]
+        );
         let tree = machine().file("/proc/sys/kernel/osrelease", "4.19.0");
-        assert_eq!(ids(kernel(&tree.node())), [("kernel-old", Level::Error)]);
+        assert_eq!(ids(check_kernel(&tree.node())), [("kernel-old", FindingLevel::Error)]);
         let tree = machine().file("/proc/sys/kernel/osrelease", "rolling");
-        assert_eq!(ids(kernel(&tree.node())), [("kernel-old", Level::Skipped)]);
+        assert_eq!(ids(check_kernel(&tree.node())), [("kernel-old", FindingLevel::Skipped)]);
     }
 
     proptest! {
         #[test]
         fn the_mount_table_parser_never_panics(text in any::<String>()) {
-            mounted(&text, &mut Section::new(Group::Kernel));
-            let _ = (version(&text), is_uuid(&text));
+            check_mounts(&text, &mut ReportSection::new(CheckGroup::Kernel));
+            let _ = (parse_kernel_version(&text), is_uuid(&text));
         }
     }
 }

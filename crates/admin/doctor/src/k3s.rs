@@ -1,10 +1,10 @@
 //! Checks the prerequisites for probing k3s: the pinned CA, the client credential, their file permissions, and network
 //! access to the other API servers. Without these, agents report k3s as UNKNOWN and do not vote on it.
 
-use super::accounts::{Account, Accounts, Cast, Role};
-use super::filter::Filter;
-use super::finding::{Group, Section};
-use super::units::UnitFacts;
+use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers};
+use super::filter::IpFilter;
+use super::finding::{CheckGroup, ReportSection};
+use super::units::UnitPropertyMap;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,89 +24,89 @@ use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
 use zeta_bft_settings::platform::platform;
 
 /// The agents' supplementary group, which may read the client key for k3s's API server.
-const GROUP: &str = "zeta-bft-agents";
+const AGENTS_GROUP: &str = "zeta-bft-agents";
 /// The client certificate of the personas' read-only kubeconfig, written by `mint-credential --personas`.
 const PERSONAS_CERTIFICATE: &str = "/etc/zeta-bft/k3s-personas/client.crt";
 /// How long before a certificate expires the warning starts, in seconds.
 const EXPIRY_WARNING: u64 = 30 * 86_400;
-/// The drop-ins of the agents' unit.
-const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
-const UNKNOWN: &str = "k3s cannot be probed or voted on without it";
+/// The directory for drop-ins of the agents' unit.
+const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
+const NEEDED_FOR_PROBES: &str = "k3s cannot be probed or voted on without it";
 
+/// An agent's systemd unit and the user that it runs as.
 #[derive(Debug)]
-pub struct Agent<'a> {
+pub struct AgentUnit<'a> {
     pub unit: &'a str,
     /// `None` if the user does not exist.
     pub account: Option<&'a Account>,
     /// The unit's properties, if systemd reported them.
-    pub said: Option<&'a UnitFacts>,
+    pub said: Option<&'a UnitPropertyMap>,
 }
 
-/// An agent with its user and unit, or `None` if the subject is not an agent. `said` maps unit names to the properties
-/// that systemd reported.
-pub fn agent<'a>(
+/// Looks up the user and the unit properties of an agent. Returns `None` if the subject is not an agent.
+pub fn agent_unit<'a>(
     kind: &SubjectKind,
     unit: &'a str,
-    cast: &Cast,
+    cast: &DaemonUsers,
     accounts: &'a Accounts,
-    said: Option<&'a BTreeMap<String, UnitFacts>>,
-) -> Option<Agent<'a>> {
+    reported: Option<&'a BTreeMap<String, UnitPropertyMap>>,
+) -> Option<AgentUnit<'a>> {
     let SubjectKind::Agent(persona) = kind else { return None };
-    let account = cast.account(&Role::Agent(persona.clone()), accounts);
-    Some(Agent { unit, account, said: said.and_then(|units| units.get(unit)) })
+    let account = cast.account(&DaemonRole::Agent(persona.clone()), accounts);
+    Some(AgentUnit { unit, account, said: reported.and_then(|units| units.get(unit)) })
 }
 
 /// The inputs of the checks, apart from the configuration.
 #[derive(Debug)]
-pub struct Facts<'a> {
+pub struct K3sCheckInputs<'a> {
     pub node: &'a Node,
     /// The user of each daemon.
-    pub cast: &'a Cast,
+    pub cast: &'a DaemonUsers,
     pub accounts: &'a Accounts,
-    pub agents: &'a [Agent<'a>],
+    pub agents: &'a [AgentUnit<'a>],
     /// Seconds since the Unix epoch.
     pub now: u64,
 }
 
 /// Checks that the agents can probe each configured k3s.
-pub fn check(facts: &Facts<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -> Section {
-    let mut section = Section::new(Group::K3s);
+pub fn check(facts: &K3sCheckInputs<'_>, configured: &BTreeMap<SubjectName, K3sConfig>) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::K3s);
     for (name, config) in configured {
         let observer = config.observer();
-        let mut check = Check { facts, subject: name.as_str(), section: &mut section };
-        check.data(config);
-        check.ca(&observer, &K3sSettings::with_data(config.role, config.data()).ca);
+        let mut check = K3sChecker { facts, subject: name.as_str(), section: &mut section };
+        check.check_data_dir(config);
+        check.check_ca(&observer, &K3sSettings::with_data(config.role, config.data()).ca);
         match &observer.credential {
-            Credential::Nobody => check.nobody(),
+            Credential::Nobody => check.warn_no_credential(),
             Credential::Token { file } => {
-                check.secret(file);
+                check.check_secret_file(file);
             }
-            Credential::Certificate { certificate, key } => check.certificate(config, certificate, key),
+            Credential::Certificate { certificate, key } => check.check_client_certificate(config, certificate, key),
         }
-        check.others(&observer);
+        check.check_other_servers_allowed(&observer);
         if config.role == zeta_bft_k3s::Role::Agent {
-            check.servers(config.data());
+            check.check_worker_servers_allowed(config.data());
         }
     }
-    personas_kubeconfig(facts, &mut section);
+    check_personas_kubeconfig(facts, &mut section);
     section.summed_up("the CA and credential are valid, readable by the agents and protected from personas")
 }
 
-/// The pod watch is the operator's choice, so its absence is only a note.
-pub(crate) fn unwatched_pods(settings: &Settings) -> Vec<Section> {
+/// Adds a note for each k3s whose pods are not watched. It is no warning, because the watch is the operator's choice.
+pub(crate) fn note_unwatched_pods(settings: &Settings) -> Vec<ReportSection> {
     let mut sections = Vec::new();
     for (name, _) in settings.pods.iter().filter(|(_, pods)| !pods.has_watch()) {
         let fix =
             format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
-        let mut section = Section::new(Group::K3s);
+        let mut section = ReportSection::new(CheckGroup::K3s);
         section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED, Some(fix));
         sections.push(section);
     }
     sections
 }
 
-/// The right to list Events is optional, so its absence is only a note.
-pub(crate) async fn unreadable_events(settings: &Settings) -> Vec<Section> {
+/// Adds a note for each k3s whose Events the agents may not list. It is no warning, because that right is optional.
+pub(crate) async fn note_unreadable_events(settings: &Settings) -> Vec<ReportSection> {
     let mut sections = Vec::new();
     for (name, pods) in settings.pods.iter().filter(|(_, pods)| pods.has_watch()) {
         let Some(config) = settings.k3s.get(name) else { continue };
@@ -127,7 +127,7 @@ pub(crate) async fn unreadable_events(settings: &Settings) -> Vec<Section> {
                  warnings about pods may lack the cause",
                 refused.join(", ")
             );
-            let mut section = Section::new(Group::K3s);
+            let mut section = ReportSection::new(CheckGroup::K3s);
             let fix = format!("on a server, {}", platform().grant_pod_rights());
             section.note("k3s-events-unreadable", name.as_str(), text, Some(fix));
             sections.push(section);
@@ -137,7 +137,7 @@ pub(crate) async fn unreadable_events(settings: &Settings) -> Vec<Section> {
 }
 
 /// Warns before the personas' read-only kubeconfig expires, if there is one.
-fn personas_kubeconfig(facts: &Facts<'_>, section: &mut Section) {
+fn check_personas_kubeconfig(facts: &K3sCheckInputs<'_>, section: &mut ReportSection) {
     const ID: &str = "k3s-kubeconfig-ends";
     let pem = match facts.node.read(PERSONAS_CERTIFICATE) {
         Ok(pem) => pem,
@@ -157,23 +157,25 @@ fn personas_kubeconfig(facts: &Facts<'_>, section: &mut Section) {
 
 /// The finding IDs to report if a file that the agents need is missing or unreadable.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct File {
+struct FileFindingIds {
     missing: &'static str,
     unreadable: &'static str,
 }
 
-const CA: File = File { missing: "k3s-ca-missing", unreadable: "k3s-ca-unreadable" };
-const CERTIFICATE: File = File { missing: "k3s-certificate-missing", unreadable: "k3s-certificate-unreadable" };
-const SECRET: File = File { missing: "k3s-key-missing", unreadable: "k3s-key-unreadable" };
+const CA_IDS: FileFindingIds = FileFindingIds { missing: "k3s-ca-missing", unreadable: "k3s-ca-unreadable" };
+const CERTIFICATE_IDS: FileFindingIds =
+    FileFindingIds { missing: "k3s-certificate-missing", unreadable: "k3s-certificate-unreadable" };
+const SECRET_IDS: FileFindingIds = FileFindingIds { missing: "k3s-key-missing", unreadable: "k3s-key-unreadable" };
 
-struct Check<'a> {
-    facts: &'a Facts<'a>,
+/// Runs the checks for one k3s subject.
+struct K3sChecker<'a> {
+    facts: &'a K3sCheckInputs<'a>,
     subject: &'a str,
-    section: &'a mut Section,
+    section: &'a mut ReportSection,
 }
 
-impl Check<'_> {
-    fn nobody(&mut self) {
+impl K3sChecker<'_> {
+    fn warn_no_credential(&mut self) {
         let text = "no credential is configured, so the API server answers 401 and its readiness is unknown";
         let fix = format!(
             "run {} on a k3s server and add its output to {}",
@@ -185,7 +187,7 @@ impl Check<'_> {
 
     /// Checks that `data_dir` exists, if it is configured. The default directory is not checked, because it may be
     /// missing if k3s has never started.
-    fn data(&mut self, config: &K3sConfig) {
+    fn check_data_dir(&mut self, config: &K3sConfig) {
         if let Some(data) = &config.data_dir
             && let Err(Unread::Absent) = self.facts.node.steps(data)
         {
@@ -196,10 +198,10 @@ impl Check<'_> {
     }
 
     /// Checks the pinned CA, and compares it with k3s's own CA file at `own`.
-    fn ca(&mut self, observer: &K3sSettings, own: &Path) {
+    fn check_ca(&mut self, observer: &K3sSettings, own: &Path) {
         let path = &observer.ca;
         let place = observer.ca.display().to_string();
-        let Some(pinned) = self.text(path, CA) else { return };
+        let Some(pinned) = self.check_and_read(path, CA_IDS) else { return };
 
         if ends_of(pinned.as_bytes()).is_empty() {
             let text = "contains no certificate, so agents cannot verify the API server";
@@ -214,7 +216,7 @@ impl Check<'_> {
         // Compare the pinned CA with k3s's own CA file, unless they are the same file or k3s's file cannot be read.
         if own != path
             && let Ok(theirs) = self.facts.node.read(own)
-            && blocks(&pinned).is_disjoint(&blocks(&theirs))
+            && certificate_bodies(&pinned).is_disjoint(&certificate_bodies(&theirs))
         {
             let text = format!(
                 "differs from k3s's CA in {} (was it rotated?), so agents cannot verify the API server",
@@ -230,9 +232,11 @@ impl Check<'_> {
         }
     }
 
-    fn certificate(&mut self, config: &K3sConfig, certificate: &Path, key: &Path) {
-        self.secret(key);
-        let Some(pem) = self.text(certificate, CERTIFICATE) else { return };
+    /// Checks that the agents can read their client certificate and key, that the certificate is not about to expire,
+    /// and that the two match.
+    fn check_client_certificate(&mut self, config: &K3sConfig, certificate: &Path, key: &Path) {
+        self.check_secret_file(key);
+        let Some(pem) = self.check_and_read(certificate, CERTIFICATE_IDS) else { return };
 
         let place = certificate.display().to_string();
         let fix = if certificate == Holder::Agents.certificate() {
@@ -265,11 +269,11 @@ impl Check<'_> {
 
     /// Checks that all agents can read a key or token file, and that it is neither world-readable nor readable by
     /// another daemon's user.
-    fn secret(&mut self, path: &Path) {
-        let Some(steps) = self.readable(path, SECRET) else { return };
-        let Facts { cast, accounts, .. } = self.facts;
+    fn check_secret_file(&mut self, path: &Path) {
+        let Some(steps) = self.check_file_access(path, SECRET_IDS) else { return };
+        let K3sCheckInputs { cast, accounts, .. } = self.facts;
         let others =
-            cast.accounts(accounts).filter(|(role, account)| !matches!(role, Role::Agent(_)) && account.uid != 0);
+            cast.accounts(accounts).filter(|(role, account)| !matches!(role, DaemonRole::Agent(_)) && account.uid != 0);
         let mut who: Vec<_> = others
             .filter(|(_, account)| accounts.reaches(account, &steps, 4))
             .map(|(role, _)| role.to_string())
@@ -277,38 +281,39 @@ impl Check<'_> {
         if steps.last().is_some_and(|end| end.mode & 0o004 != 0) {
             who = vec!["every user".to_owned()];
         }
+
         if !who.is_empty() {
             let place = path.display().to_string();
             let text = format!("{} can read it and use the agents' access to the API server", who.join(" and "));
-            self.section.error("k3s-key-open", &place, text, only_for_agents(path));
+            self.section.error("k3s-key-open", &place, text, restrict_key_advice(path));
         }
     }
 
     /// Checks that all agents can read a file and only root can change it. Returns its path components if it exists.
-    fn readable(&mut self, path: &Path, file: File) -> Option<Vec<FileInfo>> {
+    fn check_file_access(&mut self, path: &Path, file: FileFindingIds) -> Option<Vec<FileInfo>> {
         let place = path.display().to_string();
         let steps = self.facts.node.steps(path);
         if matches!(steps, Err(Unread::Absent)) {
-            let task = if file == CA { "verify" } else { "authenticate to" };
+            let task = if file == CA_IDS { "verify" } else { "authenticate to" };
             let fix = format!("run {} on a k3s server (add `--for NODE` for a worker)", platform().mint_program());
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
         }
-        let steps = self.section.if_present(file.unreadable, &place, steps)?;
+        let steps = self.section.present_or_record_skip(file.unreadable, &place, steps)?;
 
-        let mut cannot = Vec::new();
-        let mut unknown = false;
+        let mut denied_units = Vec::new();
+        let mut any_unknown = false;
         for agent in self.facts.agents {
-            match self.reads(agent, &steps) {
+            match self.can_read(agent, &steps) {
                 Some(true) => {}
-                Some(false) => cannot.push(agent.unit),
-                None => unknown = true,
+                Some(false) => denied_units.push(agent.unit),
+                None => any_unknown = true,
             }
         }
 
-        if !cannot.is_empty() {
-            let who = cannot.join(", ");
-            let fix = if file == SECRET {
-                format!("{}; the agent unit also needs SupplementaryGroups={GROUP}", only_for_agents(path))
+        if !denied_units.is_empty() {
+            let who = denied_units.join(", ");
+            let fix = if file == SECRET_IDS {
+                format!("{}; the agent unit also needs SupplementaryGroups={AGENTS_GROUP}", restrict_key_advice(path))
             } else {
                 format!(
                     "run {}, which makes world-readable copies, and put the paths it prints in {}",
@@ -316,18 +321,18 @@ impl Check<'_> {
                     platform().configuration()
                 )
             };
-            self.section.error(file.unreadable, &place, format!("{who} cannot read it: {UNKNOWN}"), fix);
-        } else if unknown {
+            self.section.error(file.unreadable, &place, format!("{who} cannot read it: {NEEDED_FOR_PROBES}"), fix);
+        } else if any_unknown {
             self.section.skipped(file.unreadable, &place, "systemd did not report the agents' SupplementaryGroups");
         }
 
-        self.only_root_can_write(&place, &steps);
+        self.check_only_root_writes(&place, &steps);
         Some(steps)
     }
 
     /// Whether an agent can read a file. `steps` describes each component of the file's path. `None` if the agent's
     /// user or its unit's groups are unknown.
-    fn reads(&self, agent: &Agent<'_>, steps: &[FileInfo]) -> Option<bool> {
+    fn can_read(&self, agent: &AgentUnit<'_>, steps: &[FileInfo]) -> Option<bool> {
         let accounts = self.facts.accounts;
         // A missing user is reported by the `users` check.
         let account = agent.account?;
@@ -339,7 +344,7 @@ impl Check<'_> {
         Some(joined.reaches(account, steps, 4))
     }
 
-    fn only_root_can_write(&mut self, place: &str, steps: &[FileInfo]) {
+    fn check_only_root_writes(&mut self, place: &str, steps: &[FileInfo]) {
         let accounts = self.facts.accounts;
         for weak in weaknesses_to_report(steps) {
             let who = match weak.writer {
@@ -353,16 +358,17 @@ impl Check<'_> {
         }
     }
 
-    fn others(&mut self, observer: &K3sSettings) {
+    /// Checks that the agents' IP filters allow the other API servers, which the setting `others` lists.
+    fn check_other_servers_allowed(&mut self, observer: &K3sSettings) {
         for agent in self.facts.agents {
-            let filter = agent.said.map(Filter::of).unwrap_or_default();
-            if let Some(blocked) = filter.blocked(observer.others.iter().map(std::net::SocketAddr::ip)) {
+            let filter = agent.said.map(IpFilter::of).unwrap_or_default();
+            if let Some(blocked) = filter.list_blocked(observer.others.iter().map(std::net::SocketAddr::ip)) {
                 let text = format!(
                     "the unit's IP filter blocks {blocked} (listed in `others`). If half of `others` seem down, a \
                      local k3s failure counts as a cluster outage and k3s is not restarted"
                 );
                 let fix = format!(
-                    "mkdir -p {DIRECTORY} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {DIRECTORY}/k3s.conf, \
+                    "mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {DROP_IN_DIRECTORY}/k3s.conf, \
                      then run `systemctl daemon-reload` and restart the agents"
                 );
                 let fix = platform().allow_addresses(fix, "k3s.otherServers");
@@ -372,7 +378,7 @@ impl Check<'_> {
     }
 
     /// On a k3s worker, checks that the agents' IP filters allow the API servers that the worker's load balancer lists.
-    fn servers(&mut self, data: &Path) {
+    fn check_worker_servers_allowed(&mut self, data: &Path) {
         const ID: &str = "k3s-servers-blocked";
 
         let node = self.facts.node;
@@ -385,7 +391,9 @@ impl Check<'_> {
                 None
             }
         });
-        if let Some(error) = unread.filter(|_| servers.is_empty()) {
+        if servers.is_empty()
+            && let Some(error) = unread
+        {
             return self.section.skipped(ID, self.subject, format!("the worker's list of servers: {error}"));
         }
 
@@ -393,14 +401,14 @@ impl Check<'_> {
         let all = addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ");
 
         for agent in self.facts.agents {
-            let filter = agent.said.map(Filter::of).unwrap_or_default();
-            if let Some(blocked) = filter.blocked(addresses.iter().copied()) {
+            let filter = agent.said.map(IpFilter::of).unwrap_or_default();
+            if let Some(blocked) = filter.list_blocked(addresses.iter().copied()) {
                 let text = format!(
                     "the unit's IP filter blocks this worker's servers at {blocked}, so a k3s that is cut off from them \
                      may not be restarted"
                 );
                 let fix = format!(
-                    "mkdir -p {DIRECTORY} && printf '[Service]\\nIPAddressAllow={all}\\n' > {DIRECTORY}/k3s-servers.conf && \
+                    "mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\\nIPAddressAllow={all}\\n' > {DROP_IN_DIRECTORY}/k3s-servers.conf && \
                      systemctl daemon-reload, then restart the agents one at a time"
                 );
                 let fix = platform().allow_addresses(fix, "k3s.otherServers");
@@ -409,20 +417,21 @@ impl Check<'_> {
         }
     }
 
-    /// Checks a file as [`Self::readable`] does, and reads it.
-    fn text(&mut self, path: &Path, file: File) -> Option<String> {
-        self.readable(path, file)?;
-        self.section.or_skipped("k3s-unread", &path.display().to_string(), self.facts.node.read(path))
+    /// Checks a file as [`Self::check_file_access`] does, and reads it.
+    fn check_and_read(&mut self, path: &Path, file: FileFindingIds) -> Option<String> {
+        self.check_file_access(path, file)?;
+        self.section.ok_or_record_skip("k3s-unread", &path.display().to_string(), self.facts.node.read(path))
     }
 }
 
 /// The base64 body of each certificate in a PEM file.
-fn blocks(pem: &str) -> BTreeSet<String> {
+fn certificate_bodies(pem: &str) -> BTreeSet<String> {
     let parts = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
     let bodies = parts.filter_map(|part| part.split("-----END CERTIFICATE-----").next());
     bodies.map(|body| body.split_whitespace().collect()).collect()
 }
 
+/// Whether the PEM texts of a certificate and a private key belong together. False if either cannot be parsed.
 fn matches_key(certificate: &str, key: &str) -> bool {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
     let (Ok(chain), Ok(key)) = (chain, PrivateKeyDer::from_pem_slice(key.as_bytes())) else { return false };
@@ -430,8 +439,8 @@ fn matches_key(certificate: &str, key: &str) -> bool {
 }
 
 /// The fix that lets the agents, and no other user, read a key.
-fn only_for_agents(key: &Path) -> String {
-    zeta_bft_host::permissions::advice(key, "only the agents use it", &[&format!("chgrp {GROUP}"), "chmod 640"])
+fn restrict_key_advice(key: &Path) -> String {
+    zeta_bft_host::permissions::advice(key, "only the agents use it", &[&format!("chgrp {AGENTS_GROUP}"), "chmod 640"])
 }
 
 #[cfg(test)]

@@ -36,12 +36,12 @@ pub mod units;
 pub mod users;
 mod watchdog;
 
-use accounts::{Accounts, Cast};
-use finding::{Group, Section};
+use accounts::{Accounts, DaemonUsers};
+use finding::{CheckGroup, ReportSection};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
-use units::UnitFacts;
+use units::UnitPropertyMap;
 use zeta_bft_config::{self as config, Settings, polkit};
 use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
@@ -57,12 +57,12 @@ use zeta_bft_status::site::Site;
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
 const NO_SETTINGS: &str = "not checked, because the configuration could not be loaded";
 const POLKIT_UNIT: &str = "polkit.service";
-const NEED_ACCOUNTS: [Group; 3] = [Group::Users, Group::Rights, Group::Units];
+const GROUPS_NEEDING_ACCOUNTS: [CheckGroup; 3] = [CheckGroup::Users, CheckGroup::Rights, CheckGroup::Units];
 static NO_ACCOUNTS: Accounts = Accounts::none();
 
 /// The warden's responses to the queries that `doctor` needs. The caller of [`examine`] makes those queries.
 #[derive(Debug)]
-pub struct Asked {
+pub struct WardenAnswers {
     /// The committee's state, or why it could not be read.
     pub view: Result<QuorumView, String>,
     /// The repair history, or why it could not be read.
@@ -70,39 +70,44 @@ pub struct Asked {
 }
 
 /// Runs all checks, one section per group.
-pub async fn examine(paths: &Paths, asked: &Asked) -> Vec<Section> {
-    // `Asked` lacks the warden's list, so derive the subjects' problems as the warden does.
+pub async fn examine(paths: &Paths, asked: &WardenAnswers) -> Vec<ReportSection> {
+    // `WardenAnswers` lacks the warden's list of problems, so derive the subjects' problems as the warden does.
     let site = Site::default();
     let mut problems = Vec::new();
     if let Ok(view) = &asked.view {
         problems.extend(view.subjects.iter().filter_map(|subject| committee::of_subject(view, subject, &site)));
     }
-    examine_with(paths, asked, &problems).await
+    examine_with_problems(paths, asked, &problems).await
 }
 
 /// Like [`examine`], but reports the `problems` that the warden has listed.
-pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) -> Vec<Section> {
+pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problems: &[Problem]) -> Vec<ReportSection> {
     let node = Node::this();
     let on_node = Manager::of(paths) == Manager::Systemd;
     let loaded = config::load(paths);
     let mut accounts = Accounts::of(&node);
     let settings = loaded.as_ref().ok();
-    let mut cast = Cast::default();
-    if let (true, Ok(accounts)) = (on_node, &mut accounts) {
-        cast = Cast::resolve(settings, accounts);
+    let mut cast = DaemonUsers::default();
+    if on_node && let Ok(accounts) = &mut accounts {
+        cast = DaemonUsers::resolve(settings, accounts);
     }
     let known = (&cast, accounts.as_ref().unwrap_or(&NO_ACCOUNTS));
 
-    let units = ask_systemd(&node, settings, on_node).await;
-    let without_wrapper =
-        settings.zip(units.as_ref().ok()).map(|(settings, units)| units::without_wrapper(settings, units));
+    let units = query_unit_properties(&node, settings, on_node).await;
+    let without_wrapper = match (settings, &units) {
+        (Some(settings), Ok(units)) => units::without_wrapper(settings, units),
+        _ => Vec::new(),
+    };
 
-    let mut configuration = loaded.as_ref().map_or_else(set_up::unreadable, |settings| set_up::check(&node, settings));
+    let mut configuration = match &loaded {
+        Ok(settings) => set_up::check(&node, settings),
+        Err(error) => set_up::report_load_error(error),
+    };
     set_up::check_unfinished_change(paths, &mut configuration);
-    if let (true, Ok(accounts)) = (on_node, &accounts) {
+    if on_node && let Ok(accounts) = &accounts {
         set_up::check_owners(&node, paths, &cast, accounts, &mut configuration);
         if settings.is_some() {
-            set_up::check_copy_directory(paths, &mut configuration);
+            set_up::check_fallback_directory(paths, &mut configuration);
         }
     }
     let mut without_cli = Vec::new();
@@ -125,26 +130,29 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
             Ok(accounts) => sections.extend(check_installed_node(&node, settings, (&cast, accounts), &units).await),
             Err(error) => {
                 let why = format!("cannot list users and groups: {error}");
-                sections.extend(NEED_ACCOUNTS.map(|group| Section::skipped_whole(group, &why)));
+                sections.extend(GROUPS_NEEDING_ACCOUNTS.map(|group| ReportSection::skipped_whole(group, &why)));
                 sections.push(check_bus(&node, settings, None).await);
             }
         }
     } else {
-        let k3s = settings.is_some_and(|settings| !settings.k3s.is_empty()).then_some(Group::K3s);
-        let groups = NEED_ACCOUNTS.into_iter().chain(k3s).chain([Group::Bus]);
-        sections.extend(groups.map(|group| Section::skipped_whole(group, INSTALLED_NODES_ONLY)));
+        let mut groups = GROUPS_NEEDING_ACCOUNTS.to_vec();
+        if settings.is_some_and(|settings| !settings.k3s.is_empty()) {
+            groups.push(CheckGroup::K3s);
+        }
+        groups.push(CheckGroup::Bus);
+        sections.extend(groups.into_iter().map(|group| ReportSection::skipped_whole(group, INSTALLED_NODES_ONLY)));
     }
 
     sections.push(match settings {
         Some(settings) => {
             // Without a wrapper, a persona's unit has no socket or port to check.
-            let mut daemons = runtime::ask(settings).await;
-            daemons.retain(|daemon| !without_wrapper.iter().flatten().any(|unit| *unit == daemon.unit));
+            let mut daemons = runtime::probe_daemons(settings).await;
+            daemons.retain(|daemon| !without_wrapper.contains(&daemon.unit));
             let start = start::StartAdvice::new(settings, units.unwrap_or_default());
             let mut section = runtime::check(&node, paths, &daemons, &asked.view, known, &start);
 
             if on_node {
-                collector::check(&collector::of(settings), clock::now(), &mut section);
+                collector::check(&collector::report_files(settings), clock::now(), &mut section);
             }
             if let Ok(view) = &asked.view {
                 health::check(paths, view, problems, &without_cli, &mut section).await;
@@ -156,7 +164,7 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
         }
         None => {
             // The warden runs on the last valid configuration, so its problems can still be shown.
-            let mut section = Section::skipped_whole(Group::Runtime, NO_SETTINGS);
+            let mut section = ReportSection::skipped_whole(CheckGroup::Runtime, NO_SETTINGS);
             if let Ok(view) = &asked.view {
                 health::check(&with_fallback(paths.clone()), view, problems, &without_cli, &mut section).await;
             }
@@ -164,52 +172,58 @@ pub async fn examine_with(paths: &Paths, asked: &Asked, problems: &[Problem]) ->
         }
     });
 
-    sections.extend(settings.filter(|_| asked.view.is_ok()).and_then(runtime::status_page));
+    if asked.view.is_ok()
+        && let Some(settings) = settings
+    {
+        sections.extend(runtime::status_page_note(settings));
+    }
 
-    sections.push(host::clock(&node, &clocks().await));
-    sections.push(disk(paths, settings, problems));
+    sections.push(host::check_clocks(&node, &read_clocks().await));
+    sections.push(check_disks(paths, settings, problems));
     let is_up = !on_node && asked.view.is_ok();
-    sections.push(if is_up { host::kernel_for_up(&node) } else { host::kernel(&node) });
-    if on_node && bus::is_pid_1(&node) {
-        sections.push(watchdog::check(&node, watchdog::ask().await));
+    sections.push(if is_up { host::check_kernel_for_up(&node) } else { host::check_kernel(&node) });
+    if on_node && bus::is_systemd_running(&node) {
+        sections.push(watchdog::check(&node, watchdog::query_settings().await));
     }
 
     sections.push(match settings {
         Some(settings) => mode::check(settings, asked),
-        None => Section::skipped_whole(Group::Mode, NO_SETTINGS),
+        None => ReportSection::skipped_whole(CheckGroup::Mode, NO_SETTINGS),
     });
     sections
 }
 
-/// The properties of the configured units and of polkit.
-async fn ask_systemd(
+/// Asks systemd for the properties of the configured units and of polkit.
+async fn query_unit_properties(
     node: &Node,
     settings: Option<&Settings>,
     on_node: bool,
-) -> Result<BTreeMap<String, UnitFacts>, Unread> {
-    if !on_node || !bus::is_pid_1(node) {
+) -> Result<BTreeMap<String, UnitPropertyMap>, Unread> {
+    if !on_node || !bus::is_systemd_running(node) {
         return Err(Unread::Other("systemd is not PID 1".into()));
     }
-    let wanted = settings.map(units::wanted).unwrap_or_default();
-    units::ask(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
+    let wanted = settings.map(units::required_units).unwrap_or_default();
+    units::query_properties(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
 }
 
 /// The checks that apply only to an installed node: users, their rights, units, k3s and D-Bus.
 async fn check_installed_node(
     node: &Node,
     settings: Option<&Settings>,
-    (cast, accounts): (&Cast, &Accounts),
-    reported: &Result<BTreeMap<String, UnitFacts>, Unread>,
-) -> Vec<Section> {
-    let wanted = settings.map(units::wanted).unwrap_or_default();
-    let files = reported.as_ref().map(units::files).unwrap_or_default();
+    (cast, accounts): (&DaemonUsers, &Accounts),
+    reported: &Result<BTreeMap<String, UnitPropertyMap>, Unread>,
+) -> Vec<ReportSection> {
+    let wanted = settings.map(units::required_units).unwrap_or_default();
+    let files = reported.as_ref().map(units::unit_files).unwrap_or_default();
 
-    let mut rights = Section::new(Group::Rights);
-    let sudo = sudo_rights(cast, accounts).await;
+    let mut rights = ReportSection::new(CheckGroup::Rights);
+    let sudo = query_sudo_rights(cast, accounts).await;
     rights::check_users(node, cast, accounts, &sudo, &mut rights);
     let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/usr/bin/zeta-bft"));
     rights::check_files(node, settings, &program, &files, accounts, &mut rights);
-    if let Some(missing) = reported.as_ref().ok().and_then(|units| units::missing_executor(node, units)) {
+    if let Ok(reported) = reported
+        && let Some(missing) = units::missing_executor_program(node, reported)
+    {
         let fix = "install zeta-bft-root beside zeta-bft, or reinstall the package";
         rights.error(
             "command-missing",
@@ -218,42 +232,47 @@ async fn check_installed_node(
             fix,
         );
     }
+
     let mut sections = vec![
         match settings {
             Some(settings) => users::check(cast, accounts, !settings.isolation),
-            None => Section::skipped_whole(Group::Users, NO_SETTINGS),
+            None => ReportSection::skipped_whole(CheckGroup::Users, NO_SETTINGS),
         },
         rights.summed_up("no persona can become root through a group, sudo, a socket or a writable file"),
         match (settings, reported) {
-            (None, _) => Section::skipped_whole(Group::Units, NO_SETTINGS),
-            (_, Err(error)) => Section::skipped_whole(Group::Units, &error.to_string()),
+            (None, _) => ReportSection::skipped_whole(CheckGroup::Units, NO_SETTINGS),
+            (_, Err(error)) => ReportSection::skipped_whole(CheckGroup::Units, &error.to_string()),
             (Some(settings), Ok(reported)) => {
                 let mut section = units::check(&wanted, reported, cast, accounts);
-                tcp::filters(settings, reported, &mut section);
-                cpu_share::check(cpu_share::ask().await, &mut section);
+                tcp::check_ip_filters(settings, reported, &mut section);
+                cpu_share::check(cpu_share::query_slice_weights().await, &mut section);
                 probes::check(settings, &mut section).await;
                 section
             }
         },
     ];
+
     if let Some(settings) = settings.filter(|settings| !settings.k3s.is_empty()) {
-        let said = reported.as_ref().ok();
+        let properties = reported.as_ref().ok();
         let subjects = settings.policy.subjects.values();
-        let agents: Vec<_> = subjects.filter_map(|it| k3s::agent(&it.kind, &it.unit, cast, accounts, said)).collect();
-        let facts = k3s::Facts { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
+        let agents: Vec<_> = subjects
+            .filter_map(|subject| k3s::agent_unit(&subject.kind, &subject.unit, cast, accounts, properties))
+            .collect();
+        let facts = k3s::K3sCheckInputs { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
         sections.push(k3s::check(&facts, &settings.k3s));
-        sections.extend(k3s::unwatched_pods(settings));
-        sections.extend(k3s::unreadable_events(settings).await);
+        sections.extend(k3s::note_unwatched_pods(settings));
+        sections.extend(k3s::note_unreadable_events(settings).await);
     }
+
     let polkit_unit = reported.as_ref().ok().and_then(|reported| reported.get(POLKIT_UNIT).cloned());
     sections.push(check_bus(node, settings, polkit_unit).await);
     sections
 }
 
-async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<UnitFacts>) -> Section {
-    let answers = bus::Answers {
-        systemd: tools::ask(&["systemctl", "--version"]).await,
-        polkit: tools::ask(&["pkaction", "--version"]).await,
+async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<UnitPropertyMap>) -> ReportSection {
+    let answers = bus::BusProbeResults {
+        systemd: tools::read_output(&["systemctl", "--version"]).await,
+        polkit: tools::read_output(&["pkaction", "--version"]).await,
         polkit_unit,
         connected: runtime::connect(Path::new(bus::SOCKET)).await,
     };
@@ -262,14 +281,14 @@ async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option
 }
 
 /// Each user's rights according to `sudo -l`. Users whose rights could not be listed are absent.
-pub async fn sudo_rights(cast: &Cast, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
+pub async fn query_sudo_rights(cast: &DaemonUsers, accounts: &Accounts) -> BTreeMap<String, sudoers::SudoRights> {
     let mut reported = BTreeMap::new();
     // Skip the query unless running as root, because sudo would ask any other user for a password.
     if !rustix::process::geteuid().is_root() {
         return reported;
     }
     for (_, account) in cast.accounts(accounts) {
-        let answer = tools::ask(&["sudo", "-n", "-l", "-U", &account.name]).await;
+        let answer = tools::read_output(&["sudo", "-n", "-l", "-U", &account.name]).await;
         if let Some(rights) = answer.ok().and_then(|answer| sudoers::of_sudo(&answer)) {
             reported.insert(account.name.clone(), rights);
         }
@@ -277,24 +296,26 @@ pub async fn sudo_rights(cast: &Cast, accounts: &Accounts) -> BTreeMap<String, s
     reported
 }
 
-async fn clocks() -> host::Clocks {
+async fn read_clocks() -> host::HostClocks {
     let since_1970 = |path: PathBuf| std::fs::metadata(path).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
-    let answer = tools::ask(&["timedatectl", "show", "--property=NTPSynchronized"]).await.unwrap_or_default();
+    let answer = tools::read_output(&["timedatectl", "show", "--property=NTPSynchronized"]).await.unwrap_or_default();
     let monotonic = Duration::from_nanos(clock::monotonic().as_nanos());
-    host::Clocks {
+    host::HostClocks {
         monotonic,
         boottime: Duration::from_nanos(clock::now().as_nanos()),
         unix: clock::unix(),
         program_made: std::env::current_exe().ok().and_then(since_1970),
-        synchronised: tools::value(&answer, "NTPSynchronized").map(|reported| reported == "yes"),
+        synchronised: tools::find_value(&answer, "NTPSynchronized").map(|reported| reported == "yes"),
     }
 }
 
-fn disk(paths: &Paths, settings: Option<&Settings>, problems: &[Problem]) -> Section {
-    let space = |path: &Path| (path.display().to_string(), host::Space::of(path));
+/// Checks the free space for zeta-bft's own files. Also reports the warden's disk problems, and the disks that no
+/// daemon can measure.
+fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem]) -> ReportSection {
+    let space = |path: &Path| (path.display().to_string(), host::FreeSpace::of(path));
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
     let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(Unread::from);
-    let mut section = host::disk(&spaces, &journal);
+    let mut section = host::check_disk_space(&spaces, &journal);
     health::check_disks(problems, &mut section);
 
     let personas = settings.into_iter().flat_map(|settings| settings.personas.keys());

@@ -3,8 +3,8 @@
 //! A daemon whose port is taken keeps running without metrics, and the other process may well answer `200 OK`. So the
 //! response must contain a series that only this daemon exports.
 
-use super::accounts::Role;
-use super::finding::Section;
+use super::accounts::DaemonRole;
+use super::finding::ReportSection;
 use hyper::Request;
 use hyper::header::{CONNECTION, HOST};
 use std::net::SocketAddr;
@@ -46,12 +46,12 @@ impl std::fmt::Display for ScrapeError {
 
 /// Checks that a running daemon serves its metrics at `address`. `is_bound` says that the daemon is known to have bound
 /// that port. Otherwise a bad response is blamed on another process holding the port.
-pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> Result<(), ScrapeError> {
-    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timed_out(TIMEOUT))?;
+pub(super) async fn scrape(role: &DaemonRole, address: SocketAddr, is_bound: bool) -> Result<(), ScrapeError> {
+    let stream = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await.map_err(|_| timeout_text(TIMEOUT))?;
     let stream = stream.map_err(|error| error.to_string())?;
 
-    match MetricsPage::get(stream, address, TIMEOUT).await {
-        Ok(page) if is_from(role, &page, is_bound) => Ok(()),
+    match MetricsPage::fetch(stream, address, TIMEOUT).await {
+        Ok(page) if is_served_by(role, &page, is_bound) => Ok(()),
         Err(why) if is_bound => Err(why.into()),
         _ => Err(ScrapeError::PortTaken),
     }
@@ -62,7 +62,7 @@ pub(super) async fn scrape(role: &Role, address: SocketAddr, is_bound: bool) -> 
 pub(super) struct MetricsPage(String);
 
 impl MetricsPage {
-    pub(super) async fn get(stream: TcpStream, address: SocketAddr, limit: Duration) -> Result<Self, String> {
+    pub(super) async fn fetch(stream: TcpStream, address: SocketAddr, limit: Duration) -> Result<Self, String> {
         let deadline = clock::deadline(limit);
         let request = Request::get("/metrics").header(HOST, address.to_string()).header(CONNECTION, "close");
         let request = request.body(String::new()).expect("a socket address is a valid header value");
@@ -72,56 +72,63 @@ impl MetricsPage {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.is_parse() || error.is_incomplete_message() => return Ok(Self::default()),
             Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(timed_out(limit)),
+            Err(_) => return Err(timeout_text(limit)),
         };
 
         let (body, is_whole) = read_body(response.into_body(), MAX_RESPONSE, deadline).await;
         if !is_whole && clock::is_past(deadline) {
-            return Err(timed_out(limit));
+            return Err(timeout_text(limit));
         }
         Ok(Self(String::from_utf8_lossy(&body).into_owned()))
     }
 
-    /// Whether a series starts with `prefix`.
-    pub(super) fn has(&self, prefix: &str) -> bool {
+    /// Whether the page has a series whose name and labels start with `prefix`.
+    pub(super) fn has_series(&self, prefix: &str) -> bool {
         self.0.lines().any(|line| line.starts_with(prefix))
     }
 }
 
-fn timed_out(limit: Duration) -> String {
+fn timeout_text(limit: Duration) -> String {
     format!("no response within {} s", limit.as_secs())
 }
 
-fn is_from(role: &Role, page: &MetricsPage, is_bound: bool) -> bool {
+/// Whether `page` has a series that only the daemon of this `role` exports.
+fn is_served_by(role: &DaemonRole, page: &MetricsPage, is_bound: bool) -> bool {
     match role {
-        Role::Wrapper(persona) => page.has(&format!("zeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
+        DaemonRole::Wrapper(persona) => page.has_series(&format!("zeta_bft_wrapper_info{{persona=\"{persona}\"}}")),
         // An agent's metrics do not name its persona, so also require that this agent has bound the port.
-        Role::Agent(_) => is_bound && page.has("zeta_bft_self_health_score"),
-        Role::Warden | Role::Page => page.has("zeta_bft_quorum_threshold"),
+        DaemonRole::Agent(_) => is_bound && page.has_series("zeta_bft_self_health_score"),
+        DaemonRole::Warden | DaemonRole::Page => page.has_series("zeta_bft_quorum_threshold"),
     }
 }
 
 /// Checks that a stopped daemon's metrics port is free, or in the warden's case held by systemd. Reads `/proc` instead
 /// of connecting, because a connection would socket-activate the warden.
-pub(super) fn is_free(role: &Role, address: SocketAddr, paths: &Paths) -> Result<(), ScrapeError> {
-    let systemd_holds_it = *role == Role::Warden && Manager::of(paths) == Manager::Systemd;
+pub(super) fn check_port_free(role: &DaemonRole, address: SocketAddr, paths: &Paths) -> Result<(), ScrapeError> {
+    let systemd_holds_it = *role == DaemonRole::Warden && Manager::of(paths) == Manager::Systemd;
     let uids = holders(Path::new("/proc/self/net"), address).unwrap_or_default();
-    if uids.iter().any(|uid| !systemd_holds_it || *uid != 0) { Err(ScrapeError::PortTaken) } else { Ok(()) }
+    let is_taken = uids.iter().any(|uid| !systemd_holds_it || *uid != 0);
+    if is_taken { Err(ScrapeError::PortTaken) } else { Ok(()) }
 }
 
 /// Adds a finding if the check of a daemon's metrics port failed.
-pub(super) fn report(role: &Role, unit: &str, scraped: &(SocketAddr, Result<(), ScrapeError>), section: &mut Section) {
+pub(super) fn report_scrape_failure(
+    role: &DaemonRole,
+    unit: &str,
+    scraped: &(SocketAddr, Result<(), ScrapeError>),
+    section: &mut ReportSection,
+) {
     let (address, Err(why)) = scraped else { return };
     let who = role.to_string();
     if *why == ScrapeError::PortTaken {
         let setting = match role {
-            Role::Agent(persona) => {
+            DaemonRole::Agent(persona) => {
                 platform().setting(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
             }
-            Role::Wrapper(persona) => {
+            DaemonRole::Wrapper(persona) => {
                 platform().setting(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
             }
-            Role::Warden | Role::Page => {
+            DaemonRole::Warden | DaemonRole::Page => {
                 platform().setting("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden")
             }
         };
@@ -147,7 +154,7 @@ mod tests {
     use tokio::net::TcpListener;
     use zeta_bft_core::protocol::types::PersonaId;
 
-    async fn scraped(role: &Role, body: &str, is_bound: bool) -> Result<(), ScrapeError> {
+    async fn scraped(role: &DaemonRole, body: &str, is_bound: bool) -> Result<(), ScrapeError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -160,10 +167,10 @@ mod tests {
     #[tokio::test]
     async fn an_http_200_from_another_exporter_or_daemon_is_a_port_clash() {
         let otto = PersonaId::new("otto").unwrap();
-        let wrapper = Role::Wrapper(otto.clone());
-        let agent = Role::Agent(otto);
+        let wrapper = DaemonRole::Wrapper(otto.clone());
+        let agent = DaemonRole::Agent(otto);
         let taken = Err(ScrapeError::PortTaken);
-        for role in [&wrapper, &agent, &Role::Warden] {
+        for role in [&wrapper, &agent, &DaemonRole::Warden] {
             assert_eq!(scraped(role, "node_load1 0.5", true).await, taken);
         }
         assert_eq!(scraped(&wrapper, "zeta_bft_wrapper_info{persona=\"otto\"} 1", true).await, Ok(()));
@@ -175,7 +182,7 @@ mod tests {
     #[tokio::test]
     async fn a_metrics_port_that_never_answers_is_a_port_clash_unless_the_daemon_bound_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let scraped = |is_bound| scrape(&Role::Warden, listener.local_addr().unwrap(), is_bound);
+        let scraped = |is_bound| scrape(&DaemonRole::Warden, listener.local_addr().unwrap(), is_bound);
         let (foreign, own) = tokio::join!(scraped(false), scraped(true));
         assert_eq!(foreign, Err(ScrapeError::PortTaken));
         assert_eq!(own, Err(ScrapeError::Failed("no response within 2 s".into())));

@@ -1,7 +1,7 @@
 //! Reports the mode and, in observe mode, the repairs that would have been made.
 
-use super::Asked;
-use super::finding::{Group, NO_HEARTBEAT, Section};
+use super::WardenAnswers;
+use super::finding::{CheckGroup, NO_HEARTBEAT_ID, ReportSection};
 use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Mode;
@@ -11,17 +11,19 @@ use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
-const APPLY: &str = "run `zeta-bft apply`";
+const APPLY_FIX: &str = "run `zeta-bft apply`";
 
-pub fn check(settings: &Settings, asked: &Asked) -> Section {
-    let mut section = Section::new(Group::Mode);
+/// Reports the mode. Warns if the warden runs in another mode, if drill mode is on, or if pages or the heartbeat are
+/// not set up.
+pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Mode);
     let written = settings.policy.mode;
     if let Ok(running) = &asked.view
         && running.verified
         && running.mode != written
     {
         let text = format!("the warden is running in {} mode, but node.toml says {}", running.mode, written.as_str());
-        section.warning("mode-not-in-force", "mode", text, APPLY);
+        section.warning("mode-not-in-force", "mode", text, APPLY_FIX);
     }
 
     if settings.policy.drill {
@@ -51,7 +53,7 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
         let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
         let setting = platform().setting("`heartbeat` under [page] in node.toml", "page.heartbeat");
         let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page("paging.md"));
-        section.warning(NO_HEARTBEAT, "page", text, fix);
+        section.warning(NO_HEARTBEAT_ID, "page", text, fix);
     }
 
     match settings.policy.mode {
@@ -61,7 +63,8 @@ pub fn check(settings: &Settings, asked: &Asked) -> Section {
     section
 }
 
-fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut Section) {
+/// Notes that repairs are disabled, and lists those that would have been made, by subject, fault and action.
+fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut ReportSection) {
     let switch = format!("to enable repairs, {}", platform().set_mode("zeta-bft", "act"));
     let entries = match history {
         Ok(entries) => entries.iter().filter_map(zeta_bft_status::runbooks::record::as_repair).collect::<Vec<_>>(),
@@ -98,7 +101,7 @@ fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Level, Report};
+    use crate::finding::{DoctorReport, FindingLevel};
     use std::time::Duration;
     use zeta_bft_config::settings::CommandSettings;
     use zeta_bft_config::{self as config, default_up_toml};
@@ -110,8 +113,8 @@ mod tests {
         config::parse(&text, "node.toml", &Paths::below("/d".as_ref())).unwrap()
     }
 
-    fn asked(history: Result<Vec<HistoryEntry>, String>) -> Asked {
-        Asked { view: Err("silent".into()), history }
+    fn asked(history: Result<Vec<HistoryEntry>, String>) -> WardenAnswers {
+        WardenAnswers { view: Err("silent".into()), history }
     }
 
     fn entry(subject: &str, kind: &str, at: &str) -> HistoryEntry {
@@ -134,7 +137,7 @@ mod tests {
             entry("vera", "OUTCOME", "2026-01-01T00:00:00Z"),
         ];
         let section = check(&settings("observe"), &asked(Ok(history)));
-        let report = Report::of(&[section]);
+        let report = DoctorReport::of(&[section]);
         let text = report.render();
         assert!(text.contains("observe: repairs are disabled; 3 would have been made"), "{text}");
         assert!(text.contains("next: to enable repairs, run `zeta-bft mode act`"), "{text}");
@@ -157,8 +160,8 @@ mod tests {
             let section = check(&node, &asked(Ok(Vec::new())));
             section.findings.iter().find(|found| found.id == "no-page").map(|found| found.level)
         };
-        assert_eq!(found("observe", None), Some(Level::Warning));
-        assert_eq!(found("act", None), Some(Level::Warning));
+        assert_eq!(found("observe", None), Some(FindingLevel::Warning));
+        assert_eq!(found("act", None), Some(FindingLevel::Warning));
         let command = CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) };
         assert_eq!(found("act", Some(command)), None);
     }
@@ -167,7 +170,7 @@ mod tests {
     fn a_node_without_a_heartbeat_gets_a_warning_that_leaves_the_exit_code_at_0() {
         let mut node = Settings { paths: Paths::system(), ..settings("act") };
         node.page.command = Some(CommandSettings { argv: vec!["/bin/true".into()], limit: Duration::from_secs(1) });
-        let report = |node: &Settings| Report::of(&[check(node, &asked(Ok(Vec::new())))]);
+        let report = |node: &Settings| DoctorReport::of(&[check(node, &asked(Ok(Vec::new())))]);
         assert!(report(&node).render().starts_with("warning  mode: page: no heartbeat"));
         assert_eq!(report(&node).exit_code(), 0);
 
@@ -179,7 +182,7 @@ mod tests {
     fn a_configured_mode_that_the_warden_has_not_loaded_is_reported() {
         for (running, found) in [("observe", 1), ("act", 0)] {
             let view = QuorumView { mode: running.into(), verified: true, ..QuorumView::default() };
-            let section = check(&settings("act"), &Asked { view: Ok(view), history: Ok(Vec::new()) });
+            let section = check(&settings("act"), &WardenAnswers { view: Ok(view), history: Ok(Vec::new()) });
             assert_eq!(section.findings.iter().filter(|found| found.id == "mode-not-in-force").count(), found);
         }
     }
@@ -187,7 +190,7 @@ mod tests {
     #[test]
     fn listing_observe_modes_repairs_is_skipped_if_the_wardens_history_is_unavailable() {
         let section = check(&settings("observe"), &asked(Err("nothing serves it".into())));
-        assert_eq!(section.findings.last().unwrap().level, Level::Skipped);
+        assert_eq!(section.findings.last().unwrap().level, FindingLevel::Skipped);
     }
 
     #[test]

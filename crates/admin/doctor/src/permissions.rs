@@ -1,6 +1,6 @@
 //! Reports personas whose permissions may not suit their work, and personas that run models of the same vendor.
 
-use super::finding::{Group, Section};
+use super::finding::{CheckGroup, ReportSection};
 use crate::clis;
 use crate::programs::checkout::enclosing_checkout;
 use zeta_bft_config::Settings;
@@ -16,12 +16,12 @@ use zeta_bft_settings::platform::platform;
 /// personas share a model family. The `stopped` personas get no note. `None` if there is nothing to report.
 ///
 /// Read-only is the default and can be intended, so it is a warning only for a persona with a job of its own.
-pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Section> {
-    let mut section = Section::new(Group::Configuration);
+pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<ReportSection> {
+    let mut section = ReportSection::new(CheckGroup::Configuration);
     for (name, persona) in settings.personas.iter().filter(|(name, _)| !stopped.contains(name)) {
         let Some(harness) = persona.cli() else { continue };
         if !harness.is_read_only(&persona.command) {
-            check_writer(settings, name, persona, &mut section);
+            check_writing_persona(settings, name, persona, &mut section);
             continue;
         }
 
@@ -63,16 +63,22 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Sectio
     for (family, text) in clis::shared_families(settings) {
         section.warning("model-family-shared", &family, text, clis::SHARED_FAMILY_FIX);
     }
-    (!section.findings.is_empty()).then_some(section)
+    if section.findings.is_empty() { None } else { Some(section) }
 }
 
-fn check_writer(settings: &Settings, name: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+/// For a persona that may write, notes if nothing checks its progress, and if a tick could remove its deny rules.
+fn check_writing_persona(
+    settings: &Settings,
+    name: &PersonaId,
+    persona: &PersonaSettings,
+    section: &mut ReportSection,
+) {
     if persona.work.progress.is_none() {
         let text = "it may write, but nothing checks that its work gets done".to_owned();
         section.note("persona-no-progress", name.as_str(), text, Some(progress_advice(name, persona)));
     }
 
-    // Only the wrapper sees the files that are mounted into its unit.
+    // Rely on the wrapper's notes, because only the wrapper sees the files that are mounted into its unit.
     if Notes::read(&settings.paths, name).is_some_and(|notes| notes.has_only_own_rules) {
         let text = "it may write, and has deny rules only in its own files, which a tick can remove".to_owned();
         let fix = format!(
@@ -100,7 +106,8 @@ fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
     format!("to be paged after 6 ticks without a commit, add this to {table}, then {}: {line}", platform().apply())
 }
 
-/// Whether a preset has the operator's own prompt. `permissions` does not apply to a `command`.
+/// Whether the persona runs a CLI preset with a prompt that the operator wrote. False for a persona with its own
+/// `command`, because `permissions` does not apply to that.
 fn has_own_job(persona: &PersonaSettings, cli: Harness) -> bool {
     let built_in = [REPORT_PROMPT, preset::default_prompt_for(cli, &Invocation::default())];
     let is_built_in = |last: &String| built_in.iter().any(|prompt| last.ends_with(prompt));

@@ -1,7 +1,7 @@
 //! Checks that an agent's TCP port is held by that agent and not by another process.
 
-use super::accounts::{Accounts, Cast, Role};
-use super::finding::Section;
+use super::accounts::{Accounts, DaemonRole, DaemonUsers};
+use super::finding::ReportSection;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,8 +9,9 @@ use tokio::net::unix::UCred;
 use zeta_bft_host::ownership::Unread;
 use zeta_bft_k3s::holders;
 
+/// An agent's TCP port, and the users that listen on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Port {
+pub struct AgentPort {
     /// The configured listen address.
     pub address: SocketAddr,
     /// The uids that own a socket listening on `address`, in the agent's network namespace.
@@ -19,11 +20,14 @@ pub struct Port {
     pub served_by: Option<u32>,
 }
 
-impl Port {
+impl AgentPort {
     /// Finds the users that listen on `address` in the agent's network namespace. `agent` identifies the process behind
     /// the agent's Unix socket. If it is `None`, our own namespace is searched.
     pub fn of(address: SocketAddr, agent: Option<UCred>) -> Self {
-        let pid = agent.and_then(|agent| agent.pid()).map_or_else(|| "self".to_owned(), |pid| pid.to_string());
+        let pid = match agent.and_then(|agent| agent.pid()) {
+            Some(pid) => pid.to_string(),
+            None => "self".to_owned(),
+        };
         let holders = holders(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| match error.kind() {
             io::ErrorKind::FileTooLarge => Unread::Other("too many listening sockets to search".into()),
             _ => error.into(),
@@ -32,13 +36,13 @@ impl Port {
     }
 
     /// Checks that the agent, and no other user, listens on the port.
-    pub fn check(&self, agent: &Role, (cast, accounts): (&Cast, &Accounts), section: &mut Section) {
+    pub fn check(&self, agent: &DaemonRole, (cast, accounts): (&DaemonUsers, &Accounts), section: &mut ReportSection) {
         let address = self.address;
         let who = agent.to_string();
         let without = "other agents cannot reach this agent over TCP";
-        let own = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
+        let agent_uid = cast.account(agent, accounts).map(|account| account.uid).or(self.served_by);
 
-        match (&self.holders, own) {
+        match (&self.holders, agent_uid) {
             (Err(why), _) => {
                 section.skipped("tcp-port-unread", &who, format!("cannot identify the listener on {address}: {why}"))
             }
@@ -56,8 +60,8 @@ impl Port {
                     format!("listener on {address} not checked: the agent is not running"),
                 );
             }
-            (Ok(holders), Some(own)) => {
-                if let Some(other) = holders.iter().find(|uid| **uid != own) {
+            (Ok(holders), Some(agent_uid)) => {
+                if let Some(other) = holders.iter().find(|uid| **uid != agent_uid) {
                     let text = format!("a process of {} is using {address}: {without}", accounts.name_of(*other));
                     let fix = format!(
                         "find the process with `ss -ltnp 'sport = :{}'` and stop it; the agent retries automatically",
@@ -73,33 +77,37 @@ impl Port {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Group, Level};
-    use crate::runtime::peer;
+    use crate::finding::{CheckGroup, FindingLevel};
+    use crate::runtime::peer_credentials;
     use zeta_bft_core::protocol::types::PersonaId;
 
     #[test]
     fn a_tcp_port_with_no_listener_or_another_users_listener_is_an_error() {
-        let otto = Role::Agent(PersonaId::new("otto").unwrap());
-        let cast = Cast { names: [(otto.clone(), "zeta-bft-otto".to_owned())].into() };
+        let otto = DaemonRole::Agent(PersonaId::new("otto").unwrap());
+        let cast = DaemonUsers { names: [(otto.clone(), "zeta-bft-otto".to_owned())].into() };
         let accounts = Accounts::parse("root:x:0:0\nzeta-bft-otto:x:901:901\n", "");
         let with = |holders: Result<Vec<u32>, Unread>, served_by| {
-            let mut section = Section::new(Group::Runtime);
-            let port = Port { address: SocketAddr::from(([10, 0, 0, 1], 9484)), holders, served_by };
+            let mut section = ReportSection::new(CheckGroup::Runtime);
+            let port = AgentPort { address: SocketAddr::from(([10, 0, 0, 1], 9484)), holders, served_by };
             port.check(&otto, (&cast, &accounts), &mut section);
             section.findings.into_iter().map(|finding| (finding.id, finding.level)).collect::<Vec<_>>()
         };
         assert_eq!(with(Ok(vec![901]), Some(901)), []);
-        assert_eq!(with(Ok(vec![]), Some(901)), [("tcp-not-listening", Level::Error)]);
-        assert_eq!(with(Ok(vec![1001]), Some(901)), [("tcp-port-taken", Level::Error)]);
-        assert_eq!(with(Ok(vec![901, 1001]), Some(901)), [("tcp-port-taken", Level::Error)]);
+        assert_eq!(with(Ok(vec![]), Some(901)), [("tcp-not-listening", FindingLevel::Error)]);
+        assert_eq!(with(Ok(vec![1001]), Some(901)), [("tcp-port-taken", FindingLevel::Error)]);
+        assert_eq!(with(Ok(vec![901, 1001]), Some(901)), [("tcp-port-taken", FindingLevel::Error)]);
         assert_eq!(
             with(Ok(vec![1001]), Some(1001)),
-            [("tcp-port-taken", Level::Error)],
+            [("tcp-port-taken", FindingLevel::Error)],
             "even if that user also serves the Unix socket"
         );
         assert_eq!(with(Ok(vec![]), None), [], "the socket check reports this");
-        assert_eq!(with(Ok(vec![1001]), None), [("tcp-port-taken", Level::Error)], "also while the agent is stopped");
-        assert_eq!(with(Err(Unread::Denied), Some(901)), [("tcp-port-unread", Level::Skipped)]);
+        assert_eq!(
+            with(Ok(vec![1001]), None),
+            [("tcp-port-taken", FindingLevel::Error)],
+            "also while the agent is stopped"
+        );
+        assert_eq!(with(Err(Unread::Denied), Some(901)), [("tcp-port-unread", FindingLevel::Skipped)]);
     }
 
     #[tokio::test]
@@ -110,9 +118,9 @@ mod tests {
         let _agent = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = tcp.local_addr().unwrap();
-        let info = async || Port::of(address, Some(peer(&path).await.unwrap()));
-        assert_eq!(info().await, Port { address, holders: Ok(vec![me]), served_by: Some(me) });
+        let info = async || AgentPort::of(address, Some(peer_credentials(&path).await.unwrap()));
+        assert_eq!(info().await, AgentPort { address, holders: Ok(vec![me]), served_by: Some(me) });
         drop(tcp);
-        assert_eq!(info().await, Port { address, holders: Ok(vec![]), served_by: Some(me) });
+        assert_eq!(info().await, AgentPort { address, holders: Ok(vec![]), served_by: Some(me) });
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that a probe's port belongs to the unit that the probe is meant to check.
 
-use super::finding::Section;
+use super::finding::ReportSection;
 use super::tools;
 use std::path::Path;
 use zeta_bft_config::Settings;
@@ -10,7 +10,7 @@ use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// Warns of each `http` or `tcp` probe that another unit answers. The holder of a port is visible only to root.
-pub(super) async fn check(settings: &Settings, section: &mut Section) {
+pub(super) async fn check(settings: &Settings, section: &mut ReportSection) {
     let probed = settings.probes.iter().filter_map(|(subject, probe)| Some((subject, address_of(&probe.target)?)));
     let probed: Vec<_> = probed.collect();
     if probed.is_empty() {
@@ -23,10 +23,10 @@ pub(super) async fn check(settings: &Settings, section: &mut Section) {
     };
     for (subject, address) in probed {
         let unit = &settings.policy.subjects[subject].unit;
-        let Ok(shown) = tools::show(&[unit], "Id,ConsistsOf").await else { continue };
-        let own: Vec<_> =
+        let Ok(shown) = tools::systemctl_show(&[unit], "Id,ConsistsOf").await else { continue };
+        let own_units: Vec<_> =
             ["Id", "ConsistsOf"].iter().filter_map(|name| shown.get(name)).flat_map(str::split_whitespace).collect();
-        let Some(other) = other_holder(&listeners, address, &own).map(untrusted::line) else { continue };
+        let Some(other) = other_holder(&listeners, address, &own_units).map(untrusted::line) else { continue };
 
         let text = format!(
             "the probe's address {address} belongs to {other}, so {unit} is restarted whenever {other} is down"

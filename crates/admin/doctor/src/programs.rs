@@ -5,10 +5,10 @@
 
 pub(crate) mod checkout;
 
-use super::accounts::{Account, Accounts, Cast, Role};
-use super::finding::{Finding, Level, Section};
+use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers};
+use super::finding::{Finding, FindingLevel, ReportSection};
 use super::runtime;
-use super::units::{UnitFacts, property};
+use super::units::{UnitPropertyMap, property};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_config::Settings;
@@ -26,7 +26,7 @@ use zeta_bft_untrusted as untrusted;
 const SYSTEMD_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The environment in which a persona's ticks run.
-struct Context<'a> {
+struct TickEnvironment<'a> {
     node: &'a Node,
     search_path: String,
     dir: PathBuf,
@@ -36,7 +36,7 @@ struct Context<'a> {
 
 /// Why a program cannot be started.
 #[derive(Debug, PartialEq)]
-enum Problem {
+enum ExecProblem {
     Missing,
     NotExecutable(PathBuf),
     /// The permission bits deny access, although an ACL may still allow it.
@@ -49,15 +49,15 @@ enum Problem {
 pub(super) async fn check(
     node: &Node,
     settings: &Settings,
-    units: &BTreeMap<String, UnitFacts>,
-    (cast, accounts): (&Cast, &Accounts),
-    section: &mut Section,
+    units: &BTreeMap<String, UnitPropertyMap>,
+    (cast, accounts): (&DaemonUsers, &Accounts),
+    section: &mut ReportSection,
 ) -> Vec<PersonaId> {
     checkout::check(node, settings, section).await;
     for (id, persona) in &settings.personas {
         let subject = settings.policy.subject(&SubjectName::wrapper(id));
         let unit = subject.and_then(|subject| units.get(&subject.unit));
-        let environment = match (of_process(node, &settings.paths.wrapper_socket(id)).await, unit) {
+        let environment = match (read_process_environment(node, &settings.paths.wrapper_socket(id)).await, unit) {
             (Some(running), _) => Ok(running),
             // Skip a persona whose unit is disabled or not loaded. It needs no CLI, and the `units` check already
             // reports it.
@@ -66,7 +66,7 @@ pub(super) async fn check(
             {
                 continue;
             }
-            (None, Some(unit)) => of_unit(node, unit),
+            (None, Some(unit)) => read_unit_environment(node, unit),
             (None, None) if Manager::of(&settings.paths) == Manager::Up => {
                 Ok((std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default()))
             }
@@ -76,12 +76,12 @@ pub(super) async fn check(
         match environment {
             Ok((search_path, dir)) => {
                 let groups = unit.map_or("", |unit| property(unit, "SupplementaryGroups"));
-                let account = cast.account(&Role::Wrapper(id.clone()), accounts);
+                let account = cast.account(&DaemonRole::Wrapper(id.clone()), accounts);
                 let user = account.map(|user| (user, accounts.joined(&user.name, groups.split_whitespace())));
                 let dir = persona.working_dir.clone().unwrap_or(dir);
 
-                let context = Context { node, search_path, dir, user };
-                context.check(id, persona, section);
+                let context = TickEnvironment { node, search_path, dir, user };
+                context.check_startable(id, persona, section);
                 if subject.is_some_and(|subject| subject.ladder.iter().any(|step| step.action.is_rollback())) {
                     context.check_rollback(id, persona, section);
                 }
@@ -90,7 +90,9 @@ pub(super) async fn check(
         }
     }
 
-    let lacks_cli = |id: &&PersonaId| section.findings.iter().any(|it| is_missing_cli(it) && it.subject == id.as_str());
+    let lacks_cli = |id: &&PersonaId| {
+        section.findings.iter().any(|finding| is_missing_cli(finding) && finding.subject == id.as_str())
+    };
     let without_cli: Vec<_> = settings.personas.keys().filter(lacks_cli).cloned().collect();
     if Manager::of(&settings.paths) == Manager::Systemd {
         offer_to_stop(settings, &without_cli, section);
@@ -99,11 +101,11 @@ pub(super) async fn check(
 }
 
 fn is_missing_cli(finding: &Finding) -> bool {
-    finding.id == "cli-missing" && finding.level == Level::Error
+    finding.id == "cli-missing" && finding.level == FindingLevel::Error
 }
 
-/// Adds to the fix of the last missing CLI how to do without all of them.
-fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Section) {
+/// Extends the fix of the last `cli-missing` finding with the step that stops all `personas` that lack a CLI.
+fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut ReportSection) {
     let last = section.findings.iter_mut().rfind(|finding| is_missing_cli(finding));
     let Some(fix) = last.and_then(|finding| finding.fix.as_mut()) else { return };
 
@@ -113,15 +115,15 @@ fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Sect
 }
 
 /// `PATH` and working directory of the wrapper that listens on `socket`.
-async fn of_process(node: &Node, socket: &Path) -> Option<(String, PathBuf)> {
-    let process = Path::new("/proc").join(runtime::peer(socket).await.ok()?.pid()?.to_string());
+async fn read_process_environment(node: &Node, socket: &Path) -> Option<(String, PathBuf)> {
+    let process = Path::new("/proc").join(runtime::peer_credentials(socket).await.ok()?.pid()?.to_string());
     let environment = node.read(process.join("environ")).ok()?;
     let search_path = environment.split('\0').find_map(|entry| entry.strip_prefix("PATH="))?;
     Some((search_path.to_owned(), std::fs::read_link(process.join("cwd")).ok()?))
 }
 
 /// `PATH` and working directory that a unit would start with. `EnvironmentFile=` overrides `Environment=`.
-fn of_unit(node: &Node, unit: &UnitFacts) -> Result<(String, PathBuf), Unread> {
+fn read_unit_environment(node: &Node, unit: &UnitPropertyMap) -> Result<(String, PathBuf), Unread> {
     // Look for `PATH=` both unquoted and quoted, because systemctl quotes an assignment that contains a space.
     let variables = format!(" {}", property(unit, "Environment"));
     let value = |start: &str, end: char| variables.split_once(start)?.1.split(end).next();
@@ -138,10 +140,11 @@ fn of_unit(node: &Node, unit: &UnitFacts) -> Result<(String, PathBuf), Unread> {
     Ok((search_path, Path::new("/").join(property(unit, "WorkingDirectory").trim_start_matches(['!', '-']))))
 }
 
-impl Context<'_> {
-    fn check(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+impl TickEnvironment<'_> {
+    /// Checks that the persona's working directory exists, and that its program and the program's interpreter can run.
+    fn check_startable(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut ReportSection) {
         if let Some(dir) = &persona.working_dir
-            && self.node.look(dir).map_or_else(|error| error == Unread::Absent, |info| info.kind != Kind::Folder)
+            && self.is_missing_directory(dir)
         {
             let text = format!("working_dir {} is not a directory, so every tick fails", dir.display());
             section.error(
@@ -151,25 +154,36 @@ impl Context<'_> {
                 format!("create it, or correct {}", platform().persona(id)),
             );
         }
+
         let Some(program) = persona.command.first() else { return };
-        let file = match self.find(program) {
+        let file = match self.find_executable(program) {
             Ok(file) => file,
-            Err(problem) => return self.report(id, &format!("`{program}`"), program, problem, section),
+            Err(problem) => return self.report_exec_problem(id, &format!("`{program}`"), program, problem, section),
         };
-        if let Some(interpreter) = self.node.read(&file).ok().as_deref().and_then(script_interpreter)
-            && let Err(problem) = self.find(interpreter)
+
+        if let Ok(text) = self.node.read(&file)
+            && let Some(interpreter) = script_interpreter(&text)
+            && let Err(problem) = self.find_executable(interpreter)
         {
             let what = format!("`{}`, the interpreter of {},", untrusted::line(interpreter), file.display());
-            self.report(id, &what, interpreter, problem, section);
+            self.report_exec_problem(id, &what, interpreter, problem, section);
+        }
+    }
+
+    /// Whether `path` is absent or is not a directory. False if it cannot be inspected.
+    fn is_missing_directory(&self, path: &Path) -> bool {
+        match self.node.look(path) {
+            Ok(info) => info.kind != Kind::Folder,
+            Err(error) => error == Unread::Absent,
         }
     }
 
     /// Warns if the persona's user does not own the CLI and its directory. A rollback replaces the CLI as that user.
-    fn check_rollback(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut Section) {
+    fn check_rollback(&self, id: &PersonaId, persona: &PersonaSettings, section: &mut ReportSection) {
         let Some((user, accounts)) = &self.user else { return };
         let mut installed = persona.install_paths.clone();
         if installed.is_empty() {
-            installed.extend(persona.command.first().and_then(|program| self.find(program).ok()));
+            installed.extend(persona.command.first().and_then(|program| self.find_executable(program).ok()));
         }
 
         let files = installed.iter().filter_map(|path| self.node.look(path).ok());
@@ -192,22 +206,24 @@ impl Context<'_> {
     }
 
     /// Looks `program` up as execvp(3) does: the first candidate that can be executed wins.
-    fn find(&self, program: &str) -> Result<PathBuf, Problem> {
+    fn find_executable(&self, program: &str) -> Result<PathBuf, ExecProblem> {
         let dirs = if program.contains('/') { "" } else { &self.search_path };
-        let mut problem = Problem::Missing;
+        let mut problem = ExecProblem::Missing;
         for file in dirs.split(':').map(|dir| self.dir.join(dir).join(program)) {
             let steps = match self.node.steps(&file) {
                 Ok(steps) => steps,
                 Err(Unread::Absent) => continue,
                 Err(error) => {
-                    problem = Problem::Unknown(error);
+                    problem = ExecProblem::Unknown(error);
                     continue;
                 }
             };
-            if !steps.last().is_some_and(|end| end.kind == Kind::File && end.mode & 0o111 != 0) {
-                problem = Problem::NotExecutable(file);
+
+            let is_executable = steps.last().is_some_and(|end| end.kind == Kind::File && end.mode & 0o111 != 0);
+            if !is_executable {
+                problem = ExecProblem::NotExecutable(file);
             } else if self.user.as_ref().is_some_and(|(user, accounts)| !accounts.reaches(user, &steps, 1)) {
-                problem = Problem::Forbidden(file);
+                problem = ExecProblem::Forbidden(file);
             } else {
                 return Ok(file);
             }
@@ -215,30 +231,39 @@ impl Context<'_> {
         Err(problem)
     }
 
-    fn report(&self, id: &PersonaId, what: &str, program: &str, problem: Problem, section: &mut Section) {
+    /// Adds the finding for a `program` that cannot be started. `what` names the program in the message.
+    fn report_exec_problem(
+        &self,
+        id: &PersonaId,
+        what: &str,
+        program: &str,
+        problem: ExecProblem,
+        section: &mut ReportSection,
+    ) {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
         let install = platform().install_cli(id.as_str(), &user);
         let guide = manual::page("personas.md");
         let fix = format!("{install} (see {guide}), or correct `program` or `command` in {}", platform().persona(id));
 
         match problem {
-            Problem::Missing => {
-                let place = match program.contains('/') {
-                    true => String::new(),
-                    false => format!(" in the persona's PATH ({})", untrusted::line(&self.search_path)),
+            ExecProblem::Missing => {
+                let place = if program.contains('/') {
+                    String::new()
+                } else {
+                    format!(" in the persona's PATH ({})", untrusted::line(&self.search_path))
                 };
                 section.error("cli-missing", id.as_str(), format!("{what} was not found{place}"), fix);
             }
-            Problem::NotExecutable(file) => {
+            ExecProblem::NotExecutable(file) => {
                 let text = format!("{what} cannot be run: {} is not an executable file", file.display());
                 section.error("cli-not-executable", id.as_str(), text, fix);
             }
-            Problem::Forbidden(file) => {
+            ExecProblem::Forbidden(file) => {
                 let text = format!("{what} is not executable{user}, unless an ACL allows it");
                 let fix = format!("check the permissions with `namei -l {}`", file.display());
                 section.warning("cli-forbidden", id.as_str(), text, fix);
             }
-            Problem::Unknown(error) => {
+            ExecProblem::Unknown(error) => {
                 section.skipped("cli-missing", id.as_str(), format!("{what} not checked: {error}"))
             }
         }
@@ -249,7 +274,7 @@ impl Context<'_> {
 mod tests {
     use super::*;
     use crate::accounts::fixture::{PASSWD, cast};
-    use crate::finding::Group;
+    use crate::finding::CheckGroup;
     use crate::units;
     use zeta_bft_config as config;
     use zeta_bft_host::ownership::fixture::Tree;
@@ -266,9 +291,9 @@ mod tests {
     async fn found(tree: &Tree, unit: &str) -> Vec<&'static str> {
         let paths = Paths::below("/nonexistent".as_ref());
         let settings = config::parse(&config::default_up_toml(true), "node.toml", &paths).unwrap();
-        let units = units::parse(&format!("Id=zeta-otto.service\n{unit}"));
+        let units = units::parse_properties(&format!("Id=zeta-otto.service\n{unit}"));
         let accounts = Accounts::parse(PASSWD, "");
-        let mut section = Section::new(Group::Configuration);
+        let mut section = ReportSection::new(CheckGroup::Configuration);
         check(&tree.node(), &settings, &units, (&cast(), &accounts), &mut section).await;
         section.findings.iter().filter(|finding| finding.subject == "otto").map(|finding| finding.id).collect()
     }
@@ -290,9 +315,9 @@ mod tests {
         let parsed = config::parse(&config::default_up_toml(true), "node.toml", &Paths::below("/d".as_ref())).unwrap();
         let settings = Settings { paths: Paths::system(), ..parsed };
         let units = ["lior", "otto", "vera"].map(|name| format!("Id=zeta-{name}.service\n{UNIT}"));
-        let units = units::parse(&units.join("\n\n"));
+        let units = units::parse_properties(&units.join("\n\n"));
         let known = (&cast(), &Accounts::parse(PASSWD, ""));
-        let mut section = Section::new(Group::Configuration);
+        let mut section = ReportSection::new(CheckGroup::Configuration);
 
         let without_cli = check(&installed("").node(), &settings, &units, known, &mut section).await;
 

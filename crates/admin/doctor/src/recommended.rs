@@ -1,6 +1,6 @@
 //! Notes the recommended settings that are off. They are the operator's choice, so no note changes the exit code.
 
-use super::finding::{Group, Section};
+use super::finding::{CheckGroup, ReportSection};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
@@ -10,8 +10,8 @@ use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::Platform;
 
 /// One note for each recommended setting that is off, or `None` if all are on. The `stopped` personas get no note.
-pub(super) fn check(settings: &Settings, stopped: &[PersonaId], platform: Platform) -> Option<Section> {
-    let mut notes = Recommendations { settings, platform, section: Section::new(Group::Configuration) };
+pub(super) fn check(settings: &Settings, stopped: &[PersonaId], platform: Platform) -> Option<ReportSection> {
+    let mut notes = Recommendations { settings, platform, section: ReportSection::new(CheckGroup::Configuration) };
 
     notes.check_severities();
     notes.check_digest();
@@ -21,13 +21,13 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId], platform: Platfo
     notes.check_safe_runbooks();
     notes.check_pod_logs();
 
-    (!notes.section.findings.is_empty()).then_some(notes.section)
+    if notes.section.findings.is_empty() { None } else { Some(notes.section) }
 }
 
 struct Recommendations<'a> {
     settings: &'a Settings,
     platform: Platform,
-    section: Section,
+    section: ReportSection,
 }
 
 impl Recommendations<'_> {
@@ -38,11 +38,11 @@ impl Recommendations<'_> {
 
         let loss = "you get no page about a failed unit, a filling or read-only disk, an unclean boot, or k3s's DNS, \
                     tunnels, servers and rollbacks";
-        let change = self.add_node_setting("page_severities = true", "page.severities = true");
+        let change = self.node_setting_advice("page_severities = true", "page.severities = true");
         let next = format!(
             "{change}. Pages that can wait then have the severity `warning`, so your routes must match that too"
         );
-        self.note("severities-off", "page_severities", loss, next);
+        self.note_setting_off("severities-off", "page_severities", loss, next);
     }
 
     fn check_digest(&mut self) {
@@ -51,11 +51,16 @@ impl Recommendations<'_> {
             return;
         }
 
-        let mut next = self.add_node_setting(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
+        let mut next = self.node_setting_advice(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
         if page.digest_destinations().is_empty() {
             next += &format!(". It also needs a destination that takes it; see {}", manual::page("paging.md"));
         }
-        self.note("digest-off", "page_digest", "you get no daily digest of outages, repairs and cost", next);
+        self.note_setting_off(
+            "digest-off",
+            "page_digest",
+            "you get no daily digest of outages, repairs and cost",
+            next,
+        );
     }
 
     fn check_rollback(&mut self, name: &PersonaId) {
@@ -75,7 +80,7 @@ impl Recommendations<'_> {
         };
 
         let loss = "no `rollback` step undoes a bad CLI update or damaged settings";
-        self.note("rollback-off", name.as_str(), loss, self.then_apply(&change));
+        self.note_setting_off("rollback-off", name.as_str(), loss, self.with_apply_step(&change));
     }
 
     fn check_safe_runbooks(&mut self) {
@@ -86,12 +91,12 @@ impl Recommendations<'_> {
         }
 
         let next = if self.platform.is_nixos() {
-            self.then_apply("add `zeta.bft.k3s.safeRunbooks = true;`")
+            self.with_apply_step("add `zeta.bft.k3s.safeRunbooks = true;`")
         } else {
             "run `zeta-bft guard k3s --safe-runbooks`, which adds their tables".to_owned()
         };
         let loss = format!("the faults that these safe runbooks fix need a person: {}", missing.join(", "));
-        self.note("safe-runbooks-off", name.as_str(), &loss, next);
+        self.note_setting_off("safe-runbooks-off", name.as_str(), &loss, next);
     }
 
     fn check_pod_logs(&mut self) {
@@ -103,29 +108,36 @@ impl Recommendations<'_> {
             };
 
             let next =
-                format!("if all who read your pages may see a line of a pod's log, {}", self.then_apply(&change));
-            self.note("pod-logs-off", name.as_str(), "a page about a crashing pod does not quote its error", next);
+                format!("if all who read your pages may see a line of a pod's log, {}", self.with_apply_step(&change));
+            self.note_setting_off(
+                "pod-logs-off",
+                name.as_str(),
+                "a page about a crashing pod does not quote its error",
+                next,
+            );
         }
     }
 
-    /// The advice for a key at the top of node.toml. `option` is its definition below `zeta.bft`.
-    fn add_node_setting(&self, line: &str, option: &str) -> String {
+    /// The advice to set a top-level key. `line` is the setting in node.toml, and `option` is the same setting as a
+    /// NixOS option below `zeta.bft`.
+    fn node_setting_advice(&self, line: &str, option: &str) -> String {
         if self.platform.is_nixos() {
-            self.then_apply(&format!(
+            self.with_apply_step(&format!(
                 "add `zeta.bft.recommended = true;`, or set `zeta.bft.{option};` if you have turned it off"
             ))
         } else {
-            self.then_apply(&format!(
+            self.with_apply_step(&format!(
                 "set `{line}` at the top of node.toml, or of the file in conf.d that turns it off"
             ))
         }
     }
 
-    fn then_apply(&self, change: &str) -> String {
+    fn with_apply_step(&self, change: &str) -> String {
         format!("{change}, then {}", self.platform.apply())
     }
 
-    fn note(&mut self, id: &'static str, subject: &str, loss: &str, next: String) {
+    /// Notes that a recommended setting is off. `loss` says what the operator misses, and `next` how to turn it on.
+    fn note_setting_off(&mut self, id: &'static str, subject: &str, loss: &str, next: String) {
         self.section.note(id, subject, format!("recommended, but off: {loss}"), Some(next));
     }
 }

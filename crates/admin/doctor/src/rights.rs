@@ -7,8 +7,8 @@
 pub mod kubeconfig;
 mod nix;
 
-use super::accounts::{Account, Accounts, Cast, Role, may_read};
-use super::finding::{Finding, Level, Section};
+use super::accounts::{Account, Accounts, DaemonRole, DaemonUsers, may_read};
+use super::finding::{Finding, FindingLevel, ReportSection};
 use super::sudoers::SudoRights;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -66,7 +66,7 @@ const KUBECONFIG: &str = "/etc/rancher/k3s/k3s.yaml";
 const READS_KUBECONFIG: &str =
     "can read the cluster admin credentials, and so control the cluster and, through a privileged pod, this node";
 const READ_ONLY_KUBECONFIG: &str = "`mint-credential --personas` issues a read-only kubeconfig";
-const POLKIT_RULES: &[&str] = &[
+const POLKIT_RULE_DIRECTORIES: &[&str] = &[
     "/etc/polkit-1/rules.d",
     "/run/polkit-1/rules.d",
     "/usr/local/share/polkit-1/rules.d",
@@ -77,41 +77,41 @@ pub(super) const OUR_RULE: &str = "49-zeta-bft.rules";
 /// systemd's unit directories. A user who can write to one can add a unit that runs as root.
 const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
 
-/// Checks the privileges of each daemon's user. `said_by_sudo` has the rights that `sudo -l` listed, by user name.
+/// Checks the privileges of each daemon's user. `sudo_rights` has the rights that `sudo -l` listed, by user name.
 pub fn check_users(
     node: &Node,
-    cast: &Cast,
+    cast: &DaemonUsers,
     accounts: &Accounts,
-    said_by_sudo: &BTreeMap<String, SudoRights>,
-    section: &mut Section,
+    sudo_rights: &BTreeMap<String, SudoRights>,
+    section: &mut ReportSection,
 ) {
-    let mut seen = Vec::new();
-    let mut readers = Vec::new();
+    let mut checked_uids = Vec::new();
+    let mut kubeconfig_readers = Vec::new();
     for (role, account) in cast.accounts(accounts) {
         // Skip the user that sends pages, and users that were already checked. Skip root too, because the `users` check
         // reports it.
-        if *role == Role::Page || account.uid == 0 || seen.contains(&account.uid) {
+        if *role == DaemonRole::Page || account.uid == 0 || checked_uids.contains(&account.uid) {
             continue;
         }
-        seen.push(account.uid);
+        checked_uids.push(account.uid);
 
-        groups(account, role, accounts, section);
-        sudo(node, account, role, said_by_sudo.get(&account.name), section);
-        sockets(node, account, accounts, section);
-        polkit(node, account, accounts, section);
+        check_groups(account, role, accounts, section);
+        check_sudo(node, account, role, sudo_rights.get(&account.name), section);
+        check_root_sockets(node, account, accounts, section);
+        check_polkit_rules(node, account, accounts, section);
         nix::check(node, account, accounts, section);
-        if let (Role::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(node, account)) {
+        if let (DaemonRole::Wrapper(_), Some(path)) = (role, kubeconfig::default_path(node, account)) {
             kubeconfig::check(node, account, accounts, &path, section);
         }
 
         let reads = may_read(node, accounts, account, Path::new(KUBECONFIG));
-        if section.or_skipped("kubeconfig-readable", KUBECONFIG, reads) == Some(true) {
-            readers.push(account.name.as_str());
+        if section.ok_or_record_skip("kubeconfig-readable", KUBECONFIG, reads) == Some(true) {
+            kubeconfig_readers.push(account.name.as_str());
         }
     }
 
-    if !readers.is_empty() {
-        let text = format!("{} {READS_KUBECONFIG}", readers.join(", "));
+    if !kubeconfig_readers.is_empty() {
+        let text = format!("{} {READS_KUBECONFIG}", kubeconfig_readers.join(", "));
         let close = permissions::advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
         let fix =
             format!("{close}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
@@ -121,10 +121,12 @@ pub fn check_users(
 
 /// Whether a finding of [`check_users`] shows that the user can become root, rather than only that it might.
 pub fn gives_root(finding: &Finding) -> bool {
-    finding.level == Level::Error || (finding.id, finding.level) == ("kubeconfig-readable", Level::Warning)
+    finding.level == FindingLevel::Error
+        || (finding.id, finding.level) == ("kubeconfig-readable", FindingLevel::Warning)
 }
 
-fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Section) {
+/// Reports each group of `account` that gives root access, or more access than a daemon needs.
+fn check_groups(account: &Account, role: &DaemonRole, accounts: &Accounts, section: &mut ReportSection) {
     let find =
         |list: &[(&str, &'static str)], name: &str| list.iter().find(|(known, _)| *known == name).map(|(_, why)| *why);
     for group in accounts.groups_of(account) {
@@ -149,9 +151,16 @@ fn groups(account: &Account, role: &Role, accounts: &Accounts, section: &mut Sec
     }
 }
 
-fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, section: &mut Section) {
+/// Reports each command that `account` may run through sudo. `listed` is `None` if `sudo -l` gave no answer.
+fn check_sudo(
+    node: &Node,
+    account: &Account,
+    role: &DaemonRole,
+    listed: Option<&SudoRights>,
+    section: &mut ReportSection,
+) {
     let user = &account.name;
-    let Some(found) = said else {
+    let Some(found) = listed else {
         let why = match node.look(Path::new("/etc/sudoers")) {
             Ok(_) => format!("sudo rights not checked: run `sudo -l -U {user}` as root"),
             Err(Unread::Absent) => return,
@@ -188,7 +197,8 @@ fn sudo(node: &Node, account: &Account, role: &Role, said: Option<&SudoRights>, 
     }
 }
 
-fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
+/// Reports each container or virtual machine manager whose socket `account` can connect to.
+fn check_root_sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     for socket in ROOT_SOCKETS {
         match node.steps(Path::new(socket)) {
             Ok(steps) if accounts.reaches(account, &steps, 2) => section.error(
@@ -209,14 +219,16 @@ fn sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut Se
     }
 }
 
-fn polkit(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
+/// Warns of each polkit rule, other than zeta-bft's own, that names `account` or one of its supplementary groups.
+fn check_polkit_rules(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     let groups = accounts.groups_of(account).filter(|group| group.gid != account.gid).map(|group| group.name.as_str());
     let names: Vec<_> = std::iter::once(account.name.as_str()).chain(groups).collect();
-    for directory in POLKIT_RULES {
-        let files = section.if_present("polkit-rules", directory, node.names(directory)).unwrap_or_default();
+    for directory in POLKIT_RULE_DIRECTORIES {
+        let files =
+            section.present_or_record_skip("polkit-rules", directory, node.names(directory)).unwrap_or_default();
         for file in files.iter().filter(|file| file.ends_with(".rules") && *file != OUR_RULE) {
             let path = format!("{directory}/{file}");
-            let Some(rule) = section.if_present("polkit-rules", &path, node.read(&path)) else { continue };
+            let Some(rule) = section.present_or_record_skip("polkit-rules", &path, node.read(&path)) else { continue };
             let is_quoted =
                 |name: &&&str| ['"', '\''].iter().any(|quote| rule.contains(&format!("{quote}{name}{quote}")));
             let Some(name) = names.iter().find(is_quoted) else { continue };
@@ -236,16 +248,16 @@ pub fn check_files(
     program: &Path,
     unit_files: &[String],
     accounts: &Accounts,
-    section: &mut Section,
+    section: &mut ReportSection,
 ) {
-    let mut trust = |what: &str, path: &str, id: &'static str, must_exist: bool| {
+    let mut check_path = |what: &str, path: &str, id: &'static str, must_exist: bool| {
         let steps = node.steps(Path::new(path));
         if must_exist && matches!(steps, Err(Unread::Absent)) {
             let fix = format!("install it, or correct the path in {}", platform().configuration());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
 
-        let Some(mut steps) = section.if_present(id, path, steps) else { return };
+        let Some(mut steps) = section.present_or_record_skip(id, path, steps) else { return };
         // A masked unit or drop-in is a link to /dev/null, where writing changes nothing.
         steps.retain(|step| step.path != Path::new("/dev/null"));
         for weak in weaknesses_to_report(&steps) {
@@ -270,20 +282,23 @@ pub fn check_files(
         }
     };
 
-    trust("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
+    check_path("the zeta-bft binary", &program.display().to_string(), "program-writable", false);
     // Report `zeta-bft-root` only if its own owner or mode is unsafe, to avoid duplicate findings. The check of
     // `program` above already covers their shared parent directories, and the case where `zeta-bft-root` is a link to
     // `program`.
     let root_program = program.with_file_name("zeta-bft-root");
-    if node.look(&root_program).is_ok_and(|file| file.path != program && (file.uid != 0 || file.mode & 0o022 != 0)) {
-        trust("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
+    if let Ok(file) = node.look(&root_program)
+        && file.path != program
+        && (file.uid != 0 || file.mode & 0o022 != 0)
+    {
+        check_path("the zeta-bft-root binary", &root_program.display().to_string(), "program-writable", false);
     }
 
     for directory in UNIT_DIRECTORIES {
-        trust("the unit directory", directory, "unit-writable", false);
+        check_path("the unit directory", directory, "unit-writable", false);
     }
     for file in unit_files {
-        trust("this unit file", file, "unit-writable", false);
+        check_path("this unit file", file, "unit-writable", false);
     }
 
     let Some(settings) = settings else { return };
@@ -314,13 +329,13 @@ pub fn check_files(
             let is_file = || node.look(Path::new(word)).is_ok_and(|info| info.kind == Kind::File);
             if at == 0 || is_file() {
                 let what = if at == 0 { "the command" } else { "a file" };
-                trust(&format!("{what} of {step}"), word, "rung-writable", at == 0);
+                check_path(&format!("{what} of {step}"), word, "rung-writable", at == 0);
             }
         }
     }
 
     if let Some(program) = settings.page.command.as_ref().and_then(|page| page.argv.first()) {
-        trust("the page command", program, "page-writable", true);
+        check_path("the page command", program, "page-writable", true);
     }
 }
 

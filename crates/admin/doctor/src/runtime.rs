@@ -1,9 +1,9 @@
 //! Checks the running daemons: runtime directories, sockets, sessions and metrics ports.
 
-use super::accounts::{Accounts, Cast, Role};
-use super::finding::{Group, Level, ONLY_OURS, Section};
+use super::accounts::{Accounts, DaemonRole, DaemonUsers};
+use super::finding::{CheckGroup, FindingLevel, IF_ONLY_OURS, ReportSection};
 use super::metrics;
-use super::port::Port;
+use super::port::AgentPort;
 use super::start::StartAdvice;
 use procfs_core::process::MountInfo;
 use std::io::Read as _;
@@ -23,14 +23,14 @@ use zeta_bft_status::problems::slowness;
 use zeta_bft_status::problems::warden::Fault;
 
 /// How long a local daemon may take to answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// Size limit for the file with a daemon's metrics address, in bytes.
-const LONGEST_ADDRESS: u64 = 128;
+const MAX_ADDRESS_BYTES: u64 = 128;
 
 /// A daemon's unit and runtime paths, and the results of probing its socket and ports.
 #[derive(Clone, Debug)]
-pub struct Daemon {
-    pub role: Role,
+pub struct ProbedDaemon {
+    pub role: DaemonRole,
     pub unit: String,
     /// The daemon's runtime directory.
     pub directory: PathBuf,
@@ -40,71 +40,73 @@ pub struct Daemon {
     /// port must be free.
     pub scrape: (SocketAddr, Result<(), metrics::ScrapeError>),
     /// An agent's TCP port, if one is configured.
-    pub port: Option<Port>,
+    pub port: Option<AgentPort>,
 }
 
 /// Probes every configured daemon.
-pub async fn ask(settings: &Settings) -> Vec<Daemon> {
+pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
     let paths = &settings.paths;
     let unit = |name| settings.policy.subject(&name).map(|subject| subject.unit.clone()).unwrap_or_default();
-    let mut wanted = vec![(Role::Warden, settings.warden_metrics)];
-    for (persona, of) in &settings.personas {
-        wanted.push((Role::Agent(persona.clone()), of.agent_metrics));
-        wanted.push((Role::Wrapper(persona.clone()), of.wrapper_metrics));
+    let mut wanted = vec![(DaemonRole::Warden, settings.warden_metrics)];
+    for (id, persona) in &settings.personas {
+        wanted.push((DaemonRole::Agent(id.clone()), persona.agent_metrics));
+        wanted.push((DaemonRole::Wrapper(id.clone()), persona.wrapper_metrics));
     }
 
     let mut daemons = Vec::new();
     for (role, configured) in wanted {
         let (unit, directory, socket) = match &role {
-            Role::Agent(id) => (unit(SubjectName::agent(id)), format!("agent-{id}"), paths.agent_socket(id)),
-            Role::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
+            DaemonRole::Agent(id) => (unit(SubjectName::agent(id)), format!("agent-{id}"), paths.agent_socket(id)),
+            DaemonRole::Wrapper(id) => (unit(SubjectName::wrapper(id)), format!("wrap-{id}"), paths.wrapper_socket(id)),
             _ => ("zeta-bft-warden.service".to_owned(), "warden".to_owned(), paths.warden_socket()),
         };
 
-        let peer = peer(&socket).await;
-        let announced = announced(&paths.metrics_address(&directory), configured).filter(|_| peer.is_ok());
+        let peer = peer_credentials(&socket).await;
+        let announced = read_metrics_address(&paths.metrics_address(&directory), configured).filter(|_| peer.is_ok());
         let address = announced.unwrap_or(configured);
 
         let listens = match &role {
-            Role::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
+            DaemonRole::Agent(persona) => settings.tcp.get(persona).map(|tcp| tcp.listen),
             _ => None,
         };
-        let port = listens.map(|address| Port::of(address, peer.as_ref().ok().copied()));
+        let port = listens.map(|address| AgentPort::of(address, peer.as_ref().ok().copied()));
 
         let connected = peer.map(drop);
         let scrape = match &connected {
             Ok(()) => metrics::scrape(&role, address, announced.is_some()).await,
-            Err(Unread::Absent) => metrics::is_free(&role, address, paths),
+            Err(Unread::Absent) => metrics::check_port_free(&role, address, paths),
             Err(_) => Ok(()),
         };
 
         let directory = paths.run().join(directory);
-        daemons.push(Daemon { role, unit, directory, socket, connected, scrape: (address, scrape), port });
+        daemons.push(ProbedDaemon { role, unit, directory, socket, connected, scrape: (address, scrape), port });
     }
     daemons
 }
 
 /// The metrics address that a daemon has published. Only the configured address or a loopback address is accepted: a
 /// persona can write this file, and must not make root connect to another host.
-fn announced(file: &Path, configured: SocketAddr) -> Option<SocketAddr> {
+fn read_metrics_address(file: &Path, configured: SocketAddr) -> Option<SocketAddr> {
     let mut written = String::new();
-    let read = files::open_plain(file).and_then(|file| file.take(LONGEST_ADDRESS).read_to_string(&mut written));
-    let written = read.ok().and_then(|_| written.trim().parse::<SocketAddr>().ok());
-    written.filter(|written| *written == configured || written.ip().is_loopback())
+    files::open_plain(file).ok()?.take(MAX_ADDRESS_BYTES).read_to_string(&mut written).ok()?;
+
+    let address: SocketAddr = written.trim().parse().ok()?;
+    let is_safe = address == configured || address.ip().is_loopback();
+    is_safe.then_some(address)
 }
 
 /// Connects to a socket. Fails with [`Unread::Absent`] if nothing listens, and [`Unread::Denied`] without permission.
 pub async fn connect(socket: &Path) -> Result<(), Unread> {
-    peer(socket).await.map(drop)
+    peer_credentials(socket).await.map(drop)
 }
 
 /// The credentials of the process that listens on `socket` (`SO_PEERCRED`).
-pub(super) async fn peer(socket: &Path) -> Result<UCred, Unread> {
-    match tokio::time::timeout(PATIENCE, UnixStream::connect(socket)).await {
+pub(super) async fn peer_credentials(socket: &Path) -> Result<UCred, Unread> {
+    match tokio::time::timeout(ANSWER_LIMIT, UnixStream::connect(socket)).await {
         Ok(Ok(stream)) => Ok(stream.peer_cred()?),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(Unread::Absent),
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Unread::Other(format!("connection timed out after {} s", PATIENCE.as_secs()))),
+        Err(_) => Err(Unread::Other(format!("connection timed out after {} s", ANSWER_LIMIT.as_secs()))),
     }
 }
 
@@ -112,17 +114,19 @@ pub(super) async fn peer(socket: &Path) -> Result<UCred, Unread> {
 pub fn check(
     node: &Node,
     paths: &Paths,
-    daemons: &[Daemon],
+    daemons: &[ProbedDaemon],
     view: &Result<QuorumView, String>,
-    known: (&Cast, &Accounts),
+    known: (&DaemonUsers, &Accounts),
     start: &StartAdvice,
-) -> Section {
-    let mut section = Section::new(Group::Runtime);
+) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Runtime);
     if Manager::of(paths) == Manager::Systemd {
-        directories(node, paths, daemons, known, &mut section);
-        separate_mounts(node, daemons, &mut section);
+        check_directories(node, paths, daemons, known, &mut section);
+        check_separate_mounts(node, daemons, &mut section);
     }
-    daemons.iter().for_each(|daemon| metrics::report(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
+    daemons
+        .iter()
+        .for_each(|daemon| metrics::report_scrape_failure(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
 
     if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
         let text = "no daemon is running, so nothing is watched or repaired";
@@ -131,21 +135,21 @@ pub fn check(
                 let fix = format!("zeta-bft --dir {} up", dir.display());
                 section.warning("not-running", "committee", text, fix);
             }
-            None => section.error("not-running", "committee", text, start.for_all()),
+            None => section.error("not-running", "committee", text, start.for_stopped_committee()),
         }
         return section;
     }
 
     for daemon in daemons {
-        answers(daemon, paths, start, &mut section);
+        report_silent_socket(daemon, paths, start, &mut section);
         if let Some(port) = &daemon.port {
             port.check(&daemon.role, known, &mut section);
         }
     }
     match view {
-        Ok(view) => sessions(view, paths, &mut section),
+        Ok(view) => check_sessions(view, paths, &mut section),
         // The socket check has already reported an unreachable warden.
-        Err(_) if !daemons.iter().any(|daemon| daemon.role == Role::Warden && daemon.connected.is_ok()) => {}
+        Err(_) if !daemons.iter().any(|daemon| daemon.role == DaemonRole::Warden && daemon.connected.is_ok()) => {}
         Err(why) if slowness::is_reported(paths.run()) => {
             section.error("warden-silent", "warden", format!("{why}; this node is too slow"), slowness::NEXT_STEP);
         }
@@ -164,30 +168,32 @@ pub fn check(
 }
 
 /// A note with the status page's address. It is a section of its own, so that the daemons keep their summary.
-pub(super) fn status_page(settings: &Settings) -> Option<Section> {
+pub(super) fn status_page_note(settings: &Settings) -> Option<ReportSection> {
     let url = zeta_bft_config::status_page::url(settings)?;
-    let mut section = Section::new(Group::Runtime);
+    let mut section = ReportSection::new(CheckGroup::Runtime);
     section.note("status-page", "status page", url, None);
     Some(section)
 }
 
-fn directories(
+/// Checks that each runtime directory has the right owner, and that no other user can write to it.
+fn check_directories(
     node: &Node,
     paths: &Paths,
-    daemons: &[Daemon],
-    (cast, accounts): (&Cast, &Accounts),
-    section: &mut Section,
+    daemons: &[ProbedDaemon],
+    (cast, accounts): (&DaemonUsers, &Accounts),
+    section: &mut ReportSection,
 ) {
-    let of_daemons = daemons.iter().map(|daemon| {
+    let daemon_directories = daemons.iter().map(|daemon| {
         let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
         (daemon.directory.clone(), cast.account(&daemon.role, accounts), fix)
     });
-    let of_root = permissions::advice(paths.run(), ONLY_OURS, &["chown root", "chmod go-w"]);
+    let parent_fix = permissions::advice(paths.run(), IF_ONLY_OURS, &["chown root", "chmod go-w"]);
+    let parent_directory = (paths.run().to_owned(), accounts.user_of(0), parent_fix);
 
-    for (path, owner, fix) in [(paths.run().to_owned(), accounts.user_of(0), of_root)].into_iter().chain(of_daemons) {
+    for (path, owner, fix) in [parent_directory].into_iter().chain(daemon_directories) {
         let place = path.display().to_string();
         // Ignore a missing runtime directory, which is normal for a stopped daemon.
-        let Some(info) = section.if_present("run-folder", &place, node.look(&path)) else { continue };
+        let Some(info) = section.present_or_record_skip("run-folder", &place, node.look(&path)) else { continue };
 
         if let Some(owner) = owner.filter(|owner| owner.uid != info.uid) {
             let is = accounts.name_of(info.uid);
@@ -204,12 +210,12 @@ fn directories(
 }
 
 /// Checks that each agent and wrapper has its own tmpfs, so that it cannot fill the node's `/run`.
-fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
+fn check_separate_mounts(node: &Node, daemons: &[ProbedDaemon], section: &mut ReportSection) {
     let place = "/proc/self/mountinfo";
-    let Some(mounts) = section.or_skipped("run-shared", place, node.read(place)) else { return };
+    let Some(mounts) = section.ok_or_record_skip("run-shared", place, node.read(place)) else { return };
     let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
-    let is_mount_point = |daemon: &Daemon| mounts.iter().any(|mount| mount.mount_point == daemon.directory);
-    for daemon in daemons.iter().filter(|daemon| daemon.role != Role::Warden && !is_mount_point(daemon)) {
+    let is_mount_point = |daemon: &ProbedDaemon| mounts.iter().any(|mount| mount.mount_point == daemon.directory);
+    for daemon in daemons.iter().filter(|daemon| daemon.role != DaemonRole::Warden && !is_mount_point(daemon)) {
         // Skip a stopped daemon, which has no runtime directory.
         if node.look(&daemon.directory).is_err() {
             continue;
@@ -225,7 +231,8 @@ fn separate_mounts(node: &Node, daemons: &[Daemon], section: &mut Section) {
     }
 }
 
-fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Section) {
+/// Adds a finding if `doctor` could not connect to the daemon's socket.
+fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvice, section: &mut ReportSection) {
     let who = daemon.role.to_string();
     let socket = daemon.socket.display();
     let why = match &daemon.connected {
@@ -235,38 +242,41 @@ fn answers(daemon: &Daemon, paths: &Paths, start: &StartAdvice, section: &mut Se
         Err(error) => error.to_string(),
     };
     let (level, effect) = match daemon.role {
-        Role::Warden => (Level::Error, "no repairs are possible"),
-        Role::Agent(_) => (Level::Error, "this agent cannot vote"),
-        _ => (Level::Warning, "the persona is not running (ignore this if you stopped it)"),
+        DaemonRole::Warden => (FindingLevel::Error, "no repairs are possible"),
+        DaemonRole::Agent(_) => (FindingLevel::Error, "this agent cannot vote"),
+        _ => (FindingLevel::Warning, "the persona is not running (ignore this if you stopped it)"),
     };
-    let command = start.for_silent(&daemon.unit);
-    let fix = format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit);
-    let fault = Fault::of_node(paths).filter(|_| daemon.role == Role::Warden);
-    let fix = fault.map_or(fix, |fault| fault.next_step(paths));
-    section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(on_systemd(paths, fix)));
+
+    let command = start.command_for_silent_daemon(&daemon.unit);
+    let fix = match Fault::of_node(paths) {
+        Some(fault) if daemon.role == DaemonRole::Warden => fault.next_step(paths),
+        _ => format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit),
+    };
+    section.push(level, "socket-silent", &who, format!("{socket}: {why}; {effect}"), Some(fix_for_manager(paths, fix)));
 }
 
 /// Returns `fix` under systemd, and a generic hint under `up`, which has no units.
-fn on_systemd(paths: &Paths, fix: String) -> String {
+fn fix_for_manager(paths: &Paths, fix: String) -> String {
     if Manager::of(paths) == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
 }
 
-fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
+/// Reports each agent that cannot vote: it is disconnected, silent or quarantined, or it uses another policy.
+fn check_sessions(view: &QuorumView, paths: &Paths, section: &mut ReportSection) {
     for persona in &view.personas {
         let name = &persona.persona;
         let who = format!("{}'s agent", persona.persona);
-        // The check of the roster reports an absent voter, which has no unit to look at.
+        // Skip an absent voter. It has no unit to inspect, and the check of the roster already reports it.
         if is_absent_voter(view, name) {
             continue;
         }
 
         if persona.session.is_none() {
             let text = "not connected to the warden, so it cannot vote";
-            let fix = on_systemd(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
+            let fix = fix_for_manager(paths, format!("check `journalctl -u zeta-bft-agent@{name}`"));
             section.error("agent-no-session", &who, text, fix);
         } else if !persona.live {
             let text = "sends no heartbeats to the warden, so it cannot vote";
-            let fix = on_systemd(paths, format!("systemctl restart zeta-bft-agent@{name}"));
+            let fix = fix_for_manager(paths, format!("systemctl restart zeta-bft-agent@{name}"));
             section.error("agent-not-heard", &who, text, fix);
         }
         if persona.quarantined {
@@ -285,13 +295,13 @@ fn sessions(view: &QuorumView, paths: &Paths, section: &mut Section) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
     use zeta_bft_core::protocol::types::PersonaId;
     use zeta_bft_host::ownership::fixture::Tree;
     use zeta_bft_net::v1::PersonaView;
 
-    fn daemon(role: Role, name: &str) -> Daemon {
-        Daemon {
+    fn daemon(role: DaemonRole, name: &str) -> ProbedDaemon {
+        ProbedDaemon {
             role,
             unit: format!("{name}.service"),
             directory: format!("/run/zeta-bft/{name}").into(),
@@ -302,12 +312,12 @@ mod tests {
         }
     }
 
-    fn daemons() -> Vec<Daemon> {
+    fn daemons() -> Vec<ProbedDaemon> {
         let otto = PersonaId::new("otto").unwrap();
         vec![
-            daemon(Role::Warden, "warden"),
-            daemon(Role::Agent(otto.clone()), "agent-otto"),
-            daemon(Role::Wrapper(otto), "wrap-otto"),
+            daemon(DaemonRole::Warden, "warden"),
+            daemon(DaemonRole::Agent(otto.clone()), "agent-otto"),
+            daemon(DaemonRole::Wrapper(otto), "wrap-otto"),
         ]
     }
 
@@ -331,10 +341,14 @@ mod tests {
             .owner("/run/zeta-bft/agent-otto", 901, 901)
     }
 
-    fn found(tree: &Tree, daemons: &[Daemon], view: &Result<QuorumView, String>) -> Vec<(&'static str, Level)> {
+    fn found(
+        tree: &Tree,
+        daemons: &[ProbedDaemon],
+        view: &Result<QuorumView, String>,
+    ) -> Vec<(&'static str, FindingLevel)> {
         let otto = PersonaId::new("otto").unwrap();
-        let names = [(Role::Warden, "zeta-bft-warden"), (Role::Agent(otto), "zeta-bft-otto")];
-        let cast = Cast { names: names.map(|(role, name)| (role, name.to_owned())).into() };
+        let names = [(DaemonRole::Warden, "zeta-bft-warden"), (DaemonRole::Agent(otto), "zeta-bft-otto")];
+        let cast = DaemonUsers { names: names.map(|(role, name)| (role, name.to_owned())).into() };
         let accounts = Accounts::parse("root:x:0:0\nzeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\n", "");
         let section = check(&tree.node(), &Paths::system(), daemons, view, (&cast, &accounts), &StartAdvice::default());
         section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
@@ -353,7 +367,7 @@ mod tests {
         let blames_slowness = |connected| {
             let mut daemons = daemons();
             daemons[0].connected = connected;
-            let cast = Cast { names: [].into() };
+            let cast = DaemonUsers { names: [].into() };
             let accounts = Accounts::parse("", "");
             let section = check(
                 &tree().node(),
@@ -376,7 +390,7 @@ mod tests {
         let configured = SocketAddr::from(([192, 0, 2, 1], 9464));
         let said = |text: &str| {
             std::fs::write(&file, text).unwrap();
-            announced(&file, configured).unwrap_or(configured)
+            read_metrics_address(&file, configured).unwrap_or(configured)
         };
         assert_eq!(said("127.0.0.1:7\n"), SocketAddr::from(([127, 0, 0, 1], 7)));
         assert_eq!(said("[::1]:7\n").port(), 7);
@@ -395,30 +409,36 @@ mod tests {
         std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
         let mode = rustix::fs::Mode::from_raw_mode(0o600);
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
-        assert_eq!([announced(&link, configured), announced(&pipe, configured)], [None; 2]);
+        assert_eq!([read_metrics_address(&link, configured), read_metrics_address(&pipe, configured)], [None; 2]);
     }
 
     #[test]
     fn a_runtime_directory_with_the_wrong_owner_or_mode_is_an_error() {
         let place = "/run/zeta-bft/agent-otto";
-        assert_eq!(found(&tree().owner(place, 902, 902), &daemons(), &Ok(view())), [("run-owner", Level::Error)]);
-        assert_eq!(found(&tree().mode(place, 0o775), &daemons(), &Ok(view())), [("run-mode", Level::Error)]);
-        assert_eq!(found(&tree().mode("/run/zeta-bft", 0o777), &daemons(), &Ok(view())), [("run-mode", Level::Error)]);
+        assert_eq!(
+            found(&tree().owner(place, 902, 902), &daemons(), &Ok(view())),
+            [("run-owner", FindingLevel::Error)]
+        );
+        assert_eq!(found(&tree().mode(place, 0o775), &daemons(), &Ok(view())), [("run-mode", FindingLevel::Error)]);
+        assert_eq!(
+            found(&tree().mode("/run/zeta-bft", 0o777), &daemons(), &Ok(view())),
+            [("run-mode", FindingLevel::Error)]
+        );
     }
 
     #[test]
     fn a_runtime_directory_without_its_own_mount_is_a_warning() {
         let shared = |tree: Tree| found(&tree, &daemons(), &Ok(view()));
         let other = "30 24 0:26 / /run/zeta-bft/agent-ottos rw,nosuid - tmpfs zeta-bft rw\n";
-        assert_eq!(shared(tree().file("/proc/self/mountinfo", other)), [("run-shared", Level::Warning)]);
-        assert_eq!(shared(tree().gone("/proc/self/mountinfo")), [("run-shared", Level::Skipped)]);
+        assert_eq!(shared(tree().file("/proc/self/mountinfo", other)), [("run-shared", FindingLevel::Warning)]);
+        assert_eq!(shared(tree().gone("/proc/self/mountinfo")), [("run-shared", FindingLevel::Skipped)]);
     }
 
     #[test]
     fn a_stopped_committee_is_reported_once() {
         let mut all = daemons();
         all.iter_mut().for_each(|daemon| daemon.connected = Err(Unread::Absent));
-        assert_eq!(found(&tree(), &all, &Err("nothing serves it".into())), [("not-running", Level::Error)]);
+        assert_eq!(found(&tree(), &all, &Err("nothing serves it".into())), [("not-running", FindingLevel::Error)]);
     }
 
     #[test]
@@ -428,22 +448,25 @@ mod tests {
             all[at].connected = Err(why);
             found(&tree(), &all, &Ok(view()))
         };
-        assert_eq!(silent(0, Unread::Absent), [("socket-silent", Level::Error)]);
-        assert_eq!(silent(1, Unread::Absent), [("socket-silent", Level::Error)]);
-        assert_eq!(silent(2, Unread::Absent), [("socket-silent", Level::Warning)]);
-        assert_eq!(silent(0, Unread::Denied), [("socket-silent", Level::Skipped)]);
+        assert_eq!(silent(0, Unread::Absent), [("socket-silent", FindingLevel::Error)]);
+        assert_eq!(silent(1, Unread::Absent), [("socket-silent", FindingLevel::Error)]);
+        assert_eq!(silent(2, Unread::Absent), [("socket-silent", FindingLevel::Warning)]);
+        assert_eq!(silent(0, Unread::Denied), [("socket-silent", FindingLevel::Skipped)]);
     }
 
     #[test]
     fn a_warden_that_accepts_connections_but_does_not_respond_is_an_error() {
-        assert_eq!(found(&tree(), &daemons(), &Err("no answer within 2 s".into())), [("warden-silent", Level::Error)]);
+        assert_eq!(
+            found(&tree(), &daemons(), &Err("no answer within 2 s".into())),
+            [("warden-silent", FindingLevel::Error)]
+        );
     }
 
     #[test]
     fn a_scrape_port_that_does_not_answer_is_a_warning() {
         let mut all = daemons();
         all[1].scrape.1 = Err(metrics::ScrapeError::Failed("connection refused".into()));
-        assert_eq!(found(&tree(), &all, &Ok(view())), [("scrape-silent", Level::Warning)]);
+        assert_eq!(found(&tree(), &all, &Ok(view())), [("scrape-silent", FindingLevel::Warning)]);
     }
 
     #[test]
@@ -453,10 +476,10 @@ mod tests {
             change(&mut view.personas[0]);
             found(&tree(), &daemons(), &Ok(view))
         };
-        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", Level::Error)]);
-        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", Level::Error)]);
-        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", Level::Error)]);
-        assert_eq!(with(|otto| otto.policy_matches = Some(false)), [("agent-other-policy", Level::Warning)]);
+        assert_eq!(with(|otto| otto.session = None), [("agent-no-session", FindingLevel::Error)]);
+        assert_eq!(with(|otto| otto.live = false), [("agent-not-heard", FindingLevel::Error)]);
+        assert_eq!(with(|otto| otto.quarantined = true), [("agent-quarantined", FindingLevel::Error)]);
+        assert_eq!(with(|otto| otto.policy_matches = Some(false)), [("agent-other-policy", FindingLevel::Warning)]);
     }
 
     #[tokio::test]

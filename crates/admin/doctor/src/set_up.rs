@@ -1,7 +1,7 @@
 //! Checks that the configuration, roster, keys and journal exist, match each other, and have safe owners and modes.
 
-use super::accounts::{Accounts, Cast, Role};
-use super::finding::{Group, ONLY_OURS, Section, UNALTERED};
+use super::accounts::{Accounts, DaemonRole, DaemonUsers};
+use super::finding::{CheckGroup, IF_ONLY_OURS, IF_UNALTERED, ReportSection};
 use super::{offline_key, tcp};
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -21,8 +21,8 @@ use zeta_bft_settings::toml_source;
 use zeta_bft_untrusted as untrusted;
 
 /// The section for a configuration that could not be loaded.
-pub fn unreadable(error: &ConfigError) -> Section {
-    let mut section = Section::new(Group::Configuration);
+pub fn report_load_error(error: &ConfigError) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Configuration);
     let text = match (error, std::error::Error::source(error)) {
         // Use the one-line form, because a finding is one line. `check-config` shows the file excerpt.
         (ConfigError::Written(complaint), _) => toml_source::one_line(complaint),
@@ -42,7 +42,7 @@ pub fn unreadable(error: &ConfigError) -> Section {
                 "config-insecure",
                 &path.display().to_string(),
                 format!("{text}; this file controls what runs as root"),
-                permissions::advice(path, UNALTERED, &["chown root", "chmod go-w"]),
+                permissions::advice(path, IF_UNALTERED, &["chown root", "chmod go-w"]),
             );
         }
         _ => section.error("config-bad", "node.toml", text, "correct the file and run `zeta-bft check-config`"),
@@ -52,15 +52,15 @@ pub fn unreadable(error: &ConfigError) -> Section {
 
 /// Checks the permissions of the configuration files. Also checks the roster, the keys and the journal. Both `doctor`
 /// and `check-config` report these findings.
-pub fn check(node: &Node, settings: &Settings) -> Section {
+pub fn check(node: &Node, settings: &Settings) -> ReportSection {
     let paths = &settings.paths;
-    let mut section = Section::new(Group::Configuration);
+    let mut section = ReportSection::new(CheckGroup::Configuration);
     if Manager::of(paths) == Manager::Systemd {
         check_readable(node, paths, &mut section);
         if paths.roster().exists()
             && let Err(error) = config::owned_by_root(&paths.roster())
         {
-            let fix = permissions::advice(&paths.roster(), UNALTERED, &["chown root", "chmod 644"]);
+            let fix = permissions::advice(&paths.roster(), IF_UNALTERED, &["chown root", "chmod 644"]);
             section.error("roster-insecure", "roster", error.to_string(), fix);
         }
     }
@@ -86,7 +86,8 @@ pub fn check(node: &Node, settings: &Settings) -> Section {
     section.summed_up(format!("node {}: {epoch}{} keys and the journal are valid", settings.node, personas + 1))
 }
 
-fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
+/// Checks that the signed roster agrees with the configured personas, and with `f` and `q`.
+fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSection) {
     if let Err(error) = roster::check_fits(roster, settings) {
         let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
         let is_in_force =
@@ -97,6 +98,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
             section.error("roster-misfit", "roster", error.to_string(), fix);
         }
     }
+
     let f = settings.f as usize;
     let q = settings.q as usize;
     if (roster.f(), roster.q()) != (f, q) {
@@ -109,7 +111,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut Section) {
 
 /// Reports an error if the directory that holds the last valid configuration is missing. The executor saves that copy,
 /// but its sandbox does not let it create the directory.
-pub(super) fn check_copy_directory(paths: &Paths, section: &mut Section) {
+pub(super) fn check_fallback_directory(paths: &Paths, section: &mut ReportSection) {
     if let Some(directory) = last_valid_config(paths).parent().filter(|directory| !directory.exists()) {
         let text = "the directory is missing, so the last valid configuration is not saved and an invalid edit would stop the daemons";
         let fix = "systemd-tmpfiles --create; systemctl restart zeta-bft-hand.service";
@@ -118,7 +120,7 @@ pub(super) fn check_copy_directory(paths: &Paths, section: &mut Section) {
 }
 
 /// Warns if a `zeta-bft mode`, `apply`, `member` or `rotate-key` command was started but has not finished.
-pub(super) fn check_unfinished_change(paths: &Paths, section: &mut Section) {
+pub(super) fn check_unfinished_change(paths: &Paths, section: &mut ReportSection) {
     // Ignore a read error. The change record is in the keys directory, and `check_keys` already reports if the caller
     // cannot read that directory.
     if let Ok(Some(command)) = change::unfinished(paths) {
@@ -130,7 +132,7 @@ pub(super) fn check_unfinished_change(paths: &Paths, section: &mut Section) {
 
 /// Checks that the configuration and roster are world-readable, as the unprivileged daemons require. They may not be if
 /// root wrote them under a strict umask.
-fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
+fn check_readable(node: &Node, paths: &Paths, section: &mut ReportSection) {
     let conf_d = paths.conf_d();
     let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
     let mut places = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
@@ -139,8 +141,8 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     for path in places {
         // Skip a missing or inaccessible file, because other checks report it.
         let Ok(info) = node.look(&path) else { continue };
-        let (open, grant) = if info.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
-        if info.mode & open != open {
+        let (needed_bits, grant) = if info.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
+        if info.mode & needed_bits != needed_bits {
             let place = path.display().to_string();
             let text = format!(
                 "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
@@ -152,7 +154,8 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut Section) {
     }
 }
 
-fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Section) {
+/// Checks that the warden and each persona have a usable key of their own, and that it is the one in the roster.
+fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut ReportSection) {
     let paths = &settings.paths;
     let warden = ("the warden".to_owned(), paths.warden_key(), roster.map(|roster| roster.statement().warden));
     let personas = settings.personas.keys().map(|persona| {
@@ -173,7 +176,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
             Err(error) => {
                 let fix = match &error {
                     KeyFileError::Exposed { path, .. } => {
-                        let close = permissions::advice(path, ONLY_OURS, &["chmod 600"]);
+                        let close = permissions::advice(path, IF_ONLY_OURS, &["chmod 600"]);
                         format!("{close}; if it may have been read, replace it with `zeta-bft rotate-key`")
                     }
                     _ if roster.is_some() && listed.is_none() => {
@@ -203,7 +206,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Sectio
     }
 }
 
-fn check_journal(path: &Path, section: &mut Section) {
+fn check_journal(path: &Path, section: &mut ReportSection) {
     let file = path.display().to_string();
     let restore = "move it aside and restore it from a backup. Without one, stop the committee, move the journal, the \
          roster and the warden's key away, and run `zeta-bft init` (or `zeta-bft up`); that resets budgets, holds and \
@@ -212,8 +215,8 @@ fn check_journal(path: &Path, section: &mut Section) {
     // Do not follow links, and limit the size of the read, because the unprivileged warden owns the journal's
     // directory.
     let mut bytes = Vec::new();
-    let most = journal::MAX_FILE + 1;
-    match files::open_plain(path).and_then(|file| file.take(most).read_to_end(&mut bytes)) {
+    let read_limit = journal::MAX_FILE + 1;
+    match files::open_plain(path).and_then(|file| file.take(read_limit).read_to_end(&mut bytes)) {
         Ok(_) => {
             if let Some(damage) = journal::scan(&bytes).damage {
                 let text = format!("the journal {file} is damaged {damage}; repairs are paused until it is restored");
@@ -237,9 +240,10 @@ fn check_journal(path: &Path, section: &mut Section) {
 
 /// Checks the owners and modes of an installed node's directories and keys. This does not apply with `--dir`, where one
 /// user owns every file.
-pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts, section: &mut Section) {
-    let warden = cast.account(&Role::Warden, accounts).map(|account| account.uid);
+pub fn check_owners(node: &Node, paths: &Paths, cast: &DaemonUsers, accounts: &Accounts, section: &mut ReportSection) {
+    let warden = cast.account(&DaemonRole::Warden, accounts).map(|account| account.uid);
     let journal = paths.journal();
+    // Each entry is a path, the uid that must own it, and the mode bits that must not be set.
     let mut places = vec![(paths.config().to_owned(), Some(0), 0o022), (paths.keys(), Some(0), 0o077)];
     places.push((paths.state().to_owned(), Some(0), 0o022));
     // The owner of the journal and its directory is checked only if the warden's user exists.
@@ -248,38 +252,39 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &Cast, accounts: &Accounts
 
     // `env` holds the environment files of the personas' CLIs, which are as secret as the keys.
     for directory in [paths.keys(), paths.config().join("env")] {
-        let names = section.if_present("owners", &directory.display().to_string(), node.names(&directory));
+        let names = section.present_or_record_skip("owners", &directory.display().to_string(), node.names(&directory));
         places.extend(names.iter().flatten().map(|name| (directory.join(name), Some(0), 0o077)));
     }
 
-    for (path, owner, closed) in places {
+    for (path, owner, forbidden_bits) in places {
         let place = path.display().to_string();
         // Other checks report missing files.
-        let Some(info) = section.if_present("owners", &place, node.look(&path)) else { continue };
+        let Some(info) = section.present_or_record_skip("owners", &place, node.look(&path)) else { continue };
 
         if let Some(owner) = owner.filter(|owner| *owner != info.uid) {
             let is = accounts.name_of(info.uid);
             let should = accounts.name_of(owner);
-            let text = format!("owned by {is} instead of {should}: {}", harm(&path, paths));
-            let fix = permissions::advice(&path, UNALTERED, &[&format!("chown {should}")]);
+            let text = format!("owned by {is} instead of {should}: {}", exposure_risk(&path, paths));
+            let fix = permissions::advice(&path, IF_UNALTERED, &[&format!("chown {should}")]);
             section.error("owner", &place, text, fix);
         }
 
-        if info.mode & closed != 0 {
-            let may = if info.mode & closed & 0o022 != 0 { "write" } else { "read" };
-            let text = format!("mode {:04o} lets other users {may} it: {}", info.mode, harm(&path, paths));
-            let mode = match (closed, info.kind) {
+        if info.mode & forbidden_bits != 0 {
+            let may = if info.mode & forbidden_bits & 0o022 != 0 { "write" } else { "read" };
+            let text = format!("mode {:04o} lets other users {may} it: {}", info.mode, exposure_risk(&path, paths));
+            let mode = match (forbidden_bits, info.kind) {
                 (0o022, _) => "755",
                 (_, Kind::Folder) => "700",
                 _ => "600",
             };
-            let fix = permissions::advice(&path, ONLY_OURS, &[&format!("chmod {mode}")]);
+            let fix = permissions::advice(&path, IF_ONLY_OURS, &[&format!("chmod {mode}")]);
             section.error("mode", &place, text, fix);
         }
     }
 }
 
-fn harm(path: &Path, paths: &Paths) -> &'static str {
+/// Explains why other users must not have access to `path`.
+fn exposure_risk(path: &Path, paths: &Paths) -> &'static str {
     if path.starts_with(paths.keys()) {
         "a key lets its holder sign as that daemon"
     } else if path.starts_with(paths.config().join("env")) {
@@ -294,7 +299,7 @@ fn harm(path: &Path, paths: &Paths) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
     use zeta_bft_config::default_up_toml;
     use zeta_bft_host::ownership::fixture::Tree;
     use zeta_bft_setup as setup;
@@ -313,7 +318,7 @@ mod tests {
         let section = check(&Node::this(), &made.settings);
         let place = dir.path().display().to_string();
         let texts = |error: bool| {
-            let wanted = section.findings.iter().filter(|finding| (finding.level == Level::Error) == error);
+            let wanted = section.findings.iter().filter(|finding| (finding.level == FindingLevel::Error) == error);
             wanted.map(|finding| finding.text.replace(&place, "DIR")).collect()
         };
         Findings { errors: texts(true), notes: texts(false) }
@@ -388,14 +393,15 @@ mod tests {
         assert_eq!(fixes(&tree), []);
 
         let tree = tree.mode(fragment, 0o640);
-        assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+r {fragment}"))]);
+        assert_eq!(fixes(&tree), [(FindingLevel::Error, format!("chmod o+r {fragment}"))]);
 
         let tree = tree.mode(fragment, 0o644).mode(directory, 0o750);
-        assert_eq!(fixes(&tree), [(Level::Error, format!("chmod o+rx {directory}"))]);
+        assert_eq!(fixes(&tree), [(FindingLevel::Error, format!("chmod o+rx {directory}"))]);
 
         let tree = tree.mode(directory, 0o755).file("/etc/zeta-bft/roster", "").mode("/etc/zeta-bft/roster", 0o600);
         let tree = tree.mode("/etc/zeta-bft/node.toml", 0o640);
-        let files = ["node.toml", "roster"].map(|name| (Level::Error, format!("chmod o+r /etc/zeta-bft/{name}")));
+        let files =
+            ["node.toml", "roster"].map(|name| (FindingLevel::Error, format!("chmod o+r /etc/zeta-bft/{name}")));
         assert_eq!(fixes(&tree), files);
     }
 
@@ -416,8 +422,8 @@ mod tests {
     }
 
     fn owners(tree: &Tree) -> Vec<(&'static str, String, Option<String>)> {
-        let mut section = Section::new(Group::Configuration);
-        let cast = Cast { names: BTreeMap::from([(Role::Warden, "zeta-bft-warden".to_owned())]) };
+        let mut section = ReportSection::new(CheckGroup::Configuration);
+        let cast = DaemonUsers { names: BTreeMap::from([(DaemonRole::Warden, "zeta-bft-warden".to_owned())]) };
         let accounts = Accounts::parse(&format!("root:x:0:0\n{WARDEN}"), "");
         check_owners(&tree.node(), &Paths::system(), &cast, &accounts, &mut section);
         section.findings.into_iter().map(|finding| (finding.id, finding.subject.clone(), finding.command())).collect()
@@ -455,10 +461,10 @@ mod tests {
     fn a_missing_configuration_is_an_error_and_an_unreadable_one_is_skipped() {
         let error = |kind: io::ErrorKind| {
             let error = ConfigError::Unreadable { path: "/etc/zeta-bft/node.toml".into(), source: kind.into() };
-            let section = unreadable(&error);
+            let section = report_load_error(&error);
             (section.findings[0].id, section.level())
         };
-        assert_eq!(error(io::ErrorKind::NotFound), ("config-missing", Level::Error));
-        assert_eq!(error(io::ErrorKind::PermissionDenied), ("config-unread", Level::Skipped));
+        assert_eq!(error(io::ErrorKind::NotFound), ("config-missing", FindingLevel::Error));
+        assert_eq!(error(io::ErrorKind::PermissionDenied), ("config-unread", FindingLevel::Skipped));
     }
 }

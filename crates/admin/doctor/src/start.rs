@@ -1,6 +1,6 @@
 //! Advice for starting stopped daemons, shared by `doctor` and `status`. It also works for masked and disabled units.
 
-use super::units::{self, UnitFacts, property};
+use super::units::{self, UnitPropertyMap, property};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_config::Settings;
@@ -12,10 +12,11 @@ use zeta_bft_setup::outside;
 const TARGET: &str = "zeta-bft.target";
 const WARDEN: &str = "zeta-bft-warden.service";
 
-/// The state of zeta-bft's units. A unit that systemd did not report is taken to be merely stopped.
+/// Chooses the commands that start zeta-bft's units, given their state. A unit that systemd did not report is taken to
+/// be merely stopped.
 #[derive(Debug, Default)]
 pub struct StartAdvice {
-    reported: BTreeMap<String, UnitFacts>,
+    reported: BTreeMap<String, UnitPropertyMap>,
     /// The units that watch and repair the node. Starting them starts no persona.
     watchers: Vec<String>,
     /// The units that `init` enables.
@@ -23,21 +24,22 @@ pub struct StartAdvice {
 }
 
 impl StartAdvice {
-    pub(super) fn new(settings: &Settings, reported: BTreeMap<String, UnitFacts>) -> Self {
-        let parts = units::wanted(settings);
-        let is_stopped = |unit: &String| {
-            parts.get(unit).zip(reported.get(unit)).is_some_and(|(part, facts)| units::is_declared_stopped(part, facts))
+    pub(super) fn new(settings: &Settings, reported: BTreeMap<String, UnitPropertyMap>) -> Self {
+        let parts = units::required_units(settings);
+        let is_stopped = |unit: &String| match (parts.get(unit), reported.get(unit)) {
+            (Some(part), Some(facts)) => units::is_declared_stopped(part, facts),
+            _ => false,
         };
         let everything = outside::units(&settings.policy).into_iter().filter(|unit| !is_stopped(unit)).collect();
-        Self { reported, watchers: watchers(settings), everything }
+        Self { reported, watchers: watcher_units(settings), everything }
     }
 
     /// Loads the configuration and asks systemd, waiting at most `limit`.
-    pub async fn ask(paths: &Paths, limit: Duration) -> Self {
+    pub async fn load(paths: &Paths, limit: Duration) -> Self {
         let Ok(settings) = zeta_bft_config::load(paths) else { return Self::default() };
-        let wanted = units::wanted(&settings);
+        let wanted = units::required_units(&settings);
 
-        let answer = tokio::time::timeout(limit, units::ask(wanted.keys())).await;
+        let answer = tokio::time::timeout(limit, units::query_properties(wanted.keys())).await;
         Self::new(&settings, answer.ok().and_then(Result::ok).unwrap_or_default())
     }
 
@@ -45,13 +47,16 @@ impl StartAdvice {
     /// starting the target again would also start personas that the operator stopped.
     pub fn for_warden(&self) -> String {
         if self.property(TARGET, "ActiveState") == "inactive" {
-            return format!("{TARGET} is stopped: {}.", self.for_all());
+            return format!("{TARGET} is stopped: {}.", self.for_stopped_committee());
         }
-        format!("See why with `systemctl status zeta-bft-warden`, then run `{}`.", self.for_silent(WARDEN))
+        format!(
+            "See why with `systemctl status zeta-bft-warden`, then run `{}`.",
+            self.command_for_silent_daemon(WARDEN)
+        )
     }
 
     /// The fix if no daemon is running.
-    pub(super) fn for_all(&self) -> String {
+    pub(super) fn for_stopped_committee(&self) -> String {
         // After `init --no-start`, no unit is enabled, so the target would start nothing.
         let is_disabled = [TARGET, WARDEN].iter().all(|unit| self.reported.get(*unit).is_some_and(units::is_disabled));
         if is_disabled && !platform().is_nixos() {
@@ -59,36 +64,41 @@ impl StartAdvice {
         }
 
         let watchers: Vec<_> = self.watchers.iter().map(String::as_str).collect();
-        let left_out = watchers.iter().copied().filter(|unit| self.preparation(unit).is_some());
+        let left_out = watchers.iter().copied().filter(|unit| self.unmask_or_enable_command(unit).is_some());
         let with_target: Vec<_> = [TARGET].into_iter().chain(left_out).collect();
 
-        let everything = format!("to start everything, run `{}`", self.command(&with_target));
+        let everything = format!("to start everything, run `{}`", self.start_command(&with_target));
         if watchers.is_empty() {
             return everything;
         }
-        format!("{everything}; to leave the personas stopped, run `{}`", self.command(&watchers))
+        format!("{everything}; to leave the personas stopped, run `{}`", self.start_command(&watchers))
     }
 
-    /// The command line for a daemon that does not listen. If it runs, its socket was deleted, and only a restart makes
-    /// a new one.
-    pub(super) fn for_silent(&self, unit: &str) -> String {
+    /// The command line that brings back a daemon that does not listen on its socket. If the daemon is running, its
+    /// socket was deleted, and only a restart creates a new one.
+    pub(super) fn command_for_silent_daemon(&self, unit: &str) -> String {
         let runs = self.property(unit, "ActiveState") == "active";
-        if runs { format!("systemctl restart {unit}") } else { self.command(&[unit]) }
+        if runs { format!("systemctl restart {unit}") } else { self.start_command(&[unit]) }
     }
 
     /// The command line that starts `units`.
-    fn command(&self, units: &[&str]) -> String {
-        let mut steps: Vec<_> = units.iter().filter_map(|unit| self.preparation(unit)).collect();
+    fn start_command(&self, units: &[&str]) -> String {
+        let mut steps: Vec<_> = units.iter().filter_map(|unit| self.unmask_or_enable_command(unit)).collect();
         steps.push(format!("systemctl start {}", units.join(" ")));
         steps.join(" && ")
     }
 
-    /// The command that a masked or disabled unit needs first. NixOS has none; the check of the units names its option.
-    fn preparation(&self, unit: &str) -> Option<String> {
-        let facts = self.reported.get(unit).filter(|_| !platform().is_nixos())?;
+    /// The command that a masked or disabled unit needs before it is started. Always `None` on NixOS, where an option
+    /// must change instead. The check of the units names that option.
+    fn unmask_or_enable_command(&self, unit: &str) -> Option<String> {
+        let facts = self.reported.get(unit)?;
+        if platform().is_nixos() {
+            return None;
+        }
         match property(facts, "UnitFileState") {
             "masked" | "masked-runtime" => Some(units::unmask_command(unit, facts)),
-            _ => units::is_disabled(facts).then(|| format!("systemctl enable {unit}")),
+            _ if units::is_disabled(facts) => Some(format!("systemctl enable {unit}")),
+            _ => None,
         }
     }
 
@@ -97,14 +107,17 @@ impl StartAdvice {
     }
 }
 
-fn watchers(settings: &Settings) -> Vec<String> {
+/// The units that watch and repair the node, without the personas' own units.
+fn watcher_units(settings: &Settings) -> Vec<String> {
     let agents = settings.policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
     let posts = settings.posts.iter().flat_map(|posts| 1..=posts.plan.count);
 
     let mut units = vec!["zeta-bft-hand.socket".to_owned(), WARDEN.to_owned()];
     units.extend(agents.map(|agent| agent.unit.clone()));
     units.extend(posts.map(|number| format!("zeta-guard-post-{number}.service")));
-    units.extend(settings.fleet.as_ref().map(|_| "zeta-bft-fleet.service".to_owned()));
+    if settings.fleet.is_some() {
+        units.push("zeta-bft-fleet.service".to_owned());
+    }
     units
 }
 
@@ -115,7 +128,7 @@ mod tests {
     #[test]
     fn a_warden_that_runs_without_its_sockets_is_restarted_and_a_stopped_one_is_started() {
         for (state, verb) in [("active", "restart"), ("inactive", "start")] {
-            let reported = units::parse(&format!("Id={WARDEN}\nActiveState={state}\n"));
+            let reported = units::parse_properties(&format!("Id={WARDEN}\nActiveState={state}\n"));
             let advice = StartAdvice { reported, ..StartAdvice::default() }.for_warden();
             assert!(advice.ends_with(&format!("run `systemctl {verb} {WARDEN}`.")), "{advice}");
         }

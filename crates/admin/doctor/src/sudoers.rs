@@ -17,18 +17,20 @@ pub struct SudoRight {
 }
 
 impl SudoRight {
+    /// Whether the run-as list may include root.
     pub fn as_root(&self) -> bool {
         let users = self.runas.split(':').next().unwrap_or_default();
         let mut users = users.split(',').map(str::trim).filter(|user| !user.is_empty()).peekable();
-        users.peek().is_none() || users.any(|user| !user.starts_with('!') && is_root(user))
+        users.peek().is_none() || users.any(|user| !user.starts_with('!') && may_be_root(user))
     }
 
+    /// Whether the rule allows any command.
     pub fn is_everything(&self) -> bool {
         self.command == "ALL"
     }
 }
 
-fn is_root(user: &str) -> bool {
+fn may_be_root(user: &str) -> bool {
     // In sudoers, an upper-case name is an alias for a list of users. The list may include root, so assume that it
     // does.
     matches!(user, "root" | "#0") || user.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
@@ -66,7 +68,7 @@ pub fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, comm
             runas = users.trim().to_owned();
             command = rest.trim();
         }
-        while let Some((tag, rest)) = tag(command) {
+        while let Some((tag, rest)) = split_tag(command) {
             match tag {
                 "NOPASSWD" => nopasswd = true,
                 "PASSWD" => nopasswd = false,
@@ -80,12 +82,15 @@ pub fn push_commands(rights: &mut Vec<SudoRight>, place: &str, runas: &str, comm
     }
 }
 
-fn tag(command: &str) -> Option<(&str, &str)> {
+/// Splits a leading tag such as `NOPASSWD:` from `command`, and returns the tag's name and the rest.
+fn split_tag(command: &str) -> Option<(&str, &str)> {
     let (word, rest) = command.split_once(':')?;
     let word = word.trim();
-    (!word.is_empty() && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')).then_some((word, rest))
+    let is_tag = !word.is_empty() && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_');
+    is_tag.then_some((word, rest))
 }
 
+/// Splits `text` at each `separator` that is neither escaped by a backslash nor inside parentheses.
 pub fn split_unescaped(text: &str, separator: char) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut from = 0;

@@ -1,9 +1,9 @@
 //! Checks the TLS certificates for `[tcp.NAME]`, and that the units' IP filters let peers through.
 
-use super::filter::Filter;
-use super::finding::Section;
+use super::filter::IpFilter;
+use super::finding::ReportSection;
 use super::offline_key;
-use super::units::UnitFacts;
+use super::units::UnitPropertyMap;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -17,11 +17,11 @@ use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_net::grpc::tls::{Material, MaterialError, Place};
 use zeta_bft_settings::platform::platform;
 
-const RENEW: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
-const DAY: u64 = 24 * 3600;
+const RENEW_FIX: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
+const SECONDS_PER_DAY: u64 = 24 * 3600;
 
 /// Checks the CA and certificates that `[tcp.NAME]` needs. `now` is in seconds since the Unix epoch.
-pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &mut Section) {
+pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &mut ReportSection) {
     let paths = &settings.paths;
     offline_key::check("ca-key", "CA", &paths.ca_key(), "it can issue certificates for TCP access", section);
     if settings.tcp.is_empty() {
@@ -36,7 +36,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
                     "tls-insecure",
                     &place.to_string(),
                     text,
-                    permissions::advice(path, super::finding::UNALTERED, &["chown root", "chmod go-w"]),
+                    permissions::advice(path, super::finding::IF_UNALTERED, &["chown root", "chmod go-w"]),
                 );
             }
         }
@@ -44,21 +44,21 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
 
     let mut ca_checked = false;
     for persona in settings.personas.keys() {
-        if let Some(material) = of_agent(settings, roster, persona, now, section)
-            && !std::mem::replace(&mut ca_checked, true)
-        {
+        let Some(material) = check_agent_certificate(settings, roster, persona, now, section) else { continue };
+        if !ca_checked {
             check_ca_expiry(&paths.tls_ca(), material.ca_end(), now, section);
+            ca_checked = true;
         }
     }
 }
 
 /// Checks an agent's certificate and returns its TLS material, or `None` if that is unusable.
-fn of_agent(
+fn check_agent_certificate(
     settings: &Settings,
     roster: Option<&Roster>,
     persona: &PersonaId,
     now: u64,
-    section: &mut Section,
+    section: &mut ReportSection,
 ) -> Option<Material> {
     let path = settings.paths.tls_certificate(persona.as_str());
     let subject = path.display().to_string();
@@ -77,9 +77,9 @@ fn of_agent(
                 && let Err(error) = material.check_vouched()
             {
                 let text = format!("the certificate of {persona} does not verify against the CA: {error}");
-                section.error("tls-foreign", &subject, text, RENEW);
+                section.error("tls-foreign", &subject, text, RENEW_FIX);
             }
-            material.pins_nobody().iter().for_each(|error| pins_nobody(error, section));
+            material.pins_nobody().iter().for_each(|error| report_invalid_inspector(error, section));
             Some(material)
         }
         Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::NotFound => {
@@ -94,14 +94,14 @@ fn of_agent(
         }
         Err(error) => {
             let text = format!("{error}; {persona} cannot accept or make TCP connections");
-            section.error("tls-bad", &subject, text, RENEW);
+            section.error("tls-bad", &subject, text, RENEW_FIX);
             None
         }
     }
 }
 
 /// Reports an invalid inspector certificate, which agents ignore.
-fn pins_nobody(error: &MaterialError, section: &mut Section) {
+fn report_invalid_inspector(error: &MaterialError, section: &mut ReportSection) {
     let file = error.path().unwrap_or(Path::new("it")).display().to_string();
     if let MaterialError::Unreadable { source, .. } = error
         && source.kind() == io::ErrorKind::PermissionDenied
@@ -114,38 +114,51 @@ fn pins_nobody(error: &MaterialError, section: &mut Section) {
     section.warning("inspector-bad", &file, format!("{error}; this inspector file is ignored"), fix);
 }
 
-fn check_expiry(what: &str, path: &Path, end: u64, now: u64, section: &mut Section) {
+/// Reports a certificate that has expired or is due for renewal. `end` and `now` are in seconds since the Unix epoch.
+fn check_expiry(what: &str, path: &Path, end: u64, now: u64, section: &mut ReportSection) {
     let subject = path.display().to_string();
     if end <= now {
-        let text = format!("{what} expired {} days ago and is rejected by peers", (now - end) / DAY);
-        section.error("tls-ended", &subject, text, RENEW);
+        let text = format!("{what} expired {} days ago and is rejected by peers", (now - end) / SECONDS_PER_DAY);
+        section.error("tls-ended", &subject, text, RENEW_FIX);
     } else if end - now < RENEW_BEFORE.as_secs() {
-        section.warning("tls-ends", &subject, format!("{what} expires in {} days", (end - now) / DAY), RENEW);
+        section.warning(
+            "tls-ends",
+            &subject,
+            format!("{what} expires in {} days", (end - now) / SECONDS_PER_DAY),
+            RENEW_FIX,
+        );
     }
 }
 
 /// Checks the expiry of the CA certificate. Expiry is only a warning, because agents use just the CA's key and name
 /// (RFC 5280, 6.1.1 d). Other clients may reject an expired CA.
-fn check_ca_expiry(path: &Path, end: u64, now: u64, section: &mut Section) {
+fn check_ca_expiry(path: &Path, end: u64, now: u64, section: &mut ReportSection) {
     let what = "the CA's certificate";
     if end > now {
         return check_expiry(what, path, end, now, section);
     }
-    let text =
-        format!("{what} expired {} days ago; agents still accept it, but other clients may not", (now - end) / DAY);
-    section.warning("tls-ended", &path.display().to_string(), text, RENEW);
+    let text = format!(
+        "{what} expired {} days ago; agents still accept it, but other clients may not",
+        (now - end) / SECONDS_PER_DAY
+    );
+    section.warning("tls-ended", &path.display().to_string(), text, RENEW_FIX);
 }
 
-/// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `said` holds the
+/// Checks that each agent's IP filter allows its TCP peers; the shipped unit allows only loopback. `reported` holds the
 /// units' properties.
-pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section: &mut Section) {
+pub fn check_ip_filters(
+    settings: &Settings,
+    reported: &BTreeMap<String, UnitPropertyMap>,
+    section: &mut ReportSection,
+) {
     for policy in settings.policy.subjects.values() {
         let SubjectKind::Agent(persona) = &policy.kind else { continue };
+        let unit = &policy.unit;
         // Skip a unit that systemd did not list, because the `units` check already reports it.
-        let (unit, Some(filter)) = (&policy.unit, said.get(&policy.unit).map(Filter::of)) else { continue };
+        let Some(filter) = reported.get(unit).map(IpFilter::of) else { continue };
 
         let others = settings.tcp.iter().filter(|(other, _)| *other != persona);
-        let blocked = filter.blocked(others.map(|(_, tcp)| tcp.address.ip()));
+        let blocked = filter.list_blocked(others.map(|(_, tcp)| tcp.address.ip()));
         let own = settings.tcp.get(persona).map(|tcp| tcp.listen).filter(|own| !own.ip().is_loopback());
 
         if let Some(blocked) = blocked {
@@ -167,7 +180,7 @@ pub fn filters(settings: &Settings, said: &BTreeMap<String, UnitFacts>, section:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::{Group, Level};
+    use crate::finding::{CheckGroup, FindingLevel};
     use std::sync::Arc;
     use std::time::Duration;
     use zeta_bft_config::default_up_toml;
@@ -185,8 +198,8 @@ mod tests {
         (dir, made.settings, made.roster)
     }
 
-    fn found(settings: &Settings, roster: &Roster, later: Duration) -> Vec<(&'static str, Level, String)> {
-        let mut section = Section::new(Group::Configuration);
+    fn found(settings: &Settings, roster: &Roster, later: Duration) -> Vec<(&'static str, FindingLevel, String)> {
+        let mut section = ReportSection::new(CheckGroup::Configuration);
         check(settings, Some(roster), (zeta_bft_host::clock::unix() + later).as_secs(), &mut section);
         let name = |subject: &str| subject.rsplit('/').next().unwrap_or_default().to_owned();
         section.findings.iter().map(|finding| (finding.id, finding.level, name(&finding.subject))).collect()
@@ -207,7 +220,7 @@ mod tests {
         let (_dir, settings, roster) = node("");
         assert_eq!(found(&settings, &roster, NOW), []);
         let (_dir, settings, roster) = node(OTTO);
-        let missing = |name: &str| ("tls-missing", Level::Error, format!("{name}.crt"));
+        let missing = |name: &str| ("tls-missing", FindingLevel::Error, format!("{name}.crt"));
         assert_eq!(found(&settings, &roster, NOW), ["lior", "otto", "vera"].map(missing));
         let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
         assert_eq!(found(&settings, &roster, NOW), []);
@@ -217,24 +230,24 @@ mod tests {
     fn a_ca_key_left_on_the_node_is_a_warning() {
         let (dir, settings, roster) = certified(OTTO, LEAF_LIFE);
         std::fs::rename(dir.path().join("offline"), settings.paths.ca_key()).unwrap();
-        assert_eq!(found(&settings, &roster, NOW), [("ca-key", Level::Warning, "ca.pem".to_owned())]);
+        assert_eq!(found(&settings, &roster, NOW), [("ca-key", FindingLevel::Warning, "ca.pem".to_owned())]);
     }
 
     #[test]
     fn an_expiring_agent_certificate_is_a_warning_and_an_expired_one_is_an_error() {
         let (_dir, settings, roster) = certified(OTTO, LEAF_LIFE);
         let of = |id, level| ["lior", "otto", "vera"].map(|name| (id, level, format!("{name}.crt")));
-        let day = Duration::from_secs(DAY);
+        let day = Duration::from_secs(SECONDS_PER_DAY);
         assert_eq!(found(&settings, &roster, LEAF_LIFE - day * 31), []);
-        assert_eq!(found(&settings, &roster, LEAF_LIFE - day * 29), of("tls-ends", Level::Warning));
-        assert_eq!(found(&settings, &roster, LEAF_LIFE + day), of("tls-ended", Level::Error));
+        assert_eq!(found(&settings, &roster, LEAF_LIFE - day * 29), of("tls-ends", FindingLevel::Warning));
+        assert_eq!(found(&settings, &roster, LEAF_LIFE + day), of("tls-ended", FindingLevel::Error));
     }
 
     #[test]
     fn an_expired_ca_is_only_a_warning() {
         let (_dir, settings, roster) = certified(OTTO, CA_LIFE * 2);
-        let day = Duration::from_secs(DAY);
-        let of = |id| [(id, Level::Warning, "ca.crt".to_owned())];
+        let day = Duration::from_secs(SECONDS_PER_DAY);
+        let of = |id| [(id, FindingLevel::Warning, "ca.crt".to_owned())];
         assert_eq!(found(&settings, &roster, CA_LIFE - day * 31), []);
         assert_eq!(found(&settings, &roster, CA_LIFE - day * 29), of("tls-ends"));
         assert_eq!(found(&settings, &roster, CA_LIFE + day), of("tls-ended"));
@@ -247,9 +260,9 @@ mod tests {
         let file = |settings: &Settings, name: &str| settings.paths.tls_certificate(name);
         let good = std::fs::read(file(&settings, "otto")).unwrap();
         std::fs::copy(file(&settings, "vera"), file(&settings, "otto")).unwrap();
-        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", Level::Error, "otto.crt".to_owned())]);
+        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", FindingLevel::Error, "otto.crt".to_owned())]);
         std::fs::write(file(&settings, "otto"), "nonsense").unwrap();
-        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", Level::Error, "otto.crt".to_owned())]);
+        assert_eq!(found(&settings, &roster, NOW), [("tls-bad", FindingLevel::Error, "otto.crt".to_owned())]);
         std::fs::write(file(&settings, "otto"), good).unwrap();
         std::fs::copy(foreign.paths.tls_ca(), settings.paths.tls_ca()).unwrap();
         let of_all = found(&settings, &roster, NOW);
@@ -263,7 +276,7 @@ mod tests {
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join("bob.crt"), "").unwrap();
         std::fs::copy(settings.paths.tls_certificate("otto"), directory.join("eve.crt")).unwrap();
-        let of = |name: &str| ("inspector-bad", Level::Warning, name.to_owned());
+        let of = |name: &str| ("inspector-bad", FindingLevel::Warning, name.to_owned());
         assert_eq!(found(&settings, &roster, NOW), ["bob.crt", "eve.crt"].map(of));
     }
 
@@ -271,12 +284,12 @@ mod tests {
     fn filtered(settings: &Settings, allowed: &str) -> Vec<(&'static str, String)> {
         let facts = |unit: &str| {
             let said = format!("Id={unit}\nIPAddressAllow={allowed}\nIPAddressDeny=0.0.0.0/0 ::/0\n");
-            crate::units::parse(&said)
+            crate::units::parse_properties(&said)
         };
         let subjects = settings.policy.subjects.values();
         let said = subjects.flat_map(|policy| facts(&policy.unit)).collect();
-        let mut section = Section::new(Group::Units);
-        filters(settings, &said, &mut section);
+        let mut section = ReportSection::new(CheckGroup::Units);
+        check_ip_filters(settings, &said, &mut section);
         section.findings.into_iter().map(|finding| (finding.id, finding.subject)).collect()
     }
 
@@ -298,8 +311,12 @@ mod tests {
         assert_eq!(filtered(&settings, &format!("{LOOPBACK} 10.0.0.1/32")), of(&[]));
         assert_eq!(filtered(&settings, LOOPBACK), of(&["lior", "otto", "vera"]));
         // An empty deny list blocks nothing.
-        let mut section = Section::new(Group::Units);
-        filters(&settings, &crate::units::parse("Id=zeta-bft-agent@lior.service\nIPAddressDeny=\n"), &mut section);
+        let mut section = ReportSection::new(CheckGroup::Units);
+        check_ip_filters(
+            &settings,
+            &crate::units::parse_properties("Id=zeta-bft-agent@lior.service\nIPAddressDeny=\n"),
+            &mut section,
+        );
         assert_eq!(section.findings, []);
     }
 

@@ -1,7 +1,7 @@
 //! Checks the units as systemd has loaded them: presence, enablement, user, restart settings and dependencies.
 
-use super::accounts::{Accounts, Cast, Role};
-use super::finding::{Group, Section};
+use super::accounts::{Accounts, DaemonRole, DaemonUsers};
+use super::finding::{CheckGroup, ReportSection};
 use super::tools;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,28 +24,28 @@ const PROPERTIES: &str = "Id,LoadState,ActiveState,LoadError,UnitFileState,NeedD
 const STOP_LIMIT: Duration = Duration::from_secs(15);
 
 /// One unit's properties, by name.
-pub type UnitFacts = BTreeMap<String, String>;
+pub type UnitPropertyMap = BTreeMap<String, String>;
 
 /// The value of a property; empty if systemd did not report it.
-pub(super) fn property<'a>(unit: &'a UnitFacts, name: &str) -> &'a str {
+pub(super) fn property<'a>(unit: &'a UnitPropertyMap, name: &str) -> &'a str {
     unit.get(name).map_or("", String::as_str)
 }
 
 /// Whether the unit is disabled, and no other unit starts it.
-pub(super) fn is_disabled(unit: &UnitFacts) -> bool {
+pub(super) fn is_disabled(unit: &UnitPropertyMap) -> bool {
     let is_pulled_in = ["WantedBy", "RequiredBy"].iter().any(|name| !property(unit, name).is_empty());
     property(unit, "UnitFileState") == "disabled" && !is_pulled_in
 }
 
 /// The command that unmasks a unit. Without `--runtime`, systemctl leaves a mask under /run in place.
-pub(super) fn unmask_command(unit: &str, facts: &UnitFacts) -> String {
+pub(super) fn unmask_command(unit: &str, facts: &UnitPropertyMap) -> String {
     let flag = if property(facts, "UnitFileState") == "masked-runtime" { "--runtime " } else { "" };
     format!("systemctl unmask {flag}{}", unit.replace("@doctor.", "@."))
 }
 
 /// A unit's role, which decides how it is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum UnitRole {
     Warden,
     /// The warden's metrics socket.
     WardenSocket,
@@ -57,7 +57,7 @@ pub enum Part {
     Lookout,
     Target,
     /// The unit of a persona's agent or wrapper.
-    Of(Role),
+    Of(DaemonRole),
     /// An instance of a template unit that runs a repair step or sends a page.
     Instance,
     K3s,
@@ -65,34 +65,35 @@ pub enum Part {
     Other(Option<u32>),
 }
 
-impl Part {
+impl UnitRole {
+    /// Whether the unit runs a part of zeta-bft, rather than k3s or another guarded service.
     const fn is_ours(&self) -> bool {
         !matches!(self, Self::K3s | Self::Other(_))
     }
 }
 
 /// The systemd units that the configuration needs, by name, each with its role.
-pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
+pub fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
     let mut units = BTreeMap::from([
-        ("zeta-bft-hand.service".to_owned(), Part::Hand),
-        ("zeta-bft-hand.socket".to_owned(), Part::HandSocket),
-        ("zeta-bft-warden.service".to_owned(), Part::Warden),
-        ("zeta-bft-warden.socket".to_owned(), Part::WardenSocket),
-        ("zeta-bft.target".to_owned(), Part::Target),
+        ("zeta-bft-hand.service".to_owned(), UnitRole::Hand),
+        ("zeta-bft-hand.socket".to_owned(), UnitRole::HandSocket),
+        ("zeta-bft-warden.service".to_owned(), UnitRole::Warden),
+        ("zeta-bft-warden.socket".to_owned(), UnitRole::WardenSocket),
+        ("zeta-bft.target".to_owned(), UnitRole::Target),
     ]);
     if settings.needs_checks() {
-        units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), Part::Lookout);
+        units.insert(zeta_bft_runbooks::collector::UNIT.to_owned(), UnitRole::Lookout);
     }
 
     for policy in settings.policy.subjects.values() {
         let part = match &policy.kind {
-            SubjectKind::Wrapper(persona) => Part::Of(Role::Wrapper(persona.clone())),
-            SubjectKind::Agent(persona) => Part::Of(Role::Agent(persona.clone())),
-            SubjectKind::K3s => Part::K3s,
-            SubjectKind::Unit => Part::Other(policy.uid),
+            SubjectKind::Wrapper(persona) => UnitRole::Of(DaemonRole::Wrapper(persona.clone())),
+            SubjectKind::Agent(persona) => UnitRole::Of(DaemonRole::Agent(persona.clone())),
+            SubjectKind::K3s => UnitRole::K3s,
+            SubjectKind::Unit => UnitRole::Other(policy.uid),
         };
-        if part == Part::K3s {
-            units.insert("zeta-bft-lookout.service".to_owned(), Part::Lookout);
+        if part == UnitRole::K3s {
+            units.insert("zeta-bft-lookout.service".to_owned(), UnitRole::Lookout);
         }
         units.insert(policy.unit.clone(), part);
 
@@ -103,41 +104,47 @@ pub fn wanted(settings: &Settings) -> BTreeMap<String, Part> {
                 _ => continue,
             };
             // `systemctl show` needs an instance name, so make one up.
-            units.insert(format!("{template}@doctor.service"), Part::Instance);
+            units.insert(format!("{template}@doctor.service"), UnitRole::Instance);
         }
     }
 
     for runbook in &settings.runbooks {
         let template = if runbook.as_persona { "zeta-bft-user-rung" } else { "zeta-bft-runbook" };
-        units.insert(format!("{template}@doctor.service"), Part::Instance);
+        units.insert(format!("{template}@doctor.service"), UnitRole::Instance);
     }
     if settings.page.command.is_some() {
-        units.insert("zeta-bft-page@doctor.service".to_owned(), Part::Instance);
+        units.insert("zeta-bft-page@doctor.service".to_owned(), UnitRole::Instance);
     }
 
     units
 }
 
 /// Reads the properties of these units with one `systemctl show`.
-pub async fn ask(units: impl Iterator<Item = &String>) -> Result<BTreeMap<String, UnitFacts>, Unread> {
+pub async fn query_properties(
+    units: impl Iterator<Item = &String>,
+) -> Result<BTreeMap<String, UnitPropertyMap>, Unread> {
     let units: Vec<_> = units.map(String::as_str).collect();
-    Ok(tools::show(&units, PROPERTIES).await?.by_unit())
+    Ok(tools::systemctl_show(&units, PROPERTIES).await?.by_unit())
 }
 
 /// Parses the output of `systemctl show` (blocks of `KEY=VALUE`, separated by empty lines), keyed by `Id`.
-pub fn parse(said: &str) -> BTreeMap<String, UnitFacts> {
-    Properties::from(said).by_unit()
+pub fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
+    Properties::from(output).by_unit()
 }
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.
-pub(super) fn missing_executor<'a>(node: &Node, units: &'a BTreeMap<String, UnitFacts>) -> Option<&'a str> {
+pub(super) fn missing_executor_program<'a>(
+    node: &Node,
+    units: &'a BTreeMap<String, UnitPropertyMap>,
+) -> Option<&'a str> {
     let command = units.get("zeta-bft-hand.service")?.get("ExecStart")?;
     let program = command.split(' ').find_map(|word| word.strip_prefix("path="))?;
-    matches!(node.look(program.as_ref()), Err(Unread::Absent)).then_some(program)
+    let is_missing = matches!(node.look(program.as_ref()), Err(Unread::Absent));
+    is_missing.then_some(program)
 }
 
 /// Parses a systemd time span, such as `1min 30s` or `0`. `None` for `infinity` or invalid text.
-fn span(text: &str) -> Option<Duration> {
+fn parse_time_span(text: &str) -> Option<Duration> {
     match text {
         "0" => Some(Duration::ZERO),
         text => humantime::parse_duration(text).ok(),
@@ -146,38 +153,44 @@ fn span(text: &str) -> Option<Duration> {
 
 /// The personas' units that have no wrapper to check: they run something else, such as a shell loop, or the
 /// configuration keeps them stopped.
-pub(super) fn without_wrapper(settings: &Settings, said: &BTreeMap<String, UnitFacts>) -> Vec<String> {
-    let is_listed = |(unit, part): &(String, Part)| {
-        let tests = [is_unadopted, runs_earlier_program, is_declared_stopped];
-        said.get(unit).is_some_and(|facts| tests.iter().any(|test| test(part, facts)))
+pub(super) fn without_wrapper(settings: &Settings, reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
+    let lacks_wrapper = |(unit, part): &(String, UnitRole)| {
+        let Some(facts) = reported.get(unit) else { return false };
+        is_unadopted(part, facts) || runs_earlier_program(part, facts) || is_declared_stopped(part, facts)
     };
-    wanted(settings).into_iter().filter(is_listed).map(|(unit, _)| unit).collect()
+    required_units(settings).into_iter().filter(lacks_wrapper).map(|(unit, _)| unit).collect()
 }
 
 /// The personas that the configuration keeps stopped.
-pub(super) fn stopped_personas(settings: &Settings, said: &BTreeMap<String, UnitFacts>) -> Vec<PersonaId> {
-    let stopped = |(unit, part): (String, Part)| match &part {
-        Part::Of(Role::Wrapper(persona)) if is_declared_stopped(&part, said.get(&unit)?) => Some(persona.clone()),
+pub(super) fn stopped_personas(settings: &Settings, reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<PersonaId> {
+    let stopped = |(unit, part): (String, UnitRole)| match &part {
+        UnitRole::Of(DaemonRole::Wrapper(persona)) if is_declared_stopped(&part, reported.get(&unit)?) => {
+            Some(persona.clone())
+        }
         _ => None,
     };
-    wanted(settings).into_iter().filter_map(stopped).collect()
+    required_units(settings).into_iter().filter_map(stopped).collect()
 }
 
-fn is_unadopted(part: &Part, facts: &UnitFacts) -> bool {
-    let (Part::Of(Role::Wrapper(persona)), Some(command)) = (part, facts.get("ExecStart")) else { return false };
+/// Whether the `ExecStart=` of a persona's unit runs something other than that persona's wrapper.
+fn is_unadopted(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(persona)) = part else { return false };
+    let command = property(facts, "ExecStart");
     !command.is_empty() && !Definition::of(command).names_wrapper(persona.as_str())
 }
 
-/// Whether the main process of a persona's unit is not the wrapper. It then dates from an earlier definition of the unit.
-fn runs_earlier_program(part: &Part, facts: &UnitFacts) -> bool {
-    let (Part::Of(Role::Wrapper(_)), Ok(pid)) = (part, property(facts, "MainPID").parse()) else { return false };
+/// Whether a persona's unit is running a process other than the wrapper. An earlier definition of the unit must have
+/// started that process.
+fn runs_earlier_program(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(_)) = part else { return false };
+    let Ok(pid) = property(facts, "MainPID").parse() else { return false };
     let is_running = property(facts, "ActiveState") == "active";
     is_running && Definition::of(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
 }
 
 /// Whether the configuration keeps a persona's unit stopped.
-pub(super) fn is_declared_stopped(part: &Part, facts: &UnitFacts) -> bool {
-    let Part::Of(Role::Wrapper(persona)) = part else { return false };
+pub(super) fn is_declared_stopped(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
+    let UnitRole::Of(DaemonRole::Wrapper(persona)) = part else { return false };
     let reason = match (property(facts, "LoadState"), property(facts, "ActiveState")) {
         ("masked", _) => Reason::Masked,
         (_, "inactive") if is_disabled(facts) => Reason::Disabled,
@@ -186,19 +199,20 @@ pub(super) fn is_declared_stopped(part: &Part, facts: &UnitFacts) -> bool {
     is_declared_stop(persona.as_str(), reason)
 }
 
-/// Checks the properties (`said`) of each unit in `wanted`. A unit that systemd did not report is listed as not
+/// Checks the `reported` properties of each unit in `wanted`. A unit that systemd did not report is listed as not
 /// checked.
 pub fn check(
-    wanted: &BTreeMap<String, Part>,
-    said: &BTreeMap<String, UnitFacts>,
-    cast: &Cast,
+    wanted: &BTreeMap<String, UnitRole>,
+    reported: &BTreeMap<String, UnitPropertyMap>,
+    cast: &DaemonUsers,
     accounts: &Accounts,
-) -> Section {
-    let mut section = Section::new(Group::Units);
-    let k3s: Vec<_> = wanted.iter().filter(|(_, part)| **part == Part::K3s).map(|(unit, _)| unit.as_str()).collect();
+) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Units);
+    let k3s: Vec<_> =
+        wanted.iter().filter(|(_, part)| **part == UnitRole::K3s).map(|(unit, _)| unit.as_str()).collect();
     for (unit, part) in wanted {
-        match said.get(unit) {
-            Some(facts) => Unit { unit, part, facts, section: &mut section }.check(&k3s, cast, accounts),
+        match reported.get(unit) {
+            Some(facts) => UnitChecker { unit, part, facts, section: &mut section }.check(&k3s, cast, accounts),
             None => section.skipped("unit-unread", unit, "systemd did not report this unit; the name may be an alias"),
         }
     }
@@ -208,15 +222,16 @@ pub fn check(
     ))
 }
 
-struct Unit<'a> {
+/// Runs the checks for one unit, and adds the findings to `section`.
+struct UnitChecker<'a> {
     unit: &'a str,
-    part: &'a Part,
-    facts: &'a UnitFacts,
-    section: &'a mut Section,
+    part: &'a UnitRole,
+    facts: &'a UnitPropertyMap,
+    section: &'a mut ReportSection,
 }
 
-impl<'a> Unit<'a> {
-    fn get(&self, name: &str) -> &'a str {
+impl<'a> UnitChecker<'a> {
+    fn property(&self, name: &str) -> &'a str {
         property(self.facts, name)
     }
 
@@ -228,16 +243,17 @@ impl<'a> Unit<'a> {
         self.section.warning(id, self.unit, text, fix);
     }
 
-    fn drop_in(&self, lines: &str) -> String {
+    /// The advice to add `lines` to the unit with a drop-in, or to reinstall the unit.
+    fn drop_in_advice(&self, lines: &str) -> String {
         let unit = self.unit.replace("@doctor.", "@.");
         format!("{}, or {}", platform().edit_unit(&unit, lines), platform().reinstall())
     }
 
-    fn check(mut self, k3s: &[&str], cast: &Cast, accounts: &Accounts) {
-        if is_declared_stopped(self.part, self.facts) || !self.is_loaded() {
+    fn check(mut self, k3s: &[&str], cast: &DaemonUsers, accounts: &Accounts) {
+        if is_declared_stopped(self.part, self.facts) || !self.check_loaded() {
             return;
         }
-        if self.get("NeedDaemonReload") == "yes" {
+        if self.property("NeedDaemonReload") == "yes" {
             self.warning("unit-stale", "the unit file changed after systemd loaded it", "systemctl daemon-reload");
         }
 
@@ -254,24 +270,24 @@ impl<'a> Unit<'a> {
         }
 
         if self.part.is_ours() {
-            self.ordering(k3s);
+            self.check_independent_of_k3s(k3s);
         }
-        self.enabled();
+        self.check_enabled();
         match self.part {
-            Part::Warden => self.daemon(cast.names.get(&Role::Warden), accounts),
-            Part::Of(role) => self.daemon(cast.names.get(role), accounts),
-            Part::K3s => self.k3s(),
-            Part::Other(Some(uid)) => self.user(Some(&accounts.name_of(*uid)), accounts),
-            Part::Lookout => self.active(),
+            UnitRole::Warden => self.check_daemon_settings(cast.names.get(&DaemonRole::Warden), accounts),
+            UnitRole::Of(role) => self.check_daemon_settings(cast.names.get(role), accounts),
+            UnitRole::K3s => self.check_k3s_watchdog(),
+            UnitRole::Other(Some(uid)) => self.check_user(Some(&accounts.name_of(*uid)), accounts),
+            UnitRole::Lookout => self.check_collector_active(),
             // The warden lists a stopped executor. Its service may be inactive, because the socket starts it.
-            Part::Hand | Part::HandSocket => {}
-            Part::Other(None) | Part::WardenSocket | Part::Target | Part::Instance => {}
+            UnitRole::Hand | UnitRole::HandSocket => {}
+            UnitRole::Other(None) | UnitRole::WardenSocket | UnitRole::Target | UnitRole::Instance => {}
         }
     }
 
     /// Checks that a collector is running or starting.
-    fn active(&mut self) {
-        let state = self.get("ActiveState");
+    fn check_collector_active(&mut self) {
+        let state = self.property("ActiveState");
         if state.is_empty() || ActiveState::from_word(state).is_some_and(ActiveState::is_started) {
             return;
         }
@@ -289,9 +305,9 @@ impl<'a> Unit<'a> {
         }
     }
 
-    fn masked(&mut self) {
+    fn report_masked(&mut self) {
         let persona = match self.part {
-            Part::Of(Role::Wrapper(persona)) => Some(persona.as_str()),
+            UnitRole::Of(DaemonRole::Wrapper(persona)) => Some(persona.as_str()),
             _ => None,
         };
         let command = unmask_command(self.unit, self.facts);
@@ -302,8 +318,9 @@ impl<'a> Unit<'a> {
         self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
     }
 
-    fn is_loaded(&mut self) -> bool {
-        match self.get("LoadState") {
+    /// Returns whether systemd has loaded the unit. If not, adds a finding that says why.
+    fn check_loaded(&mut self) -> bool {
+        match self.property("LoadState") {
             "loaded" => return true,
             "not-found" => {
                 let fix = if self.part.is_ours() {
@@ -314,10 +331,10 @@ impl<'a> Unit<'a> {
                 let text = "the unit does not exist, so it cannot be watched or repaired";
                 self.error("unit-missing", text, fix);
             }
-            "masked" => self.masked(),
+            "masked" => self.report_masked(),
             "" => self.section.skipped("unit-unread", self.unit, "systemd reported no LoadState"),
             state => {
-                let text = format!("systemd cannot load it ({state}): {}", self.get("LoadError"));
+                let text = format!("systemd cannot load it ({state}): {}", self.property("LoadError"));
                 self.error("unit-bad", text, format!("run `systemd-analyze verify {}` for details", self.unit));
             }
         }
@@ -326,14 +343,14 @@ impl<'a> Unit<'a> {
 
     /// Checks that the unit does not depend on k3s or `network-online.target`, because it then could not start during
     /// the outage that it should repair. Also checks that `k3s-killall.sh` would not match its name.
-    fn ordering(&mut self, k3s: &[&str]) {
-        let foreign = |name: &str| {
+    fn check_independent_of_k3s(&mut self, k3s: &[&str]) {
+        let is_forbidden = |name: &str| {
             k3s.contains(&name)
                 || name == "network-online.target"
                 || (name.starts_with("k3s") && name.ends_with(".service"))
         };
         for property in ["After", "Requires", "Requisite", "BindsTo", "PartOf"] {
-            for name in self.get(property).split_whitespace().filter(|name| foreign(name)) {
+            for name in self.property(property).split_whitespace().filter(|name| is_forbidden(name)) {
                 let text = format!(
                     "has {property}={name}, so it cannot start while {name} is down, which is when repairs are needed"
                 );
@@ -346,84 +363,91 @@ impl<'a> Unit<'a> {
         }
     }
 
-    fn enabled(&mut self) {
-        match self.get("UnitFileState") {
-            _ if is_disabled(self.facts) && *self.part != Part::Instance => {
-                let text = "the unit is disabled, so it is not repaired and does not start at boot";
-                let command = format!("systemctl enable {}", self.unit);
-                let fix = format!("if this is not intended, {}", platform().enable(self.unit, &command));
-                self.warning("unit-disabled", text, fix);
-            }
-            "masked" | "masked-runtime" => self.masked(),
-            _ => {}
+    fn check_enabled(&mut self) {
+        if is_disabled(self.facts) && *self.part != UnitRole::Instance {
+            let text = "the unit is disabled, so it is not repaired and does not start at boot";
+            let command = format!("systemctl enable {}", self.unit);
+            let fix = format!("if this is not intended, {}", platform().enable(self.unit, &command));
+            self.warning("unit-disabled", text, fix);
+        } else if matches!(self.property("UnitFileState"), "masked" | "masked-runtime") {
+            self.report_masked();
         }
     }
 
-    fn user(&mut self, wanted: Option<&String>, accounts: &Accounts) {
+    /// Checks that the unit runs as the user `wanted`, if one is given.
+    fn check_user(&mut self, wanted: Option<&String>, accounts: &Accounts) {
         let Some(wanted) = wanted else { return };
-        let is = self.get("User");
-        let number = |name: &str| accounts.user(name).map(|user| user.uid).or_else(|| name.parse().ok());
-        if self.get("DynamicUser") == "yes" {
+        if self.property("DynamicUser") == "yes" {
             let text = format!("DynamicUser=yes changes its user at each start, but {wanted} is expected");
-            let fix = self.drop_in(&format!("DynamicUser=no and User={wanted}"));
+            let fix = self.drop_in_advice(&format!("DynamicUser=no and User={wanted}"));
             return self.error("unit-user", text, fix);
         }
-        let is = if is.is_empty() { "root" } else { is };
-        let same = match (number(is), number(wanted)) {
-            (Some(is), Some(wanted)) => is == wanted,
-            _ => is == wanted,
+
+        let actual = match self.property("User") {
+            "" => "root",
+            user => user,
         };
-        if !same {
-            let why = if number(is) == Some(0) {
+        let uid_of = |name: &str| accounts.user(name).map(|user| user.uid).or_else(|| name.parse().ok());
+        let is_same_user = match (uid_of(actual), uid_of(wanted)) {
+            (Some(actual_uid), Some(wanted_uid)) => actual_uid == wanted_uid,
+            _ => actual == wanted,
+        };
+        if !is_same_user {
+            let why = if uid_of(actual) == Some(0) {
                 "it has full root privileges"
             } else {
                 "its connections to the other daemons are rejected"
             };
-            let text = format!("runs as {is} instead of {wanted}, so {why}");
-            let fix = self.drop_in(&format!("User={wanted}"));
-            self.error("unit-user", text, format!("{fix}; or set user = \"{is}\" in {}", platform().configuration()));
+            let text = format!("runs as {actual} instead of {wanted}, so {why}");
+            let fix = self.drop_in_advice(&format!("User={wanted}"));
+            self.error(
+                "unit-user",
+                text,
+                format!("{fix}; or set user = \"{actual}\" in {}", platform().configuration()),
+            );
         }
     }
 
-    fn daemon(&mut self, user: Option<&String>, accounts: &Accounts) {
-        self.user(user, accounts);
+    /// Checks the user, type, start limit, stop timeout and restart policy of the warden, an agent or a wrapper.
+    fn check_daemon_settings(&mut self, user: Option<&String>, accounts: &Accounts) {
+        self.check_user(user, accounts);
 
-        let kind = self.get("Type");
+        let kind = self.property("Type");
         if !matches!(kind, "notify" | "notify-reload") {
             let text =
                 format!("Type={kind} reports the unit as started before it is ready, so repairs are judged too early");
-            self.error("unit-type", text, self.drop_in("Type=notify"));
+            self.error("unit-type", text, self.drop_in_advice("Type=notify"));
         }
 
-        let limit = self.get("StartLimitIntervalUSec");
-        if span(limit) != Some(Duration::ZERO) {
+        let limit = self.property("StartLimitIntervalUSec");
+        if parse_time_span(limit) != Some(Duration::ZERO) {
             let text = format!(
                 "StartLimitIntervalSec={limit} makes systemd refuse repeated restarts, including repairs; the \
                  repair budgets already limit those"
             );
-            self.warning("unit-start-limit", text, self.drop_in("StartLimitIntervalSec=0 under [Unit]"));
+            self.warning("unit-start-limit", text, self.drop_in_advice("StartLimitIntervalSec=0 under [Unit]"));
         }
 
-        let stop = self.get("TimeoutStopUSec");
-        if span(stop).is_none_or(|stop| stop > STOP_LIMIT) {
+        let stop = self.property("TimeoutStopUSec");
+        if parse_time_span(stop).is_none_or(|stop| stop > STOP_LIMIT) {
             let text = format!("TimeoutStopSec={stop} delays the repair of a process that ignores SIGTERM");
-            self.warning("unit-stop-timeout", text, self.drop_in("TimeoutStopSec=10s"));
+            self.warning("unit-stop-timeout", text, self.drop_in_advice("TimeoutStopSec=10s"));
         }
 
-        let text = match (self.get("Restart"), self.part) {
+        let text = match (self.property("Restart"), self.part) {
             ("always", _) => return,
-            (restart, Part::Warden) => format!("Restart={restart}, but only systemd can restart the warden"),
-            (restart, Part::Of(Role::Agent(_))) => {
+            (restart, UnitRole::Warden) => format!("Restart={restart}, but only systemd can restart the warden"),
+            (restart, UnitRole::Of(DaemonRole::Agent(_))) => {
                 format!("Restart={restart}: if two agents crash together, no quorum is left to restart them")
             }
             _ => return,
         };
-        self.error("unit-restart", text, self.drop_in("Restart=always"));
+        self.error("unit-restart", text, self.drop_in_advice("Restart=always"));
     }
 
-    fn k3s(&mut self) {
-        let watchdog = self.get("WatchdogUSec");
-        if span(watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
+    fn check_k3s_watchdog(&mut self) {
+        let watchdog = self.property("WatchdogUSec");
+        if parse_time_span(watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
             let text =
                 format!("WatchdogSec={watchdog}, but k3s sends no watchdog pings, so systemd will keep killing it");
             self.error("k3s-watchdog", text, platform().edit_unit(self.unit, "WatchdogSec=0"));
@@ -432,8 +456,8 @@ impl<'a> Unit<'a> {
 }
 
 /// The unit files and drop-ins of these units.
-pub fn files(said: &BTreeMap<String, UnitFacts>) -> Vec<String> {
-    let lists = said.values().flat_map(|facts| ["FragmentPath", "DropInPaths"].map(|name| property(facts, name)));
+pub fn unit_files(reported: &BTreeMap<String, UnitPropertyMap>) -> Vec<String> {
+    let lists = reported.values().flat_map(|facts| ["FragmentPath", "DropInPaths"].map(|name| property(facts, name)));
     let files: BTreeSet<_> = lists.flat_map(str::split_whitespace).collect();
     files.into_iter().map(str::to_owned).collect()
 }

@@ -1,14 +1,14 @@
 //! Checks that each daemon has its own non-root user. This isolates personas from each other and from the warden's
 //! journal and keys.
 
-use super::accounts::{Accounts, Cast};
-use super::finding::{Group, Section};
+use super::accounts::{Accounts, DaemonUsers};
+use super::finding::{CheckGroup, ReportSection};
 use std::collections::BTreeMap;
 use zeta_bft_settings::platform::platform;
 
 /// Checks the daemons' users. `may_share` is `allow_shared_uid` from the configuration.
-pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
-    let mut section = Section::new(Group::Users);
+pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Users);
     let mut holders: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (role, name) in &cast.names {
         let Some(account) = accounts.user(name) else {
@@ -56,9 +56,9 @@ pub fn check(cast: &Cast, accounts: &Accounts, may_share: bool) -> Section {
 mod tests {
     use super::*;
     use crate::accounts::fixture::{PASSWD, cast};
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
 
-    fn found(passwd: &str, may_share: bool) -> Vec<(&'static str, Level, String)> {
+    fn found(passwd: &str, may_share: bool) -> Vec<(&'static str, FindingLevel, String)> {
         let section = check(&cast(), &Accounts::parse(passwd, ""), may_share);
         section.findings.into_iter().map(|finding| (finding.id, finding.level, finding.subject)).collect()
     }
@@ -71,20 +71,20 @@ mod tests {
     #[test]
     fn a_missing_user_is_an_error() {
         let found = found("zeta-bft-warden:x:900:900\nzeta-otto:x:902:902\n", false);
-        assert_eq!(found, [("user-missing", Level::Error, "zeta-bft-otto".to_owned())]);
+        assert_eq!(found, [("user-missing", FindingLevel::Error, "zeta-bft-otto".to_owned())]);
     }
 
     #[test]
     fn a_persona_that_runs_as_root_is_an_error() {
         let found = found("zeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\nzeta-otto:x:0:0\n", true);
-        assert_eq!(found, [("user-is-root", Level::Error, "zeta-otto".to_owned())]);
+        assert_eq!(found, [("user-is-root", FindingLevel::Error, "zeta-otto".to_owned())]);
     }
 
     #[test]
     fn a_shared_user_is_an_error_and_a_warning_where_the_configuration_allows_it() {
         let passwd = "zeta-bft-warden:x:900:900\nzeta-bft-otto:x:901:901\nzeta-otto:x:901:901\n";
-        assert_eq!(found(passwd, false), [("shared-uid", Level::Error, "zeta-bft-otto".to_owned())]);
-        assert_eq!(found(passwd, true), [("shared-uid", Level::Warning, "zeta-bft-otto".to_owned())]);
+        assert_eq!(found(passwd, false), [("shared-uid", FindingLevel::Error, "zeta-bft-otto".to_owned())]);
+        assert_eq!(found(passwd, true), [("shared-uid", FindingLevel::Warning, "zeta-bft-otto".to_owned())]);
         let text = &check(&cast(), &Accounts::parse(passwd, ""), true).findings[0].text;
         assert!(text.contains("isolation off: otto's agent and otto's wrapper"), "{text}");
     }

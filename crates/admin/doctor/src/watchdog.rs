@@ -2,7 +2,7 @@
 //!
 //! Many virtual machines have no watchdog, so the result never affects the exit code.
 
-use super::finding::{Group, Section};
+use super::finding::{CheckGroup, ReportSection};
 use super::tools;
 use std::path::Path;
 use zeta_bft_host::ownership::{Node, Unread};
@@ -13,15 +13,15 @@ const ID: &str = "hardware-watchdog";
 const SUBJECT: &str = "hardware watchdog";
 const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
 
-pub(super) async fn ask() -> Result<Properties, Unread> {
-    tools::show(&[], "RuntimeWatchdogUSec,WatchdogDevice").await
+pub(super) async fn query_settings() -> Result<Properties, Unread> {
+    tools::systemctl_show(&[], "RuntimeWatchdogUSec,WatchdogDevice").await
 }
 
-/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`ask`]). The device is
-/// never opened, because that would start its timer.
-pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section {
-    let mut section = Section::new(Group::Kernel);
-    let Some(answer) = section.or_skipped(ID, SUBJECT, answer) else { return section };
+/// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`query_settings`]). The
+/// device is never opened, because that would start its timer.
+pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> ReportSection {
+    let mut section = ReportSection::new(CheckGroup::Kernel);
+    let Some(answer) = section.ok_or_record_skip(ID, SUBJECT, answer) else { return section };
     let Some(timeout) = answer.get("RuntimeWatchdogUSec") else {
         section.skipped(ID, SUBJECT, "systemd did not report RuntimeWatchdogUSec");
         return section;
@@ -30,7 +30,7 @@ pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section 
     let device = answer.get("WatchdogDevice").filter(|device| !["", "/dev/watchdog"].contains(device));
     let device = device.unwrap_or("/dev/watchdog0");
     // These attributes exist only in kernels with CONFIG_WATCHDOG_SYSFS.
-    let has = |attribute: &str, value: &str| {
+    let has_attribute = |attribute: &str, value: &str| {
         let file = format!("/sys/class/watchdog/{}/{attribute}", device.trim_start_matches("/dev/"));
         node.read(&file).is_ok_and(|text| text.trim() == value)
     };
@@ -38,10 +38,12 @@ pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section 
     let off = |why: String, next: &str| (format!("off: {why}; a hung kernel may stay hung"), Some(next.to_owned()));
     let (text, next) = match timeout {
         _ if node.look(Path::new(device)).is_err() => off(format!("there is no {device}"), LOAD_DRIVER),
-        _ if has("identity", "Software Watchdog") => off(format!("{device} is only a kernel timer"), LOAD_DRIVER),
-        "0" if has("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
+        _ if has_attribute("identity", "Software Watchdog") => {
+            off(format!("{device} is only a kernel timer"), LOAD_DRIVER)
+        }
+        "0" if has_attribute("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
         "0" => off(format!("systemd does not use {device}"), &platform().enable_watchdog()),
-        _ if has("state", "inactive") => {
+        _ if has_attribute("state", "inactive") => {
             off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
         }
         "infinity" => (format!("on: systemd uses {device} with its default timeout"), None),
@@ -54,7 +56,7 @@ pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> Section 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Level;
+    use crate::finding::FindingLevel;
     use zeta_bft_host::ownership::fixture::Tree;
 
     #[test]
@@ -73,10 +75,13 @@ mod tests {
         ] {
             let section =
                 check(&tree.node(), Ok(format!("WatchdogDevice=\nRuntimeWatchdogUSec={timeout}\n").as_str().into()));
-            assert!(section.findings[0].text.starts_with(expected) && section.level() == Level::Ok, "{section:?}");
+            assert!(
+                section.findings[0].text.starts_with(expected) && section.level() == FindingLevel::Ok,
+                "{section:?}"
+            );
         }
         for answer in [Err(Unread::Absent), Ok(Properties::default())] {
-            assert_eq!(check(&device().node(), answer).level(), Level::Skipped);
+            assert_eq!(check(&device().node(), answer).level(), FindingLevel::Skipped);
         }
     }
 }

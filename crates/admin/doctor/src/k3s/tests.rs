@@ -1,7 +1,7 @@
 use super::*;
 use crate::accounts::fixture::{PASSWD, cast};
-use crate::filter::Prefix;
-use crate::finding::Level;
+use crate::filter::IpPrefix;
+use crate::finding::FindingLevel;
 use crate::units;
 use proptest::prelude::*;
 use zeta_bft_host::ownership::fixture::Tree;
@@ -39,20 +39,20 @@ fn config() -> K3sConfig {
     config
 }
 
-fn checked(tree: &Tree, config: &K3sConfig, unit: &str) -> Section {
+fn checked(tree: &Tree, config: &K3sConfig, unit: &str) -> ReportSection {
     let cast = cast();
     let accounts = Accounts::parse(PASSWD, "root:x:0:\nzeta-bft-agents:x:910:\n");
-    let said = units::parse(unit);
-    let agents = [Agent { unit: UNIT, account: accounts.user("zeta-bft-otto"), said: said.get(UNIT) }];
+    let said = units::parse_properties(unit);
+    let agents = [AgentUnit { unit: UNIT, account: accounts.user("zeta-bft-otto"), said: said.get(UNIT) }];
     let node = tree.node();
-    let facts = Facts { node: &node, cast: &cast, accounts: &accounts, agents: &agents, now: NOW };
+    let facts = K3sCheckInputs { node: &node, cast: &cast, accounts: &accounts, agents: &agents, now: NOW };
     let configured = [(SubjectName::new("k3s").unwrap(), config.clone())].into();
     let section = check(&facts, &configured);
-    assert!(section.findings.iter().all(|finding| finding.level == Level::Skipped || finding.fix.is_some()));
+    assert!(section.findings.iter().all(|finding| finding.level == FindingLevel::Skipped || finding.fix.is_some()));
     section
 }
 
-fn found_of(tree: &Tree, config: &K3sConfig, unit: &str) -> Vec<(&'static str, Level, String)> {
+fn found_of(tree: &Tree, config: &K3sConfig, unit: &str) -> Vec<(&'static str, FindingLevel, String)> {
     checked(tree, config, unit)
         .findings
         .into_iter()
@@ -66,12 +66,12 @@ fn shipped() -> String {
     )
 }
 
-fn found(tree: &Tree) -> Vec<(&'static str, Level, String)> {
+fn found(tree: &Tree) -> Vec<(&'static str, FindingLevel, String)> {
     found_of(tree, &config(), &shipped())
 }
 
-fn error(id: &'static str, place: &str) -> Vec<(&'static str, Level, String)> {
-    vec![(id, Level::Error, place.to_owned())]
+fn error(id: &'static str, place: &str) -> Vec<(&'static str, FindingLevel, String)> {
+    vec![(id, FindingLevel::Error, place.to_owned())]
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_personas_kubeconfig_gets_a_warning_from_a_month_before_it_expires() {
     let with = |pem: &str| found(&minted(2040).file(PERSONAS_CERTIFICATE, pem));
     assert_eq!(with(&certificate(2031).0), []);
     for pem in [certificate(2030).0, certificate(2029).0, String::new()] {
-        assert_eq!(with(&pem), [("k3s-kubeconfig-ends", Level::Warning, PERSONAS_CERTIFICATE.to_owned())]);
+        assert_eq!(with(&pem), [("k3s-kubeconfig-ends", FindingLevel::Warning, PERSONAS_CERTIFICATE.to_owned())]);
     }
 }
 
@@ -95,7 +95,7 @@ fn each_missing_credential_file_has_its_own_finding() {
     }
     let nobody = K3sConfig { credential: Credential::Nobody, ..config() };
     let said = found_of(&minted(2040), &nobody, &shipped());
-    assert_eq!(said, [("k3s-no-credential", Level::Warning, "k3s".to_owned())]);
+    assert_eq!(said, [("k3s-no-credential", FindingLevel::Warning, "k3s".to_owned())]);
     let token = K3sConfig { credential: Credential::Token { file: "/etc/token".into() }, ..config() };
     assert_eq!(found_of(&minted(2040), &token, &shipped()), error("k3s-key-missing", "/etc/token"));
 }
@@ -122,7 +122,7 @@ fn a_file_that_an_agent_cannot_read_is_an_error_or_skipped_if_its_groups_are_unk
     assert_eq!(found(&minted(2040).mode(KEY, 0o600)), error("k3s-key-unreadable", KEY));
     assert_eq!(found(&minted(2040).owner(KEY, 0, 0)), error("k3s-key-unreadable", KEY), "the wrong group");
     let silent = found_of(&minted(2040), &config(), "");
-    assert_eq!(silent, [("k3s-key-unreadable", Level::Skipped, KEY.to_owned())]);
+    assert_eq!(silent, [("k3s-key-unreadable", FindingLevel::Skipped, KEY.to_owned())]);
     // Without `ca`, agents fall back to k3s's own CA file, which only root can read.
     let own = K3sConfig { ca: None, ..config() };
     let tree = minted(2040).mode("/var/lib/rancher/k3s/server", 0o700);
@@ -150,7 +150,7 @@ fn a_file_that_others_can_change_is_an_error() {
 fn an_expired_certificate_is_an_error_and_an_expiring_one_is_a_warning() {
     assert_eq!(found(&minted(2029)), error("k3s-certificate-ended", CERTIFICATE));
     let soon = found(&minted(2030));
-    assert_eq!(soon, [("k3s-certificate-ends", Level::Warning, CERTIFICATE.to_owned())]);
+    assert_eq!(soon, [("k3s-certificate-ends", FindingLevel::Warning, CERTIFICATE.to_owned())]);
     assert_eq!(found(&minted(2040).file(CERTIFICATE, "")), error("k3s-certificate-bad", CERTIFICATE));
 }
 
@@ -196,7 +196,7 @@ fn a_worker_whose_agents_cannot_reach_its_servers_gets_the_command_that_allows_t
     let worker = K3sConfig { role: Kind::Agent, ..config() };
     let allow = |more: &str| shipped().replace("IPAddressAllow=", &format!("IPAddressAllow={more} "));
     for unit in [shipped(), allow("192.0.2.1")] {
-        assert_eq!(found_of(&tree, &worker, &unit), [("k3s-servers-blocked", Level::Warning, UNIT.to_owned())]);
+        assert_eq!(found_of(&tree, &worker, &unit), [("k3s-servers-blocked", FindingLevel::Warning, UNIT.to_owned())]);
         let fix = checked(&tree, &worker, &unit).findings.remove(0).fix.unwrap();
         assert!(fix.contains("IPAddressAllow=192.0.2.1 192.0.2.2\\n' > /etc/systemd/system/zeta-bft-agent@"), "{fix}");
     }
@@ -207,8 +207,8 @@ fn a_worker_whose_agents_cannot_reach_its_servers_gets_the_command_that_allows_t
 proptest! {
     #[test]
     fn the_pem_and_address_parsers_never_panic(text in any::<String>(), list in "[0-9a-f:./ ]{0,40}") {
-        let _ = (blocks(&text), matches_key(&text, &text));
-        for prefix in Prefix::list(&list) {
+        let _ = (certificate_bodies(&text), matches_key(&text, &text));
+        for prefix in IpPrefix::parse_list(&list) {
             let _ = prefix.contains(IpAddr::from([10, 0, 0, 1])) || prefix.contains(IpAddr::from([0u16; 8]));
         }
     }

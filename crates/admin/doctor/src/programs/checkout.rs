@@ -4,7 +4,7 @@
 //! git is never run, because a persona controls the checkout's configuration and `doctor` runs as root.
 
 use crate::accounts::Accounts;
-use crate::finding::Section;
+use crate::finding::ReportSection;
 use crate::tools;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use zeta_bft_untrusted as untrusted;
 const SETGID: u32 = 0o2000;
 const GROUP_WRITE: u32 = 0o020;
 
-fn fix() -> String {
+fn sharing_advice() -> String {
     format!("follow \"Share a checkout\" in {}", manual::page("posts.md"))
 }
 
@@ -34,37 +34,43 @@ struct Workplace {
     unit: Properties,
 }
 
-pub(super) async fn check(node: &Node, settings: &Settings, section: &mut Section) {
+pub(super) async fn check(node: &Node, settings: &Settings, section: &mut ReportSection) {
     let paths = &settings.paths;
     let mut places = BTreeMap::new();
     for (id, persona) in &settings.personas {
         let Some(subject) = settings.policy.subject(&SubjectName::wrapper(id)) else { continue };
         let unit = if Manager::of(paths) == Manager::Systemd {
-            tools::show(&[&subject.unit], "WorkingDirectory,UMask,SupplementaryGroups,Group").await.unwrap_or_default()
+            tools::systemctl_show(&[&subject.unit], "WorkingDirectory,UMask,SupplementaryGroups,Group")
+                .await
+                .unwrap_or_default()
         } else {
             Properties::default()
         };
 
-        let of_unit = || match unit.get("WorkingDirectory")?.trim_start_matches(['!', '-']) {
+        let unit_directory = || match unit.get("WorkingDirectory")?.trim_start_matches(['!', '-']) {
             "~" => Some(Login::of(subject.uid?)?.home),
             dir => Some(dir.into()),
         };
-        let dir = persona.working_dir.clone().or_else(of_unit).filter(|dir| dir.is_absolute());
+        let dir = persona.working_dir.clone().or_else(unit_directory).filter(|dir| dir.is_absolute());
         let checkout = dir.as_deref().and_then(enclosing_checkout);
         places.insert(id.as_str(), Workplace { checkout, uid: subject.uid, unit });
     }
 
     if let Some(posts) = &settings.posts {
-        check_guests(posts, &places, section);
+        check_guest_checkouts(posts, &places, section);
     }
 
     for (name, place) in &places {
         let Some(checkout) = &place.checkout else { continue };
         let is_shared = places.values().any(|other| other.checkout == place.checkout && other.uid != place.uid);
-        let problems = if is_shared { sharing_problems(node, checkout, place).unwrap_or_default() } else { Vec::new() };
+        if !is_shared {
+            continue;
+        }
+
+        let problems = sharing_problems(node, checkout, place).unwrap_or_default();
         if !problems.is_empty() {
-            let text = format!("it shares {} with another user, but {}", shown(checkout), problems.join("; "));
-            section.warning("checkout-not-shared", name, text, fix());
+            let text = format!("it shares {} with another user, but {}", display_path(checkout), problems.join("; "));
+            section.warning("checkout-not-shared", name, text, sharing_advice());
         }
     }
 }
@@ -74,14 +80,15 @@ pub(crate) fn enclosing_checkout(dir: &Path) -> Option<PathBuf> {
     dir.canonicalize().ok()?.ancestors().find(|dir| dir.join(".git").exists()).map(Path::to_owned)
 }
 
-fn check_guests(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section: &mut Section) {
-    let describe = |place: &Workplace| place.checkout.as_deref().map_or_else(|| "no checkout".to_owned(), shown);
+/// Warns if a persona would work in a different checkout when its tick fails over to another persona's wrapper.
+fn check_guest_checkouts(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>, section: &mut ReportSection) {
+    let describe = |place: &Workplace| place.checkout.as_deref().map_or_else(|| "no checkout".to_owned(), display_path);
     for persona in &posts.plan.personas {
         let Some(home) = places.get(persona.name.as_str()) else { continue };
         for host in persona.placements.iter().map(|placement| placement.member.as_str()) {
             if let Some(away) = places.get(host).filter(|away| away.checkout != home.checkout) {
                 let text = format!("it works in {}, but as a guest of {host} in {}", describe(home), describe(away));
-                section.warning("checkout-differs", &persona.name, text, fix());
+                section.warning("checkout-differs", &persona.name, text, sharing_advice());
             }
         }
     }
@@ -96,25 +103,30 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
     let user = accounts.user_of(uid)?;
     let groups = ["Group", "SupplementaryGroups"].into_iter().filter_map(|key| place.unit.get(key));
     let accounts = accounts.joined(&user.name, groups.flat_map(str::split_whitespace));
+
     let top = node.look(checkout).ok()?;
     let git = [".git", ".git/objects", ".git/refs"].into_iter().filter_map(|dir| node.look(&checkout.join(dir)).ok());
     let dirs: Vec<_> = [top].into_iter().chain(git.filter(|info| info.kind == Kind::Folder)).collect();
 
     let mut problems = Vec::new();
     if let Some(dir) = dirs.iter().find(|dir| !accounts.reaches(user, &node.steps(&dir.path).unwrap_or_default(), 7)) {
-        problems.push(format!("{} cannot write to {}", user.name, shown(&dir.path)));
+        problems.push(format!("{} cannot write to {}", user.name, display_path(&dir.path)));
     }
     if let Some(dir) = dirs.iter().find(|dir| dir.mode & SETGID == 0 && dir.gid != user.gid) {
-        problems.push(format!("{} lacks the setgid bit", shown(&dir.path)));
+        problems.push(format!("{} lacks the setgid bit", display_path(&dir.path)));
     }
+
     let umask = place.unit.get("UMask").and_then(|text| u32::from_str_radix(text, 8).ok());
     if let Some(umask) = umask.filter(|umask| umask & GROUP_WRITE != 0) {
         problems.push(format!("its UMask={umask:04o} makes its files read-only for the others"));
     }
-    let own =
+
+    let user_configs =
         Login::of(uid).into_iter().flat_map(|login| [".gitconfig", ".config/git/config"].map(|f| login.home.join(f)));
-    let mut configs = own.chain([PathBuf::from("/etc/gitconfig")]).filter_map(|file| node.read(file).ok());
-    if dirs.iter().take(2).any(|dir| dir.uid != uid) && !configs.any(|text| lists_as_safe(&text, checkout)) {
+    let mut configs = user_configs.chain([PathBuf::from("/etc/gitconfig")]).filter_map(|file| node.read(file).ok());
+    // git looks at the owners of the top directory and of `.git`.
+    let has_other_owner = dirs.iter().take(2).any(|dir| dir.uid != uid);
+    if has_other_owner && !configs.any(|text| lists_as_safe(&text, checkout)) {
         problems.push("it is not in git's safe.directory, so git reports \"dubious ownership\"".to_owned());
     }
     Some(problems)
@@ -130,6 +142,6 @@ fn lists_as_safe(config: &str, checkout: &Path) -> bool {
     })
 }
 
-fn shown(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     untrusted::line(&path.to_string_lossy())
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::finding::Report;
+use crate::finding::DoctorReport;
 use zeta_bft_config::{default_node_toml, parse};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::paths::Paths;
@@ -22,9 +22,9 @@ fn bare_file() -> String {
     format!("{otto}[personas.vera]{vera}{K3S}pod_namespaces = ['*']\n")
 }
 
-fn report(text: &str, stopped: &[PersonaId], platform: Platform) -> Report {
+fn report(text: &str, stopped: &[PersonaId], platform: Platform) -> DoctorReport {
     let settings = parse(text, "node.toml", &Paths::below("/d".as_ref())).unwrap();
-    Report::of(check(&settings, stopped, platform).as_slice())
+    DoctorReport::of(check(&settings, stopped, platform).as_slice())
 }
 
 fn notes(text: &str, stopped: &[PersonaId]) -> Vec<String> {

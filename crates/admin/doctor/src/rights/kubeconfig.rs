@@ -1,7 +1,7 @@
 //! Finds copies of the cluster's admin kubeconfig. A copy keeps working after the original is made private or renewed.
 
 use crate::accounts::{Account, Accounts, may_read};
-use crate::finding::Section;
+use crate::finding::ReportSection;
 use data_encoding::BASE64;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -10,7 +10,7 @@ use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::users::Login;
 
 /// The Kubernetes group that bypasses RBAC.
-const ADMINS: &[u8] = b"system:masters";
+const ADMIN_GROUP: &[u8] = b"system:masters";
 
 /// The user's `~/.kube/config`, which kubectl reads if `KUBECONFIG` is not set.
 pub(super) fn default_path(node: &Node, account: &Account) -> Option<PathBuf> {
@@ -24,14 +24,19 @@ pub(super) fn default_path(node: &Node, account: &Account) -> Option<PathBuf> {
 }
 
 /// Reports a kubeconfig that the user can read and that embeds an administrator's certificate.
-pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, section: &mut Section) {
+pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, section: &mut ReportSection) {
     // Skip k3s's original kubeconfig and links to it, because `check_users` reports that file separately.
     let resolved = |path: &Path| node.look(path).ok().map(|file| file.path);
     if resolved(path).is_some_and(|file| Some(file) == resolved(Path::new(super::KUBECONFIG))) {
         return;
     }
+
     let place = path.display().to_string();
-    match may_read(node, accounts, account, path).and_then(|may| Ok(may && is_admin(&node.read(path)?))) {
+    let gives_admin_rights = match may_read(node, accounts, account, path) {
+        Ok(true) => node.read(path).map(|text| has_admin_certificate(&text)),
+        denied_or_unknown => denied_or_unknown,
+    };
+    match gives_admin_rights {
         Ok(true) => {
             let text = format!("{} {}", account.name, super::READS_KUBECONFIG);
             let fix = format!(
@@ -47,11 +52,12 @@ pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, s
 
 /// Whether `kubeconfig` (YAML or JSON) embeds a cluster administrator's certificate. A persona may have written the
 /// file, so it is untrusted and is only searched as text, never given to a YAML parser.
-fn is_admin(kubeconfig: &str) -> bool {
+fn has_admin_certificate(kubeconfig: &str) -> bool {
     kubeconfig.split("client-certificate-data").skip(1).any(|rest| {
         let mut words = rest.split(|c: char| c.is_whitespace() || "\"':,}".contains(c));
         let data = words.find(|word| !word.is_empty()).unwrap_or_default();
         let pem = BASE64.decode(data.as_bytes()).unwrap_or_default();
-        CertificateDer::from_pem_slice(&pem).is_ok_and(|der| der.windows(ADMINS.len()).any(|bytes| bytes == ADMINS))
+        CertificateDer::from_pem_slice(&pem)
+            .is_ok_and(|der| der.windows(ADMIN_GROUP.len()).any(|bytes| bytes == ADMIN_GROUP))
     })
 }

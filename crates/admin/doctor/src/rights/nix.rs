@@ -1,7 +1,7 @@
 //! Checks Nix's `trusted-users`. A trusted user can put any content into the Nix store, from which root runs programs.
 
 use crate::accounts::{Account, Accounts};
-use crate::finding::Section;
+use crate::finding::ReportSection;
 use std::path::Path;
 use zeta_bft_host::ownership::{Node, Unread};
 
@@ -10,17 +10,18 @@ const NIX_CONF: &str = "/etc/nix/nix.conf";
 const MAX_FILES: usize = 32;
 
 /// Reports the account if it is one of the Nix daemon's `trusted-users`.
-pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section: &mut Section) {
-    let mut config = Config::default();
+pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+    let mut config = NixConfig::default();
     if let Err(why) = config.read(node, Path::new(NIX_CONF)) {
         section.skipped("nix-trusted-user", NIX_CONF, why);
     }
+
     let user = &account.name;
-    let matches = |entry: &&String| match entry.strip_prefix('@') {
+    let names_user = |entry: &&String| match entry.strip_prefix('@') {
         Some(name) => accounts.groups_of(account).any(|group| group.name == name),
         None => *entry == "*" || *entry == user,
     };
-    for entry in config.trusted_users.iter().filter(matches) {
+    for entry in config.trusted_users.iter().filter(names_user) {
         let text = format!("Nix trusts {user} (`{entry}` in trusted-users) to change the store: {}", super::GIVES_ROOT);
         let fix = format!(
             "if no deployment relies on it, keep a copy of {NIX_CONF}, remove `{entry}` from trusted-users (on NixOS, \
@@ -31,16 +32,16 @@ pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section
 }
 
 #[derive(Default)]
-struct Config {
+struct NixConfig {
     trusted_users: Vec<String>,
-    files: usize,
+    files_read: usize,
 }
 
-impl Config {
+impl NixConfig {
     /// Reads a file in the format of nix.conf(5) into `self`. A missing file counts as empty.
     fn read(&mut self, node: &Node, path: &Path) -> Result<(), String> {
-        self.files += 1;
-        if self.files > MAX_FILES {
+        self.files_read += 1;
+        if self.files_read > MAX_FILES {
             return Err(format!("includes more than {MAX_FILES} files"));
         }
 

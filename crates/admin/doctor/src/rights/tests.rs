@@ -1,5 +1,5 @@
 use super::*;
-use crate::finding::{Group, Level};
+use crate::finding::{CheckGroup, FindingLevel};
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::ownership::fixture::Tree;
@@ -7,15 +7,15 @@ use zeta_bft_host::paths::Paths;
 
 const PASSWD: &str = "root:x:0:0\nzeta-otto:x:902:902\nann:x:1000:1000\n";
 
-fn cast() -> Cast {
-    let role = Role::Wrapper(PersonaId::new("otto").unwrap());
-    Cast { names: [(role, "zeta-otto".to_owned())].into() }
+fn cast() -> DaemonUsers {
+    let role = DaemonRole::Wrapper(PersonaId::new("otto").unwrap());
+    DaemonUsers { names: [(role, "zeta-otto".to_owned())].into() }
 }
 
 /// The findings for zeta-otto with these extra lines in `/etc/group`.
-fn of_user(tree: &Tree, groups: &str) -> Vec<(&'static str, Level)> {
+fn of_user(tree: &Tree, groups: &str) -> Vec<(&'static str, FindingLevel)> {
     let accounts = Accounts::parse(PASSWD, &format!("zeta-otto:x:902:\n{groups}"));
-    let mut section = Section::new(Group::Rights);
+    let mut section = ReportSection::new(CheckGroup::Rights);
     check_users(&tree.node(), &cast(), &accounts, &BTreeMap::new(), &mut section);
     section.findings.iter().map(|finding| (finding.id, finding.level)).collect()
 }
@@ -33,27 +33,27 @@ fn an_unprivileged_persona_has_no_findings() {
 fn a_persona_in_a_root_equivalent_group_is_an_error() {
     for group in ["sudo", "wheel", "admin", "docker", "lxd", "disk", "shadow", "libvirt", "libvirtd"] {
         let found = of_user(&plain(), &format!("{group}:x:998:zeta-otto\n"));
-        assert_eq!(found, [("root-group", Level::Error)], "{group}");
+        assert_eq!(found, [("root-group", FindingLevel::Error)], "{group}");
     }
 }
 
 #[test]
 fn a_group_with_read_access_is_a_note_and_one_with_write_access_is_a_warning() {
-    assert_eq!(of_user(&plain(), "systemd-journal:x:101:zeta-otto\n"), [("reading-group", Level::Ok)]);
-    assert_eq!(of_user(&plain(), "staff:x:50:zeta-otto\n"), [("wide-group", Level::Warning)]);
+    assert_eq!(of_user(&plain(), "systemd-journal:x:101:zeta-otto\n"), [("reading-group", FindingLevel::Ok)]);
+    assert_eq!(of_user(&plain(), "staff:x:50:zeta-otto\n"), [("wide-group", FindingLevel::Warning)]);
 }
 
 #[test]
 fn sudo_for_everything_is_an_error_and_for_one_command_a_warning() {
     for (rule, expected) in [
-        ("(ALL) NOPASSWD: ALL", ("sudo-root", Level::Error)),
-        ("(root) /bin/true", ("sudo-command", Level::Warning)),
-        ("(ann) /bin/true", ("sudo-other", Level::Warning)),
+        ("(ALL) NOPASSWD: ALL", ("sudo-root", FindingLevel::Error)),
+        ("(root) /bin/true", ("sudo-command", FindingLevel::Warning)),
+        ("(ann) /bin/true", ("sudo-other", FindingLevel::Warning)),
     ] {
         let listed =
             crate::sudoers::of_sudo(&format!("User zeta-otto may run the following commands on n:\n    {rule}\n"));
         let said = BTreeMap::from([("zeta-otto".to_owned(), listed.unwrap())]);
-        let mut section = Section::new(Group::Rights);
+        let mut section = ReportSection::new(CheckGroup::Rights);
         check_users(&plain().node(), &cast(), &Accounts::parse(PASSWD, ""), &said, &mut section);
         assert_eq!(section.findings.iter().map(|found| (found.id, found.level)).collect::<Vec<_>>(), [expected]);
     }
@@ -61,7 +61,7 @@ fn sudo_for_everything_is_an_error_and_for_one_command_a_warning() {
 
 #[test]
 fn the_sudo_check_is_skipped_if_sudoers_exists_but_sudo_cannot_be_queried() {
-    assert_eq!(of_user(&plain().file("/etc/sudoers", ""), ""), [("sudo", Level::Skipped)]);
+    assert_eq!(of_user(&plain().file("/etc/sudoers", ""), ""), [("sudo", FindingLevel::Skipped)]);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn sudo_rights_come_from_the_output_of_sudo_and_not_from_the_sudoers_file() {
     let tree = Tree::new().file("/etc/sudoers", "zeta-otto ALL=(ALL) ALL\n");
     let accounts = Accounts::parse(PASSWD, "");
     let said = BTreeMap::from([("zeta-otto".to_owned(), SudoRights::default())]);
-    let mut section = Section::new(Group::Rights);
+    let mut section = ReportSection::new(CheckGroup::Rights);
     check_users(&tree.node(), &cast(), &accounts, &said, &mut section);
     assert_eq!(section.findings, []);
 }
@@ -79,7 +79,7 @@ fn a_container_socket_that_a_persona_can_write_is_an_error() {
     // A regular file stands in for the socket, since only its mode is checked.
     let tree = plain().file("/run/docker.sock", "").mode("/run/docker.sock", 0o660).owner("/run/docker.sock", 0, 998);
     assert_eq!(of_user(&tree, "engine:x:998:ann\n"), []);
-    assert_eq!(of_user(&tree, "engine:x:998:zeta-otto\n"), [("root-socket", Level::Error)]);
+    assert_eq!(of_user(&tree, "engine:x:998:zeta-otto\n"), [("root-socket", FindingLevel::Error)]);
     let tree = tree.mode("/run", 0o700);
     assert_eq!(of_user(&tree, "engine:x:998:zeta-otto\n"), []);
 }
@@ -88,7 +88,7 @@ fn a_container_socket_that_a_persona_can_write_is_an_error() {
 fn a_world_readable_kubeconfig_is_a_warning() {
     let tree = plain().file(KUBECONFIG, "").mode(KUBECONFIG, 0o600);
     assert_eq!(of_user(&tree, ""), []);
-    assert_eq!(of_user(&tree.mode(KUBECONFIG, 0o644), ""), [("kubeconfig-readable", Level::Warning)]);
+    assert_eq!(of_user(&tree.mode(KUBECONFIG, 0o644), ""), [("kubeconfig-readable", FindingLevel::Warning)]);
 }
 
 /// The base64 of a certificate for this Kubernetes group, as a kubeconfig embeds it.
@@ -106,7 +106,7 @@ fn a_copy_of_the_admin_kubeconfig_in_the_home_is_a_warning() {
     let admin = certificate_data("system:masters");
     let viewer = certificate_data("zeta-bft-personas");
     let yaml = |data: &str| format!("- name: default\n  user:\n    client-certificate-data: {data}\n");
-    let warning = [("kubeconfig-readable", Level::Warning)];
+    let warning = [("kubeconfig-readable", FindingLevel::Warning)];
     let json = format!(r#"{{"user":{{"client-certificate-data":"{admin}"}}}}"#);
     for text in [yaml(&admin), yaml(&viewer) + &yaml(&admin), json] {
         assert_eq!(of_user(&home().file(COPY, &text), ""), warning, "{text}");
@@ -116,7 +116,7 @@ fn a_copy_of_the_admin_kubeconfig_in_the_home_is_a_warning() {
     }
     assert_eq!(of_user(&home().file(COPY, &yaml(&admin)).mode(COPY, 0o600).owner(COPY, 0, 0), ""), []);
     assert_eq!(of_user(&home().file(KUBECONFIG, &yaml(&admin)).link(COPY, KUBECONFIG), ""), warning);
-    assert_eq!(of_user(&home().directory(COPY), ""), [("kubeconfig-readable", Level::Skipped)]);
+    assert_eq!(of_user(&home().directory(COPY), ""), [("kubeconfig-readable", FindingLevel::Skipped)]);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_persona_that_nix_trusts_is_an_error() {
     ] {
         let tree = plain().file("/etc/nix/nix.conf", nix_conf);
         let tree = tree.file("/etc/nix/nix.custom.conf", "extra-trusted-users = zeta-otto\n");
-        let expected = Vec::from_iter(is_trusted.then_some(("nix-trusted-user", Level::Error)));
+        let expected = Vec::from_iter(is_trusted.then_some(("nix-trusted-user", FindingLevel::Error)));
         assert_eq!(of_user(&tree, "builders:x:30:zeta-otto\nwheel:x:1:ann\n"), expected, "{nix_conf}");
     }
 }
@@ -143,7 +143,7 @@ fn a_persona_that_nix_trusts_is_an_error() {
 #[test]
 fn a_nix_configuration_that_includes_itself_is_skipped() {
     let tree = plain().file("/etc/nix/nix.conf", "include nix.conf\ninclude nix.conf\n");
-    assert_eq!(of_user(&tree, ""), [("nix-trusted-user", Level::Skipped)]);
+    assert_eq!(of_user(&tree, ""), [("nix-trusted-user", FindingLevel::Skipped)]);
 }
 
 #[test]
@@ -152,11 +152,11 @@ fn a_third_party_polkit_rule_that_names_a_persona_is_a_warning() {
     let tree = plain().file("/etc/polkit-1/rules.d/49-zeta-bft.rules", rule);
     assert_eq!(of_user(&tree, ""), []);
     let tree = tree.file("/usr/share/polkit-1/rules.d/10-other.rules", rule);
-    assert_eq!(of_user(&tree, ""), [("polkit-rule", Level::Warning)]);
+    assert_eq!(of_user(&tree, ""), [("polkit-rule", FindingLevel::Warning)]);
     let rule = "if (subject.isInGroup('ops')) return polkit.Result.YES;";
     let tree = plain().file("/etc/polkit-1/rules.d/10-ops.rules", rule);
     assert_eq!(of_user(&tree, "ops:x:77:ann\n"), []);
-    assert_eq!(of_user(&tree, "ops:x:77:zeta-otto\n"), [("polkit-rule", Level::Warning)]);
+    assert_eq!(of_user(&tree, "ops:x:77:zeta-otto\n"), [("polkit-rule", FindingLevel::Warning)]);
 }
 
 fn settings(more: &str) -> Settings {
@@ -166,7 +166,7 @@ fn settings(more: &str) -> Settings {
 
 fn of_files(tree: &Tree, more: &str) -> Vec<(&'static str, String, String)> {
     let accounts = Accounts::parse(PASSWD, "ops:x:77:zeta-otto\n");
-    let mut section = Section::new(Group::Rights);
+    let mut section = ReportSection::new(CheckGroup::Rights);
     let program = Path::new("/usr/bin/zeta-bft");
     check_files(&tree.node(), Some(&settings(more)), program, &[], &accounts, &mut section);
     section
