@@ -3,7 +3,7 @@
 use crate::commands::error::Failure;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use zeta_bft_change::{self as change, KeyOwner, NewMember, Options, Request};
+use zeta_bft_change::{self as change, ChangeOptions, ChangeRequest, KeyOwner, NewMember};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -16,7 +16,7 @@ pub(super) struct ModeArgs {
     /// The new mode. Without it, the current one is printed.
     mode: Option<ModeArg>,
     #[command(flatten)]
-    options: Options,
+    options: ChangeOptions,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -37,7 +37,7 @@ pub(super) struct ApplyArgs {
     #[arg(long)]
     restart_all: bool,
     #[command(flatten)]
-    options: Options,
+    options: ChangeOptions,
 }
 
 /// Add a persona to the committee, or remove one.
@@ -56,7 +56,7 @@ enum MemberCommand {
         #[command(flatten)]
         member: NewMember,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
     /// Remove a persona. Its settings become comments; its key, home and receipts are kept.
     Remove {
@@ -67,7 +67,7 @@ enum MemberCommand {
         #[arg(long, value_name = "Q")]
         quorum: Option<u32>,
         #[command(flatten)]
-        options: Options,
+        options: ChangeOptions,
     },
 }
 
@@ -84,7 +84,7 @@ pub(super) struct RotateKeyArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "operator_key")]
     new_key: Option<PathBuf>,
     #[command(flatten)]
-    options: Options,
+    options: ChangeOptions,
 }
 
 pub(super) fn run_mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failure> {
@@ -94,7 +94,7 @@ pub(super) fn run_mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failur
         None => return show_mode(paths),
     };
 
-    let result = run_request(paths, &Request::Mode(mode), &args.options);
+    let result = run_request(paths, &ChangeRequest::Mode(mode), &args.options);
     if result.is_err() && mode == Mode::Observe {
         complain!("note: repairs may still be on; stop them now with `zeta-bft hold --all --reason TEXT`");
     }
@@ -103,7 +103,7 @@ pub(super) fn run_mode(paths: &Paths, args: ModeArgs) -> Result<ExitCode, Failur
 
 fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
     let configured = zeta_bft_config::load(paths).map(|settings| settings.policy.mode);
-    let Some(view) = change::committee::view(paths) else {
+    let Some(view) = change::committee::query_view(paths) else {
         say!("{}", configured.map_err(super::config_failure)?.as_str());
         complain!("note: this is the configured mode; the warden does not answer");
         return Ok(ExitCode::SUCCESS);
@@ -119,7 +119,7 @@ fn show_mode(paths: &Paths) -> Result<ExitCode, Failure> {
 }
 
 pub(super) fn run_apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Failure> {
-    run_request(paths, &Request::Apply { restart_all: args.restart_all }, &args.options)
+    run_request(paths, &ChangeRequest::Apply { restart_all: args.restart_all }, &args.options)
 }
 
 pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
@@ -127,10 +127,10 @@ pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Fa
         MemberCommand::Add { member, .. } if member.no_start && Manager::of(paths) == Manager::Up => {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
-        MemberCommand::Add { member, options } => run_request(paths, &Request::Add(member), &options),
+        MemberCommand::Add { member, options } => run_request(paths, &ChangeRequest::Add(member), &options),
         MemberCommand::Remove { name, quorum, options } => {
             let name = super::names::resolve_persona_or_former(paths, &name)?;
-            run_request(paths, &Request::Remove { name, q: quorum }, &options)
+            run_request(paths, &ChangeRequest::Remove { name, q: quorum }, &options)
         }
     }
 }
@@ -142,15 +142,19 @@ pub(super) fn run_rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitC
             .code(2));
     }
 
-    let options = Options { operator_key: args.new_key.or(args.options.operator_key), ..args.options };
+    let options = ChangeOptions { operator_key: args.new_key.or(args.options.operator_key), ..args.options };
     let owner = match args.owner {
         KeyOwner::Persona(name) => KeyOwner::Persona(super::names::resolve_persona_or_former(paths, &name)?),
         other => other,
     };
-    run_request(paths, &Request::RotateKey(owner), &options)
+    run_request(paths, &ChangeRequest::RotateKey(owner), &options)
 }
 
-pub(super) fn run_request(paths: &Paths, request: &Request, options: &Options) -> Result<ExitCode, Failure> {
+pub(super) fn run_request(
+    paths: &Paths,
+    request: &ChangeRequest,
+    options: &ChangeOptions,
+) -> Result<ExitCode, Failure> {
     // Make new files world-readable, because every daemon's user reads the configuration and the roster.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     change::run(paths, request, options, &|line| say!("{line}"))?;

@@ -5,7 +5,7 @@ use crate::commands::{change, config_failure};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
-use zeta_bft_change::{NewProbe, NewSubject, Options, Request};
+use zeta_bft_change::{ChangeOptions, ChangeRequest, NewProbe, NewSubject};
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
@@ -39,7 +39,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with_all = ["probe", "name"])]
     pub(super) remove: bool,
     #[command(flatten)]
-    options: Options,
+    options: ChangeOptions,
     /// Probe it with this command, which must exit with 0.
     #[arg(last = true, group = "probe")]
     command: Vec<String>,
@@ -83,7 +83,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
 
-    let code = change::run_request(paths, &Request::Guard(subject), &args.options)?;
+    let code = change::run_request(paths, &ChangeRequest::Guard(subject), &args.options)?;
     if args.options.dry_run {
         return Ok(code);
     }
@@ -113,7 +113,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 }
 
 /// Stops guarding the subject or unit that `typed` names. It does not ask systemd, because the unit may be gone.
-fn unguard(paths: &Paths, settings: &Settings, typed: &str, options: &Options) -> Result<ExitCode, Failure> {
+fn unguard(paths: &Paths, settings: &Settings, typed: &str, options: &ChangeOptions) -> Result<ExitCode, Failure> {
     let services = || settings.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::Unit);
     let by_unit = || services().find(|(_, subject)| subject.unit == config::full_unit_name(typed));
     let Some((name, subject)) = services().find(|(name, _)| name.as_str() == typed).or_else(by_unit) else {
@@ -122,7 +122,7 @@ fn unguard(paths: &Paths, settings: &Settings, typed: &str, options: &Options) -
         ));
     };
 
-    let code = change::run_request(paths, &Request::Unguard(name.clone()), options)?;
+    let code = change::run_request(paths, &ChangeRequest::Unguard(name.clone()), options)?;
     if !options.dry_run {
         say!("{} is no longer guarded.", subject.unit);
     }

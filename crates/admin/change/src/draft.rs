@@ -1,12 +1,12 @@
 //! Computes in memory the configuration, keys and roster that a requested change would produce. Nothing is written
 //! until all of them are valid.
 
-use super::accounts::{Accounts, is_nixos};
-use super::edit::written;
+use super::accounts::{MissingAccounts, is_nixos};
+use super::edit::configured_value;
 use super::roster::{self, KeyOwner};
 use super::subject::NewSubject;
 use super::transaction::FileWrite;
-use super::{Failure, Options, cannot, edit, refusal};
+use super::{ChangeOptions, Failure, edit, io_failure, refusal};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
@@ -30,7 +30,7 @@ use zeta_bft_setup::activation::adoption_drop_in;
 
 /// The change that the operator requested.
 #[derive(Debug)]
-pub enum Request {
+pub enum ChangeRequest {
     Mode(Mode),
     Apply { restart_all: bool },
     Add(NewMember),
@@ -67,7 +67,7 @@ pub struct NewMember {
     pub command: Vec<String>,
 }
 
-impl fmt::Display for Request {
+impl fmt::Display for ChangeRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Mode(mode) => write!(f, "mode {}", mode.as_str()),
@@ -81,13 +81,16 @@ impl fmt::Display for Request {
     }
 }
 
-impl Request {
+impl ChangeRequest {
     /// Refuses configuration edits on NixOS, which generates those files. Keys and the roster may still change.
     pub(super) fn refuse_on_nixos(&self, paths: &Paths) -> Result<(), Failure> {
+        if !is_nixos(paths) {
+            return Ok(());
+        }
+
         let sign = format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply());
         let quorum = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
         let hint = match self {
-            _ if !is_nixos(paths) => return Ok(()),
             Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
             Self::Mode(mode) => Platform::NixOs.set_mode("zeta-bft", mode.as_str()),
             Self::Add(NewMember { name, vendor, quorum: q, .. }) => {
@@ -103,11 +106,11 @@ impl Request {
 }
 
 /// The node's configuration, keys and roster after the change.
-pub(super) struct Draft {
+pub(super) struct ChangeDraft {
     pub(super) settings: Settings,
     pub(super) roster: Arc<Roster>,
     pub(super) snapshot: Snapshot,
-    pub(super) accounts: Accounts,
+    pub(super) accounts: MissingAccounts,
     pub(super) writes: Vec<FileWrite>,
     pub(super) notes: Vec<String>,
     current_epoch: u64,
@@ -116,10 +119,15 @@ pub(super) struct Draft {
     operator_key: Option<(PathBuf, SigningKey)>,
 }
 
-impl Draft {
+impl ChangeDraft {
     /// Works out the changes that `request` needs. Set `is_written` when resuming an interrupted run that already wrote
     /// its files, so that a key is not rotated twice.
-    pub(super) fn new(paths: &Paths, request: &Request, is_written: bool, options: &Options) -> Result<Self, Failure> {
+    pub(super) fn new(
+        paths: &Paths,
+        request: &ChangeRequest,
+        is_written: bool,
+        options: &ChangeOptions,
+    ) -> Result<Self, Failure> {
         let current = config::roster::load(&paths.roster(), &Proto)?;
         let before = config::sources(paths)?;
         check_readable(paths, &before)?;
@@ -129,22 +137,22 @@ impl Draft {
         let mut notes = Vec::new();
         // Apply the request's configuration edits even when resuming an interrupted run, because the operator may have
         // passed different flags this time. Unlike a key rotation, these edits are safe to repeat.
-        let edited = edit_for(request, &mut sources, &current, paths, &mut notes)?;
+        let edited = edit_sources(request, &mut sources, &current, paths, &mut notes)?;
 
-        let accounts = Accounts::missing(paths, &sources, &current)?;
+        let accounts = MissingAccounts::find(paths, &sources, &current)?;
         let hint = if before.iter().zip(&sources).all(|(old, new)| old.text == new.text) {
             "nothing was changed; correct the file and run the command again"
         } else {
             "nothing was changed; this is the file as the command would have left it. Correct the command's options, or the file"
         };
-        let settings =
-            config::check_sources(&sources, paths, &accounts.users(&sources)).map_err(|error| refusal(error, hint))?;
+        let settings = config::check_sources(&sources, paths, &accounts.users_for_validation(&sources))
+            .map_err(|error| refusal(error, hint))?;
 
         let rotated = match request {
-            Request::RotateKey(owner) if !is_written => Some(owner),
+            ChangeRequest::RotateKey(owner) if !is_written => Some(owner),
             _ => None,
         };
-        let next = roster::next(&settings, &current, rotated, options)?;
+        let next = roster::prepare_next(&settings, &current, rotated, options)?;
 
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
@@ -156,7 +164,8 @@ impl Draft {
                 ));
             }
 
-            let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(cannot("read", path))?;
+            let on_disk = files::read_regular(path, config::files::MAX_BYTES).map_err(io_failure("read", path))?;
+            // Keep the file's byte order mark, if it has one.
             let mark = if on_disk.starts_with("\u{feff}".as_bytes()) { "\u{feff}" } else { "" };
             let text = format!("{mark}{}", new.text);
             writes.push(FileWrite::new(path, text.as_bytes(), 0o644, format!("edit {}: {edited}", old.name))?);
@@ -164,9 +173,10 @@ impl Draft {
 
         writes.extend(next.writes);
         notes.extend(next.notes);
-        if matches!(request, Request::Apply { .. }) {
+        if matches!(request, ChangeRequest::Apply { .. }) {
             notes.extend(config::limits::without_effect(&settings));
         }
+
         let vendors = next.roster.vendors().len();
         if vendors >= 5 && next.roster.q() < 3 && current.vendors().len() < vendors {
             notes.push(format!(
@@ -193,14 +203,14 @@ impl Draft {
     }
 
     /// Describes each planned write in one line.
-    pub(super) fn steps(&self) -> Vec<String> {
+    pub(super) fn describe_steps(&self) -> Vec<String> {
         let key = self.operator_key.iter().map(|(path, _)| format!("write a new operator key to {}", path.display()));
         let writes = self.writes.iter().map(|write| write.description.clone());
-        self.accounts.steps().into_iter().chain(key).chain(writes).collect()
+        self.accounts.describe_steps().into_iter().chain(key).chain(writes).collect()
     }
 
     /// Creates the users, units and operator key that the new files refer to. This alone does not affect the committee.
-    pub(super) fn prepare(&self, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    pub(super) fn create_prerequisites(&self, say: &dyn Fn(&str)) -> Result<(), Failure> {
         self.accounts.create(say)?;
         if let Some((path, key)) = &self.operator_key {
             say(&format!("write a new operator key to {}", path.display()));
@@ -209,6 +219,7 @@ impl Draft {
         Ok(())
     }
 
+    /// Describes the resulting mode and committee in one line.
     pub(super) fn summary(&self) -> String {
         let roster = &self.roster;
         let mode = self.settings.policy.mode.as_str();
@@ -233,47 +244,52 @@ fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
 }
 
 /// Applies `request` to the configuration files in `sources`, in memory. Returns a description of the edit.
-fn edit_for(
-    request: &Request,
+fn edit_sources(
+    request: &ChangeRequest,
     sources: &mut [Source],
     roster: &Roster,
     paths: &Paths,
     notes: &mut Vec<String>,
 ) -> Result<String, Failure> {
     let (mut edits, q) = match request {
-        Request::Apply { .. } | Request::RotateKey(_) => return Ok(String::new()),
-        Request::Mode(mode) => {
-            edit::set(sources, "mode", &mode.as_str().into())?;
+        ChangeRequest::Apply { .. } | ChangeRequest::RotateKey(_) => return Ok(String::new()),
+        ChangeRequest::Mode(mode) => {
+            edit::set_top_level_key(sources, "mode", &mode.as_str().into())?;
             return Ok(format!("mode = \"{}\"", mode.as_str()));
         }
-        Request::Guard(subject) => return subject.write(sources),
-        Request::Unguard(name) => return super::subject::remove(name, sources),
-        Request::Add(member) => (add(member, sources, paths)?, &member.quorum),
-        Request::Remove { name, q } => (remove(name, *q, sources, roster, paths, notes)?, q),
+        ChangeRequest::Guard(subject) => return subject.add_to_sources(sources),
+        ChangeRequest::Unguard(name) => return super::subject::comment_out_subject(name, sources),
+        ChangeRequest::Add(member) => (add_member(member, sources, paths)?, &member.quorum),
+        ChangeRequest::Remove { name, q } => (remove_member(name, *q, sources, roster, paths, notes)?, q),
     };
     if let Some(q) = q {
-        edit::set(sources, "q", &i64::from(*q).into())?;
+        edit::set_top_level_key(sources, "q", &i64::from(*q).into())?;
         edits.push(format!("q = {q}"));
     }
     Ok(edits.join(", "))
 }
 
-fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<String>, Failure> {
+/// Adds the table `[personas.NAME]` to `sources`, and returns descriptions of the edits. If the table exists already,
+/// only checks that it agrees with `member`.
+fn add_member(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<String>, Failure> {
     let name = member.name.as_str();
     let mut keys = vec![("vendor", Value::from(member.vendor.as_str()))];
     keys.extend(member.harness.as_deref().map(|harness| ("harness", harness.into())));
     keys.extend(member.model.as_deref().map(|model| ("model", model.into())));
-    keys.extend((!member.command.is_empty()).then(|| ("command", member.command.clone().into())));
+    if !member.command.is_empty() {
+        keys.push(("command", member.command.clone().into()));
+    }
 
-    if written(sources, &["personas", name]).is_some() {
+    if configured_value(sources, &["personas", name]).is_some() {
         let differs =
-            |(key, value): &&(&str, Value)| written(sources, &["personas", name, key]).as_ref() != Some(value);
-        return keys.iter().find(differs).map_or(Ok(Vec::new()), |(key, _)| {
-            Err(refusal(
+            |(key, value): &&(&str, Value)| configured_value(sources, &["personas", name, key]).as_ref() != Some(value);
+        if let Some((key, _)) = keys.iter().find(differs) {
+            return Err(refusal(
                 format!("persona {name} is already configured, with a different `{key}`"),
                 format!("edit [personas.{name}], then run `zeta-bft apply`"),
-            ))
-        });
+            ));
+        }
+        return Ok(Vec::new());
     }
 
     if member.harness.is_none() && member.command.is_empty() {
@@ -309,7 +325,9 @@ fn add(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<
     Ok(vec![format!("add [personas.{name}]")])
 }
 
-fn remove(
+/// Turns a persona's settings in `sources` into comments, and returns descriptions of the edits. Does nothing if a
+/// current or former member has no settings left.
+fn remove_member(
     persona: &PersonaId,
     q: Option<u32>,
     sources: &mut [Source],
@@ -318,16 +336,16 @@ fn remove(
     notes: &mut Vec<String>,
 ) -> Result<Vec<String>, Failure> {
     let name = persona.as_str();
-    if written(sources, &["personas", name]).is_none() {
+    if configured_value(sources, &["personas", name]).is_none() {
         if roster.member(persona).is_some() || roster::former_members(paths, roster).contains(persona) {
             return Ok(Vec::new());
         }
-        return Err(roster::unknown(persona, roster));
+        return Err(roster::unknown_member_error(persona, roster));
     }
 
     check_removal(persona, q, sources, roster)?;
     let shipped = format!("zeta-{name}.service");
-    let unit = written(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
+    let unit = configured_value(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
     if Manager::of(paths) == Manager::Systemd && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists() {
         return Err(refusal(
             format!("{name} runs in a unit of yours that was adopted"),
@@ -335,7 +353,10 @@ fn remove(
         ));
     }
 
-    if let Some(unit) = unit.filter(|unit| *unit != shipped && Manager::of(paths) == Manager::Systemd) {
+    if let Some(unit) = unit
+        && unit != shipped
+        && Manager::of(paths) == Manager::Systemd
+    {
         notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
     }
 
@@ -349,14 +370,18 @@ fn remove(
     Ok(vec![format!("comment out {name}'s settings")])
 }
 
+/// Refuses to remove `persona` if the remaining vendors would be too few for `f` and `q`.
 fn check_removal(persona: &PersonaId, q: Option<u32>, sources: &[Source], roster: &Roster) -> Result<(), Failure> {
-    let number = |key| written(sources, &[key]).and_then(|value| u32::try_from(value.as_integer()?).ok());
+    let number = |key| configured_value(sources, &[key]).and_then(|value| u32::try_from(value.as_integer()?).ok());
     let f = number("f").unwrap_or(1);
     let q = q.or_else(|| number("q")).unwrap_or(f.saturating_add(1));
+
     let configured = super::accounts::persona_names(sources);
     let others = configured.iter().filter(|name| *name != persona.as_str());
-    let vendors = others.filter_map(|name| Some(written(sources, &["personas", name, "vendor"])?.as_str()?.to_owned()));
+    let vendors =
+        others.filter_map(|name| Some(configured_value(sources, &["personas", name, "vendor"])?.as_str()?.to_owned()));
     let vendors = u32::try_from(vendors.collect::<BTreeSet<_>>().len()).unwrap_or(u32::MAX);
+
     check_counts(vendors, f, q).map_err(|error| {
         let hint = match check_counts(vendors, f, f.saturating_add(1)) {
             Ok(()) => format!("pass `--quorum {}`, or add a member of another vendor first", vendors - 1),

@@ -10,60 +10,65 @@ use toml::{Spanned, Table, Value};
 use zeta_bft_settings::toml_source::Source;
 
 /// Sets a top-level key in the last file that has the key. If no file has it, inserts it above the required key `mode`.
-pub(super) fn set(sources: &mut [Source], key: &str, value: &Value) -> Result<(), Failure> {
-    let find =
-        |key: &str| {
-            sources.iter().enumerate().rev().find_map(|(index, source)| {
-                Some((index, DeTable::parse(&source.text).ok()?.get_ref().get(key)?.span()))
-            })
-        };
-    let (index, span, text) = match (find(key), find("mode")) {
+pub(super) fn set_top_level_key(sources: &mut [Source], key: &str, value: &Value) -> Result<(), Failure> {
+    let (index, span, text) = match (locate_value(sources, key), locate_value(sources, "mode")) {
         (Some((index, span)), _) => (index, span, value.to_string()),
         (None, Some((index, mode))) => {
             let text = &sources[index].text;
             let start = line_start(text, mode.start);
-            (index, start..start, format!("{key} = {value}{}", line_end(text)))
+            (index, start..start, format!("{key} = {value}{}", line_ending(text)))
         }
-        (None, None) => (0, 0..0, format!("{key} = {value}{}", line_end(&sources[0].text))),
+        (None, None) => (0, 0..0, format!("{key} = {value}{}", line_ending(&sources[0].text))),
     };
+
     let source = &mut sources[index];
-    let mut expected = values(source)?;
+    let mut expected = parse_table(source)?;
     if expected.insert(key.to_owned(), value.clone()).as_ref() == Some(value) {
         return Ok(());
     }
+
     let mut edited = source.text.clone();
     edited.replace_range(span, &text);
-    accept(source, edited, expected)
+    verify_and_store(source, edited, expected)
+}
+
+/// The index of the last file that has the top-level `key`, and the byte range of the key's value in that file.
+fn locate_value(sources: &[Source], key: &str) -> Option<(usize, Range<usize>)> {
+    sources.iter().enumerate().rev().find_map(|(index, source)| {
+        let document = DeTable::parse(&source.text).ok()?;
+        let span = document.get_ref().get(key)?.span();
+        Some((index, span))
+    })
 }
 
 /// Appends the table at `path`, such as `[personas.NAME]`, with these keys.
 pub(super) fn add_table(source: &mut Source, path: &[&str], keys: &[(&str, Value)]) -> Result<(), Failure> {
-    let end = line_end(&source.text);
+    let end = line_ending(&source.text);
     let mut edited = source.text.clone();
     if !edited.ends_with('\n') {
         edited += end;
     }
-    edited += &format!("{end}{}{end}", header(path));
-    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {}{end}", on_one_line(value))));
+    edited += &format!("{end}{}{end}", table_header(path));
+    edited.extend(keys.iter().map(|(key, value)| format!("{key} = {}{end}", format_on_one_line(value))));
 
-    let mut expected = values(source)?;
+    let mut expected = parse_table(source)?;
     let table = path
         .iter()
         .try_fold(&mut expected, |table, key| table.entry(*key).or_insert_with(|| Table::new().into()).as_table_mut());
     if let Some(table) = table {
         table.extend(keys.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
     }
-    accept(source, edited, expected)
+    verify_and_store(source, edited, expected)
 }
 
 /// The header of the table at `path`, whose keys are valid names.
-pub(super) fn header(path: &[&str]) -> String {
+pub(super) fn table_header(path: &[&str]) -> String {
     let quoted = |key: &&str| if key.contains('.') { format!("\"{key}\"") } else { (*key).to_owned() };
     format!("[{}]", path.iter().map(quoted).collect::<Vec<_>>().join("."))
 }
 
-/// The `toml` crate would write a text with a line feed over several lines.
-fn on_one_line(value: &Value) -> String {
+/// Formats `value` as TOML on one line. The `toml` crate would spread a string with a line feed over several lines.
+fn format_on_one_line(value: &Value) -> String {
     match value {
         Value::String(text) if text.contains('\n') => serde_json::Value::from(text.as_str()).to_string(),
         value => value.to_string(),
@@ -71,7 +76,7 @@ fn on_one_line(value: &Value) -> String {
 }
 
 /// The value of the key at `path`, from the last file that sets it.
-pub(super) fn written(sources: &[Source], path: &[&str]) -> Option<Value> {
+pub(super) fn configured_value(sources: &[Source], path: &[&str]) -> Option<Value> {
     sources.iter().rev().find_map(|source| {
         let file = Value::Table(source.text.parse().ok()?);
         path.iter().try_fold(&file, |table, key| table.get(key)).cloned()
@@ -81,7 +86,7 @@ pub(super) fn written(sources: &[Source], path: &[&str]) -> Option<Value> {
 /// Turns everything under `path` into comments, so that the settings are not lost.
 pub(super) fn comment_out(source: &mut Source, path: &[&str]) -> Result<(), Failure> {
     let Some((name, tables)) = path.split_last() else { return Ok(()) };
-    let mut expected = values(source)?;
+    let mut expected = parse_table(source)?;
     let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());
     if table.and_then(|table| table.remove(*name)).is_none() {
         return Ok(());
@@ -105,7 +110,7 @@ pub(super) fn comment_out(source: &mut Source, path: &[&str]) -> Result<(), Fail
         edited += line;
         start = end;
     }
-    accept(source, edited, expected)
+    verify_and_store(source, edited, expected)
 }
 
 /// Collects the byte ranges that define `value`. A table's span covers only its header, so its keys are visited too.
@@ -121,13 +126,18 @@ fn collect_spans(text: &str, value: &Spanned<DeValue<'_>>, spans: &mut Vec<Range
     spans.push(span);
 }
 
-fn values(source: &Source) -> Result<Table, Failure> {
+fn parse_table(source: &Source) -> Result<Table, Failure> {
     Ok(source.text.parse()?)
 }
 
-fn accept(source: &mut Source, edited: String, mut expected: Table) -> Result<(), Failure> {
+/// Replaces the text of `source` with `edited`, but only if that parses to the `expected` values.
+fn verify_and_store(source: &mut Source, edited: String, mut expected: Table) -> Result<(), Failure> {
     let mut found: Option<Table> = edited.parse().ok();
-    found.iter_mut().chain([&mut expected]).for_each(drop_empty_tables);
+    if let Some(table) = &mut found {
+        drop_empty_tables(table);
+    }
+    drop_empty_tables(&mut expected);
+
     if found != Some(expected) {
         return Err(refusal(
             format!("cannot edit {} without changing other settings, because of its layout", source.name),
@@ -138,7 +148,8 @@ fn accept(source: &mut Source, edited: String, mut expected: Table) -> Result<()
     Ok(())
 }
 
-/// A table such as `[personas]` disappears with its last entry, unless it has its own header.
+/// Removes empty tables at any depth, so that a comparison ignores them. In a file, a table such as `[personas]`
+/// disappears with its last entry unless it has its own header.
 fn drop_empty_tables(table: &mut Table) {
     table.iter_mut().filter_map(|(_, value)| value.as_table_mut()).for_each(drop_empty_tables);
     table.retain(|_, value| value.as_table().is_none_or(|table| !table.is_empty()));
@@ -148,6 +159,6 @@ fn line_start(text: &str, at: usize) -> usize {
     text[..at].rfind('\n').map_or(0, |newline| newline + 1)
 }
 
-fn line_end(text: &str) -> &'static str {
+fn line_ending(text: &str) -> &'static str {
     if text.contains("\r\n") { "\r\n" } else { "\n" }
 }

@@ -23,15 +23,15 @@ mod subject;
 mod transaction;
 mod wait;
 
-pub use draft::{NewMember, Request};
+pub use draft::{ChangeRequest, NewMember};
 pub use roster::KeyOwner;
 pub use subject::{NewProbe, NewSubject};
-pub use transaction::{lock, unfinished};
+pub use transaction::{lock, unfinished_command};
 
-use committee::Committee;
-use draft::Draft;
-use plan::Plan;
-use services::Services;
+use committee::RunningCommittee;
+use draft::ChangeDraft;
+use plan::RolloutPlan;
+use services::DaemonControl;
 use std::path::PathBuf;
 use std::time::Duration;
 use transaction::Transaction;
@@ -41,7 +41,7 @@ use zeta_bft_setup::agent_sandbox;
 
 // The flags shared by these commands. Not a doc comment, because clap would show that in `--help`.
 #[derive(Debug, clap::Args)]
-pub struct Options {
+pub struct ChangeOptions {
     /// Print the steps and change nothing.
     #[arg(long)]
     pub dry_run: bool,
@@ -67,7 +67,8 @@ fn refusal(problem: impl Into<Box<dyn std::error::Error + Send + Sync>>, hint: i
     Failure::new(problem).hint(hint)
 }
 
-fn cannot(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Failure {
+/// Returns a function for `map_err` that turns an I/O error into the failure "cannot VERB PATH".
+fn io_failure(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> Failure {
     let action = format!("cannot {verb} {}", path.display());
     let hint = "run this command as root, or as the user that started `zeta-bft up`";
     move |error| match error.kind() {
@@ -77,19 +78,22 @@ fn cannot(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error) -> 
 }
 
 /// Carries out `request`, or with `dry_run` lists its steps. `say` gets each line of output.
-pub fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<(), Failure> {
+pub fn run(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions, say: &dyn Fn(&str)) -> Result<(), Failure> {
     request.refuse_on_nixos(paths)?;
     zeta_bft_config::roster::read(&paths.roster())?;
     let _lock = lock(paths)?;
+
     if !options.dry_run
         && let Err(error) = sync_configuration(paths)
     {
         say(&format!("note: cannot sync the configuration to disk, so a power cut could lose recent edits: {error}"));
     }
-    if run_locked(paths, request, options, say)? == Outcome::OnlyCleanedUp {
+
+    if run_locked(paths, request, options, say)? == ChangeOutcome::OnlyCleanedUp {
         say("that rotation was already in force; replacing the key again");
         run_locked(paths, request, options, say)?;
     }
+
     // The executor normally saves the last valid configuration as a fallback. Save it here too, because the executor
     // may be stopped.
     if Manager::of(paths) == Manager::Systemd
@@ -101,8 +105,8 @@ pub fn run(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&st
     Ok(())
 }
 
-/// Syncs the operator's edits to disk. Otherwise a power cut could lose an applied edit, or keep a new roster without the
-/// configuration that it was signed for, and then no daemon would start.
+/// Syncs the operator's edits to disk. Otherwise a power cut could lose an applied edit, or keep a new roster without
+/// the configuration that it was signed for, and then no daemon would start.
 fn sync_configuration(paths: &Paths) -> std::io::Result<()> {
     let files = zeta_bft_config::sources(paths).into_iter().flatten().map(|source| PathBuf::from(source.name));
     let directories = [paths.conf_d(), paths.config().to_owned()].into_iter().filter(|dir| dir.is_dir());
@@ -110,7 +114,7 @@ fn sync_configuration(paths: &Paths) -> std::io::Result<()> {
 }
 
 #[derive(PartialEq, Eq)]
-enum Outcome {
+enum ChangeOutcome {
     Done,
     /// This run only finished cleaning up after an earlier, interrupted key rotation. That rotation may be months old,
     /// so the rotation that the operator asked for now must still be done.
@@ -119,56 +123,68 @@ enum Outcome {
 
 /// Whether `request` may resume an interrupted run of the same command instead of starting afresh. Only `rotate-key
 /// operator` has a condition: the roster must already list the key given with `--operator-key`.
-fn may_be_repeated(paths: &Paths, request: &Request, options: &Options) -> bool {
-    let is_in_force = |file: &PathBuf| {
-        let roster = zeta_bft_config::roster::load(&paths.roster(), &zeta_bft_core::wire::Proto);
-        zeta_bft_net::keys::load(file)
-            .is_ok_and(|key| roster.is_ok_and(|roster| roster.statement().operator == key.public()))
-    };
-    !matches!(request, Request::RotateKey(KeyOwner::Operator)) || options.operator_key.as_ref().is_some_and(is_in_force)
+fn may_resume(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions) -> bool {
+    if !matches!(request, ChangeRequest::RotateKey(KeyOwner::Operator)) {
+        return true;
+    }
+
+    let Some(key_file) = &options.operator_key else { return false };
+    let roster = zeta_bft_config::roster::load(&paths.roster(), &zeta_bft_core::wire::Proto);
+    let Ok(key) = zeta_bft_net::keys::load(key_file) else { return false };
+    roster.is_ok_and(|roster| roster.statement().operator == key.public())
 }
 
-fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(&str)) -> Result<Outcome, Failure> {
-    let interrupted = Transaction::interrupted(paths)?;
+/// Finishes the writes of an interrupted change, if there is one, and then carries out `request`. The caller holds the
+/// lock.
+fn run_locked(
+    paths: &Paths,
+    request: &ChangeRequest,
+    options: &ChangeOptions,
+    say: &dyn Fn(&str),
+) -> Result<ChangeOutcome, Failure> {
+    let interrupted = Transaction::load_interrupted(paths)?;
     if let Some(earlier) = &interrupted {
         say(&format!("`zeta-bft {}` did not finish; continuing it", earlier.command));
         if options.dry_run && !earlier.is_written() {
             say("dry run: its remaining files would be written first. The other steps can be listed only after that");
-            return Ok(Outcome::Done);
+            return Ok(ChangeOutcome::Done);
         }
         if !options.dry_run {
-            earlier.write(paths, say)?;
+            earlier.write_files(paths, say)?;
         }
     }
 
     // Resume an interrupted rotation instead of replacing the key a second time.
-    let repeated = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string())
-        && may_be_repeated(paths, request, options);
-    let draft = Draft::new(paths, request, repeated, options)?;
-    let services = Services::find(paths, &draft.settings)?;
-    let committee = Committee { paths, services: &services, request, options, say };
-    if matches!(request, Request::Guard(_) | Request::Unguard(_)) && interrupted.is_none() && !options.dry_run {
+    let is_same_command = interrupted.as_ref().is_some_and(|earlier| earlier.command == request.to_string());
+    let repeated = is_same_command && may_resume(paths, request, options);
+    let draft = ChangeDraft::new(paths, request, repeated, options)?;
+    let services = DaemonControl::detect(paths, &draft.settings)?;
+    let committee = RunningCommittee { paths, services: &services, request, options, say };
+    if matches!(request, ChangeRequest::Guard(_) | ChangeRequest::Unguard(_))
+        && interrupted.is_none()
+        && !options.dry_run
+    {
         preflight::refuse_pending_edit(&committee, &draft.settings)?;
     }
-    if let Request::Guard(subject) = request {
+    if let ChangeRequest::Guard(subject) = request {
         preflight::try_probe(&draft.settings, &subject.name, say)?;
     }
 
-    let plan = Plan::new(&draft, &committee)?;
+    let plan = RolloutPlan::new(&draft, &committee)?;
     if !plan.steps.is_empty() {
         committee.check_ready(&draft, interrupted.is_some(), &plan.new_units())?;
     }
-    let generates_key = matches!(request, Request::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
-    let was_in_force =
+    let generates_key = matches!(request, ChangeRequest::RotateKey(KeyOwner::Persona(_) | KeyOwner::Warden));
+    let rotation_was_complete =
         generates_key && repeated && plan.steps.is_empty() && interrupted.as_ref().is_some_and(Transaction::is_written);
 
-    let mut steps = draft.steps();
+    let mut steps = draft.describe_steps();
     if agent_sandbox::is_outdated(&draft.settings) {
         steps.push("update which programs the agents may execute".to_owned());
     }
     steps.extend(plan.steps.iter().map(ToString::to_string));
 
-    let finish = |plan: &Plan, last_line: &str| {
+    let finish = |plan: &RolloutPlan, last_line: &str| {
         draft.notes.iter().chain(&plan.notes).for_each(|note| say(&format!("note: {note}")));
         say(last_line);
     };
@@ -176,43 +192,43 @@ fn run_locked(paths: &Paths, request: &Request, options: &Options, say: &dyn Fn(
     if options.dry_run {
         steps.iter().enumerate().for_each(|(index, step)| say(&format!("{:>2}. {step}", index + 1)));
         finish(&plan, if steps.is_empty() { "dry run: nothing to do" } else { "dry run: nothing was changed" });
-        return Ok(Outcome::Done);
+        return Ok(ChangeOutcome::Done);
     }
 
     if steps.is_empty() && interrupted.is_none() {
         finish(&plan, &format!("nothing to do: {}", draft.summary()));
-        return Ok(Outcome::Done);
+        return Ok(ChangeOutcome::Done);
     }
 
     if !plan.steps.is_empty() && draft.changes_roster() {
         committee.await_repairs(&draft)?;
     }
-    draft.prepare(say)?;
-    Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write(paths, say)?;
+    draft.create_prerequisites(say)?;
+    Transaction::begin(paths, request.to_string(), &draft.writes, draft.roster.digest())?.write_files(paths, say)?;
 
     // Plan again: new units and users now exist, and a daemon may have restarted meanwhile.
-    let draft = Draft::new(paths, request, true, options)?;
+    let draft = ChangeDraft::new(paths, request, true, options)?;
     if !draft.writes.is_empty() {
         return Err(refusal("the configuration changed while this command was running", "run it again"));
     }
-    services.reload()?;
-    let plan = Plan::new(&draft, &committee)?;
+    services.reload_unit_files()?;
+    let plan = RolloutPlan::new(&draft, &committee)?;
 
-    // Only after planning, because the plan restarts the agents if their sandbox is outdated.
+    // Update the sandbox only after planning, because the plan restarts the agents only if it sees an outdated one.
     if agent_sandbox::is_outdated(&draft.settings) {
         agent_sandbox::update(&draft.settings)?;
-        services.reload()?;
+        services.reload_unit_files()?;
     }
 
     rollout::run(&plan, &draft, &committee, interrupted.is_some())?;
     Transaction::end(paths)?;
 
-    if was_in_force {
-        return Ok(Outcome::OnlyCleanedUp);
+    if rotation_was_complete {
+        return Ok(ChangeOutcome::OnlyCleanedUp);
     }
     if generates_key && repeated {
         say("note: the new key is the one that the interrupted run generated");
     }
     finish(&plan, &format!("done: {}", draft.summary()));
-    Ok(Outcome::Done)
+    Ok(ChangeOutcome::Done)
 }

@@ -1,7 +1,7 @@
 //! The checks that `guard UNIT` makes before it writes anything.
 
-use super::committee::Committee;
-use super::services::State;
+use super::committee::RunningCommittee;
+use super::services::DaemonState;
 use super::{Failure, refusal};
 use std::path::Path;
 use zeta_bft_config::loaded::{self, Daemon, Snapshot};
@@ -11,13 +11,14 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_report::listeners;
 use zeta_bft_setup::agent_sandbox::trial;
 
-/// Refuses to go on while the files have an edit that the running agents lack. Guarding a service must not put an
-/// unrelated edit in force, such as a change of mode. Agents do not read `[page]`, which is in force at once.
-pub(super) fn refuse_pending_edit(committee: &Committee<'_>, settings: &Settings) -> Result<(), Failure> {
+/// Refuses to go on while the files have an edit that the running agents have not loaded. Guarding a service must not
+/// apply an unrelated edit, such as a change of mode. An edit to `[page]` does not count: agents do not read that
+/// table, and it takes effect at once.
+pub(super) fn refuse_pending_edit(committee: &RunningCommittee<'_>, settings: &Settings) -> Result<(), Failure> {
     let paths = committee.paths;
     let on_disk = Snapshot::of_files(&config::sources(paths)?, roster::read(&paths.roster())?.digest());
     let is_outdated = |agent: Daemon| {
-        let Ok(State::Running { pid }) = committee.services.state(&agent) else { return false };
+        let Ok(DaemonState::Running { pid }) = committee.services.read_state(&agent) else { return false };
         loaded::read(paths, &agent).is_some_and(|loaded| loaded.pid == pid && on_disk.outdates(&loaded, &agent, paths))
     };
 
@@ -30,7 +31,7 @@ pub(super) fn refuse_pending_edit(committee: &Committee<'_>, settings: &Settings
     Ok(())
 }
 
-/// Refuses a probe that another unit answers, or that does not pass in the agents' sandbox.
+/// Runs the subject's probe once in the agents' sandbox. Refuses a probe that fails there or that another unit answers.
 pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let Some(probe) = settings.probes.get(subject) else { return Ok(()) };
     let target = &probe.target;

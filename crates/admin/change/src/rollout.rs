@@ -1,12 +1,12 @@
 //! Runs a plan's steps one at a time. If a daemon does not come back, the rollout stops and the others keep running.
 
-use super::committee::{self, Committee};
-use super::draft::Draft;
-use super::plan::{Plan, Step};
-use super::services::State;
-use super::transaction::previous_warden_key;
+use super::committee::{self, RunningCommittee};
+use super::draft::ChangeDraft;
+use super::plan::{RolloutPlan, RolloutStep};
+use super::services::DaemonState;
+use super::transaction::previous_warden_key_path;
 use super::wait::{wait_for_daemons, wait_until};
-use super::{Failure, cannot, refusal};
+use super::{Failure, io_failure, refusal};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -16,42 +16,48 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_settings::manual;
 
 /// How long a daemon may take to restart and report.
-const COME_BACK: Duration = Duration::from_secs(60);
+const RESTART_LIMIT: Duration = Duration::from_secs(60);
 
 struct Rollout<'a> {
-    draft: &'a Draft,
-    committee: &'a Committee<'a>,
+    draft: &'a ChangeDraft,
+    committee: &'a RunningCommittee<'a>,
     /// The agents that reported to the warden before or during this rollout, and so are expected to report again after
     /// the restarts.
     reporting: BTreeSet<PersonaId>,
 }
 
 /// Carries out `plan`. `is_resumed` says that it continues an interrupted change.
-pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>, is_resumed: bool) -> Result<(), Failure> {
-    let view = committee::view(committee.paths);
+pub(super) fn run(
+    plan: &RolloutPlan,
+    draft: &ChangeDraft,
+    committee: &RunningCommittee<'_>,
+    is_resumed: bool,
+) -> Result<(), Failure> {
+    let view = committee::query_view(committee.paths);
     let members = || draft.settings.personas.keys();
-    let reporting = members().filter(|name| view.as_ref().is_some_and(|view| reports(view, name))).cloned().collect();
+    let reporting =
+        members().filter(|name| view.as_ref().is_some_and(|view| is_reporting(view, name))).cloned().collect();
     let mut rollout = Rollout { draft, committee, reporting };
-    let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking().is_some());
+    let (ticking, others): (Vec<_>, Vec<_>) = plan.steps.iter().partition(|step| step.ticking_daemon().is_some());
 
     // An agent that restarts with a new policy has no vote until the warden restarts too. A running repair may need
     // that agent's verdict, so if the plan restarts an agent before the warden, let repairs finish first.
     let mut from_first_agent =
-        others.iter().skip_while(|step| !matches!(step, Step::Restart { daemon: Daemon::Agent(_), .. }));
-    if from_first_agent.any(|step| matches!(step, Step::Restart { daemon: Daemon::Warden, .. }))
-        && !committee.options.force
-    {
+        others.iter().skip_while(|step| !matches!(step, RolloutStep::Restart { daemon: Daemon::Agent(_), .. }));
+    let agent_precedes_warden =
+        from_first_agent.any(|step| matches!(step, RolloutStep::Restart { daemon: Daemon::Warden, .. }));
+    if agent_precedes_warden && !committee.options.force {
         committee.await_repairs(draft)?;
     }
 
     for step in others {
-        rollout.step(step)?;
+        rollout.run_step(step)?;
     }
 
     if view.is_some() && !plan.steps.is_empty() {
         let is_added = |name: &&PersonaId| {
-            let agent = committee.services.unit(&Daemon::Agent((*name).clone()));
-            plan.steps.iter().any(|step| matches!(step, Step::Add { unit, start: true } if *unit == agent))
+            let agent = committee.services.unit_name(&Daemon::Agent((*name).clone()));
+            plan.steps.iter().any(|step| matches!(step, RolloutStep::Add { unit, start: true } if *unit == agent))
         };
         rollout.reporting.extend(members().filter(is_added).cloned());
         rollout.await_agents(true)?;
@@ -61,81 +67,84 @@ pub(super) fn run(plan: &Plan, draft: &Draft, committee: &Committee<'_>, is_resu
         rollout.await_agents(true)?;
     }
 
-    if committee::view(committee.paths).is_some_and(|view| view.roster_epoch == draft.roster.epoch()) {
-        let previous = previous_warden_key(committee.paths);
-        files::remove(&previous).map_err(cannot("remove", &previous))?;
+    if committee::query_view(committee.paths).is_some_and(|view| view.roster_epoch == draft.roster.epoch()) {
+        let previous = previous_warden_key_path(committee.paths);
+        files::remove(&previous).map_err(io_failure("remove", &previous))?;
     }
 
-    rollout.between_ticks(ticking)
+    rollout.run_between_ticks(ticking)
 }
 
-fn reports(view: &QuorumView, name: &PersonaId) -> bool {
-    committee::persona(view, name).is_some_and(|seen| seen.live || seen.quarantined)
+/// Whether the warden sees the agent of persona `name` as live, or has quarantined it.
+fn is_reporting(view: &QuorumView, name: &PersonaId) -> bool {
+    committee::persona_view(view, name).is_some_and(|seen| seen.live || seen.quarantined)
 }
 
 impl Rollout<'_> {
-    fn step(&mut self, step: &Step) -> Result<(), Failure> {
-        let Committee { services, say, .. } = self.committee;
-        if matches!(step, Step::Restart { daemon: Daemon::Warden | Daemon::Executor, .. }) {
+    fn run_step(&mut self, step: &RolloutStep) -> Result<(), Failure> {
+        let RunningCommittee { services, say, .. } = self.committee;
+        if matches!(step, RolloutStep::Restart { daemon: Daemon::Warden | Daemon::Executor, .. }) {
             self.committee.await_repairs(self.draft)?;
         }
         say(&step.to_string());
         match step {
-            Step::Restart { daemon, outdated } => self.restart(daemon, *outdated),
-            Step::Remove(daemon) => services.remove(daemon),
-            Step::Add { unit, start } => services.add(unit, *start),
-            Step::LeaveDisabled(unit) => services.set_known(unit, true),
+            RolloutStep::Restart { daemon, outdated } => self.restart(daemon, *outdated),
+            RolloutStep::Remove(daemon) => services.remove(daemon),
+            RolloutStep::Add { unit, start } => services.add_unit(unit, *start),
+            RolloutStep::LeaveDisabled(unit) => services.set_known(unit, true),
         }
     }
 
     /// Restarts `daemon` unless it has restarted by itself, and waits until it is back.
     fn restart(&mut self, daemon: &Daemon, outdated: Option<u32>) -> Result<(), Failure> {
-        let Committee { paths, services, options, say, .. } = self.committee;
+        let RunningCommittee { paths, services, options, say, .. } = self.committee;
         let session = |view: &QuorumView| match daemon {
-            Daemon::Agent(name) => committee::persona(view, name).and_then(|seen| seen.session.clone()),
+            Daemon::Agent(name) => committee::persona_view(view, name).and_then(|seen| seen.session.clone()),
             _ => None,
         };
-        let epoch_before = committee::view(paths).map(|view| view.roster_epoch);
-        let has_warden = services.state(&Daemon::Warden)? != State::Stopped;
+        let epoch_before = committee::query_view(paths).map(|view| view.roster_epoch);
+        let has_warden = services.read_state(&Daemon::Warden)? != DaemonState::Stopped;
 
         let mut replaced = None;
         let mut old_session = None;
         let mut stopped = false;
-        let is_back = wait_for_daemons(paths, COME_BACK, || {
-            let pid = match services.state(daemon)? {
-                State::Running { pid } => pid,
-                State::Changing => return Ok(false),
-                State::Stopped | State::Protected(_) => {
+        let is_back = wait_for_daemons(paths, RESTART_LIMIT, || {
+            let pid = match services.read_state(daemon)? {
+                DaemonState::Running { pid } => pid,
+                DaemonState::Changing => return Ok(false),
+                DaemonState::Stopped | DaemonState::Protected(_) => {
                     stopped = true;
                     return Ok(true);
                 }
             };
 
             let has_started =
-                *daemon == Daemon::Executor || loaded::read(paths, daemon).is_some_and(|it| it.pid == pid);
+                *daemon == Daemon::Executor || loaded::read(paths, daemon).is_some_and(|record| record.pid == pid);
             let is_old =
                 Some(pid) == outdated || (has_started && self.committee.is_outdated(daemon, pid, self.draft)?);
             if replaced.is_none() && is_old {
                 // Remember the agent's old session, so that it is not mistaken for the restarted agent's. The warden
                 // still lists the old session as live for a moment after the restart.
                 replaced = Some(pid);
-                old_session = committee::view(paths).as_ref().and_then(session);
+                old_session = committee::query_view(paths).as_ref().and_then(session);
                 services.restart(daemon)?;
                 return Ok(false);
             }
 
-            Ok(Some(pid) != replaced
-                && match daemon {
-                    Daemon::Warden => committee::view(paths).is_some(),
-                    Daemon::Agent(name) if has_warden => committee::view(paths).is_some_and(|view| {
-                        let is_quarantined = committee::persona(&view, name).is_some_and(|seen| seen.quarantined);
-                        is_quarantined || (reports(&view, name) && session(&view) != old_session)
-                    }),
-                    Daemon::Wrapper(name) => {
-                        std::os::unix::net::UnixStream::connect(paths.wrapper_socket(name)).is_ok()
-                    }
-                    _ => true,
-                })
+            if Some(pid) == replaced {
+                return Ok(false);
+            }
+
+            Ok(match daemon {
+                Daemon::Warden => committee::query_view(paths).is_some(),
+                Daemon::Agent(name) if has_warden => {
+                    let Some(view) = committee::query_view(paths) else { return Ok(false) };
+                    let is_quarantined = committee::persona_view(&view, name).is_some_and(|seen| seen.quarantined);
+                    is_quarantined || (is_reporting(&view, name) && session(&view) != old_session)
+                }
+                Daemon::Wrapper(name) => std::os::unix::net::UnixStream::connect(paths.wrapper_socket(name)).is_ok(),
+                _ => true,
+            })
         })?;
 
         // The daemon may have stopped. That is acceptable if this command has not restarted it. It is also acceptable
@@ -150,8 +159,10 @@ impl Rollout<'_> {
             Daemon::Agent(name) if !is_back && options.force && !self.reporting.contains(name) => {
                 say(&format!("{daemon} is still missing; going on because of --force"));
             }
-            _ if !is_back || stopped => return Err(self.not_back(daemon)),
-            Daemon::Agent(name) if has_warden => drop(self.reporting.insert(name.clone())),
+            _ if !is_back || stopped => return Err(self.restart_failure(daemon)),
+            Daemon::Agent(name) if has_warden => {
+                self.reporting.insert(name.clone());
+            }
             // Wait for the agents to reconnect only if the roster is unchanged. Agents with an older roster cannot
             // reconnect until later steps restart them.
             Daemon::Warden if epoch_before == Some(self.draft.roster.epoch()) => self.await_agents(false)?,
@@ -164,25 +175,34 @@ impl Rollout<'_> {
     /// frozen by systemd. If `voting` is set, each agent's policy digest must also match the warden's.
     fn await_agents(&self, voting: bool) -> Result<(), Failure> {
         let mut missing = None;
-        wait_for_daemons(self.committee.paths, COME_BACK, || {
-            let view = committee::view(self.committee.paths).unwrap_or_default();
-            let differs = |name| committee::persona(&view, name).is_some_and(|seen| seen.policy_matches == Some(false));
+        wait_for_daemons(self.committee.paths, RESTART_LIMIT, || {
+            let view = committee::query_view(self.committee.paths).unwrap_or_default();
+            let differs =
+                |name| committee::persona_view(&view, name).is_some_and(|seen| seen.policy_matches == Some(false));
             missing = None;
-            for name in self.reporting.iter().filter(|name| !reports(&view, name) || (voting && differs(name))) {
+            for name in self.reporting.iter().filter(|name| !is_reporting(&view, name) || (voting && differs(name))) {
                 let agent = Daemon::Agent(name.clone());
-                if matches!(self.committee.services.state(&agent)?, State::Running { .. } | State::Changing) {
+                if matches!(
+                    self.committee.services.read_state(&agent)?,
+                    DaemonState::Running { .. } | DaemonState::Changing
+                ) {
                     missing = Some(agent);
                 }
             }
             Ok(missing.is_none())
         })?;
-        missing.map_or(Ok(()), |agent| Err(self.not_back(&agent)))
+
+        match missing {
+            Some(agent) => Err(self.restart_failure(&agent)),
+            None => Ok(()),
+        }
     }
 
-    fn not_back(&self, daemon: &Daemon) -> Failure {
-        let log = self.committee.services.log_of(daemon);
+    /// Builds the error for a daemon that did not come back after a restart.
+    fn restart_failure(&self, daemon: &Daemon) -> Failure {
+        let log = self.committee.services.log_location(daemon);
         let mut hint = format!("see {log}. Fix the cause or undo the change, then run `zeta-bft apply`");
-        if *daemon == Daemon::Warden && previous_warden_key(self.committee.paths).exists() {
+        if *daemon == Daemon::Warden && previous_warden_key_path(self.committee.paths).exists() {
             hint += &format!(". If it refuses its new key, {} describes how to go back", manual::page("keys.md"));
         }
         refusal(format!("{daemon} did not come back, so no other daemon was restarted"), hint)
@@ -190,11 +210,11 @@ impl Rollout<'_> {
 
     /// Runs the rollout steps that stop a wrapper or guard post. Each step waits until its daemon is between ticks.
     /// They wait independently, so a long tick delays only one step.
-    fn between_ticks(&mut self, mut steps: Vec<&Step>) -> Result<(), Failure> {
+    fn run_between_ticks(&mut self, mut steps: Vec<&RolloutStep>) -> Result<(), Failure> {
         let committee = self.committee;
-        let Committee { services, options, say, .. } = committee;
-        let names = |steps: &[&Step]| {
-            let daemons = steps.iter().filter_map(|step| step.ticking());
+        let RunningCommittee { services, options, say, .. } = committee;
+        let names = |steps: &[&RolloutStep]| {
+            let daemons = steps.iter().filter_map(|step| step.ticking_daemon());
             daemons.map(ToString::to_string).collect::<Vec<_>>().join(", ")
         };
 
@@ -203,12 +223,13 @@ impl Rollout<'_> {
         let mut announced = false;
         wait_until(options.wait, || {
             for step in std::mem::take(&mut steps) {
-                let Some(daemon) = step.ticking() else { continue };
-                let runs = matches!(services.state(daemon)?, State::Running { .. } | State::Protected(_));
+                let Some(daemon) = step.ticking_daemon() else { continue };
+                let runs =
+                    matches!(services.read_state(daemon)?, DaemonState::Running { .. } | DaemonState::Protected(_));
                 if runs && !committee.is_between_ticks(daemon) {
                     steps.push(step);
-                } else if runs || matches!(step, Step::Remove(_)) {
-                    self.step(step)?;
+                } else if runs || matches!(step, RolloutStep::Remove(_)) {
+                    self.run_step(step)?;
                 }
             }
 
@@ -230,6 +251,6 @@ impl Rollout<'_> {
         }
 
         say(&format!("interrupt the tick of {}", names(&steps)));
-        steps.into_iter().try_for_each(|step| self.step(step))
+        steps.into_iter().try_for_each(|step| self.run_step(step))
     }
 }

@@ -1,8 +1,8 @@
 //! Prepares the next roster, with its new keys and TLS certificates, when a configuration change or key rotation
 //! requires it.
 
-use super::transaction::{FileWrite, previous_warden_key};
-use super::{Failure, Options, refusal};
+use super::transaction::{FileWrite, previous_warden_key_path};
+use super::{ChangeOptions, Failure, refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -48,14 +48,14 @@ impl fmt::Display for KeyOwner {
 }
 
 /// The next roster, and the file writes that install it.
-pub(super) struct Next {
+pub(super) struct NextRoster {
     pub(super) roster: Arc<Roster>,
     pub(super) writes: Vec<FileWrite>,
     pub(super) notes: Vec<String>,
     pub(super) operator_key: Option<(PathBuf, SigningKey)>,
 }
 
-pub(super) fn unknown(persona: &PersonaId, roster: &Roster) -> Failure {
+pub(super) fn unknown_member_error(persona: &PersonaId, roster: &Roster) -> Failure {
     let members: Vec<_> = roster.members().map(|member| member.persona.as_str()).collect();
     let hint = match zeta_bft_settings::toml_source::nearest(persona.as_str(), members.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
@@ -74,22 +74,25 @@ pub(super) fn former_members(paths: &Paths, roster: &Roster) -> BTreeSet<Persona
     names.filter(|name| roster.member(name).is_none()).collect()
 }
 
-pub(super) fn next(
+/// Prepares the roster that `settings` need, with a new key for `rotated` if that is given. Keeps the `current` roster
+/// if nothing in it changes.
+pub(super) fn prepare_next(
     settings: &Settings,
     current: &Arc<Roster>,
     rotated: Option<&KeyOwner>,
-    options: &Options,
-) -> Result<Next, Failure> {
+    options: &ChangeOptions,
+) -> Result<NextRoster, Failure> {
     let paths = &settings.paths;
     roster::check_place(current, settings)?;
     if let Some(KeyOwner::Persona(persona)) = rotated
         && !settings.personas.contains_key(persona)
     {
-        return Err(unknown(persona, current));
+        return Err(unknown_member_error(persona, current));
     }
 
-    let mut next = Next { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), operator_key: None };
-    let previous = previous_warden_key(paths);
+    let mut next =
+        NextRoster { roster: Arc::clone(current), writes: Vec::new(), notes: Vec::new(), operator_key: None };
+    let previous = previous_warden_key_path(paths);
     if rotated == Some(&KeyOwner::Warden)
         && !previous.exists()
         && let Ok(key) = keys::load(&paths.warden_key())
@@ -99,7 +102,7 @@ pub(super) fn next(
     }
 
     let listed = Some(current.statement().warden);
-    let warden = next.key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
+    let warden = next.load_or_generate_key(&KeyOwner::Warden, &paths.warden_key(), listed, rotated)?;
     let mut personas = BTreeMap::new();
     for persona in settings.personas.keys() {
         let owner = KeyOwner::Persona(persona.clone());
@@ -108,7 +111,8 @@ pub(super) fn next(
             let description = format!("record that {persona} is new");
             next.writes.push(FileWrite::new(&tracked_persona(paths, persona), b"", 0o644, description)?);
         }
-        personas.insert(persona.clone(), next.key(&owner, &paths.persona_key(persona), listed, rotated)?);
+        personas
+            .insert(persona.clone(), next.load_or_generate_key(&owner, &paths.persona_key(persona), listed, rotated)?);
     }
 
     let statement = current.statement();
@@ -116,18 +120,19 @@ pub(super) fn next(
         && (settings.f, settings.q, warden) == (statement.f, statement.q, statement.warden)
         && current.members().all(|member| personas.get(&member.persona) == Some(&member.key));
     if !is_same || rotated.is_some() {
-        let operator = next.operator(paths, current, rotated == Some(&KeyOwner::Operator), options)?;
+        let operator =
+            next.load_or_generate_operator_key(paths, current, rotated == Some(&KeyOwner::Operator), options)?;
         next.sign(settings, current, &RosterKeys { operator: &operator, warden, personas })?;
     }
 
-    next.certify(settings, current, options)?;
+    next.issue_certificates(settings, current, options)?;
     Ok(next)
 }
 
-impl Next {
+impl NextRoster {
     /// Returns the public key of `owner`, from the key file at `path`. Generates a new key instead if `owner`'s key is
     /// being rotated, or if `owner` has neither a key file nor a key in the roster (`listed`).
-    fn key(
+    fn load_or_generate_key(
         &mut self,
         owner: &KeyOwner,
         path: &Path,
@@ -151,26 +156,27 @@ impl Next {
         Ok(key.public())
     }
 
-    fn operator(
+    /// Returns the operator key that signs the next roster. It must be the current roster's key, unless `is_rotated` is
+    /// set. Then it must be a different key, which is generated if its file does not exist.
+    fn load_or_generate_operator_key(
         &mut self,
         paths: &Paths,
         current: &Roster,
         is_rotated: bool,
-        options: &Options,
+        options: &ChangeOptions,
     ) -> Result<SigningKey, Failure> {
-        let file = options.operator_key.clone();
+        let file = options.operator_key.clone().unwrap_or_else(|| paths.operator_key());
         let listed = current.statement().operator;
-        let file = file.unwrap_or_else(|| paths.operator_key());
-        let pass =
+        let hint =
             "pass the operator key with `--operator-key FILE`. If it is lost, run `zeta-bft rotate-key operator`";
 
         match (keys::load(&file), is_rotated) {
             (Ok(key), false) if key.public() == listed => Ok(key),
             (Ok(_), false) => {
                 let problem = format!("{} is not the operator key that signed the current roster", file.display());
-                Err(refusal(problem, pass))
+                Err(refusal(problem, hint))
             }
-            (Err(error), false) => Err(refusal(format!("this change needs a new roster, but: {error}"), pass)),
+            (Err(error), false) => Err(refusal(format!("this change needs a new roster, but: {error}"), hint)),
             (Ok(key), true) if key.public() == listed => Err(refusal(
                 format!("{} is the current operator key", file.display()),
                 "name a file for the new key with `--new-key FILE`",
@@ -186,10 +192,12 @@ impl Next {
         }
     }
 
+    /// Signs the next roster. Plans the writes that save the metrics ports, archive `current` and install the new one.
     fn sign(&mut self, settings: &Settings, current: &Roster, keys: &RosterKeys<'_>) -> Result<(), Failure> {
         let paths = &settings.paths;
         let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
         self.roster = roster::open(&envelope, &Proto)?;
+
         let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
         let ports = ports::file(paths);
         let kept = paths.roster_of(current.epoch());
@@ -209,7 +217,12 @@ impl Next {
     }
 
     /// If agents use TCP, issues a certificate for each new agent key.
-    fn certify(&mut self, settings: &Settings, current: &Roster, options: &Options) -> Result<(), Failure> {
+    fn issue_certificates(
+        &mut self,
+        settings: &Settings,
+        current: &Roster,
+        options: &ChangeOptions,
+    ) -> Result<(), Failure> {
         let paths = &settings.paths;
         let roster = Arc::clone(&self.roster);
         if settings.tcp.is_empty() {
@@ -224,14 +237,13 @@ impl Next {
                 continue;
             }
 
-            let file = options.ca_key.clone();
-            let pass = "pass the CA's key with `--ca-key FILE`";
-            let file = file.unwrap_or_else(|| paths.ca_key());
+            let file = options.ca_key.clone().unwrap_or_else(|| paths.ca_key());
+            let hint = "pass the CA's key with `--ca-key FILE`";
             let ca = keys::load(&file).map_err(|error| {
-                refusal(format!("{} needs a new TLS certificate, but: {error}", member.persona), pass)
+                refusal(format!("{} needs a new TLS certificate, but: {error}", member.persona), hint)
             })?;
             if !Material::is_for(&paths.tls_ca(), &ca.public())? {
-                return Err(refusal(format!("{} is not the key of this node's CA", file.display()), pass));
+                return Err(refusal(format!("{} is not the key of this node's CA", file.display()), hint));
             }
 
             let authority = Authority::new(&ca, roster.cluster(), roster.node());

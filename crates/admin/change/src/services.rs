@@ -1,7 +1,7 @@
 //! Reads, restarts, starts and stops daemons, through systemd or through a running `up`.
 
-use super::wait::block_on;
-use super::{Failure, cannot, refusal};
+use super::wait::block_on_with_timeout;
+use super::{Failure, io_failure, refusal};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{activation, outside};
 use zeta_bft_up::control::{self, Request};
 
-const COLLECTOR: &str = "zeta-bft-lookout.service";
+const COLLECTOR_UNIT: &str = "zeta-bft-lookout.service";
 const EXECUTOR_SOCKET: &str = "zeta-bft-hand.socket";
-const UP_LIMIT: Duration = Duration::from_secs(30);
+const UP_ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 /// The state of a daemon's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum DaemonState {
     Running {
         pid: u32,
     },
@@ -37,42 +37,44 @@ pub(super) enum State {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Manager {
+pub(super) enum RunningManager {
     Systemd,
     Up,
     /// Neither systemd nor `up` is running, so only files change.
     Absent,
 }
 
-pub(super) struct Services {
-    pub(super) manager: Manager,
+/// Controls the daemons through whichever service manager runs them.
+pub(super) struct DaemonControl {
+    pub(super) manager: RunningManager,
     paths: Paths,
     policy: Arc<Policy>,
     needs_runbook_collector: bool,
 }
 
-impl Services {
-    pub(super) fn find(paths: &Paths, settings: &Settings) -> Result<Self, Failure> {
+impl DaemonControl {
+    /// Detects whether systemd, `zeta-bft up` or neither manages the daemons.
+    pub(super) fn detect(paths: &Paths, settings: &Settings) -> Result<Self, Failure> {
         let manager = match paths.dir() {
-            None if systemctl::is_booted() => Manager::Systemd,
-            Some(_) if ask_up(paths, &Request::List)?.is_some() => Manager::Up,
+            None if systemctl::is_booted() => RunningManager::Systemd,
+            Some(_) if try_send_to_up(paths, &Request::List)?.is_some() => RunningManager::Up,
             Some(_) if std::os::unix::net::UnixStream::connect(paths.pid1_socket()).is_ok() => {
                 return Err(refusal(
                     "the running `zeta-bft up` is an older version that cannot restart single processes",
                     "stop it, run this command again, then start `up`",
                 ));
             }
-            _ => Manager::Absent,
+            _ => RunningManager::Absent,
         };
         let needs_runbook_collector = settings.needs_checks();
         Ok(Self { manager, paths: paths.clone(), policy: Arc::clone(&settings.policy), needs_runbook_collector })
     }
 
     /// The unit name by which the service manager knows the daemon.
-    pub(super) fn unit(&self, daemon: &Daemon) -> String {
+    pub(super) fn unit_name(&self, daemon: &Daemon) -> String {
         let (subject, default) = match daemon {
-            Daemon::Warden if self.manager == Manager::Up => return "warden".into(),
-            Daemon::Fleet if self.manager == Manager::Up => return zeta_bft_fleet::settings::USER.into(),
+            Daemon::Warden if self.manager == RunningManager::Up => return "warden".into(),
+            Daemon::Fleet if self.manager == RunningManager::Up => return zeta_bft_fleet::settings::USER.into(),
             Daemon::Warden => return "zeta-bft-warden.service".into(),
             Daemon::Executor => return "zeta-bft-hand.service".into(),
             Daemon::Fleet => return zeta_bft_fleet::settings::UNIT.into(),
@@ -81,51 +83,53 @@ impl Services {
             Daemon::Post(number) => (layout::subject(*number), layout::unit(*number)),
         };
         match self.manager {
-            Manager::Up => subject.to_string(),
+            RunningManager::Up => subject.to_string(),
             _ => self.policy.subject(&subject).map_or(default, |subject| subject.unit.clone()),
         }
     }
 
     /// Where to find a daemon's log, for error hints.
-    pub(super) fn log_of(&self, daemon: &Daemon) -> String {
+    pub(super) fn log_location(&self, daemon: &Daemon) -> String {
         match self.manager {
-            Manager::Up => "the output of `zeta-bft up`".to_owned(),
-            _ => format!("`journalctl -u {}`", self.unit(daemon)),
+            RunningManager::Up => "the output of `zeta-bft up`".to_owned(),
+            _ => format!("`journalctl -u {}`", self.unit_name(daemon)),
         }
     }
 
+    /// Lists the units of the running `zeta-bft up`.
     pub(super) fn up_units(&self) -> Result<Vec<control::Unit>, Failure> {
-        self.tell_up(&Request::List)
+        self.send_to_up(&Request::List)
     }
 
-    fn tell_up(&self, request: &Request) -> Result<Vec<control::Unit>, Failure> {
-        ask_up(&self.paths, request)?
+    /// Sends `request` to `zeta-bft up` and returns the units in its reply. Fails if `up` is not running.
+    fn send_to_up(&self, request: &Request) -> Result<Vec<control::Unit>, Failure> {
+        try_send_to_up(&self.paths, request)?
             .ok_or_else(|| refusal("`zeta-bft up` has stopped", "run the same command again, then start `up`"))
     }
 
-    pub(super) fn state(&self, daemon: &Daemon) -> Result<State, Failure> {
-        let unit = self.unit(daemon);
+    pub(super) fn read_state(&self, daemon: &Daemon) -> Result<DaemonState, Failure> {
+        let unit = self.unit_name(daemon);
         Ok(match self.manager {
-            Manager::Absent => State::Stopped,
-            Manager::Up => match self.up_units()?.into_iter().find(|found| found.name == unit) {
-                Some(control::Unit { changing: true, .. }) => State::Changing,
-                Some(control::Unit { pid: Some(pid), .. }) => State::Running { pid },
-                _ => State::Stopped,
+            RunningManager::Absent => DaemonState::Stopped,
+            RunningManager::Up => match self.up_units()?.into_iter().find(|found| found.name == unit) {
+                Some(control::Unit { changing: true, .. }) => DaemonState::Changing,
+                Some(control::Unit { pid: Some(pid), .. }) => DaemonState::Running { pid },
+                _ => DaemonState::Stopped,
             },
-            Manager::Systemd => {
+            RunningManager::Systemd => {
                 let status = UnitStatus::read(&unit)?;
                 match status.main_pid() {
-                    _ if status.is_changing() => State::Changing,
-                    None => State::Stopped,
-                    Some(_) if status.is_masked() => State::Protected("it is masked"),
-                    Some(_) if status.is_frozen() => State::Protected("it is frozen"),
+                    _ if status.is_changing() => DaemonState::Changing,
+                    None => DaemonState::Stopped,
+                    Some(_) if status.is_masked() => DaemonState::Protected("it is masked"),
+                    Some(_) if status.is_frozen() => DaemonState::Protected("it is frozen"),
                     Some(_) if matches!(daemon, Daemon::Wrapper(_)) && status.runs_wrapper() != Some(true) => {
-                        State::Protected("its unit does not run `zeta-bft wrap`; see `zeta-bft adopt`")
+                        DaemonState::Protected("its unit does not run `zeta-bft wrap`; see `zeta-bft adopt`")
                     }
                     Some(_) if *daemon == Daemon::Executor && !UnitStatus::read(EXECUTOR_SOCKET)?.is_started() => {
-                        State::Protected("zeta-bft-hand.socket is stopped, and it cannot start without that")
+                        DaemonState::Protected("zeta-bft-hand.socket is stopped, and it cannot start without that")
                     }
-                    Some(pid) => State::Running { pid },
+                    Some(pid) => DaemonState::Running { pid },
                 }
             }
         })
@@ -133,8 +137,9 @@ impl Services {
 
     /// Whether a configuration file changed after the executor started.
     pub(super) fn executor_is_older_than_files(&self) -> Result<bool, Failure> {
-        let started = UnitStatus::read(&self.unit(&Daemon::Executor))?.started_at();
+        let started = UnitStatus::read(&self.unit_name(&Daemon::Executor))?.started_at();
         let started = clock::unix().saturating_sub(clock::monotonic().saturating_since(started));
+
         let files = config::sources(&self.paths)?.into_iter().map(|source| source.name.into());
         let changed = files.chain([self.paths.conf_d()]).filter_map(|path| {
             let meta = path.metadata().ok()?;
@@ -144,14 +149,14 @@ impl Services {
     }
 
     /// Whether a repair step is running in its own unit. The executor must keep running until that step ends.
-    pub(super) fn runs_repair_step(&self) -> bool {
+    pub(super) fn is_repair_step_running(&self) -> bool {
         let list = ["list-units", "--plain", "--no-legend", "--state=activating,active"];
         let list = [&list[..], &UNIT_PATTERNS].concat();
-        self.manager == Manager::Systemd && systemctl::run(&list).is_ok_and(|units| !units.trim().is_empty())
+        self.manager == RunningManager::Systemd && systemctl::run(&list).is_ok_and(|units| !units.trim().is_empty())
     }
 
-    pub(super) fn reload(&self) -> Result<(), Failure> {
-        if self.manager == Manager::Systemd {
+    pub(super) fn reload_unit_files(&self) -> Result<(), Failure> {
+        if self.manager == RunningManager::Systemd {
             systemctl::run(&["daemon-reload"])?;
         }
         Ok(())
@@ -160,15 +165,17 @@ impl Services {
     /// Restarts a daemon if it is running, without starting its unit's dependencies. Under systemd, restarting the
     /// warden also restarts the collector and the evidence service.
     pub(super) fn restart(&self, daemon: &Daemon) -> Result<(), Failure> {
-        let unit = self.unit(daemon);
-        if self.manager == Manager::Up {
-            return self.tell_up(&Request::Restart(unit)).map(drop);
+        let unit = self.unit_name(daemon);
+        if self.manager == RunningManager::Up {
+            return self.send_to_up(&Request::Restart(unit)).map(drop);
         }
+
         let mut command = vec!["try-restart", "--no-block", "--job-mode=ignore-requirements", &unit];
         if *daemon == Daemon::Warden {
-            let collector = UnitStatus::read(COLLECTOR)?;
-            let may_restart = collector.is_started() && !collector.is_masked() && !collector.is_frozen();
-            command.extend(may_restart.then_some(COLLECTOR));
+            let collector = UnitStatus::read(COLLECTOR_UNIT)?;
+            if collector.is_started() && !collector.is_masked() && !collector.is_frozen() {
+                command.push(COLLECTOR_UNIT);
+            }
             self.renew_runbook_collector()?;
         }
         systemctl::run(&command)?;
@@ -191,21 +198,25 @@ impl Services {
     /// disabled. If one is disabled now, the operator may want it that way.
     pub(super) fn known_units(&self) -> Result<BTreeSet<String>, Failure> {
         activation::known(&self.paths, &self.policy, &outside::enabled_units())
-            .map_err(cannot("read", &activation::known_file(&self.paths)))
+            .map_err(io_failure("read", &activation::known_file(&self.paths)))
     }
 
+    /// Adds `unit` to the stored list of [`Self::known_units`], or removes it.
     pub(super) fn set_known(&self, unit: &str, is_known: bool) -> Result<(), Failure> {
         let mut known = self.known_units()?;
-        known.retain(|other| other != unit);
-        known.extend(is_known.then(|| unit.to_owned()));
-        activation::save_known(&self.paths, &known).map_err(cannot("write", &activation::known_file(&self.paths)))
+        if is_known {
+            known.insert(unit.to_owned());
+        } else {
+            known.remove(unit);
+        }
+        activation::save_known(&self.paths, &known).map_err(io_failure("write", &activation::known_file(&self.paths)))
     }
 
     /// Starts a new unit (if `start` is set), then enables it. In the reverse order, an interruption would leave the
     /// unit enabled but stopped, which looks as if the operator had stopped it.
-    pub(super) fn add(&self, unit: &str, start: bool) -> Result<(), Failure> {
-        if self.manager == Manager::Up {
-            return self.tell_up(&Request::Add(unit.to_owned())).map(drop);
+    pub(super) fn add_unit(&self, unit: &str, start: bool) -> Result<(), Failure> {
+        if self.manager == RunningManager::Up {
+            return self.send_to_up(&Request::Add(unit.to_owned())).map(drop);
         }
         self.set_known(unit, false)?;
         if start {
@@ -217,9 +228,9 @@ impl Services {
 
     /// Stops and disables the unit of a daemon that is no longer configured.
     pub(super) fn remove(&self, daemon: &Daemon) -> Result<(), Failure> {
-        let unit = self.unit(daemon);
-        if self.manager == Manager::Up {
-            return self.tell_up(&Request::Remove(unit)).map(drop);
+        let unit = self.unit_name(daemon);
+        if self.manager == RunningManager::Up {
+            return self.send_to_up(&Request::Remove(unit)).map(drop);
         }
         if UnitStatus::read(&unit)?.is_enabled() {
             self.set_known(&unit, false)?;
@@ -230,10 +241,12 @@ impl Services {
     }
 }
 
-fn ask_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::Unit>>, Failure> {
+/// Sends `request` to `zeta-bft up` and returns the units in its reply, or `None` if no `up` is listening.
+fn try_send_to_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::Unit>>, Failure> {
     let failed = |problem| refusal(problem, "check the output of `zeta-bft up`, then run the same command again");
-    let reply = block_on(UP_LIMIT, control::ask(paths, request));
-    let reply = reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_LIMIT.as_secs())))?;
+    let reply = block_on_with_timeout(UP_ANSWER_LIMIT, control::ask(paths, request));
+    let reply =
+        reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_ANSWER_LIMIT.as_secs())))?;
     let reply = reply.map_err(|error| failed(format!("cannot reach `zeta-bft up`: {error}")))?;
     reply.transpose().map_err(|error| failed(format!("`zeta-bft up` reports: {error}")))
 }

@@ -1,15 +1,15 @@
 //! The edits that `guard UNIT` and `guard --remove` make.
 
 use super::Failure;
-use super::edit::{self, written};
+use super::edit::{self, configured_value};
 use toml::{Table, Value};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::toml_source::Source;
 
-/// The keys of a probe that say what it tests. The others are its timings.
+/// The keys of a probe that say what it tests. All other keys of a probe are timings.
 const TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
 
-/// A service to guard. If `name` is configured already, it has this unit.
+/// A service to guard. If a subject called `name` is already configured, its unit must be `unit`.
 #[derive(Debug)]
 pub struct NewSubject {
     pub name: SubjectName,
@@ -27,7 +27,7 @@ pub enum NewProbe {
 }
 
 impl NewProbe {
-    fn keys(&self) -> Vec<(&'static str, Value)> {
+    fn toml_keys(&self) -> Vec<(&'static str, Value)> {
         match self {
             Self::Http(url) => vec![("http", url.as_str().into())],
             Self::Exec(argv) => vec![("exec", argv.clone().into())],
@@ -41,9 +41,9 @@ impl NewProbe {
 
 impl NewSubject {
     /// Adds the subject to `sources`, or gives it its new probe. Returns a description of the edit.
-    pub(super) fn write(&self, sources: &mut [Source]) -> Result<String, Failure> {
+    pub(super) fn add_to_sources(&self, sources: &mut [Source]) -> Result<String, Failure> {
         let table = ["subjects", self.name.as_str()];
-        let has_table = |source: &Source| written(std::slice::from_ref(source), &table).is_some();
+        let has_table = |source: &Source| configured_value(std::slice::from_ref(source), &table).is_some();
         let file = sources.iter().rposition(has_table);
         if file.is_none() {
             edit::add_table(&mut sources[0], &table, &[("kind", "unit".into()), ("unit", self.unit.as_str().into())])?;
@@ -52,16 +52,16 @@ impl NewSubject {
         if let Some(probe) = &self.probe {
             self.write_probe(probe, sources, file.unwrap_or(0))?;
         }
-        Ok(format!("{} {}", if file.is_some() { "set the probe of" } else { "add" }, edit::header(&table)))
+        Ok(format!("{} {}", if file.is_some() { "set the probe of" } else { "add" }, edit::table_header(&table)))
     }
 
     /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its timings are kept.
     fn write_probe(&self, probe: &NewProbe, sources: &mut [Source], file: usize) -> Result<(), Failure> {
         let table = ["subjects", self.name.as_str(), "probe"];
-        let tables = sources.chunks(1).filter_map(|source| written(source, &table)?.as_table().cloned());
+        let tables = sources.chunks(1).filter_map(|source| configured_value(source, &table)?.as_table().cloned());
         let earlier: Table = tables.flatten().collect();
 
-        let mut keys: Vec<(&str, Value)> = probe.keys();
+        let mut keys: Vec<(&str, Value)> = probe.toml_keys();
         let timings = earlier.iter().filter(|(key, _)| !TARGET_KEYS.contains(&key.as_str()));
         keys.extend(timings.map(|(key, value)| (key.as_str(), value.clone())));
         if keys.len() == earlier.len() && keys.iter().all(|(key, value)| earlier.get(*key) == Some(value)) {
@@ -82,17 +82,17 @@ impl NewSubject {
             text => format!(" probe.{key} = {};", quoted(text)),
         };
 
-        let probe: String = self.probe.iter().flat_map(NewProbe::keys).map(setting).collect();
+        let probe: String = self.probe.iter().flat_map(NewProbe::toml_keys).map(setting).collect();
         let unit = quoted(&self.unit.as_str().into());
         format!("zeta.bft.subjects.\"{}\" = {{ kind = \"unit\"; unit = {unit};{probe} }};", self.name)
     }
 }
 
 /// Turns the subject's tables into comments. Returns a description of the edit.
-pub(super) fn remove(name: &SubjectName, sources: &mut [Source]) -> Result<String, Failure> {
+pub(super) fn comment_out_subject(name: &SubjectName, sources: &mut [Source]) -> Result<String, Failure> {
     let table = ["subjects", name.as_str()];
     sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
-    Ok(format!("comment out {}", edit::header(&table)))
+    Ok(format!("comment out {}", edit::table_header(&table)))
 }
 
 #[cfg(test)]
@@ -111,7 +111,7 @@ mod tests {
 
     fn edited<const N: usize>(files: [&str; N], subject: &NewSubject) -> [String; N] {
         let mut sources = files.map(|text| Source { name: "node.toml".into(), text: text.into() });
-        subject.write(&mut sources).unwrap();
+        subject.add_to_sources(&mut sources).unwrap();
         sources.map(|source| source.text)
     }
 
@@ -141,10 +141,10 @@ mod tests {
     fn a_removed_subject_stays_as_comments_and_can_be_added_again() {
         let [text] = edited(["f = 1\n"], &http());
         let mut sources = [Source { name: "node.toml".into(), text }];
-        remove(&http().name, &mut sources).unwrap();
-        assert_eq!(written(&sources, &["subjects"]), None);
+        comment_out_subject(&http().name, &mut sources).unwrap();
+        assert_eq!(configured_value(&sources, &["subjects"]), None);
         assert!(sources[0].text.contains("# http = \"http://127.0.0.1/\""), "{}", sources[0].text);
-        assert_eq!(http().write(&mut sources).unwrap(), "add [subjects.web]");
+        assert_eq!(http().add_to_sources(&mut sources).unwrap(), "add [subjects.web]");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! file is then replaced atomically. After that, `pending-change.json` is stripped of the contents but kept until the
 //! daemons have been restarted.
 
-use super::{Failure, cannot, refusal};
+use super::{Failure, io_failure, refusal};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use std::fs::{File, Permissions, TryLockError};
@@ -18,7 +18,7 @@ use zeta_bft_host::lock::Lock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 
-const MAX_RECORD: u64 = 64 * 1024 * 1024;
+const MAX_RECORD_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The new content of one file.
 #[derive(Clone, Serialize, Deserialize)]
@@ -35,20 +35,27 @@ impl FileWrite {
     /// Plans a write of `bytes` to `path`, following symbolic links. If `mode` is world-readable, an existing file
     /// keeps its own mode. A more private `mode` is always applied.
     pub(super) fn new(path: &Path, bytes: &[u8], mode: u32, description: String) -> Result<Self, Failure> {
-        let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(cannot("find", path))?;
-        let kept = path.metadata().ok().filter(|_| mode & 0o004 != 0).map(|meta| meta.mode() & 0o777);
+        let path = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(io_failure("find", path))?;
+        let is_public = mode & 0o004 != 0;
+        let mode = match path.metadata() {
+            Ok(existing) if is_public => existing.mode() & 0o777,
+            _ => mode,
+        };
+
         let directory = path.parent().unwrap_or(&path);
         rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)
-            .map_err(|error| cannot("write", &path)(error.into()))?;
-        let replaces = digest_of(&path)?;
-        Ok(Self { description, path, mode: kept.unwrap_or(mode), replaces, base64: BASE64.encode(bytes) })
+            .map_err(|error| io_failure("write", &path)(error.into()))?;
+
+        let replaces = read_file_digest(&path)?;
+        Ok(Self { description, path, mode, replaces, base64: BASE64.encode(bytes) })
     }
 }
 
-fn digest_of(path: &Path) -> Result<Option<String>, Failure> {
-    match files::read_regular(path, MAX_RECORD) {
+/// The digest of a file's content, or `None` if the file does not exist.
+fn read_file_digest(path: &Path) -> Result<Option<String>, Failure> {
+    match files::read_regular(path, MAX_RECORD_BYTES) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => Ok(Some(Digest::of(&read.map_err(cannot("read", path))?).to_string())),
+        read => Ok(Some(Digest::of(&read.map_err(io_failure("read", path))?).to_string())),
     }
 }
 
@@ -62,12 +69,12 @@ pub(super) struct Transaction {
     writes: Vec<FileWrite>,
 }
 
-fn record(paths: &Paths) -> StoredFile<Transaction> {
-    StoredFile::new(paths.keys().join("pending-change.json")).max_bytes(MAX_RECORD)
+fn record_file(paths: &Paths) -> StoredFile<Transaction> {
+    StoredFile::new(paths.keys().join("pending-change.json")).max_bytes(MAX_RECORD_BYTES)
 }
 
 /// The file that keeps the warden's old key until the warden runs with the new key.
-pub(super) fn previous_warden_key(paths: &Paths) -> PathBuf {
+pub(super) fn previous_warden_key_path(paths: &Paths) -> PathBuf {
     paths.keys().join("warden.pem.previous")
 }
 
@@ -77,45 +84,47 @@ pub fn lock(paths: &Paths) -> Result<Lock, Failure> {
     let path = paths.keys();
     let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let opened = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
-    let directory = File::from(opened.map_err(|error| cannot("open", &path)(error.into()))?);
+    let directory = File::from(opened.map_err(|error| io_failure("open", &path)(error.into()))?);
     match Lock::try_take(directory) {
         Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(refusal(
             "another zeta-bft command is changing this node",
             "wait for it to finish, or stop it with Ctrl-C; then run this command again",
         )),
-        Err(TryLockError::Error(error)) => Err(cannot("lock", &path)(error)),
+        Err(TryLockError::Error(error)) => Err(io_failure("lock", &path)(error)),
     }
 }
 
 /// The command of a change that is running or was interrupted, such as `rotate-key vera`.
-pub fn unfinished(paths: &Paths) -> Result<Option<String>, Failure> {
-    Ok(Transaction::interrupted(paths)?.map(|change| change.command))
+pub fn unfinished_command(paths: &Paths) -> Result<Option<String>, Failure> {
+    Ok(Transaction::load_interrupted(paths)?.map(|change| change.command))
 }
 
 impl Transaction {
     /// The change that an earlier run left unfinished, unless the operator has replaced the roster since.
-    pub(super) fn interrupted(paths: &Paths) -> Result<Option<Self>, Failure> {
-        let file = record(paths);
+    pub(super) fn load_interrupted(paths: &Paths) -> Result<Option<Self>, Failure> {
+        let file = record_file(paths);
         let found = match file.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let problem = format!("{} is damaged: {error}", file.path().display());
                 return Err(refusal(problem, "move it aside, then run `zeta-bft apply`"));
             }
-            read => read.map_err(cannot("read", file.path()))?,
+            read => read.map_err(io_failure("read", file.path()))?,
         };
         let superseded = found.is_written() && roster::read(&paths.roster())?.digest().to_string() != found.roster;
-        Ok((!superseded).then_some(found))
+        Ok(if superseded { None } else { Some(found) })
     }
 
+    /// Whether all files have been written, so that only restarts may remain.
     pub(super) fn is_written(&self) -> bool {
         self.writes.is_empty()
     }
 
+    /// Saves the record of a new change. Refuses if a file has changed since its write was planned.
     pub(super) fn begin(paths: &Paths, command: String, writes: &[FileWrite], roster: Digest) -> Result<Self, Failure> {
         let transaction = Self { command, roster: roster.to_string(), writes: writes.to_vec() };
-        let unchanged = |write: &FileWrite| digest_of(&write.path).is_ok_and(|found| found == write.replaces);
+        let unchanged = |write: &FileWrite| read_file_digest(&write.path).is_ok_and(|found| found == write.replaces);
         if let Some(write) = writes.iter().find(|write| !unchanged(write)) {
             let problem = format!("{} changed while this command was running", write.path.display());
             return Err(refusal(problem, "run the command again"));
@@ -125,22 +134,25 @@ impl Transaction {
     }
 
     fn save(&self, paths: &Paths) -> Result<(), Failure> {
-        let file = record(paths);
-        file.write(self).map_err(cannot("write", file.path()))
+        let file = record_file(paths);
+        file.write(self).map_err(io_failure("write", file.path()))
     }
 
     /// Writes the files that are not written yet. Never overwrites a file that was edited since the change began.
-    pub(super) fn write(&self, paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    pub(super) fn write_files(&self, paths: &Paths, say: &dyn Fn(&str)) -> Result<(), Failure> {
         let mut remaining = Vec::new();
         for write in &self.writes {
             let bytes = BASE64.decode(write.base64.as_bytes())?;
-            let found = digest_of(&write.path)?;
+            let found = read_file_digest(&write.path)?;
             if found == write.replaces {
                 remaining.push((write, bytes));
             } else if found != Some(Digest::of(&bytes).to_string()) {
                 return Err(refusal(
                     format!("{} was edited after `zeta-bft {}` began", write.path.display(), self.command),
-                    format!("to keep the edit, move {} aside and run `zeta-bft apply`", record(paths).path().display()),
+                    format!(
+                        "to keep the edit, move {} aside and run `zeta-bft apply`",
+                        record_file(paths).path().display()
+                    ),
                 ));
             }
         }
@@ -161,8 +173,9 @@ impl Transaction {
         Self { command: self.command.clone(), roster: self.roster.clone(), writes: Vec::new() }.save(paths)
     }
 
+    /// Deletes the record of the change, which marks it as complete.
     pub(super) fn end(paths: &Paths) -> Result<(), Failure> {
-        let file = record(paths);
-        files::remove(file.path()).map_err(cannot("remove", file.path()))
+        let file = record_file(paths);
+        files::remove(file.path()).map_err(io_failure("remove", file.path()))
     }
 }

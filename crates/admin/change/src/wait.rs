@@ -6,16 +6,16 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::slowness;
 
-const POLL: Duration = Duration::from_millis(100);
+const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 
 /// Returns `limit`, or five times as much while the agents report that the node is too slow.
-pub(super) fn patience(paths: &Paths, limit: Duration) -> Duration {
+pub(super) fn extend_if_slow(paths: &Paths, limit: Duration) -> Duration {
     if slowness::is_reported(paths.run()) { limit * 5 } else { limit }
 }
 
 /// Runs one request on a runtime of its own. `None` if it takes longer than `limit`.
-pub(super) fn block_on<T>(limit: Duration, request: impl Future<Output = T>) -> Option<T> {
+pub(super) fn block_on_with_timeout<T>(limit: Duration, request: impl Future<Output = T>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async { tokio::time::timeout(limit, request).await.ok() })
 }
@@ -31,13 +31,13 @@ pub(super) fn wait_until(limit: Duration, mut done: impl FnMut() -> Result<bool,
         }
         // Pause longer after a slow check, so that polling does not starve the daemons that it waits for.
         let after_slow_check = (clock::now().saturating_since(polled) * 3).min(MAX_PAUSE);
-        std::thread::sleep((waited / 50).clamp(POLL, 5 * POLL).max(after_slow_check));
+        std::thread::sleep((waited / 50).clamp(MIN_PAUSE, 5 * MIN_PAUSE).max(after_slow_check));
         polled = clock::now();
     }
     Ok(true)
 }
 
-/// Like [`wait_until`], but extends the wait to [`patience`] if the node is too slow at any time before `limit`.
+/// Like [`wait_until`], but waits as long as [`extend_if_slow`] allows if the node is slow at any time before `limit`.
 pub(super) fn wait_for_daemons(
     paths: &Paths,
     limit: Duration,
@@ -46,10 +46,13 @@ pub(super) fn wait_for_daemons(
     let mut longest = limit;
     let is_done = wait_until(limit, || {
         let is_done = done();
-        longest = longest.max(patience(paths, limit));
+        longest = longest.max(extend_if_slow(paths, limit));
         is_done
     })?;
-    Ok(is_done || (longest > limit && wait_until(longest - limit, done)?))
+    if is_done || longest <= limit {
+        return Ok(is_done);
+    }
+    wait_until(longest - limit, done)
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ pub(super) fn check_fallback_directory(paths: &Paths, section: &mut ReportSectio
 pub(super) fn check_unfinished_change(paths: &Paths, section: &mut ReportSection) {
     // Ignore a read error. The change record is in the keys directory, and `check_keys` already reports if the caller
     // cannot read that directory.
-    if let Ok(Some(command)) = change::unfinished(paths) {
+    if let Ok(Some(command)) = change::unfinished_command(paths) {
         let command = untrusted::line(&command);
         let text = format!("`zeta-bft {command}` has not finished");
         section.warning("change-unfinished", "node", text, "unless it is still running, run it again");
