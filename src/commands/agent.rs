@@ -4,7 +4,7 @@ use super::daemon;
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::sync::Arc;
-use zeta_bft_agent::{self as agent, AgentError, Exit, Startup};
+use zeta_bft_agent::{self as agent, AgentError, AgentExit, AgentStartup};
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
@@ -47,12 +47,12 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         let policy = Arc::clone(&settings.policy);
         let ended = if Manager::of(paths) == Manager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
-            agent::run(Startup { persona, key, settings, roster, backend }, shutdown).await
+            agent::run(AgentStartup { persona, key, settings, roster, backend }, shutdown).await
         } else {
             let backend = SystemdBackend::new(policy, paths.clone());
-            agent::run(Startup { persona, key, settings, roster, backend }, shutdown).await
+            agent::run(AgentStartup { persona, key, settings, roster, backend }, shutdown).await
         };
-        if ended.map_err(with_hint)? == Exit::Outdated {
+        if ended.map_err(with_hint)? == AgentExit::Outdated {
             // The reason is already logged. Exit with a failure status, so that `Restart=` starts the agent again.
             *code_after_run = ExitCode::from(AGENT_RELOAD_STATUS as u8);
         }

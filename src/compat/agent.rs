@@ -22,8 +22,10 @@ pub async fn run<B: Backend>(agent: Agent<B>, shutdown: impl Future<Output = ()>
     let Agent { persona, key, settings, roster, backend } = agent;
     let backend = Adapter(std::sync::Arc::new(backend));
 
-    match agent::run(agent::Startup { persona, key, settings: settings.current(), roster, backend }, shutdown).await? {
-        agent::Exit::Requested => Ok(()),
-        agent::Exit::Outdated => Err(AgentError::Ended("configuration")),
+    match agent::run(agent::AgentStartup { persona, key, settings: settings.current(), roster, backend }, shutdown)
+        .await?
+    {
+        agent::AgentExit::Requested => Ok(()),
+        agent::AgentExit::Outdated => Err(AgentError::Ended("configuration")),
     }
 }

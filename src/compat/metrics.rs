@@ -27,27 +27,27 @@ impl AgentMetrics {
     }
 
     pub fn peer_heartbeat(&self, persona: &PersonaId) {
-        self.0.peer_heartbeat(persona);
+        self.0.record_peer_heartbeat(persona);
     }
 
     pub fn peer_progress(&self, persona: &PersonaId, at: Timestamp) {
-        self.0.peer_progress(persona, at);
+        self.0.record_peer_progress(persona, at);
     }
 
     pub fn self_health(&self, score: u32) {
-        self.0.self_health(score);
+        self.0.set_overload_score(score);
     }
 
     pub fn tls_handshake(&self, outcome: Outcome) {
-        self.0.tls_handshake(outcome);
+        self.0.count_tls_handshake(outcome);
     }
 
     pub fn tls_material(&self, material: Option<&Material>) {
-        self.0.tls_material(material);
+        self.0.record_certificate_expiry(material);
     }
 
     /// Records the probe results of a k3s sample.
     pub fn k3s_looked(&self, subject: &SubjectName, look: &super::k3s::Look) {
-        self.0.k3s_sampled(subject, &zeta_bft_k3s::compat::sample(look));
+        self.0.record_k3s_sample(subject, &zeta_bft_k3s::compat::sample(look));
     }
 }

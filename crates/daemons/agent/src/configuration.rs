@@ -1,6 +1,6 @@
 //! Detects that the configuration on disk differs from the one this agent loaded.
 
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use std::time::Duration;
 use tracing::warn;
 use zeta_bft_backend::alarm::Alarm;
@@ -12,20 +12,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits until this agent must restart to reload its configuration: the loaded one matches neither the warden's nor the
 /// files on disk, so the agent cannot vote. This happens if the files are edited and only the warden is restarted.
-pub(super) async fn outdated(paths: Paths, loaded: Digest, sender: EventSender) {
+pub(super) async fn wait_until_outdated(paths: Paths, loaded: Digest, sender: EventSender) {
     let mut alarm = Alarm::new();
     loop {
         alarm.next(CHECK_INTERVAL).await;
-        let view = sender.ask(Message::View).await;
+        let view = sender.ask(LoopMessage::View).await;
         if !view.is_ok_and(|view| view.abstains == Some("policy_mismatch")) {
             continue;
         }
+
         let paths = paths.clone();
-        let written = tokio::task::spawn_blocking(move || config::load(&paths)).await;
-        if written.is_ok_and(|written| written.is_ok_and(|settings| settings.policy.digest != loaded)) {
-            return warn!(
-                "the configuration changed since this agent started; exiting so that it restarts with the new one"
-            );
+        if let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(move || config::load(&paths)).await
+            && on_disk.policy.digest != loaded
+        {
+            warn!("the configuration changed since this agent started; exiting so that it restarts with the new one");
+            return;
         }
     }
 }

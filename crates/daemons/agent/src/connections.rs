@@ -16,7 +16,7 @@ use zeta_bft_core::rate::Admission;
 
 /// A peer connected or disconnected.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(super) struct ConnectionChange {
     /// Identifies the connection. Newer connections have higher numbers.
     pub(super) number: u64,
     /// The new connection, or `None` to report that connection `number` and all older ones have closed.
@@ -24,62 +24,66 @@ pub(super) struct Change {
 }
 
 /// The newest connection change of each peer.
-pub(super) type Changes = BTreeMap<PersonaId, Change>;
+pub(super) type ConnectionChanges = BTreeMap<PersonaId, ConnectionChange>;
 
 #[derive(Debug, Default)]
-struct Waiting {
-    taken: u64,
-    changes: Changes,
+struct QueuedChanges {
+    last_number: u64,
+    changes: ConnectionChanges,
     closed: bool,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    waiting: Mutex<Waiting>,
+struct ChangeChannel {
+    waiting: Mutex<QueuedChanges>,
     changed: Notify,
 }
 
-impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+impl ChangeChannel {
+    fn lock_queue(&self) -> MutexGuard<'_, QueuedChanges> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct ChangeSender(Arc<Shared>);
+pub(super) struct ChangeSender(Arc<ChangeChannel>);
 
 /// The receiver used by the event loop. Dropping it closes the connections that are still queued.
 #[derive(Debug)]
-pub(super) struct ChangeReceiver(Arc<Shared>);
+pub(super) struct ChangeReceiver(Arc<ChangeChannel>);
 
-pub(super) fn open() -> (ChangeSender, ChangeReceiver) {
-    let shared = Arc::<Shared>::default();
+pub(super) fn change_channel() -> (ChangeSender, ChangeReceiver) {
+    let shared = Arc::<ChangeChannel>::default();
     (ChangeSender(Arc::clone(&shared)), ChangeReceiver(shared))
 }
 
 impl ChangeSender {
     /// Queues a new connection and returns its number.
-    pub(super) fn up(&self, persona: PersonaId, connection: PeerConnection) -> Result<u64, Gone> {
-        let mut waiting = self.0.waiting();
+    pub(super) fn report_connected(
+        &self,
+        persona: PersonaId,
+        connection: PeerConnection,
+    ) -> Result<u64, EventLoopGone> {
+        let mut waiting = self.0.lock_queue();
         if waiting.closed {
-            return Err(Gone);
+            return Err(EventLoopGone);
         }
-        waiting.taken += 1;
-        let number = waiting.taken;
-        waiting.changes.insert(persona, Change { number, connection: Some(connection) });
+        waiting.last_number += 1;
+        let number = waiting.last_number;
+        waiting.changes.insert(persona, ConnectionChange { number, connection: Some(connection) });
         self.0.changed.notify_one();
         Ok(number)
     }
 
     /// Queues a notice that connection `number` has closed, unless a change for a newer connection of this persona is
     /// already queued.
-    pub(super) fn down(&self, persona: PersonaId, number: u64) -> Result<(), Gone> {
-        let mut waiting = self.0.waiting();
+    pub(super) fn report_closed(&self, persona: PersonaId, number: u64) -> Result<(), EventLoopGone> {
+        let mut waiting = self.0.lock_queue();
         if waiting.closed {
-            return Err(Gone);
+            return Err(EventLoopGone);
         }
         if waiting.changes.get(&persona).is_none_or(|newest| newest.number <= number) {
-            waiting.changes.insert(persona, Change { number, connection: None });
+            waiting.changes.insert(persona, ConnectionChange { number, connection: None });
             self.0.changed.notify_one();
         }
         Ok(())
@@ -88,9 +92,9 @@ impl ChangeSender {
 
 impl ChangeReceiver {
     /// Waits for a change, then takes all queued ones (at most one per peer). Cancel safe.
-    pub(super) async fn next(&self) -> Changes {
+    pub(super) async fn next(&self) -> ConnectionChanges {
         loop {
-            let changes = std::mem::take(&mut self.0.waiting().changes);
+            let changes = std::mem::take(&mut self.0.lock_queue().changes);
             if !changes.is_empty() {
                 return changes;
             }
@@ -101,7 +105,7 @@ impl ChangeReceiver {
 
 impl Drop for ChangeReceiver {
     fn drop(&mut self) {
-        let mut waiting = self.0.waiting();
+        let mut waiting = self.0.lock_queue();
         waiting.closed = true;
         waiting.changes.clear();
     }
@@ -109,9 +113,9 @@ impl Drop for ChangeReceiver {
 
 /// Rate-limits log lines about each peer's connection.
 #[derive(Debug, Default)]
-pub(super) struct ChangeLog(BTreeMap<PersonaId, (Option<Admission>, u64)>);
+pub(super) struct ConnectionLogLimiter(BTreeMap<PersonaId, (Option<Admission>, u64)>);
 
-impl ChangeLog {
+impl ConnectionLogLimiter {
     /// How many log lines about one peer are allowed in a burst. This is enough for a normal day's disconnects.
     const BURST: u32 = 60;
     /// The minimum time between log lines about one peer, once it has used up `BURST`.
@@ -119,12 +123,12 @@ impl ChangeLog {
 
     /// Returns `Some` if a line about the peer may be logged now, with the number of lines suppressed since the last
     /// one.
-    pub(super) fn admit(&mut self, of: &PersonaId, now: Timestamp) -> Option<u64> {
-        let (budget, unsaid) = self.0.entry(of.clone()).or_default();
+    pub(super) fn admit(&mut self, peer: &PersonaId, now: Timestamp) -> Option<u64> {
+        let (budget, suppressed) = self.0.entry(peer.clone()).or_default();
         if budget.get_or_insert_with(|| Admission::each(Self::PAUSE, Self::BURST)).admit(now) {
-            return Some(std::mem::take(unsaid));
+            return Some(std::mem::take(suppressed));
         }
-        *unsaid += 1;
+        *suppressed += 1;
         None
     }
 }
@@ -132,7 +136,7 @@ impl ChangeLog {
 /// The event loop has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the agent is stopping")]
-pub(super) struct Gone;
+pub(super) struct EventLoopGone;
 
 #[cfg(test)]
 mod tests {
@@ -143,46 +147,46 @@ mod tests {
     }
 
     fn connection() -> PeerConnection {
-        PeerConnection::greeting(&persona("vera")).0
+        PeerConnection::with_greeting(&persona("vera")).0
     }
 
     #[tokio::test]
     async fn only_the_newest_connect_or_disconnect_of_each_peer_is_queued() {
-        let (sender, changed) = open();
-        let first = sender.up(persona("lior"), connection()).unwrap();
+        let (sender, changed) = change_channel();
+        let first = sender.report_connected(persona("lior"), connection()).unwrap();
         for _ in 0..1_000 {
-            let number = sender.up(persona("lior"), connection()).unwrap();
-            sender.down(persona("lior"), number - 1).unwrap();
+            let number = sender.report_connected(persona("lior"), connection()).unwrap();
+            sender.report_closed(persona("lior"), number - 1).unwrap();
         }
-        let otto = sender.up(persona("otto"), connection()).unwrap();
+        let otto = sender.report_connected(persona("otto"), connection()).unwrap();
         let changes = changed.next().await;
         assert_eq!(changes.len(), 2);
         let lior = &changes[&persona("lior")];
         assert_eq!((lior.number, lior.connection.is_some()), (first + 1_000, true), "an older close is ignored");
         assert_eq!(changes[&persona("otto")].number, otto);
-        sender.down(persona("otto"), otto).unwrap();
+        sender.report_closed(persona("otto"), otto).unwrap();
         assert!(changed.next().await[&persona("otto")].connection.is_none());
     }
 
     #[test]
     fn a_queued_connection_closes_when_the_receiver_is_dropped() {
-        let (sender, changed) = open();
-        let (connection, mut ends) = PeerConnection::greeting(&persona("vera"));
-        sender.up(persona("lior"), connection).unwrap();
+        let (sender, changed) = change_channel();
+        let (connection, mut ends) = PeerConnection::with_greeting(&persona("vera"));
+        sender.report_connected(persona("lior"), connection).unwrap();
         drop(changed);
         assert_eq!(ends.dropped.try_recv(), Err(tokio::sync::oneshot::error::TryRecvError::Closed));
-        assert_eq!(sender.up(persona("lior"), self::connection()), Err(Gone));
-        assert_eq!(sender.down(persona("lior"), 1), Err(Gone));
+        assert_eq!(sender.report_connected(persona("lior"), self::connection()), Err(EventLoopGone));
+        assert_eq!(sender.report_closed(persona("lior"), 1), Err(EventLoopGone));
     }
 
     #[test]
     fn log_lines_about_a_flapping_peer_are_limited_and_counted() {
-        let mut log = ChangeLog::default();
+        let mut log = ConnectionLogLimiter::default();
         let start = Timestamp::from_nanos(7);
         let said = (0..1_000).filter(|_| log.admit(&persona("lior"), start).is_some()).count();
         assert_eq!(said, 60);
         assert_eq!(log.admit(&persona("otto"), start), Some(0), "each peer has its own");
-        assert_eq!(log.admit(&persona("lior"), start + ChangeLog::PAUSE), Some(940));
-        assert_eq!(log.admit(&persona("lior"), start + ChangeLog::PAUSE), None);
+        assert_eq!(log.admit(&persona("lior"), start + ConnectionLogLimiter::PAUSE), Some(940));
+        assert_eq!(log.admit(&persona("lior"), start + ConnectionLogLimiter::PAUSE), None);
     }
 }

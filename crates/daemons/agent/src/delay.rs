@@ -10,24 +10,24 @@ use zeta_bft_core::protocol::types::Timestamp;
 
 /// The statements to send. Each list is in sending order.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Batch {
+pub(super) struct StatementBatch {
     pub to_peers: Vec<Envelope>,
     pub to_warden: Vec<Envelope>,
 }
 
 #[derive(Debug)]
-pub(super) struct Delayed {
+pub(super) struct DelayedStatements {
     delay: Duration,
     paused_until: Option<Timestamp>,
     /// Whether a vote was sent to the warden during the current delay, which ends at `paused_until`.
     has_voted: bool,
-    waiting: Batch,
+    waiting: StatementBatch,
 }
 
-impl Delayed {
+impl DelayedStatements {
     pub(super) fn new(heartbeat: Duration) -> Self {
         let delay = (heartbeat / 5).min(Duration::from_millis(50));
-        Self { delay, paused_until: None, has_voted: false, waiting: Batch::default() }
+        Self { delay, paused_until: None, has_voted: false, waiting: StatementBatch::default() }
     }
 
     /// Starts delaying statements, unless they are already being delayed.
@@ -35,7 +35,7 @@ impl Delayed {
         self.paused_until.get_or_insert(now + self.delay);
     }
 
-    pub(super) fn due(&self) -> Option<Timestamp> {
+    pub(super) fn delay_end(&self) -> Option<Timestamp> {
         self.paused_until
     }
 
@@ -54,15 +54,15 @@ impl Delayed {
     }
 
     /// Drops the queued heartbeats, because they belong to a session with the warden that has ended.
-    pub(super) fn warden_changed(&mut self) {
+    pub(super) fn drop_warden_heartbeats(&mut self) {
         self.waiting.to_warden.clear();
     }
 
     /// The statements to send now.
-    pub(super) fn take(&mut self, now: Timestamp) -> Batch {
+    pub(super) fn take_due(&mut self, now: Timestamp) -> StatementBatch {
         self.paused_until.take_if(|until| *until <= now);
         if self.paused_until.is_some() {
-            return Batch::default();
+            return StatementBatch::default();
         }
         self.has_voted = false;
         std::mem::take(&mut self.waiting)
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn only_heartbeats_that_follow_a_vote_are_delayed_for_the_warden() {
-        let mut delayed = Delayed::new(Duration::from_millis(250));
+        let mut delayed = DelayedStatements::new(Duration::from_millis(250));
         let vote = |n| statement(Domain::Vote, n);
         let heartbeat = |n| statement(Domain::Heartbeat, n);
         assert_eq!(delayed.push_for_warden(vote(1)), Some(vote(1)));
@@ -95,8 +95,8 @@ mod tests {
         assert_eq!(delayed.push_for_warden(vote(5)), Some(vote(5)));
         delayed.push_for_peers(vote(5));
         delayed.pause(at(40));
-        assert_eq!(delayed.take(at(49)), Batch::default());
-        assert_eq!(delayed.take(at(50)), Batch { to_peers: vec![vote(5)], to_warden: vec![heartbeat(4)] });
+        assert_eq!(delayed.take_due(at(49)), StatementBatch::default());
+        assert_eq!(delayed.take_due(at(50)), StatementBatch { to_peers: vec![vote(5)], to_warden: vec![heartbeat(4)] });
         assert_eq!(delayed.push_for_warden(heartbeat(6)), Some(heartbeat(6)));
     }
 }

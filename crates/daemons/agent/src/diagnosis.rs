@@ -1,4 +1,5 @@
-//! Serves the warden's requests for a diagnosis: fetches the evidence, asks this persona's model, and reports the answer.
+//! Serves the warden's requests for a diagnosis: fetches the evidence, asks this persona's model, and reports the
+//! answer.
 //!
 //! Each report is repeated until the request shows that the warden has it, so a restart of the warden loses none.
 
@@ -24,11 +25,12 @@ const BUSY_POLL: Duration = Duration::from_millis(250);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The work on one request. Dropping it ends the work.
-struct Running {
+struct RunningJob {
     may_ask: watch::Sender<bool>,
     _task: JoinSet<()>,
 }
 
+/// Polls the warden's requests for ever, and runs one job for each request that asks `persona`.
 pub(super) async fn serve(settings: Arc<Settings>, persona: PersonaId) {
     let mut running = BTreeMap::new();
     loop {
@@ -39,32 +41,33 @@ pub(super) async fn serve(settings: Arc<Settings>, persona: PersonaId) {
 
         for request in requests {
             let may_ask = request.may_ask;
-            let job = Job { settings: Arc::clone(&settings), persona: persona.clone(), request };
+            let job = DiagnosisJob { settings: Arc::clone(&settings), persona: persona.clone(), request };
             running.entry(job.request.id).or_insert_with(|| job.start()).may_ask.send_replace(may_ask);
         }
         tokio::time::sleep(if running.is_empty() { IDLE_POLL } else { BUSY_POLL }).await;
     }
 }
 
-struct Job {
+struct DiagnosisJob {
     settings: Arc<Settings>,
     persona: PersonaId,
     request: Request,
 }
 
-impl Job {
-    fn start(self) -> Running {
+impl DiagnosisJob {
+    fn start(self) -> RunningJob {
         let (may_ask, permission) = watch::channel(false);
         let task = async move {
-            if let Some(reply) = self.reply(permission).await {
+            if let Some(reply) = self.ask_model(permission).await {
                 self.keep_reporting(Progress::Replied(reply)).await;
             }
         };
-        Running { may_ask, _task: JoinSet::from_iter([task]) }
+        RunningJob { may_ask, _task: JoinSet::from_iter([task]) }
     }
 
-    /// `None` if the request was withdrawn.
-    async fn reply(&self, mut may_ask: watch::Receiver<bool>) -> Option<Reply> {
+    /// Fetches the evidence, reports its fingerprint until the warden allows the question, and asks the model. `None`
+    /// if the request was withdrawn.
+    async fn ask_model(&self, mut may_ask: watch::Receiver<bool>) -> Option<Reply> {
         let evidence = match zeta_bft_evidence::fetch(&self.settings, &self.request).await {
             Ok(evidence) => evidence,
             Err(why) => return Some(Reply::Failed { why: format!("not asked, because there is no evidence: {why}") }),

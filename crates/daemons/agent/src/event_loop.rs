@@ -3,15 +3,15 @@
 //!
 //! Inputs are taken in the priority order of `mailbox`.
 
-use super::connections::{Change, ChangeLog};
-use super::delay::{Batch, Delayed};
-use super::lateness::Lateness;
-use super::mailbox::{EventReceiver, Message};
+use super::connections::{ConnectionChange, ConnectionLogLimiter};
+use super::delay::{DelayedStatements, StatementBatch};
+use super::lateness::LatenessReporter;
+use super::mailbox::{EventReceiver, LoopMessage};
 use super::observers::Observers;
 use super::outbox::{PeerConnection, WardenConnection};
-use super::pace::Pace;
-use super::peers::{self, Gossip};
-use super::pulses::Pulses;
+use super::pace::PingPace;
+use super::peers::{self, AgentContext};
+use super::pulses::PulseExchange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,15 +37,15 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// The protocol core and its connections.
 pub(super) struct EventLoop<C: StatementCodec> {
     machine: Agent<C>,
-    gossip: Arc<Gossip>,
+    context: Arc<AgentContext>,
     warden: Option<WardenConnection>,
     /// Each peer's current connection, with a serial number that is higher for newer connections.
     peers: BTreeMap<PersonaId, (u64, PeerConnection)>,
-    change_log: ChangeLog,
-    pulses: Option<Pulses>,
-    pace: Pace,
-    lateness: Lateness,
-    delayed: Delayed,
+    change_log: ConnectionLogLimiter,
+    pulses: Option<PulseExchange>,
+    pace: PingPace,
+    lateness: LatenessReporter,
+    delayed: DelayedStatements,
     /// The protocol core's next deadline.
     due: Timestamp,
     observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
@@ -61,7 +61,7 @@ pub(super) struct EventLoop<C: StatementCodec> {
 impl<C: StatementCodec> EventLoop<C> {
     pub(super) fn new(
         machine: Agent<C>,
-        gossip: Arc<Gossip>,
+        context: Arc<AgentContext>,
         observers: Observers,
         health: Health,
         receipts: watch::Sender<Option<Envelope>>,
@@ -69,16 +69,16 @@ impl<C: StatementCodec> EventLoop<C> {
         let now = clock::now();
         health.not_ready("no session with the warden");
         Self {
-            pulses: Pulses::create(&gossip),
+            pulses: PulseExchange::create(&context),
             pace: observers.pace,
-            lateness: Lateness::new(slowness::file(&gossip.paths, &gossip.me)),
-            delayed: Delayed::new(gossip.policy.timing.heartbeat),
+            lateness: LatenessReporter::new(slowness::file(&context.paths, &context.me)),
+            delayed: DelayedStatements::new(context.policy.timing.heartbeat),
             due: now,
             machine,
-            gossip,
+            context,
             warden: None,
             peers: BTreeMap::new(),
-            change_log: ChangeLog::default(),
+            change_log: ConnectionLogLimiter::default(),
             observers: observers.challenges,
             health,
             receipts,
@@ -93,49 +93,51 @@ impl<C: StatementCodec> EventLoop<C> {
     pub(super) async fn run(mut self, mut receiver: EventReceiver) {
         let mut alarm = Alarm::new();
         loop {
-            let due = self.delayed.due().map_or(self.due, |delayed| delayed.min(self.due));
+            let due = self.delayed.delay_end().map_or(self.due, |delayed| delayed.min(self.due));
             let message = receiver.next(alarm.until(due)).await;
-            self.notice_resume();
+            self.check_for_resume();
             if let Some(message) = message {
-                self.take(message);
+                self.handle_message(message);
             }
-            self.keep_deadline();
+            self.run_timer_if_due();
             self.send_delayed();
             self.update_gauges();
             self.watchdog.feed();
         }
     }
 
-    fn take(&mut self, message: Message) {
+    fn handle_message(&mut self, message: LoopMessage) {
         match message {
-            Message::Input(input) => self.step(input),
-            Message::Challenge { nonce, replies } => {
+            LoopMessage::Input(input) => self.step(input),
+            LoopMessage::Challenge { nonce, replies } => {
                 if replies.try_send(v1::ChallengeReply { nonce: nonce.0.to_vec() }).is_err() {
                     warn!("cannot answer a challenge: the queue to the warden is full");
                 }
             }
-            Message::WardenUp { nonce, connection } => {
+            LoopMessage::WardenUp { nonce, connection } => {
                 self.warden = Some(connection);
-                self.delayed.warden_changed();
+                self.delayed.drop_warden_heartbeats();
                 self.step(AgentInput::WardenConnected { nonce });
             }
-            Message::WardenDown => {
+            LoopMessage::WardenDown => {
                 if self.warden.take().is_some() {
                     self.health.not_ready("no session with the warden");
                     self.step(AgentInput::WardenLost);
                 }
             }
-            Message::PeerChanges(changes) => {
-                changes.into_iter().for_each(|(peer, change)| self.change_connection(peer, change))
+            LoopMessage::PeerChanges(changes) => {
+                for (peer, change) in changes {
+                    self.change_connection(peer, change);
+                }
             }
-            Message::Fetch { author, session_key, seq, answer } => {
+            LoopMessage::Fetch { author, session_key, seq, answer } => {
                 answer.send(|| self.machine.held(&author, &session_key, seq));
             }
-            Message::View(answer) => answer.send(|| self.machine.view()),
+            LoopMessage::View(answer) => answer.send(|| self.machine.view()),
         }
     }
 
-    fn change_connection(&mut self, persona: PersonaId, Change { number, connection }: Change) {
+    fn change_connection(&mut self, persona: PersonaId, ConnectionChange { number, connection }: ConnectionChange) {
         if let Some(connection) = connection {
             if let Some(unsaid) = self.change_log.admit(&persona, clock::now()) {
                 info!(peer = %persona, unsaid, "peer connected");
@@ -150,7 +152,7 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             self.peers.remove(&persona);
             if let Some(pulses) = &mut self.pulses {
-                pulses.disconnected(&persona);
+                pulses.on_peer_disconnect(&persona);
             }
             self.step(AgentInput::PeerLost(persona));
         }
@@ -158,63 +160,70 @@ impl<C: StatementCodec> EventLoop<C> {
 
     /// Runs the protocol core's timer if it is due. Called after every input, so that a stream of inputs cannot starve
     /// the timer.
-    fn keep_deadline(&mut self) {
+    fn run_timer_if_due(&mut self) {
         if self.due <= clock::now() {
             self.step(AgentInput::Timer);
         }
     }
 
-    fn notice_resume(&mut self) {
+    fn check_for_resume(&mut self) {
         if self.suspend.resumed() {
             info!("the node resumed from suspend");
             self.step(AgentInput::Resumed);
         }
     }
 
+    /// Passes `input` to the protocol core, and applies its effects. If the core's timer is due, the pulse files are
+    /// exchanged first.
     fn step(&mut self, input: AgentInput) {
         let mut now = clock::now();
-        if let Some(pulses) = self.pulses.as_mut().filter(|_| self.due <= now) {
-            for fetch in pulses.exchange(&mut self.machine, &self.gossip, self.peers.keys()) {
-                self.carry_out(fetch);
+        if self.due <= now
+            && let Some(pulses) = &mut self.pulses
+        {
+            for fetch in pulses.exchange(&mut self.machine, &self.context, self.peers.keys()) {
+                self.apply_effect(fetch);
             }
             now = clock::now();
         }
+
         let from_peer = matches!(input, AgentInput::FromPeer { .. });
-        self.lateness.note(now, now.saturating_since(self.due));
+        self.lateness.record_delay(now, now.saturating_since(self.due));
         let effects = self.machine.step(now, input);
         self.pace.set_idle(self.machine.is_idle(now));
         self.pace.set_slow(self.machine.is_slow());
+
         for effect in effects {
             if let AgentEffect::Event(AgentEvent::VerdictChanged(verdict)) = &effect {
                 self.pace.set_verdict(verdict);
                 self.delayed.pause(now);
             }
-            self.carry_out(effect);
+            self.apply_effect(effect);
         }
-        if let Some(pulses) = self.pulses.as_mut().filter(|_| from_peer) {
+        if from_peer && let Some(pulses) = &mut self.pulses {
             pulses.publish_heads(&self.machine);
         }
+
         // A deadline in the past means "at once", so lateness counts from now.
         self.due = self.machine.next_deadline().unwrap_or(now + GAUGE_INTERVAL).max(now);
     }
 
     fn send_delayed(&mut self) {
-        let Batch { to_peers, to_warden } = self.delayed.take(clock::now());
+        let StatementBatch { to_peers, to_warden } = self.delayed.take_due(clock::now());
         for statement in to_warden {
-            self.submit(Submission::Statement((&statement).into()));
+            self.submit_to_warden(Submission::Statement((&statement).into()));
         }
         for statement in to_peers {
             self.peers.values().for_each(|(_, peer)| peer.send(&statement));
         }
     }
 
-    fn submit(&self, submission: Submission) {
+    fn submit_to_warden(&self, submission: Submission) {
         if let Some(warden) = &self.warden {
             warden.submit(submission);
         }
     }
 
-    fn carry_out(&mut self, effect: AgentEffect) {
+    fn apply_effect(&mut self, effect: AgentEffect) {
         match effect {
             AgentEffect::RequestSession(request) => {
                 if let Some(warden) = &self.warden {
@@ -223,11 +232,11 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             AgentEffect::ToWarden(statement) => {
                 if let Some(statement) = self.delayed.push_for_warden(statement) {
-                    self.submit(Submission::Statement((&statement).into()));
+                    self.submit_to_warden(Submission::Statement((&statement).into()));
                 }
             }
-            AgentEffect::ProofToWarden(proof) => self.submit(Submission::Proof((&proof).into())),
-            AgentEffect::ReceiptToWarden(receipt) => self.submit(Submission::Receipt((&receipt).into())),
+            AgentEffect::ProofToWarden(proof) => self.submit_to_warden(Submission::Proof((&proof).into())),
+            AgentEffect::ReceiptToWarden(receipt) => self.submit_to_warden(Submission::Receipt((&receipt).into())),
             AgentEffect::Broadcast(statement) => self.delayed.push_for_peers(statement),
             AgentEffect::BroadcastProof(proof) => self.peers.values().for_each(|(_, peer)| peer.send_proof(&proof)),
             AgentEffect::ProofToPeer(persona, proof) => {
@@ -244,7 +253,7 @@ impl<C: StatementCodec> EventLoop<C> {
                 debug!(peer = %from, %author, seq, "a peer names a different statement; fetching it");
                 let session_key = session_key.0.to_vec();
                 let request = v1::FetchRequest { session_key, seq, persona: author.to_string() };
-                tokio::spawn(peers::fetch(Arc::clone(&self.gossip), from, request));
+                tokio::spawn(peers::fetch(Arc::clone(&self.context), from, request));
             }
             AgentEffect::Observe { subject, challenge } => {
                 let asked = self.observers.get(&subject).map(|observer| observer.try_send(challenge));
@@ -253,12 +262,13 @@ impl<C: StatementCodec> EventLoop<C> {
                 }
             }
             AgentEffect::KeepReceipt(receipt) => drop(self.receipts.send_replace(Some(receipt))),
-            AgentEffect::Event(event) => self.on_event(&event),
+            AgentEffect::Event(event) => self.record_event(&event),
         }
     }
 
-    fn on_event(&self, event: &AgentEvent) {
-        self.gossip.metrics.on_event(event);
+    /// Counts and logs an event of the protocol core. An opened session also makes the agent ready.
+    fn record_event(&self, event: &AgentEvent) {
+        self.context.metrics.on_event(event);
         match event {
             AgentEvent::SessionOpened => {
                 self.health.ready();
@@ -269,8 +279,8 @@ impl<C: StatementCodec> EventLoop<C> {
             }
             // On a slow node, log UP and UNKNOWN verdicts at debug level. They flip whenever the node stalls, and
             // logging each flip would add to the load.
-            AgentEvent::VerdictChanged(said) if self.pace.is_slow() && said.verdict != Verdict::Down => {
-                debug!(subject = %said.subject, verdict = %said.verdict, reason = %said.reason, "verdict changed");
+            AgentEvent::VerdictChanged(attestation) if self.pace.is_slow() && attestation.verdict != Verdict::Down => {
+                debug!(subject = %attestation.subject, verdict = %attestation.verdict, reason = %attestation.reason, "verdict changed");
             }
             AgentEvent::Abstains { reason: "self_unwell" } if self.pace.is_slow() => {}
             // While the agent is idle, log votes only at debug level. Otherwise a lasting fault would fill the log with
@@ -278,9 +288,9 @@ impl<C: StatementCodec> EventLoop<C> {
             AgentEvent::Voted { subject, episode, kind } if self.pace.is_idle() => {
                 debug!(%subject, %episode, kind, "voted")
             }
-            AgentEvent::VerdictChanged(said) => {
-                let class = said.class.map(|class| class.as_str());
-                info!(subject = %said.subject, verdict = %said.verdict, class, reason = %said.reason, "verdict changed");
+            AgentEvent::VerdictChanged(attestation) => {
+                let class = attestation.class.map(|class| class.as_str());
+                info!(subject = %attestation.subject, verdict = %attestation.verdict, class, reason = %attestation.reason, "verdict changed");
             }
             AgentEvent::Voted { subject, episode, kind } => info!(%subject, %episode, kind, "voted"),
             AgentEvent::Equivocated { persona, first, second } => {
@@ -297,6 +307,7 @@ impl<C: StatementCodec> EventLoop<C> {
         if now.saturating_since(self.gauges_updated_at) < GAUGE_INTERVAL {
             return;
         }
+
         set_status(|| match (self.warden.is_some(), self.machine.abstention()) {
             (false, _) | (_, Some("no_session")) => "not voting: no session with the warden".to_owned(),
             (true, Some(reason)) => format!("not voting: {}", reason.replace('_', " ")),
@@ -305,11 +316,12 @@ impl<C: StatementCodec> EventLoop<C> {
         });
         self.gauges_updated_at = now;
         self.lateness.publish(now, self.machine.is_slow());
+
         let (health, alive) = self.machine.gauges();
-        self.gossip.metrics.self_health(health);
+        self.context.metrics.set_overload_score(health);
         for (persona, at) in alive {
             if self.last_heartbeats.insert(persona.clone(), at) != Some(at) {
-                self.gossip.metrics.peer_heartbeat(persona);
+                self.context.metrics.record_peer_heartbeat(persona);
             }
         }
     }

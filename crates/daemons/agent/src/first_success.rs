@@ -2,7 +2,7 @@
 //!
 //! The record is in the agent's own directory, so a persona cannot lose it with its home.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
@@ -19,15 +19,22 @@ pub(crate) struct FirstSuccess {
 }
 
 impl FirstSuccess {
-    /// `None` unless `persona` is known to have had no good tick.
-    pub(crate) fn of_new_persona(paths: &Paths, agent: &PersonaId, persona: &PersonaId) -> Option<Self> {
+    /// The record of the first good tick of `persona`. `None` unless it is known to have had none yet.
+    pub(crate) fn for_new_persona(paths: &Paths, agent: &PersonaId, persona: &PersonaId) -> Option<Self> {
         let file = paths.state().join(format!("agent-{agent}/worked-{persona}"));
         let is_awaited = tracked_persona(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
         is_awaited.then(|| Self::new(file, String::new(), "the persona has worked"))
     }
 
-    /// The file holds a digest of the probe and its unit, so an edited probe must pass again before it can cause a restart.
-    pub(crate) fn of_probe(paths: &Paths, agent: &PersonaId, subject: &SubjectName, unit: &str, probe: &Probe) -> Self {
+    /// The record of the first time that `probe` passes. It holds a digest of the probe and its unit, so an edited
+    /// probe must pass again before it can cause a restart.
+    pub(crate) fn for_probe(
+        paths: &Paths,
+        agent: &PersonaId,
+        subject: &SubjectName,
+        unit: &str,
+        probe: &Probe,
+    ) -> Self {
         let probed = serde_json::to_vec(&(unit, probe)).expect("a probe is JSON");
         let file = paths.state().join(format!("agent-{agent}/passed-{}", subject.as_str().replace('/', "@")));
         Self::new(file, Digest::of(&probed).to_string(), "the probe has passed")
@@ -37,7 +44,7 @@ impl FirstSuccess {
         Self { file, content, fact, saved: Arc::new(Once::new()) }
     }
 
-    /// A missing or unreadable file counts as no success.
+    /// Whether the success is already recorded. A missing or unreadable file counts as no success.
     pub(crate) async fn is_saved(&self) -> bool {
         let file = self.file.clone();
         let saved = tokio::task::spawn_blocking(move || files::read_text(&file, files::SMALL_FILE)).await;
@@ -48,11 +55,17 @@ impl FirstSuccess {
     pub(crate) fn save(&self) {
         let Self { file, content, fact, saved } = self.clone();
         let write = move || {
-            let directory = file.parent().map_or(Ok(()), std::fs::create_dir_all);
-            if let Err(error) = directory.and_then(|()| files::replace(&file, content.as_bytes(), 0o600)) {
+            if let Err(error) = write_record(&file, &content) {
                 tracing::warn!(path = %file.display(), %error, "cannot record that {fact}");
             }
         };
         saved.call_once(|| drop(tokio::task::spawn_blocking(write)));
     }
+}
+
+fn write_record(file: &Path, content: &str) -> std::io::Result<()> {
+    if let Some(directory) = file.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
+    files::replace(file, content.as_bytes(), 0o600)
 }

@@ -1,7 +1,7 @@
 //! An agent's `InspectService`. It serves this agent's unverified view of the node, which commands use when the warden
 //! does not answer.
 
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const LIVE_HEARTBEATS: u32 = 8;
 const ONLY_WARDEN: &str = "receipts and timelines are available only from the warden, and this is an agent";
 
 #[derive(Clone, Debug)]
-pub(super) struct Inspector {
+pub(super) struct AgentInspector {
     pub(super) me: PersonaId,
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
@@ -37,21 +37,25 @@ pub(super) struct Inspector {
     pub(super) probe_results: super::probes::ProbeResults,
 }
 
-pub(super) fn service(inspector: Inspector) -> InspectServiceServer<Inspector> {
+pub(super) fn service(inspector: AgentInspector) -> InspectServiceServer<AgentInspector> {
     InspectServiceServer::new(inspector).max_decoding_message_size(MAX_MESSAGE)
 }
 
-impl Inspector {
-    fn subject(&self, name: Option<&str>) -> Result<Option<SubjectName>, Status> {
-        name.map(|name| self.policy.named(name)).transpose().map_err(|error| Status::not_found(error.to_string()))
+impl AgentInspector {
+    /// Looks up the subject that a request names, if it names one. An unknown name is an error.
+    fn resolve_subject(&self, name: Option<&str>) -> Result<Option<SubjectName>, Status> {
+        let Some(name) = name else { return Ok(None) };
+        self.policy.named(name).map(Some).map_err(|error| Status::not_found(error.to_string()))
     }
 
-    pub(super) async fn quorum_of(&self, subject: Option<&SubjectName>) -> Result<v1::QuorumView, Status> {
-        let view = self.sender.ask(Message::View).await?;
+    /// This agent's unverified view of `subject`, or of all subjects.
+    pub(super) async fn quorum_view(&self, subject: Option<&SubjectName>) -> Result<v1::QuorumView, Status> {
+        let view = self.sender.ask(LoopMessage::View).await?;
         let now = clock::now();
         let Self { roster, policy, isolation, .. } = self;
         let background = Background { roster, policy, isolation: *isolation, disk_trouble: false, now };
-        let mut shown = inspect::quorum(&self.as_warden_view(&view, now), background, subject, |_| None);
+        let mut shown = inspect::quorum(&self.to_warden_view(&view, now), background, subject, |_| None);
+
         shown.verified = false;
         shown.notes.insert(0, "votes and receipts are not shown: only the warden has them".to_owned());
         if let Some(reason) = view.abstains {
@@ -61,13 +65,14 @@ impl Inspector {
     }
 
     /// Converts the agent's view to the warden's type, so that the same code can format both.
-    fn as_warden_view(&self, view: &AgentView, now: Timestamp) -> WardenView {
-        let personas: Vec<_> = self.roster.members().map(|member| self.persona(&member.persona, view, now)).collect();
+    fn to_warden_view(&self, view: &AgentView, now: Timestamp) -> WardenView {
+        let personas: Vec<_> =
+            self.roster.members().map(|member| self.persona_status(&member.persona, view, now)).collect();
         let vendors: BTreeSet<_> = personas.iter().filter(|p| p.live && !p.quarantined).map(|p| &p.vendor).collect();
         let newest = view.episodes.iter().map(|episode| episode.id.instance()).max();
         WardenView {
             instance: newest.unwrap_or_default(),
-            subjects: self.policy.subjects.keys().map(|name| self.status(name, view, &personas, now)).collect(),
+            subjects: self.policy.subjects.keys().map(|name| self.subject_status(name, view, &personas, now)).collect(),
             vendors_live: vendors.len(),
             holds: Vec::new(),
             journal_damage: None,
@@ -76,7 +81,7 @@ impl Inspector {
         }
     }
 
-    fn persona(&self, persona: &PersonaId, view: &AgentView, now: Timestamp) -> PersonaStatus {
+    fn persona_status(&self, persona: &PersonaId, view: &AgentView, now: Timestamp) -> PersonaStatus {
         let member = self.roster.member(persona).expect("the roster's own member");
         let mut status = PersonaStatus {
             persona: persona.clone(),
@@ -101,7 +106,7 @@ impl Inspector {
         status
     }
 
-    fn status(
+    fn subject_status(
         &self,
         subject: &SubjectName,
         view: &AgentView,
@@ -110,15 +115,14 @@ impl Inspector {
     ) -> SubjectStatus {
         let episode = view.episodes.iter().find(|episode| episode.subject == *subject);
 
-        let own = view.attestations.iter().map(|said| (&self.me, said));
-        let others = view
-            .peers
-            .iter()
-            .flat_map(|AgentPeer { persona, attestations, .. }| attestations.iter().map(move |said| (persona, said)));
+        let own = view.attestations.iter().map(|attestation| (&self.me, attestation));
+        let others = view.peers.iter().flat_map(|AgentPeer { persona, attestations, .. }| {
+            attestations.iter().map(move |attestation| (persona, attestation))
+        });
         let mut verdicts: Vec<_> = own
             .chain(others)
-            .filter(|(_, said)| said.subject == *subject)
-            .map(|(persona, said)| (persona.clone(), said.clone()))
+            .filter(|(_, attestation)| attestation.subject == *subject)
+            .map(|(persona, attestation)| (persona.clone(), attestation.clone()))
             .collect();
         verdicts.sort_by(|(a, _), (b, _)| a.cmp(b));
 
@@ -128,8 +132,8 @@ impl Inspector {
             .filter(|p| p.live && !p.quarantined && Some(&p.vendor) != excluded)
             .map(|p| &p.vendor)
             .collect();
-        let seen = view.attestations.iter().find(|said| said.subject == *subject);
-        let class = verdicts.iter().find_map(|(_, said)| said.repairable_fault());
+        let own_verdict = view.attestations.iter().find(|attestation| attestation.subject == *subject);
+        let class = verdicts.iter().find_map(|(_, attestation)| attestation.repairable_fault());
 
         SubjectStatus {
             subject: subject.clone(),
@@ -141,7 +145,7 @@ impl Inspector {
             rung: episode.map_or(Rung::default(), |episode| episode.rung),
             // Show the unit's invocation ID as this agent last observed it. The ID in the episode comes from the
             // warden, so it is outdated while the warden is down.
-            incarnation: seen.map_or(Incarnation::default(), |said| said.incarnation),
+            incarnation: own_verdict.map_or(Incarnation::default(), |attestation| attestation.incarnation),
             pid: None,
             class,
             verdicts,
@@ -155,24 +159,24 @@ impl Inspector {
     }
 }
 
-type Views<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ViewStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl InspectService for Inspector {
+impl InspectService for AgentInspector {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
-        let subject = self.subject(request.get_ref().subject.as_deref())?;
-        self.quorum_of(subject.as_ref()).await.map(Response::new)
+        let subject = self.resolve_subject(request.get_ref().subject.as_deref())?;
+        self.quorum_view(subject.as_ref()).await.map(Response::new)
     }
 
-    type WatchStream = Views<v1::QuorumView>;
+    type WatchStream = ViewStream<v1::QuorumView>;
 
     async fn watch(&self, request: Request<v1::QuorumRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let subject = self.subject(request.get_ref().subject.as_deref())?;
+        let subject = self.resolve_subject(request.get_ref().subject.as_deref())?;
         let (views, shown) = mpsc::channel(1);
         let inspector = self.clone();
         tokio::spawn(async move {
             let showing = async {
-                while views.send(inspector.quorum_of(subject.as_ref()).await).await.is_ok() {
+                while views.send(inspector.quorum_view(subject.as_ref()).await).await.is_ok() {
                     tokio::time::sleep(WATCH_EVERY).await;
                 }
             };
@@ -187,15 +191,15 @@ impl InspectService for Inspector {
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
-        let subject = self.subject(Some(&request.get_ref().subject))?;
-        let mut view = self.quorum_of(subject.as_ref()).await?;
+        let subject = self.resolve_subject(Some(&request.get_ref().subject))?;
+        let mut view = self.quorum_view(subject.as_ref()).await?;
         view.subjects.pop().map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject"))
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::Explanation>, Status> {
-        let subject = self.subject(Some(&request.get_ref().about))?;
-        let mut view = self.quorum_of(subject.as_ref()).await?;
-        let probed = subject.as_ref().map(|subject| self.probe_results.views(subject, &self.me));
+        let subject = self.resolve_subject(Some(&request.get_ref().about))?;
+        let mut view = self.quorum_view(subject.as_ref()).await?;
+        let probed = subject.as_ref().map(|subject| self.probe_results.explain_views(subject, &self.me));
         Ok(Response::new(v1::Explanation {
             looks: probed.unwrap_or_default(),
             subject: view.subjects.pop(),
@@ -205,7 +209,7 @@ impl InspectService for Inspector {
         }))
     }
 
-    type HistoryStream = Views<v1::HistoryEntry>;
+    type HistoryStream = ViewStream<v1::HistoryEntry>;
 
     async fn history(&self, _: Request<v1::HistoryRequest>) -> Result<Response<Self::HistoryStream>, Status> {
         Err(Status::unavailable(ONLY_WARDEN))

@@ -1,6 +1,6 @@
 //! Connects a k3s sampler to the agent's unit states, event loop and metrics.
 
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use super::probes::ProbeResults;
 use super::units::KnownUnits;
 use crate::metrics::AgentMetrics;
@@ -15,7 +15,7 @@ use zeta_bft_published::warnings::Board;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 
 #[derive(Clone)]
-pub(super) struct Link {
+pub(super) struct SamplerLink {
     pub(super) subject: SubjectName,
     pub(super) units: KnownUnits,
     pub(super) sender: EventSender,
@@ -26,7 +26,7 @@ pub(super) struct Link {
     pub(super) pods: watch::Receiver<Option<pods::Report>>,
 }
 
-impl sampler::Agent for Link {
+impl sampler::Agent for SamplerLink {
     fn unit(&self) -> Option<UnitState> {
         self.units.state(&self.subject)
     }
@@ -38,22 +38,22 @@ impl sampler::Agent for Link {
     async fn report(&self, reading: ServiceReading, challenge: Option<Nonce>) {
         let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge };
         // Ignore a send error. It means that the event loop has exited, which also stops the sampler.
-        let _ = self.sender.send(Message::Input(input)).await;
+        let _ = self.sender.send(LoopMessage::Input(input)).await;
     }
 
     fn show(&self, at: Timestamp, observation: Observation) {
-        self.results.lock().insert(self.subject.clone(), (at, observation));
+        self.results.lock_latest().insert(self.subject.clone(), (at, observation));
     }
 
     fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {
         let diagnosis = Diagnosis { run, rule: rule.map(str::to_owned), has_failed };
-        self.results.diagnoses().insert(self.subject.clone(), diagnosis);
+        self.results.lock_diagnoses().insert(self.subject.clone(), diagnosis);
     }
 
     fn measure(&self, sample: &Sample) {
-        self.metrics.k3s_sampled(&self.subject, sample);
-        self.metrics.pods_reported(&self.subject, self.pods.borrow().as_ref());
-        self.metrics.k3s_warned(&self.subject, &self.board);
+        self.metrics.record_k3s_sample(&self.subject, sample);
+        self.metrics.record_pod_report(&self.subject, self.pods.borrow().as_ref());
+        self.metrics.record_k3s_warnings(&self.subject, &self.board);
     }
 
     fn board(&self) -> &Board {

@@ -12,7 +12,7 @@ use zeta_bft_status::problems::slowness;
 /// How long a timer delay is remembered. Older delays are dropped when the next timer fires late.
 const WINDOW: Duration = Duration::from_secs(10);
 
-pub(super) struct Lateness {
+pub(super) struct LatenessReporter {
     file: PathBuf,
     delays: Vec<(Timestamp, Duration)>,
     /// When the report was last written. `None` while the agent is not slow.
@@ -20,13 +20,13 @@ pub(super) struct Lateness {
     writing: Option<JoinHandle<()>>,
 }
 
-impl Lateness {
+impl LatenessReporter {
     pub(super) fn new(file: PathBuf) -> Self {
         Self { file, delays: Vec::new(), published_at: None, writing: None }
     }
 
     /// Records how late a timer fired, if the delay exceeds `SelfHealth::LATE`.
-    pub(super) fn note(&mut self, now: Timestamp, delay: Duration) {
+    pub(super) fn record_delay(&mut self, now: Timestamp, delay: Duration) {
         if delay > SelfHealth::LATE {
             self.delays.retain(|(at, _)| now.saturating_since(*at) < WINDOW);
             self.delays.push((now, delay));
@@ -39,13 +39,15 @@ impl Lateness {
         if self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) {
             return;
         }
-        let delay = self.delays.iter().map(|(_, delay)| *delay).max().filter(|_| is_slow);
+
+        let delay = if is_slow { self.delays.iter().map(|(_, delay)| *delay).max() } else { None };
         match (delay, self.published_at) {
             (Some(delay), None) => warn!(late_ms = delay.as_millis(), "this agent keeps running late; slowing down"),
             (None, Some(_)) => info!("this agent is on time again"),
             (Some(_), Some(at)) if now.saturating_since(at) >= slowness::REWRITE => {}
             _ => return,
         }
+
         self.published_at = delay.map(|_| now);
         let file = self.file.clone();
         self.writing = Some(tokio::task::spawn_blocking(move || {

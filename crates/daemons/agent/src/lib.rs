@@ -45,8 +45,8 @@ pub use probes::try_probe;
 use crate::metrics::AgentMetrics;
 use event_loop::EventLoop;
 use observers::Observers;
-use peers::Gossip;
-use servers::Servers;
+use peers::AgentContext;
+use servers::AgentServers;
 use std::future::Future;
 use std::sync::Arc;
 use tokio::task::{self, JoinSet};
@@ -70,7 +70,7 @@ use zeta_bft_runbooks::voter::Voter;
 
 /// Why an agent exited on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum AgentExit {
     Requested,
     /// The roster or the configuration has changed, and the agent must start again to load it.
     Outdated,
@@ -104,7 +104,7 @@ pub enum AgentError {
 }
 
 #[derive(Debug)]
-pub struct Startup<B> {
+pub struct AgentStartup<B> {
     /// The persona that this agent belongs to.
     pub persona: PersonaId,
     /// The persona's long-lived signing key.
@@ -115,8 +115,11 @@ pub struct Startup<B> {
 }
 
 /// Runs an agent until `shutdown` completes, then stops its servers.
-pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output = ()>) -> Result<Exit, AgentError> {
-    let Startup { persona, key, settings, roster, backend } = startup;
+pub async fn run<B: Backend>(
+    startup: AgentStartup<B>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<AgentExit, AgentError> {
+    let AgentStartup { persona, key, settings, roster, backend } = startup;
     let me = settings.personas.get(&persona).ok_or_else(|| AgentError::UnknownPersona {
         persona: persona.clone(),
         known: settings.personas.keys().map(PersonaId::as_str).collect::<Vec<_>>().join(", "),
@@ -125,58 +128,58 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
         return Err(AgentError::NotTheRosters(persona));
     }
 
-    let (sender, receiver) = mailbox::open();
-    let (units, known_units) = units::Units::new();
+    let (sender, receiver) = mailbox::event_channel();
+    let (units, known_units) = units::KnownUnitsWriter::new();
     let personas: Vec<_> = roster.members().map(|member| member.persona.clone()).collect();
-    let gossip = Arc::new(Gossip {
+    let context = Arc::new(AgentContext {
         me: persona.clone(),
         roster,
         policy: Arc::clone(&settings.policy),
         paths: settings.paths.clone(),
-        tcp: tcp::Tcp::of(&settings, &persona, &key)?,
+        tcp: tcp::TcpTransport::load(&settings, &persona, &key)?,
         units: known_units,
         sender: sender.clone(),
         metrics: AgentMetrics::new(&settings.policy, &personas, settings.isolation),
-        fetches: peers::Fetches::from_each(&personas),
+        fetches: peers::FetchLimits::for_peers(&personas),
         admissions: std::sync::Mutex::default(),
     });
     let ballot_key = (!settings.runbooks.is_empty()).then(|| SigningKey::from_seed(&key.seed()));
-    let machine = state_machine(&settings, &gossip, key)?;
+    let machine = build_state_machine(&settings, &context, key)?;
 
     let mut tasks = JoinSet::new();
-    let observers = Observers::start(&settings, &gossip, machine.idle_round(), &mut tasks)?;
+    let observers = Observers::start(&settings, &context, machine.idle_round(), &mut tasks)?;
     if let Some(key) = ballot_key {
-        tasks.spawn(voter(&settings, &gossip, &observers, &me.vendor, key).run());
+        tasks.spawn(runbook_voter(&settings, &context, &observers, &me.vendor, key).run());
     }
     if settings.diagnosis.as_ref().is_some_and(|table| table.personas.contains(&persona)) {
         tasks.spawn(diagnosis::serve(Arc::new(settings.clone()), persona.clone()));
     }
     node_watch::start(&settings, &persona, &mut tasks);
-    tasks.spawn(units::watch(backend, units, sender));
-    let end_when_outdated = follow_warden(&gossip, &mut tasks);
-    for peer in personas.iter().filter(|peer| gossip.dials(peer)) {
-        tasks.spawn(Arc::clone(&gossip).keep_connected(peer.clone()));
+    tasks.spawn(units::forward_unit_states(backend, units, sender));
+    let end_when_outdated = follow_warden(&context, &mut tasks);
+    for peer in personas.iter().filter(|peer| context.should_dial(peer)) {
+        tasks.spawn(Arc::clone(&context).keep_connected(peer.clone()));
     }
 
     let health = http::Health::starting();
-    let servers = Servers::start(&settings, me.agent_metrics, &gossip, &observers, &health, &mut tasks).await?;
+    let servers = AgentServers::start(&settings, me.agent_metrics, &context, &observers, &health, &mut tasks).await?;
     notify(&[sd_notify::NotifyState::Ready]);
 
-    let receipts = receipt::keeper(settings.paths.last_receipt(&persona));
-    let event_loop = EventLoop::new(machine, gossip, observers, health, receipts);
-    // As a task of its own, its wake-ups do not poll the other branches below.
+    let receipts = receipt::spawn_saver(settings.paths.last_receipt(&persona));
+    let event_loop = EventLoop::new(machine, context, observers, health, receipts);
+    // The event loop is a task of its own, so that its frequent wake-ups do not poll the `select!` below.
     let event_loop = tasks.spawn(event_loop.run(receiver)).id();
     let ended = tokio::select! {
-        () = shutdown => Ok(Exit::Requested),
+        () = shutdown => Ok(AgentExit::Requested),
         task = tasks.join_next_with_id() => match task {
-            Some(Ok((id, _))) if end_when_outdated.contains(&id) => Ok(Exit::Outdated),
+            Some(Ok((id, _))) if end_when_outdated.contains(&id) => Ok(AgentExit::Outdated),
             Some(Err(error)) if error.id() == event_loop => Err(AgentError::Ended("event loop")),
             _ => Err(AgentError::Ended("observer")),
         },
     };
 
     info!(%persona, "agent stopping");
-    if matches!(ended, Ok(Exit::Requested)) {
+    if matches!(ended, Ok(AgentExit::Requested)) {
         // Send STOPPING=1 only if the stop was requested. Sending it when the agent exits by itself would make that
         // exit look like a stop by the operator.
         notify(&[sd_notify::NotifyState::Stopping]);
@@ -186,7 +189,7 @@ pub async fn run<B: Backend>(startup: Startup<B>, shutdown: impl Future<Output =
     ended
 }
 
-fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result<Agent<Proto>, AgentError> {
+fn build_state_machine(settings: &Settings, agent: &AgentContext, key: SigningKey) -> Result<Agent<Proto>, AgentError> {
     let mut machine = Agent::new(AgentConfig {
         persona: agent.me.clone(),
         persona_key: key,
@@ -201,23 +204,23 @@ fn state_machine(settings: &Settings, agent: &Gossip, key: SigningKey) -> Result
     for (subject, probe) in &settings.probes {
         machine.step(
             clock::now(),
-            AgentInput::ProbeRequired { subject: subject.clone(), max_age: probes::max_age(probe) },
+            AgentInput::ProbeRequired { subject: subject.clone(), max_age: probes::max_result_age(probe) },
         );
     }
     Ok(machine)
 }
 
 /// The task that votes on runbooks.
-fn voter(
+fn runbook_voter(
     settings: &Settings,
-    agent: &Gossip,
+    agent: &AgentContext,
     observers: &Observers,
     vendor: &VendorId,
     key: SigningKey,
-) -> Voter<runbooks::Observations> {
+) -> Voter<runbooks::AgentObservations> {
     let node =
         Node { paths: agent.paths.clone(), policy: Arc::clone(&agent.policy), runbooks: settings.runbooks.clone() };
-    let observer = runbooks::Observations {
+    let observer = runbooks::AgentObservations {
         sender: agent.sender.clone(),
         results: observers.probe_results.clone(),
         ticks: observers.tick_log.clone(),
@@ -227,13 +230,15 @@ fn voter(
 }
 
 /// Connects to the warden. The returned tasks end when this agent's roster or configuration is outdated.
-fn follow_warden(agent: &Gossip, tasks: &mut JoinSet<()>) -> [task::Id; 2] {
+fn follow_warden(agent: &AgentContext, tasks: &mut JoinSet<()>) -> [task::Id; 2] {
     let file = agent.paths.roster();
     let digest = agent.roster.digest();
     let is_outdated = move || config::roster::load(&file, &Proto).is_ok_and(|signed| signed.digest() != digest);
 
     [
         tasks.spawn(warden::keep_connected(agent.paths.warden_socket(), agent.sender.clone(), is_outdated)).id(),
-        tasks.spawn(configuration::outdated(agent.paths.clone(), agent.policy.digest, agent.sender.clone())).id(),
+        tasks
+            .spawn(configuration::wait_until_outdated(agent.paths.clone(), agent.policy.digest, agent.sender.clone()))
+            .id(),
     ]
 }

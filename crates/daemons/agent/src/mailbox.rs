@@ -3,7 +3,7 @@
 //! In order of priority: the warden's challenges; local observations and the warden's messages; changes of peer
 //! connections; messages from peers. Only this process and the warden can fill the first two queues.
 
-use super::connections::{self, ChangeReceiver, ChangeSender, Changes, Gone};
+use super::connections::{self, ChangeReceiver, ChangeSender, ConnectionChanges, EventLoopGone};
 use super::outbox::WardenConnection;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -16,19 +16,19 @@ use zeta_bft_net::grpc::limits::{Inbox, InboxSender, Lane, Refused, Visit, Visit
 use zeta_bft_net::v1;
 
 /// Queue capacity for challenges. It can be small, because the warden sends one at a time.
-const CHALLENGES: usize = 4;
+const CHALLENGE_CAPACITY: usize = 4;
 
 /// Queue capacity for local observations and the warden's messages.
-const LOCAL: usize = 256;
+const LOCAL_CAPACITY: usize = 256;
 
 /// Queue capacity for peers' votes.
-const VOTES: usize = 128;
+const VOTE_CAPACITY: usize = 128;
 
 /// Queue capacity for peers' messages other than votes.
-const OTHERS: usize = 128;
+const OTHER_CAPACITY: usize = 128;
 
 #[derive(Debug)]
-pub(super) enum Message {
+pub(super) enum LoopMessage {
     /// An input for the protocol core.
     Input(AgentInput),
     /// A liveness challenge from the warden. The event loop itself replies.
@@ -38,22 +38,22 @@ pub(super) enum Message {
     /// The connection to the warden closed, or could not be opened.
     WardenDown,
     /// Peers connected or disconnected.
-    PeerChanges(Changes),
+    PeerChanges(ConnectionChanges),
     /// A peer asks for a signed statement that this agent has stored.
-    Fetch { author: PersonaId, session_key: PublicKey, seq: u64, answer: Reply<Option<(Envelope, Envelope)>> },
+    Fetch { author: PersonaId, session_key: PublicKey, seq: u64, answer: ReplySender<Option<(Envelope, Envelope)>> },
     /// A request for the protocol core's current view.
-    View(Reply<AgentView>),
+    View(ReplySender<AgentView>),
 }
 
 /// The reply channel of a queued request. It holds one of the limited slots for pending requests, even after the client
 /// disconnects. Otherwise a client could fill the queue by disconnecting and asking again.
 #[derive(Debug)]
-pub(super) struct Reply<T> {
+pub(super) struct ReplySender<T> {
     answer: oneshot::Sender<T>,
     _visit: Visit,
 }
 
-impl<T> Reply<T> {
+impl<T> ReplySender<T> {
     /// Computes and sends the reply, unless the caller has disconnected.
     pub(super) fn send(self, answer: impl FnOnce() -> T) {
         if !self.answer.is_closed() {
@@ -64,40 +64,46 @@ impl<T> Reply<T> {
 
 #[derive(Clone, Debug)]
 pub(super) struct EventSender {
-    challenges: mpsc::Sender<Message>,
-    local: mpsc::Sender<Message>,
+    challenges: mpsc::Sender<LoopMessage>,
+    local: mpsc::Sender<LoopMessage>,
     pub(super) peer_changes: ChangeSender,
-    peers: InboxSender<Message>,
+    peers: InboxSender<LoopMessage>,
     visitors: Visitors,
 }
 
 #[derive(Debug)]
 pub(super) struct EventReceiver {
-    challenges: mpsc::Receiver<Message>,
-    local: mpsc::Receiver<Message>,
+    challenges: mpsc::Receiver<LoopMessage>,
+    local: mpsc::Receiver<LoopMessage>,
     peer_changes: ChangeReceiver,
-    peers: Inbox<Message>,
+    peers: Inbox<LoopMessage>,
 }
 
-pub(super) fn open() -> (EventSender, EventReceiver) {
-    let (challenge, challenges) = mpsc::channel(CHALLENGES);
-    let (send, local) = mpsc::channel(LOCAL);
-    let (changes, peer_changes) = connections::open();
-    let (sender, peers) = inbox(VOTES, OTHERS);
-    let visitors = Visitors::default();
-    let sender = EventSender { challenges: challenge, local: send, peer_changes: changes, peers: sender, visitors };
+pub(super) fn event_channel() -> (EventSender, EventReceiver) {
+    let (challenge_sender, challenges) = mpsc::channel(CHALLENGE_CAPACITY);
+    let (local_sender, local) = mpsc::channel(LOCAL_CAPACITY);
+    let (change_sender, peer_changes) = connections::change_channel();
+    let (peer_sender, peers) = inbox(VOTE_CAPACITY, OTHER_CAPACITY);
+
+    let sender = EventSender {
+        challenges: challenge_sender,
+        local: local_sender,
+        peer_changes: change_sender,
+        peers: peer_sender,
+        visitors: Visitors::default(),
+    };
     (sender, EventReceiver { challenges, local, peer_changes, peers })
 }
 
 impl EventReceiver {
     /// The next message, or `None` once `timer` is done. Cancel safe.
-    pub(super) async fn next(&mut self, timer: impl Future<Output = ()>) -> Option<Message> {
+    pub(super) async fn next(&mut self, timer: impl Future<Output = ()>) -> Option<LoopMessage> {
         tokio::select! {
             biased;
             Some(challenge) = self.challenges.recv() => Some(challenge),
-            Some(send) = self.local.recv() => Some(send),
-            changes = self.peer_changes.next() => Some(Message::PeerChanges(changes)),
-            Some(heard) = self.peers.recv() => Some(heard),
+            Some(message) = self.local.recv() => Some(message),
+            changes = self.peer_changes.next() => Some(LoopMessage::PeerChanges(changes)),
+            Some(message) = self.peers.recv() => Some(message),
             () = timer => None,
         }
     }
@@ -105,43 +111,47 @@ impl EventReceiver {
 
 impl EventSender {
     /// Queues a challenge, which has the highest priority.
-    pub(super) async fn challenge(&self, nonce: Nonce, replies: mpsc::Sender<v1::ChallengeReply>) -> Result<(), Gone> {
-        self.challenges.send(Message::Challenge { nonce, replies }).await.map_err(|_| Gone)
+    pub(super) async fn send_challenge(
+        &self,
+        nonce: Nonce,
+        replies: mpsc::Sender<v1::ChallengeReply>,
+    ) -> Result<(), EventLoopGone> {
+        self.challenges.send(LoopMessage::Challenge { nonce, replies }).await.map_err(|_| EventLoopGone)
     }
 
     /// Queues a local observation or a message from the warden. These are never dropped and have priority over peers.
-    pub(super) async fn send(&self, message: Message) -> Result<(), Gone> {
-        self.local.send(message).await.map_err(|_| Gone)
+    pub(super) async fn send(&self, message: LoopMessage) -> Result<(), EventLoopGone> {
+        self.local.send(message).await.map_err(|_| EventLoopGone)
     }
 
     /// Queues a message from a peer or client, or refuses it if the queue is full.
-    pub(super) fn offer(&self, lane: Lane, message: Message) -> Result<(), Refused> {
+    pub(super) fn offer(&self, lane: Lane, message: LoopMessage) -> Result<(), Refused> {
         self.peers.offer(lane, message)
     }
 
     /// Queues a client's request for the event loop and waits for the reply. Only a limited number may be queued at
     /// once, so that they cannot crowd out messages from other agents.
-    pub(super) async fn ask<T>(&self, question: impl FnOnce(Reply<T>) -> Message) -> Result<T, Status> {
+    pub(super) async fn ask<T>(&self, question: impl FnOnce(ReplySender<T>) -> LoopMessage) -> Result<T, Status> {
         let visit = self.visitors.enter().await;
         let (answer, answered) = oneshot::channel();
-        let asked = self.offer(Lane::Other, question(Reply { answer, _visit: visit }));
+        let asked = self.offer(Lane::Other, question(ReplySender { answer, _visit: visit }));
         asked.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
-        answered.await.map_err(|_| Status::unavailable(Gone.to_string()))
+        answered.await.map_err(|_| Status::unavailable(EventLoopGone.to_string()))
     }
 }
 
 /// Converts a peer's message to an event loop input.
-pub(super) fn from_peer(from: &PersonaId, message: v1::PeerMessage) -> Result<(Lane, Message), Rejection> {
+pub(super) fn parse_peer_message(from: &PersonaId, message: v1::PeerMessage) -> Result<(Lane, LoopMessage), Rejection> {
     use v1::peer_message::Message as Kind;
     match message.message {
         Some(Kind::Statement(statement)) => {
             let envelope = Envelope::try_from(statement).map_err(|_| Rejection::Malformed)?;
             let lane = Lane::of(&envelope);
-            Ok((lane, Message::Input(AgentInput::FromPeer { from: from.clone(), envelope })))
+            Ok((lane, LoopMessage::Input(AgentInput::FromPeer { from: from.clone(), envelope })))
         }
         Some(Kind::Proof(proof)) => {
             let proof = proof.try_into().map_err(|_: DecodeError| Rejection::Malformed)?;
-            Ok((Lane::Other, Message::Input(AgentInput::ProofFromPeer(proof))))
+            Ok((Lane::Other, LoopMessage::Input(AgentInput::ProofFromPeer(proof))))
         }
         Some(Kind::Hello(_)) | None => Err(Rejection::Malformed),
     }
@@ -153,16 +163,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_challenge_is_dequeued_before_all_other_messages() {
-        let (sender, mut receiver) = open();
-        let lost = || Message::Input(AgentInput::WardenLost);
+        let (sender, mut receiver) = event_channel();
+        let lost = || LoopMessage::Input(AgentInput::WardenLost);
         while sender.offer(Lane::Vote, lost()).is_ok() {}
         while sender.offer(Lane::Other, lost()).is_ok() {}
-        for _ in 0..LOCAL {
-            sender.send(Message::WardenDown).await.unwrap();
+        for _ in 0..LOCAL_CAPACITY {
+            sender.send(LoopMessage::WardenDown).await.unwrap();
         }
         let (replies, _reader) = mpsc::channel(1);
-        sender.challenge(Nonce([1; 16]), replies).await.unwrap();
-        assert!(matches!(receiver.next(std::future::ready(())).await, Some(Message::Challenge { .. })));
-        assert!(matches!(receiver.next(std::future::ready(())).await, Some(Message::WardenDown)));
+        sender.send_challenge(Nonce([1; 16]), replies).await.unwrap();
+        assert!(matches!(receiver.next(std::future::ready(())).await, Some(LoopMessage::Challenge { .. })));
+        assert!(matches!(receiver.next(std::future::ready(())).await, Some(LoopMessage::WardenDown)));
     }
 }

@@ -142,27 +142,30 @@ impl AgentMetrics {
     }
 
     /// Records a heartbeat received just now from a persona's agent.
-    pub fn peer_heartbeat(&self, persona: &PersonaId) {
+    pub fn record_peer_heartbeat(&self, persona: &PersonaId) {
         self.committee.peer_heartbeat.set_float([persona.as_str()], zeta_bft_host::clock::unix().as_secs_f64());
     }
 
     /// Records when a persona's last successful tick ended.
-    pub fn peer_progress(&self, persona: &PersonaId, at: Timestamp) {
+    pub fn record_peer_progress(&self, persona: &PersonaId, at: Timestamp) {
         self.peer_progress.set_float([persona.as_str()], unix_seconds(at));
     }
 
     /// Records the probe results of a k3s sample.
-    pub fn k3s_sampled(&self, subject: &SubjectName, sample: &Sample) {
+    pub fn record_k3s_sample(&self, subject: &SubjectName, sample: &Sample) {
         for check in Check::ALL {
             let value = sample.passes(*check).map_or(-1, i64::from);
             self.k3s_probe.set([subject.as_str(), check.as_str()], value);
         }
+
         let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
         self.k3s_probe.set([subject.as_str(), CONTAINERD], containerd.map_or(-1, i64::from));
+
         for (kind, _) in PROBLEMS {
             let status = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, kind)?.status);
             self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
         }
+
         for &resource in Resource::ALL {
             let levels = sample.levels.iter().flatten().filter(|level| level.usage.resource == resource);
             let lowest = levels.map(|level| level.usage.headroom_ratio()).reduce(f64::min);
@@ -170,14 +173,14 @@ impl AgentMetrics {
         }
     }
 
-    pub(crate) fn k3s_warned(&self, subject: &SubjectName, board: &Board) {
+    pub(crate) fn record_k3s_warnings(&self, subject: &SubjectName, board: &Board) {
         for &cause in PageCause::WARNINGS {
             let count = board.count(cause).and_then(|count| count.try_into().ok());
             self.k3s_warnings.set([subject.as_str(), cause.as_str()], count.unwrap_or(-1));
         }
     }
 
-    pub(crate) fn pods_reported(&self, subject: &SubjectName, report: Option<&Report>) {
+    pub(crate) fn record_pod_report(&self, subject: &SubjectName, report: Option<&Report>) {
         let value = |count: Option<usize>| count.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
         for &fault in Fault::ALL {
             let count = report.and_then(|report| report.count(fault));
@@ -187,20 +190,21 @@ impl AgentMetrics {
         self.k3s_pods.set([subject.as_str()], value(complete.map(|report| report.watched)));
     }
 
-    pub fn tls_handshake(&self, outcome: Outcome) {
+    pub fn count_tls_handshake(&self, outcome: Outcome) {
         self.tls_handshakes.count([outcome.as_str()]);
     }
 
     /// Records the expiry of the certificates in use, or 0 if there are none.
-    pub fn tls_material(&self, material: Option<&Material>) {
-        let ends = material.map_or((0, 0), |material| (material.own_end(), material.ca_end()));
-        for (certificate, end) in [("own", ends.0), ("ca", ends.1)] {
+    pub fn record_certificate_expiry(&self, material: Option<&Material>) {
+        let own_end = material.map_or(0, |material| material.own_end());
+        let ca_end = material.map_or(0, |material| material.ca_end());
+        for (certificate, end) in [("own", own_end), ("ca", ca_end)] {
             self.tls_end.set_float([certificate], std::time::Duration::from_secs(end).as_secs_f64());
         }
     }
 
     /// Records this agent's overload score.
-    pub fn self_health(&self, score: u32) {
+    pub fn set_overload_score(&self, score: u32) {
         self.self_health.set(score.into());
     }
 }

@@ -1,4 +1,4 @@
-//! Watches the rest of the node: the units that are no subjects, and the local disks. It only publishes warnings.
+//! Watches the rest of the node: the units that are not subjects, and the local disks. It only publishes warnings.
 
 mod disks;
 mod read_only;
@@ -37,7 +37,7 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
 
     let board = Board::of_node(&settings.paths, persona);
     if !settings.node_watch.is_on {
-        tasks.spawn(publish_nothing(board));
+        tasks.spawn(keep_publishing_empty_board(board));
         return;
     }
 
@@ -48,11 +48,11 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
     tasks.spawn(watch_disks(settings, board, file));
 }
 
-/// An empty board resolves the pages from before the watch was turned off.
-async fn publish_nothing(board: Board) {
+/// Publishes no warnings, for ever. That resolves the pages from before the watch was turned off.
+async fn keep_publishing_empty_board(board: Board) {
     let mut alarm = Alarm::new();
     loop {
-        publish(&board);
+        publish_if_due(&board);
         alarm.next(DISK_POLL).await;
     }
 }
@@ -64,21 +64,21 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
         |unit: &str| subjects.contains_key(unit) || unit.starts_with("zeta-bft-") || settings.node_watch.ignores(unit);
 
     let wait = UNIT_WAIT.min(settings.policy.timing.page_interval);
-    let mut failures = units::Failures::new(clock::monotonic(), wait);
+    let mut failures = units::UnitFailureTracker::new(clock::monotonic(), wait);
     let mut alarm = Alarm::new();
     loop {
-        // The watch of the subjects logs a lost connection.
+        // Log only at debug level, because the task that watches the subjects already logs a lost connection.
         let sample = others::sample(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
         if let Ok(sample) = sample {
             let checked = failures.check(clock::monotonic(), clock::unix_ms(), sample, &subjects);
             board.set_checked(PageCause::UnitFailed, Some(checked));
-            publish(&board);
+            publish_if_due(&board);
         }
 
-        let restarting = failures.restarting();
+        let restarting = failures.restarting_units();
         let next_sample = alarm.next(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT));
         let ends = others::await_ends(&restarting, next_sample).await;
-        failures.note_ends(ends);
+        failures.record_run_ends(ends);
     }
 }
 
@@ -102,17 +102,22 @@ async fn watch_disks(settings: Arc<Settings>, board: Board, file: StoredFile<Wri
         board.set_unmeasured(unmeasured.map(|disk| disk.path.clone()).collect());
         board.set(PageCause::DiskReadOnly, measured.as_ref().map(|disks| writable.check(disks)));
         board.set_checked(PageCause::DiskLow, measured.map(|disks| low.check(clock::now(), &disks)));
-        publish(&board);
+        publish_if_due(&board);
 
         if saved.as_ref() != Some(&writable) {
-            saved = save(file.clone(), writable.clone(), poll).await;
+            saved = save_writable_disks(file.clone(), writable.clone(), poll).await;
         }
         alarm.next(poll).await;
     }
 }
 
-/// Returns what was saved. A write that hangs is not waited for beyond `limit`, and is not repeated.
-async fn save(file: StoredFile<WritableDisks>, disks: WritableDisks, limit: Duration) -> Option<WritableDisks> {
+/// Writes `disks` to `file`, and returns them unless the write failed. A write that takes longer than `limit` counts as
+/// done, so that it is not repeated.
+async fn save_writable_disks(
+    file: StoredFile<WritableDisks>,
+    disks: WritableDisks,
+    limit: Duration,
+) -> Option<WritableDisks> {
     let content = disks.clone();
     let write = tokio::task::spawn_blocking(move || file.write(&content));
     if let Ok(Ok(Err(error))) = tokio::time::timeout(limit, write).await {
@@ -122,9 +127,12 @@ async fn save(file: StoredFile<WritableDisks>, disks: WritableDisks, limit: Dura
     Some(disks)
 }
 
-/// Writes on this thread, so that the two watches never write at once. The file is on a tmpfs.
-fn publish(board: &Board) {
-    if let Some(Err(error)) = board.pending_write(clock::now()).map(|write| write()) {
+/// Writes the board's file if it is out of date. It writes on this thread, so that the unit watch and the disk watch
+/// never write at once. That is quick, because the file is on a tmpfs.
+fn publish_if_due(board: &Board) {
+    if let Some(write) = board.pending_write(clock::now())
+        && let Err(error) = write()
+    {
         warn!(%error, "cannot publish the warnings");
     }
 }

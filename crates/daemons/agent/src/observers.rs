@@ -1,8 +1,8 @@
 //! Starts the tasks that observe the subjects: k3s, the wrappers and the units' probes.
 
 use crate::first_success::FirstSuccess;
-use crate::pace::Pace;
-use crate::peers::Gossip;
+use crate::pace::PingPace;
+use crate::peers::AgentContext;
 use crate::ping_schedule::PingSchedule;
 use crate::probes::{self, ProbeResults, Prober};
 use crate::status_page::TickLog;
@@ -33,13 +33,13 @@ pub(super) struct Observers {
     pub boards: BTreeMap<SubjectName, Board>,
     pub tick_log: TickLog,
     pub probe_results: ProbeResults,
-    pub pace: Pace,
+    pub pace: PingPace,
 }
 
 impl Observers {
     pub fn start(
         settings: &Settings,
-        agent: &Arc<Gossip>,
+        agent: &Arc<AgentContext>,
         idle_round: Duration,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, SettingsError> {
@@ -50,20 +50,25 @@ impl Observers {
         Ok(observers)
     }
 
-    fn register(&mut self, subject: &SubjectName) -> mpsc::Receiver<Nonce> {
+    fn open_challenge_channel(&mut self, subject: &SubjectName) -> mpsc::Receiver<Nonce> {
         let (sender, receiver) = mpsc::channel(4);
         self.challenges.insert(subject.clone(), sender);
         receiver
     }
 
-    fn watch_k3s(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) -> Result<(), SettingsError> {
+    fn watch_k3s(
+        &mut self,
+        settings: &Settings,
+        agent: &AgentContext,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<(), SettingsError> {
         let paths = &settings.paths;
         for (subject, config) in &settings.k3s {
             let Some(configured) = settings.policy.subject(subject) else { continue };
 
-            let collector = (Manager::of(paths) == Manager::Systemd)
-                .then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
-            let boot = collector.as_ref().and_then(|_| clock::boot_id().ok());
+            let is_under_systemd = Manager::of(paths) == Manager::Systemd;
+            let collector = is_under_systemd.then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
+            let boot = if is_under_systemd { clock::boot_id().ok() } else { None };
             let record = boot.map(|boot| Record::open(Record::path(paths, &agent.me, subject), paths, boot));
             let wait = page_after(&settings.policy.timing);
             let restart = restart_trial::Policy { wait, has_fleet: settings.fleet.is_some() };
@@ -76,7 +81,7 @@ impl Observers {
             let watcher = sampler.pod_watcher(settings.pods.get(subject).cloned().unwrap_or_default());
             tasks.spawn(watcher.run(board.clone(), move |report| drop(reports.send_replace(Some(report)))));
 
-            let link = k3s::Link {
+            let link = k3s::SamplerLink {
                 subject: subject.clone(),
                 units: agent.units.clone(),
                 sender: agent.sender.clone(),
@@ -85,46 +90,46 @@ impl Observers {
                 board,
                 pods,
             };
-            tasks.spawn(sampler.run(link, self.register(subject)));
+            tasks.spawn(sampler.run(link, self.open_challenge_channel(subject)));
         }
         Ok(())
     }
 
-    fn watch_wrappers(&mut self, agent: &Arc<Gossip>, idle_round: Duration, tasks: &mut JoinSet<()>) {
+    fn watch_wrappers(&mut self, agent: &Arc<AgentContext>, idle_round: Duration, tasks: &mut JoinSet<()>) {
         let mut schedule = PingSchedule::new(agent.policy.timing.ping, idle_round, self.pace.clone());
 
         for (subject, configured) in &agent.policy.subjects {
             let SubjectKind::Wrapper(watched) = &configured.kind else { continue };
 
             let socket = agent.paths.wrapper_socket(watched);
-            let wrapper = wrappers::Wrapper {
+            let wrapper = wrappers::WrapperObserver {
                 subject: subject.clone(),
                 persona: watched.clone(),
-                first_tick: FirstSuccess::of_new_persona(&agent.paths, &agent.me, watched),
-                pings: schedule.add(subject, &socket),
+                first_tick: FirstSuccess::for_new_persona(&agent.paths, &agent.me, watched),
+                pings: schedule.add_wrapper(subject, &socket),
                 socket,
                 tick_log: self.tick_log.clone(),
                 pace: self.pace.clone(),
                 agent: Arc::clone(agent),
             };
-            tasks.spawn(wrapper.watch(self.register(subject)));
+            tasks.spawn(wrapper.watch(self.open_challenge_channel(subject)));
         }
 
         tasks.spawn(schedule.run());
     }
 
-    fn watch_probes(&mut self, settings: &Settings, agent: &Gossip, tasks: &mut JoinSet<()>) {
+    fn watch_probes(&mut self, settings: &Settings, agent: &AgentContext, tasks: &mut JoinSet<()>) {
         for (subject, probe) in settings.probes.clone() {
-            let challenges = self.register(&subject);
+            let challenges = self.open_challenge_channel(&subject);
             let policy = &settings.policy.subjects[&subject];
             let prober = Prober {
-                first_pass: FirstSuccess::of_probe(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
+                first_pass: FirstSuccess::for_probe(&settings.paths, &agent.me, &subject, &policy.unit, &probe),
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,
                 root_owned: Manager::of(&settings.paths) == Manager::Systemd,
                 unit: policy.unit.clone(),
-                patience: probes::Patience::new(policy.written, &settings.policy.timing),
+                patience: probes::RestartTolerance::new(policy.written, &settings.policy.timing),
                 results: self.probe_results.clone(),
             };
             tasks.spawn(prober.watch(agent.sender.clone(), agent.units.clone(), challenges));
@@ -134,7 +139,7 @@ impl Observers {
         if settings.policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
             let board = Board::of_probes(&settings.paths, &agent.me);
             let probed = settings.probes.keys().cloned().collect();
-            tasks.spawn(probes::warnings::publish(board, probed, self.probe_results.clone()));
+            tasks.spawn(probes::warnings::keep_published(board, probed, self.probe_results.clone()));
         }
     }
 }

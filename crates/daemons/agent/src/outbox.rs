@@ -1,4 +1,5 @@
-//! The sending ends of the agent's connections. A full queue drops the message, so a slow reader never blocks the event loop.
+//! The sending ends of the agent's connections. A full queue drops the message, so a slow reader never blocks the event
+//! loop.
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -10,7 +11,7 @@ use zeta_bft_net::v1::peer_message::Message as Kind;
 use zeta_bft_net::v1::submit_request::Submission;
 
 /// Capacity of one peer's send queue.
-const OUTGOING: usize = 128;
+const SEND_QUEUE_CAPACITY: usize = 128;
 
 /// The sending end of a connection to a peer. Dropping it closes the connection.
 #[derive(Debug)]
@@ -27,26 +28,27 @@ pub(super) struct PeerConnectionEnds {
 }
 
 impl PeerConnection {
-    pub(super) fn greeting(me: &PersonaId) -> (Self, PeerConnectionEnds) {
-        let (outgoing, incoming) = mpsc::channel(OUTGOING);
+    /// Creates both ends of a connection. A `Hello` from `me` is queued as its first message.
+    pub(super) fn with_greeting(me: &PersonaId) -> (Self, PeerConnectionEnds) {
+        let (outgoing, incoming) = mpsc::channel(SEND_QUEUE_CAPACITY);
         let (hold, dropped) = oneshot::channel();
         let connection = Self { outgoing, _hold: hold };
-        connection.put(Kind::Hello(v1::Hello { persona: me.as_str().to_owned() }));
+        connection.enqueue(Kind::Hello(v1::Hello { persona: me.as_str().to_owned() }));
         (connection, PeerConnectionEnds { outgoing: ReceiverStream::new(incoming), dropped })
     }
 
-    fn put(&self, message: Kind) {
+    fn enqueue(&self, message: Kind) {
         if self.outgoing.try_send(v1::PeerMessage { message: Some(message) }).is_err() {
             debug!("peer's send queue is full; statement dropped");
         }
     }
 
     pub(super) fn send(&self, statement: &Envelope) {
-        self.put(Kind::Statement(statement.into()));
+        self.enqueue(Kind::Statement(statement.into()));
     }
 
     pub(super) fn send_proof(&self, proof: &EquivocationProof) {
-        self.put(Kind::Proof(proof.into()));
+        self.enqueue(Kind::Proof(proof.into()));
     }
 }
 

@@ -7,9 +7,9 @@
 //!   if the limit is exceeded, so reconnecting in a loop cannot starve other peers.
 //! * Statements for a slow peer are dropped, so that it never blocks the event loop.
 
-use super::mailbox::{self, EventSender, Message};
+use super::mailbox::{self, EventSender, LoopMessage};
 use super::outbox::{PeerConnection, PeerConnectionEnds};
-use super::tcp::Tcp;
+use super::tcp::TcpTransport;
 use super::units::KnownUnits;
 use crate::metrics::AgentMetrics;
 use std::collections::BTreeMap;
@@ -43,11 +43,11 @@ use zeta_bft_net::v1::peer_service_server::{PeerService, PeerServiceServer};
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent requests to one peer for missing statements. Each request opens a connection, and a
 /// malicious peer could trigger many by advertising forged statements.
-const FETCHES: usize = 2;
+const MAX_FETCHES: usize = 2;
 /// A connection that lasted this long resets the reconnect backoff.
 const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 /// How long a stream is left unread after it exceeds its rate limit.
-const PAUSE: Duration = Duration::from_millis(20);
+const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(20);
 /// Delay before refusing a peer that reconnects too fast. It slows the peer down, because each waiting attempt occupies
 /// one of the few streams that a peer may open. It is shorter than the peer's timeout, [`ANSWER_LIMIT`], so that the
 /// peer still receives the error.
@@ -80,36 +80,36 @@ enum PeerError {
 /// Limits how many statements are fetched from each peer at once. Each peer has its own limit, so an unresponsive one
 /// cannot block fetches from the others.
 #[derive(Debug)]
-pub(super) struct Fetches(BTreeMap<PersonaId, Semaphore>);
+pub(super) struct FetchLimits(BTreeMap<PersonaId, Semaphore>);
 
-impl Fetches {
-    pub(super) fn from_each(peers: &[PersonaId]) -> Self {
-        Self(peers.iter().map(|peer| (peer.clone(), Semaphore::new(FETCHES))).collect())
+impl FetchLimits {
+    pub(super) fn for_peers(peers: &[PersonaId]) -> Self {
+        Self(peers.iter().map(|peer| (peer.clone(), Semaphore::new(MAX_FETCHES))).collect())
     }
 
-    fn begin(&self, from: &PersonaId) -> Option<SemaphorePermit<'_>> {
+    fn try_acquire(&self, from: &PersonaId) -> Option<SemaphorePermit<'_>> {
         self.0.get(from)?.try_acquire().ok()
     }
 }
 
 /// State shared by the peer connections and the agent's other tasks.
-pub(super) struct Gossip {
+pub(super) struct AgentContext {
     pub(super) me: PersonaId,
     pub(super) roster: Arc<Roster>,
     pub(super) policy: Arc<Policy>,
     pub(super) paths: Paths,
-    pub(super) tcp: Option<Tcp>,
+    pub(super) tcp: Option<TcpTransport>,
     pub(super) units: KnownUnits,
     pub(super) sender: EventSender,
     pub(super) metrics: AgentMetrics,
-    pub(super) fetches: Fetches,
+    pub(super) fetches: FetchLimits,
     /// Each peer's rate limit. Reconnecting does not reset it.
     pub(super) admissions: Mutex<BTreeMap<PersonaId, Admission>>,
 }
 
-impl Gossip {
+impl AgentContext {
     /// Whether this agent opens the connection to `peer`. The agent whose name sorts first opens it.
-    pub(super) fn dials(&self, peer: &PersonaId) -> bool {
+    pub(super) fn should_dial(&self, peer: &PersonaId) -> bool {
         self.me < *peer
     }
 
@@ -130,104 +130,113 @@ impl Gossip {
         }
     }
 
+    /// Connects to `peer`, exchanges greetings, and forwards its messages until the connection closes.
     async fn dial(&self, peer: &PersonaId) -> Result<(), PeerError> {
-        let mut client = self.client(peer).await?;
-        let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::greeting(&self.me);
+        let mut client = self.connect_verified(peer).await?;
+        let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::with_greeting(&self.me);
         let answer = tokio::time::timeout(ANSWER_LIMIT, client.exchange(outgoing));
         let mut incoming = answer.await??.into_inner();
-        if greeting(&mut incoming).await? != *peer {
+        if read_greeting(&mut incoming).await? != *peer {
             return Err(PeerError::NoGreeting);
         }
-        self.receive(peer.clone(), connection, dropped, incoming).await
+        self.forward_messages(peer.clone(), connection, dropped, incoming).await
     }
 
     /// Connects and verifies that the server is the peer's agent. On a Unix socket it checks the server's process, and
     /// over TCP the server's TLS key.
-    async fn client(&self, peer: &PersonaId) -> Result<PeerServiceClient<tonic::transport::Channel>, PeerError> {
-        let tcp = self.tcp.as_ref().and_then(|tcp| Some((tcp, tcp.address(peer)?)));
-        let channel = if let Some((tcp, address)) = tcp {
+    async fn connect_verified(
+        &self,
+        peer: &PersonaId,
+    ) -> Result<PeerServiceClient<tonic::transport::Channel>, PeerError> {
+        let channel = if let Some(tcp) = &self.tcp
+            && let Some(address) = tcp.address(peer)
+        {
             Box::pin(tcp.identity.connect(address, Wanted::Agent(peer.clone()))).await?.0
         } else {
             let Connection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
-            self.check(peer, process)?;
+            self.check_process(peer, process)?;
             channel
         };
         Ok(PeerServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
     }
 
     /// Checks that the caller really is the agent of the persona `claimed`.
-    fn check_caller(&self, claimed: &PersonaId, caller: &Caller) -> Result<(), PeerError> {
+    fn check_caller(&self, claimed: &PersonaId, caller: &CallerIdentity) -> Result<(), PeerError> {
         match caller {
-            Caller::Process(process) => self.check(claimed, *process),
-            Caller::Holder(Holder::Agent(persona)) if persona == claimed => Ok(()),
-            Caller::Holder(holder) => Err(PeerError::OtherHolder { claimed: claimed.clone(), holder: holder.clone() }),
+            CallerIdentity::Process(process) => self.check_process(claimed, *process),
+            CallerIdentity::Holder(Holder::Agent(persona)) if persona == claimed => Ok(()),
+            CallerIdentity::Holder(holder) => {
+                Err(PeerError::OtherHolder { claimed: claimed.clone(), holder: holder.clone() })
+            }
         }
     }
 
-    fn is_agent(&self, caller: &Caller) -> bool {
+    fn is_agent(&self, caller: &CallerIdentity) -> bool {
         self.roster.members().any(|member| self.check_caller(&member.persona, caller).is_ok())
     }
 
-    fn check(&self, claimed: &PersonaId, peer: Peer) -> Result<(), PeerError> {
+    /// Checks that `peer` is the main process of the agent of `claimed`, and runs as its configured user.
+    fn check_process(&self, claimed: &PersonaId, peer: Peer) -> Result<(), PeerError> {
         let unit = SubjectName::agent(claimed);
         let is_its_user = |uid: Option<u32>| uid.is_none_or(|uid| uid == peer.uid);
-        let configured = self.policy.subject(&unit).is_some_and(|configured| is_its_user(configured.uid));
-        if configured && self.units.main_pid(&unit) == Some(peer.pid) {
+        let has_right_user = self.policy.subject(&unit).is_some_and(|configured| is_its_user(configured.uid));
+        if has_right_user && self.units.main_pid(&unit) == Some(peer.pid) {
             return Ok(());
         }
         Err(PeerError::Stranger { claimed: claimed.clone(), peer })
     }
 
     /// Forwards a peer's messages to the event loop until the connection closes.
-    async fn receive(
+    async fn forward_messages(
         &self,
         peer: PersonaId,
         connection: PeerConnection,
         mut dropped: oneshot::Receiver<()>,
         mut incoming: Streaming<v1::PeerMessage>,
     ) -> Result<(), PeerError> {
-        let number = self.sender.peer_changes.up(peer.clone(), connection).map_err(|_| PeerError::Stopping)?;
+        let number =
+            self.sender.peer_changes.report_connected(peer.clone(), connection).map_err(|_| PeerError::Stopping)?;
         let result = loop {
             let message = tokio::select! {
                 _ = &mut dropped => break Ok(()),
                 message = incoming.message() => message,
             };
             match message {
-                Ok(Some(message)) if self.admits(&peer) => self.enqueue(&peer, message),
+                Ok(Some(message)) if self.admit_message(&peer) => self.enqueue(&peer, message),
                 Ok(Some(_)) => {
-                    self.reject(Rejection::RateLimited, &peer);
-                    tokio::time::sleep(PAUSE).await;
+                    self.count_rejection(Rejection::RateLimited, &peer);
+                    tokio::time::sleep(RATE_LIMIT_PAUSE).await;
                 }
                 Ok(None) => break Ok(()),
                 Err(status) => break Err(status.into()),
             }
         };
 
-        self.sender.peer_changes.down(peer, number).map_err(|_| PeerError::Stopping)?;
+        self.sender.peer_changes.report_closed(peer, number).map_err(|_| PeerError::Stopping)?;
         result
     }
 
     fn enqueue(&self, from: &PersonaId, message: v1::PeerMessage) {
-        let taken = mailbox::from_peer(from, message)
+        let taken = mailbox::parse_peer_message(from, message)
             .and_then(|(lane, message)| self.sender.offer(lane, message).map_err(|refused| refused.rejection()));
         if let Err(reason) = taken {
-            self.reject(reason, from);
+            self.count_rejection(reason, from);
         }
     }
 
-    /// Whether the peer's rate limit allows one more message. `peer` must be in the roster, or the map could grow
-    /// without limit.
-    fn admits(&self, peer: &PersonaId) -> bool {
+    /// Counts one message against the peer's rate limit, and returns whether it is allowed. `peer` must be in the
+    /// roster, or the map could grow without limit.
+    fn admit_message(&self, peer: &PersonaId) -> bool {
         let mut admissions = self.admissions.lock().unwrap_or_else(PoisonError::into_inner);
         admissions.entry(peer.clone()).or_insert_with(Admission::for_statements).admit(clock::now())
     }
 
-    fn reject(&self, reason: Rejection, from: &PersonaId) {
+    fn count_rejection(&self, reason: Rejection, from: &PersonaId) {
         self.metrics.on_event(&AgentEvent::Rejected { reason, from: Some(from.clone()) });
     }
 }
 
-async fn greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<PersonaId, PeerError> {
+async fn read_greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<PersonaId, PeerError> {
     let message = tokio::time::timeout(ANSWER_LIMIT, incoming.message()).await??;
     match message.and_then(|message| message.message) {
         Some(Kind::Hello(hello)) => PersonaId::new(&hello.persona).map_err(|_| PeerError::NoGreeting),
@@ -236,14 +245,15 @@ async fn greeting(incoming: &mut Streaming<v1::PeerMessage>) -> Result<PersonaId
 }
 
 /// Fetches one statement from a peer and passes it to the protocol core.
-pub(super) async fn fetch(gossip: Arc<Gossip>, from: PersonaId, request: v1::FetchRequest) {
+pub(super) async fn fetch(context: Arc<AgentContext>, from: PersonaId, request: v1::FetchRequest) {
     let seq = request.seq;
-    let Some(_under_way) = gossip.fetches.begin(&from) else {
+    let Some(_under_way) = context.fetches.try_acquire(&from) else {
         debug!(peer = %from, seq, "fetch skipped: earlier fetches from this peer are unanswered");
         return;
     };
+
     let fetched = async {
-        let mut client = gossip.client(&from).await?;
+        let mut client = context.connect_verified(&from).await?;
         let answer = tokio::time::timeout(ANSWER_LIMIT, client.fetch(request)).await??;
         let v1::FetchResponse { session, statement } = answer.into_inner();
         let (Some(session), Some(statement)) = (session, statement) else { return Err(PeerError::NotHeld) };
@@ -251,28 +261,28 @@ pub(super) async fn fetch(gossip: Arc<Gossip>, from: PersonaId, request: v1::Fet
     };
     match fetched.await {
         Ok(input) => {
-            if let Err(refused) = gossip.sender.offer(Lane::Other, Message::Input(input)) {
-                gossip.reject(refused.rejection(), &from);
+            if let Err(refused) = context.sender.offer(Lane::Other, LoopMessage::Input(input)) {
+                context.count_rejection(refused.rejection(), &from);
             }
         }
         Err(error) => debug!(peer = %from, seq, %error, "cannot fetch a statement"),
     }
 }
 
-pub(super) fn routes(gossip: Arc<Gossip>) -> Routes {
-    Routes::new(PeerServiceServer::new(PeerSocket { gossip }).max_decoding_message_size(MAX_MESSAGE))
+pub(super) fn routes(context: Arc<AgentContext>) -> Routes {
+    Routes::new(PeerServiceServer::new(PeerSocket { context }).max_decoding_message_size(MAX_MESSAGE))
 }
 
 /// The caller's identity according to the transport.
-enum Caller {
+enum CallerIdentity {
     /// Peer credentials of the Unix socket.
     Process(Peer),
     /// The holder of the TLS client certificate.
     Holder(Holder),
 }
 
-impl Caller {
-    fn of<T>(request: &Request<T>) -> Result<Self, Status> {
+impl CallerIdentity {
+    fn from_request<T>(request: &Request<T>) -> Result<Self, Status> {
         match tls::holder(request) {
             Some(holder) => Ok(Self::Holder(holder.clone())),
             None => server::peer(request).map(Self::Process),
@@ -281,7 +291,7 @@ impl Caller {
 }
 
 struct PeerSocket {
-    gossip: Arc<Gossip>,
+    context: Arc<AgentContext>,
 }
 
 #[tonic::async_trait]
@@ -292,33 +302,34 @@ impl PeerService for PeerSocket {
         &self,
         request: Request<Streaming<v1::PeerMessage>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let caller = Caller::of(&request)?;
-        let gossip = &self.gossip;
+        let caller = CallerIdentity::from_request(&request)?;
+        let context = &self.context;
         // Reject a caller that is not an agent before reading from its stream.
-        if !gossip.is_agent(&caller) {
+        if !context.is_agent(&caller) {
             return Err(Status::permission_denied("only agents may exchange statements"));
         }
 
         let mut incoming = request.into_inner();
-        let claimed = greeting(&mut incoming).await.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if gossip.roster.member(&claimed).is_none() {
+        let claimed =
+            read_greeting(&mut incoming).await.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if context.roster.member(&claimed).is_none() {
             return Err(Status::permission_denied(format!("{claimed} is not in the roster")));
         }
-        if claimed >= gossip.me {
-            return Err(Status::failed_precondition(format!("wrong direction: {} connects to {claimed}", gossip.me)));
+        if claimed >= context.me {
+            return Err(Status::failed_precondition(format!("wrong direction: {} connects to {claimed}", context.me)));
         }
-        gossip.check_caller(&claimed, &caller).map_err(|error| Status::permission_denied(error.to_string()))?;
+        context.check_caller(&claimed, &caller).map_err(|error| Status::permission_denied(error.to_string()))?;
 
-        if !gossip.admits(&claimed) {
-            gossip.reject(Rejection::RateLimited, &claimed);
+        if !context.admit_message(&claimed) {
+            context.count_rejection(Rejection::RateLimited, &claimed);
             tokio::time::sleep(REFUSAL_DELAY).await;
             return Err(Status::resource_exhausted(format!("{claimed} is opening too many connections")));
         }
 
-        let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::greeting(&gossip.me);
-        let gossip = Arc::clone(gossip);
+        let (connection, PeerConnectionEnds { outgoing, dropped }) = PeerConnection::with_greeting(&context.me);
+        let context = Arc::clone(context);
         tokio::spawn(async move {
-            if let Err(error) = gossip.receive(claimed.clone(), connection, dropped, incoming).await {
+            if let Err(error) = context.forward_messages(claimed.clone(), connection, dropped, incoming).await {
                 debug!(peer = %claimed, %error, "peer connection failed");
             }
         });
@@ -326,15 +337,17 @@ impl PeerService for PeerSocket {
     }
 
     async fn fetch(&self, request: Request<v1::FetchRequest>) -> Result<Response<v1::FetchResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        if !self.gossip.is_agent(&caller) {
+        let caller = CallerIdentity::from_request(&request)?;
+        if !self.context.is_agent(&caller) {
             return Err(Status::permission_denied("only agents may fetch statements"));
         }
+
         let v1::FetchRequest { session_key, seq, persona } = request.into_inner();
         let author = PersonaId::new(&persona).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let session_key = PublicKey::from_slice(&session_key)
             .ok_or_else(|| Status::invalid_argument("the session key must be 32 bytes"))?;
-        let held = self.gossip.sender.ask(|answer| Message::Fetch { author, session_key, seq, answer }).await?;
+
+        let held = self.context.sender.ask(|answer| LoopMessage::Fetch { author, session_key, seq, answer }).await?;
         let (session, statement) = held.ok_or_else(|| Status::not_found("statement not found"))?;
         Ok(Response::new(v1::FetchResponse { session: Some((&session).into()), statement: Some((&statement).into()) }))
     }

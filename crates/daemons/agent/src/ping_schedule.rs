@@ -6,7 +6,7 @@
 //! If the pulse stops, the agent pings at once, so a HANG verdict is always based on unanswered pings. A wrapper that
 //! stays down is also pinged at that longer interval.
 
-use super::pace::Pace;
+use super::pace::PingPace;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,51 +23,53 @@ const MIN_ROUND_INTERVALS: u32 = 16;
 
 /// The data from a wrapper's last ping response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Answered {
+pub(super) struct LastPingResponse {
     pub pid: u32,
     pub changes: u64,
 }
 
 /// One wrapper's ping state, shared between the schedule and that wrapper's task.
 #[derive(Debug)]
-pub(super) struct Pings {
+pub(super) struct WrapperPings {
     pub due: Notify,
-    known: Mutex<Known>,
+    known: Mutex<PingState>,
 }
 
 #[derive(Debug)]
-struct Known {
-    answered: Option<Answered>,
+struct PingState {
+    answered: Option<LastPingResponse>,
     pulse: PulseReader,
     /// The timestamp that the wrapper's pulse file held at the previous check.
     pulse_at: Timestamp,
 }
 
-impl Pings {
+impl WrapperPings {
     /// Records the last ping response, or `None` while a ping is unanswered.
-    pub fn set_answered(&self, answered: Option<Answered>) {
-        self.known().answered = answered;
+    pub fn set_last_response(&self, answered: Option<LastPingResponse>) {
+        self.lock_state().answered = answered;
     }
 
-    pub fn disconnected(&self) {
-        let mut known = self.known();
+    pub fn on_disconnect(&self) {
+        let mut known = self.lock_state();
         known.answered = None;
         known.pulse.close();
     }
 
-    /// Whether a ping can be skipped: the wrapper's pulse (its liveness file) has advanced since the previous check, and
-    /// shows the same pid and change counter as its last ping response.
+    /// Whether a ping can be skipped: the wrapper's pulse (its liveness file) has advanced since the previous check,
+    /// and shows the same pid and change counter as its last ping response.
     ///
     /// The pulse's age is not checked, because on a slow node the pulse is always late, and extra pings would add to
     /// the load.
     fn check_pulse(&self) -> bool {
-        let mut known = self.known();
-        let Some(Answered { pid, changes }) = known.answered else { return false };
+        let mut known = self.lock_state();
+        let Some(LastPingResponse { pid, changes }) = known.answered else { return false };
         let Some(pulse) = known.pulse.read(pid) else { return false };
-        std::mem::replace(&mut known.pulse_at, pulse.at) < pulse.at && pulse.changes == changes
+        let has_advanced = known.pulse_at < pulse.at;
+        known.pulse_at = pulse.at;
+        has_advanced && pulse.changes == changes
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn lock_state(&self) -> MutexGuard<'_, PingState> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -75,19 +77,20 @@ impl Pings {
 pub(super) struct PingSchedule {
     interval: Duration,
     round: Duration,
-    pace: Pace,
-    wrappers: Vec<(SubjectName, Arc<Pings>)>,
+    pace: PingPace,
+    wrappers: Vec<(SubjectName, Arc<WrapperPings>)>,
 }
 
 impl PingSchedule {
-    pub fn new(interval: Duration, round: Duration, pace: Pace) -> Self {
+    pub fn new(interval: Duration, round: Duration, pace: PingPace) -> Self {
         Self { interval, round: round.max(interval * MIN_ROUND_INTERVALS), pace, wrappers: Vec::new() }
     }
 
     /// Adds the wrapper that serves `socket`.
-    pub fn add(&mut self, subject: &SubjectName, socket: &Path) -> Arc<Pings> {
-        let known = Mutex::new(Known { answered: None, pulse: PulseReader::new(socket), pulse_at: Timestamp::ZERO });
-        let pings = Arc::new(Pings { due: Notify::new(), known });
+    pub fn add_wrapper(&mut self, subject: &SubjectName, socket: &Path) -> Arc<WrapperPings> {
+        let known =
+            Mutex::new(PingState { answered: None, pulse: PulseReader::new(socket), pulse_at: Timestamp::ZERO });
+        let pings = Arc::new(WrapperPings { due: Notify::new(), known });
         self.wrappers.push((subject.clone(), Arc::clone(&pings)));
         pings
     }
@@ -99,11 +102,12 @@ impl PingSchedule {
         loop {
             let intervals = if self.pace.is_slow() { SLOW_INTERVALS } else { 1 };
             alarm.until(clock::now().next_multiple_of(self.interval * intervals)).await;
+
             let now = clock::now();
             let may_skip = self.pace.is_idle() && !self.pace.is_slow() && now < round_ends;
             round_ends = now.next_multiple_of(self.round);
             for (subject, pings) in &self.wrappers {
-                let is_unchanged = pings.check_pulse() || self.pace.is_silent(subject);
+                let is_unchanged = pings.check_pulse() || self.pace.is_known_down(subject);
                 if !(may_skip && is_unchanged) {
                     pings.due.notify_one();
                 }

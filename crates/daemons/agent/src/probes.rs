@@ -13,16 +13,16 @@ mod streak;
 mod tests;
 pub(super) mod warnings;
 
-pub(super) use streak::Patience;
+pub(super) use streak::RestartTolerance;
 
 use super::first_success::FirstSuccess;
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use super::units::KnownUnits;
-use outcome::Outcome;
+use outcome::ProbeOutcome;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use streak::{Status, Streak};
+use streak::{FailureStreak, ProbeStatus};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{Service, Starvation};
@@ -47,14 +47,14 @@ const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
 const STALL: Duration = Duration::from_millis(500);
 
 /// How long a probe result stays valid. The limit is twice the longest normal gap between two results.
-pub(super) fn max_age(probe: &Probe) -> Duration {
+pub(super) fn max_result_age(probe: &Probe) -> Duration {
     (probe.interval + probe.timeout + STALL) * 2
 }
 
-async fn run_once(target: &Target, root_owned: bool, limit: Duration) -> Outcome {
+async fn run_once(target: &Target, root_owned: bool, limit: Duration) -> ProbeOutcome {
     match target {
-        Target::Http { address, host, path } => network::http(*address, host, path, limit).await,
-        Target::Tcp { address, send, expect } => network::tcp(*address, send, expect, limit).await,
+        Target::Http { address, host, path } => network::probe_http(*address, host, path, limit).await,
+        Target::Tcp { address, send, expect } => network::probe_tcp(*address, send, expect, limit).await,
         Target::Exec { argv } => exec::run(argv, root_owned, limit).await,
     }
 }
@@ -62,40 +62,41 @@ async fn run_once(target: &Target, root_owned: bool, limit: Duration) -> Outcome
 /// Runs a probe once, as an agent under systemd does. The error says why it did not pass.
 pub async fn try_probe(probe: &Probe) -> Result<(), String> {
     match run_once(&probe.target, true, probe.timeout).await {
-        Outcome::Passed => Ok(()),
-        Outcome::Failed(_, error) | Outcome::Unable(error) => Err(untrusted::line(&error)),
+        ProbeOutcome::Passed => Ok(()),
+        ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error) => Err(untrusted::line(&error)),
     }
 }
 
 /// When a subject was last probed, and the results as `zeta-bft explain` shows them.
-type Latest = (Timestamp, Observation);
+type TimedObservation = (Timestamp, Observation);
 
 /// The latest result of every probe and k3s sample, for `explain` and the runbook voter. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProbeResults {
-    latest: Arc<Mutex<BTreeMap<SubjectName, Latest>>>,
+    latest: Arc<Mutex<BTreeMap<SubjectName, TimedObservation>>>,
     diagnoses: Arc<Mutex<BTreeMap<SubjectName, Diagnosis>>>,
 }
 
 impl ProbeResults {
-    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Latest>> {
+    pub(super) fn lock_latest(&self) -> MutexGuard<'_, BTreeMap<SubjectName, TimedObservation>> {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn diagnoses(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Diagnosis>> {
+    pub(super) fn lock_diagnoses(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Diagnosis>> {
         self.diagnoses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn views(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
-        let Some((at, mut observation)) = self.lock().get(subject).cloned() else { return Vec::new() };
+    /// The latest result for `subject`, as `explain` shows it for the agent `me`. Empty if there is none.
+    pub(super) fn explain_views(&self, subject: &SubjectName, me: &PersonaId) -> Vec<LookView> {
+        let Some((at, mut observation)) = self.lock_latest().get(subject).cloned() else { return Vec::new() };
         observation.finding.persona = me.to_string();
         observation.finding.age_ms = u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
         observation.encode()
     }
 
     /// What has changed in each k3s subject since it was last stable.
-    pub(super) fn changes(&self) -> BTreeMap<String, Changes> {
-        self.lock()
+    pub(super) fn k3s_changes(&self) -> BTreeMap<String, Changes> {
+        self.lock_latest()
             .iter()
             .filter_map(|(subject, (_, seen))| Some((subject.to_string(), seen.changes.clone()?)))
             .collect()
@@ -112,23 +113,23 @@ pub(super) struct Prober {
     /// Whether to refuse an exec probe's program if a user other than root can modify it. False under `zeta-bft up`
     /// (`--dir`), which needs no root.
     pub(super) root_owned: bool,
-    pub(super) patience: Patience,
+    pub(super) patience: RestartTolerance,
     pub(super) results: ProbeResults,
     pub(super) first_pass: FirstSuccess,
 }
 
 /// A run of the unit that can be probed.
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct ProbedRun {
     id: Incarnation,
     active_since: Timestamp,
     /// Whether systemd is reloading the unit or is about to stop it.
     has_job: bool,
 }
 
-impl Run {
-    /// Failures count together only while this stays the same.
-    const fn key(self) -> (Incarnation, bool) {
+impl ProbedRun {
+    /// Identifies a streak: failures count together only while this key stays the same.
+    const fn streak_key(self) -> (Incarnation, bool) {
         (self.id, self.has_job)
     }
 }
@@ -137,35 +138,40 @@ impl Prober {
     /// Probes until the event loop exits. A challenge triggers an immediate probe if the service is already considered
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
-        let mut streak = Streak::new(self.first_pass.is_saved().await, self.patience);
+        let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.patience);
         let mut starvation = Starvation::default();
         let mut suspend = SuspendWatch::begin();
         let mut due = Timestamp::ZERO;
         let mut resumed_at = Timestamp::ZERO;
         let mut challenge = None;
         let mut last_failure = None;
-        let mut counted = None;
+        let mut counted_key = None;
 
         loop {
-            let run = self.run(&units);
+            let run = self.current_run(&units);
             // A unit's state is unknown during each `daemon-reload`, which changes nothing about its run.
             let is_known = units.state(&self.subject).is_some();
-            if is_known && std::mem::replace(&mut counted, run.map(Run::key)) != counted {
-                streak.interrupt();
-                self.results.lock().remove(&self.subject);
+            let key = run.map(ProbedRun::streak_key);
+            if is_known && key != counted_key {
+                counted_key = key;
+                streak.reset_failures();
+                self.results.lock_latest().remove(&self.subject);
                 due = Timestamp::ZERO;
             }
 
             let probing = async {
                 let Some(run) = run else { return std::future::pending().await };
                 tokio::time::sleep(due.saturating_since(clock::now())).await;
-                let limit =
-                    challenge.map_or(self.probe.timeout, |_| self.probe.timeout.min(self.timing.challenge * 2 / 3));
-                (run, clock::now(), self.check(limit).await)
+                let limit = if challenge.is_some() {
+                    self.probe.timeout.min(self.timing.challenge * 2 / 3)
+                } else {
+                    self.probe.timeout
+                };
+                (run, clock::now(), self.probe_once(limit).await)
             };
             let (run, began, outcome) = tokio::select! {
                 biased;
-                () = self.run_changed(&mut units, run) => {
+                () = self.wait_for_run_change(&mut units, run) => {
                     challenge = None;
                     continue;
                 }
@@ -183,72 +189,88 @@ impl Prober {
                 probed = probing => probed,
             };
 
-            let outcome = self.weigh(outcome, &units, &mut starvation).await;
+            let outcome = self.refine_failure(outcome, &units, &mut starvation).await;
             let now = clock::now();
             if suspend.resumed() {
                 resumed_at = now;
             }
             let start = run.active_since.max(resumed_at);
             let is_in_grace = began < start + self.probe.grace;
-            let excuse = is_in_grace.then_some(Status::Starting).or(run.has_job.then_some(Status::JobPending));
-            if outcome == Outcome::Passed && !streak.has_passed() {
+            let excuse = if is_in_grace {
+                Some(ProbeStatus::Starting)
+            } else if run.has_job {
+                Some(ProbeStatus::JobPending)
+            } else {
+                None
+            };
+
+            if outcome == ProbeOutcome::Passed && !streak.has_passed() {
                 self.first_pass.save();
             }
-            streak.runs_since(start);
+            streak.forget_silence_before(start);
             let status = streak.record(began, &outcome, excuse, &self.probe);
 
-            if let Outcome::Failed(_, error) = &outcome {
+            if let ProbeOutcome::Failed(_, error) = &outcome {
                 last_failure = Some((now, error.clone()));
             }
-            self.show(now, status, &outcome, last_failure.as_ref());
-            due = began + self.interval(status);
+            self.publish_result(now, status, &outcome, last_failure.as_ref());
+            due = began + self.interval_after(status);
 
             let (verdict, class, reason) = status.verdict();
             let digest = Digest::of(format!("{status:?} {outcome:?}").as_bytes());
             let reading = ServiceReading { run: run.id, verdict, class, reason, digest };
             let input = AgentInput::ServiceRead { subject: self.subject.clone(), reading, challenge: challenge.take() };
-            if sender.send(Message::Input(input)).await.is_err() {
+            if sender.send(LoopMessage::Input(input)).await.is_err() {
                 return;
             }
         }
     }
 
-    fn run(&self, units: &KnownUnits) -> Option<Run> {
+    /// The unit's present run. `None` unless the unit is running, and so can be probed.
+    fn current_run(&self, units: &KnownUnits) -> Option<ProbedRun> {
         let unit = units.state(&self.subject)?;
         // `ExitZero` only affects how an exit is classified. Any value will do, since this only asks whether the unit
         // is running.
-        let runs = classify_unit(&unit, ExitZero::Operator, clock::now()) == UnitReading::Running;
-        runs.then_some(Run { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
+        if classify_unit(&unit, ExitZero::Operator, clock::now()) != UnitReading::Running {
+            return None;
+        }
+        Some(ProbedRun { id: unit.incarnation, active_since: unit.active_since?, has_job: unit.job_pending })
     }
 
-    async fn run_changed(&self, units: &mut KnownUnits, from: Option<Run>) {
-        while self.run(units).map(Run::key) == from.map(Run::key) {
+    async fn wait_for_run_change(&self, units: &mut KnownUnits, from: Option<ProbedRun>) {
+        while self.current_run(units).map(ProbedRun::streak_key) == from.map(ProbedRun::streak_key) {
             units.changed().await;
         }
     }
 
-    fn interval(&self, status: Status) -> Duration {
+    fn interval_after(&self, status: ProbeStatus) -> Duration {
         self.probe.interval.min(match status {
-            Status::Starting => STARTUP_INTERVAL,
+            ProbeStatus::Starting => STARTUP_INTERVAL,
             // Probe a broken service more often, because this agent's vote expires unless a new result renews it.
-            Status::Broken | Status::Unavailable | Status::Unclear => self.timing.vote_ttl / 3,
+            ProbeStatus::Broken | ProbeStatus::Unavailable | ProbeStatus::Unclear => self.timing.vote_ttl / 3,
             _ => Duration::MAX,
         })
     }
 
-    async fn check(&self, limit: Duration) -> Outcome {
+    /// Runs the probe. A failure that comes long after `limit` is blamed on this agent, and not on the service.
+    async fn probe_once(&self, limit: Duration) -> ProbeOutcome {
         let began = clock::now();
         match run_once(&self.probe.target, self.root_owned, limit).await {
-            Outcome::Failed(..) if clock::now() > began + limit + STALL => {
-                Outcome::Unable("the agent was stalled during the probe".into())
+            ProbeOutcome::Failed(..) if clock::now() > began + limit + STALL => {
+                ProbeOutcome::Unable("the agent was stalled during the probe".into())
             }
             outcome => outcome,
         }
     }
 
     /// Checks a failure against the state of the service's processes. A service that passes costs no read of `/proc`.
-    async fn weigh(&self, outcome: Outcome, units: &KnownUnits, starvation: &mut Starvation) -> Outcome {
-        if !matches!(outcome, Outcome::Failed(..)) {
+    async fn refine_failure(
+        &self,
+        outcome: ProbeOutcome,
+        units: &KnownUnits,
+        starvation: &mut Starvation,
+    ) -> ProbeOutcome {
+        if !matches!(outcome, ProbeOutcome::Failed(..)) {
             *starvation = Starvation::default();
             return outcome;
         }
@@ -257,25 +279,31 @@ impl Prober {
             Some(pid) => Service::Main(pid),
             None => Service::Units([vec![self.unit.clone()], units.parts(&self.subject)].concat()),
         };
-        outcome.given(starvation.observe(service).await)
+        outcome.corrected_by(starvation.observe(service).await)
     }
 
     /// Publishes a result for `explain`, and logs a change of status.
-    fn show(&self, now: Timestamp, status: Status, outcome: &Outcome, last_failure: Option<&(Timestamp, String)>) {
+    fn publish_result(
+        &self,
+        now: Timestamp,
+        status: ProbeStatus,
+        outcome: &ProbeOutcome,
+        last_failure: Option<&(Timestamp, String)>,
+    ) {
         let subject = &self.subject;
         let target = &self.probe.target;
         let seen = match (outcome, last_failure) {
-            (Outcome::Passed, None) => target.to_string(),
-            (Outcome::Passed, Some((at, error))) => {
+            (ProbeOutcome::Passed, None) => target.to_string(),
+            (ProbeOutcome::Passed, Some((at, error))) => {
                 format!(
                     "{target} last failed {} ago: {error}",
                     zeta_bft_settings::duration::span(now.saturating_since(*at))
                 )
             }
-            (Outcome::Failed(_, error) | Outcome::Unable(error), _) => format!("{target}: {error}"),
+            (ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error), _) => format!("{target}: {error}"),
         };
         let view = LookView {
-            row: status.name().to_owned(),
+            row: status.rule_name().to_owned(),
             fault_class: status.verdict().1.map(Known),
             says: status.describe(&self.probe),
             seen: untrusted::line(&seen),
@@ -283,10 +311,11 @@ impl Prober {
         };
 
         let observation = Observation { finding: view.clone(), ..Observation::default() };
-        let before = self.results.lock().insert(subject.clone(), (now, observation));
-        if before.is_none_or(|(_, before)| before.finding.row != view.row) {
+        let before = self.results.lock_latest().insert(subject.clone(), (now, observation));
+        let has_status_changed = before.is_none_or(|(_, before)| before.finding.row != view.row);
+        if has_status_changed {
             match status {
-                Status::Passing | Status::Starting => info!(%subject, probe = view.seen, "{}", view.says),
+                ProbeStatus::Passing | ProbeStatus::Starting => info!(%subject, probe = view.seen, "{}", view.says),
                 _ => warn!(%subject, probe = view.seen, "{}", view.says),
             }
         }

@@ -1,6 +1,6 @@
 //! Writes this agent's pulse (a file that shows it is alive), and passes its peers' pulses to the protocol core.
 
-use super::peers::Gossip;
+use super::peers::AgentContext;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::agent::{Agent, AgentEffect, AgentInput};
 use zeta_bft_core::protocol::codec::StatementCodec;
@@ -17,32 +17,33 @@ struct PeerPulse {
     compared: Option<(u32, u64)>,
 }
 
-pub(super) struct Pulses {
+pub(super) struct PulseExchange {
     writer: PulseWriter,
     peers: BTreeMap<PersonaId, PeerPulse>,
     pid: u32,
     written_at: Timestamp,
     head_changes: u64,
+    /// The pids of the peers whose pulses were accepted in the last exchange.
     reads: Vec<u32>,
 }
 
-impl Pulses {
+impl PulseExchange {
     /// Creates this agent's pulse (its liveness file). Returns `None` if that fails or if agents use TCP. With TCP, a
     /// local file would make a peer look reachable during a network partition.
-    pub(super) fn create(gossip: &Gossip) -> Option<Self> {
-        if gossip.tcp.is_some() {
+    pub(super) fn create(context: &AgentContext) -> Option<Self> {
+        if context.tcp.is_some() {
             return None;
         }
         let peer = |peer: &PersonaId| PeerPulse {
             unit: SubjectName::agent(peer),
-            reader: PulseReader::new(&gossip.paths.agent_socket(peer)),
+            reader: PulseReader::new(&context.paths.agent_socket(peer)),
             compared: None,
         };
-        let writer = PulseWriter::create(&gossip.paths.agent_socket(&gossip.me))?;
+        let writer = PulseWriter::create(&context.paths.agent_socket(&context.me))?;
         writer.write_heads(&[]);
         Some(Self {
             writer,
-            peers: gossip.roster.members().map(|member| (member.persona.clone(), peer(&member.persona))).collect(),
+            peers: context.roster.members().map(|member| (member.persona.clone(), peer(&member.persona))).collect(),
             pid: std::process::id(),
             written_at: Timestamp::ZERO,
             head_changes: 0,
@@ -56,20 +57,21 @@ impl Pulses {
     pub(super) fn exchange<'a, C: StatementCodec>(
         &mut self,
         machine: &mut Agent<C>,
-        gossip: &Gossip,
+        context: &AgentContext,
         connected: impl Iterator<Item = &'a PersonaId>,
     ) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
-        let mut is_read = true;
+        let mut is_read_by_all = true;
         self.reads.clear();
 
         for name in connected {
             let read = self.peers.get_mut(name).and_then(|peer| {
-                let pid = gossip.units.main_pid(&peer.unit)?;
+                let pid = context.units.main_pid(&peer.unit)?;
                 Some((pid, peer.reader.read(pid)?, peer))
             });
-            is_read &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
+            is_read_by_all &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
             let Some((pid, pulse, peer)) = read else { continue };
+
             let now = clock::now();
             if !machine.accepts_pulse(now, name, pulse.at) {
                 continue;
@@ -87,7 +89,7 @@ impl Pulses {
         }
 
         self.written_at = clock::now();
-        machine.step(self.written_at, AgentInput::OwnPulseIsRead(is_read));
+        machine.step(self.written_at, AgentInput::OwnPulseIsRead(is_read_by_all));
         self.write();
         fetches
     }
@@ -100,7 +102,7 @@ impl Pulses {
         self.write();
     }
 
-    pub(super) fn disconnected(&mut self, peer: &PersonaId) {
+    pub(super) fn on_peer_disconnect(&mut self, peer: &PersonaId) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.reader.close();
         }

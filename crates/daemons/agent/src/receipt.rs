@@ -27,15 +27,15 @@ pub(super) fn load(path: &Path) -> Option<Envelope> {
 }
 
 /// Starts a task that saves the newest receipt sent to it, so that a slow disk never blocks the event loop.
-pub(super) fn keeper(path: PathBuf) -> watch::Sender<Option<Envelope>> {
+pub(super) fn spawn_saver(path: PathBuf) -> watch::Sender<Option<Envelope>> {
     let (sender, mut newest) = watch::channel(None::<Envelope>);
     tokio::spawn(async move {
         while newest.changed().await.is_ok() {
             tokio::time::sleep(SAVE_DELAY).await;
             let Some(receipt) = newest.borrow_and_update().clone() else { continue };
-            let place = path.clone();
-            let kept = tokio::task::spawn_blocking(move || keep(&place, &receipt)).await;
-            if let Ok(Err(error)) = kept {
+            let file = path.clone();
+            let saved = tokio::task::spawn_blocking(move || save(&file, &receipt)).await;
+            if let Ok(Err(error)) = saved {
                 tracing::warn!(path = %path.display(), %error, "cannot save the receipt");
             }
         }
@@ -44,7 +44,7 @@ pub(super) fn keeper(path: PathBuf) -> watch::Sender<Option<Envelope>> {
 }
 
 /// Replaces the file atomically and syncs it.
-fn keep(path: &Path, receipt: &Envelope) -> std::io::Result<()> {
+fn save(path: &Path, receipt: &Envelope) -> std::io::Result<()> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
@@ -68,8 +68,8 @@ mod tests {
             signature: [byte; 64],
             key: PublicKey([byte; 32]),
         };
-        keep(&path, &receipt(1)).unwrap();
-        keep(&path, &receipt(2)).unwrap();
+        save(&path, &receipt(1)).unwrap();
+        save(&path, &receipt(2)).unwrap();
         assert_eq!(load(&path), Some(receipt(2)));
         assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 1, "no half file is left");
         std::fs::write(&path, [0xff; 20]).unwrap();

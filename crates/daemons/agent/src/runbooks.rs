@@ -1,6 +1,6 @@
 //! Gives the runbook voter the agent's verdicts and probe results.
 
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use super::probes::ProbeResults;
 use super::status_page::TickLog;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_runbooks::diagnosis::Diagnosis;
 use zeta_bft_runbooks::voter::Observer;
 
-pub(super) struct Observations {
+pub(super) struct AgentObservations {
     pub(super) sender: EventSender,
     pub(super) results: ProbeResults,
     pub(super) ticks: TickLog,
@@ -21,14 +21,17 @@ pub(super) struct Observations {
     pub(super) evidence_settings: Option<Arc<Settings>>,
 }
 
-impl Observer for Observations {
+impl Observer for AgentObservations {
     async fn verdict(&self, subject: &SubjectName) -> Option<Attestation> {
-        let view = self.sender.ask(Message::View).await.ok().filter(|view| view.abstains.is_none())?;
+        let view = self.sender.ask(LoopMessage::View).await.ok()?;
+        if view.abstains.is_some() {
+            return None;
+        }
         view.attestations.into_iter().find(|verdict| verdict.subject == *subject)
     }
 
     fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis> {
-        self.results.diagnoses().get(subject).cloned()
+        self.results.lock_diagnoses().get(subject).cloned()
     }
 
     fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static {
@@ -47,7 +50,7 @@ impl Observer for Observations {
 
     fn notes(&self, subject: &SubjectName) -> Vec<Note> {
         let mut notes = Vec::new();
-        if let Some((_, Observation { finding, changes, facts })) = self.results.lock().get(subject).cloned() {
+        if let Some((_, Observation { finding, changes, facts })) = self.results.lock_latest().get(subject).cloned() {
             notes.extend(changes.map(|changes| Note { kind: NoteKind::Change, text: changes.what }));
             let probed = facts.into_iter().chain([finding.says, finding.seen]);
             notes.extend(probed.map(|text| Note { kind: NoteKind::Probe, text }));

@@ -1,8 +1,8 @@
 //! The agent's listeners: its Unix socket, its optional TCP port, and the HTTP port for metrics and the status page.
 
-use crate::inspect::{self, Inspector};
+use crate::inspect::{self, AgentInspector};
 use crate::observers::Observers;
-use crate::peers::{self, Gossip};
+use crate::peers::{self, AgentContext};
 use crate::{AgentError, status_page};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
 /// statements by their signatures.
 const SOCKET_MODE: u32 = 0o666;
 
-pub(super) struct Servers {
+pub(super) struct AgentServers {
     socket: Server,
     tcp: Option<TcpServer>,
     web: http::Bound,
@@ -30,17 +30,17 @@ pub(super) struct Servers {
     drain: oneshot::Sender<()>,
 }
 
-impl Servers {
+impl AgentServers {
     pub async fn start(
         settings: &Settings,
         web_address: SocketAddr,
-        agent: &Arc<Gossip>,
+        agent: &Arc<AgentContext>,
         observers: &Observers,
         health: &http::Health,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, AgentError> {
         let paths = &settings.paths;
-        let inspector = Inspector {
+        let inspector = AgentInspector {
             me: agent.me.clone(),
             roster: Arc::clone(&agent.roster),
             policy: Arc::clone(&agent.policy),
@@ -57,7 +57,7 @@ impl Servers {
         let mut tcp = None;
         if let Some(configured) = agent.tcp.clone() {
             tcp = configured.serve(routes(), agent.metrics.clone())?;
-            tasks.spawn(configured.follow(agent.metrics.clone()));
+            tasks.spawn(configured.watch_certificates(agent.metrics.clone()));
         }
 
         let (drain, draining) = oneshot::channel();

@@ -13,7 +13,7 @@ mod uptime;
 
 pub(super) use tick_log::TickLog;
 
-use super::inspect::Inspector;
+use super::inspect::AgentInspector;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -21,7 +21,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use sources::Sources;
+use sources::StatusSources;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -44,22 +44,24 @@ const ASSETS: [(&str, &str, &str); 7] = [
     ("/icon.svg", "image/svg+xml", include_str!("status_page/assets/icon.svg")),
 ];
 
-struct Cache {
-    sources: Sources,
+struct DocumentCache {
+    sources: StatusSources,
     expires: Timestamp,
     /// The JSON document, or the error from building it.
     document: Result<Bytes, String>,
 }
 
 /// The status page's HTTP routes; empty if the status page is disabled.
-pub(super) fn routes(settings: &Settings, inspector: Inspector, ticks: TickLog) -> Router {
+pub(super) fn routes(settings: &Settings, inspector: AgentInspector, ticks: TickLog) -> Router {
     if !settings.status_page.enabled {
         return Router::new();
     }
-    let gate = Arc::new(access::Gate::new(settings.status_page.hosts.clone()));
-    let sources = Sources::new(settings, inspector, ticks);
-    let cache = Cache { sources, expires: Timestamp::ZERO, document: Err(String::new()) };
-    let mut router = Router::new().route("/status.json", get(status));
+
+    let gate = Arc::new(access::AccessGate::new(settings.status_page.hosts.clone()));
+    let sources = StatusSources::new(settings, inspector, ticks);
+    let cache = DocumentCache { sources, expires: Timestamp::ZERO, document: Err(String::new()) };
+
+    let mut router = Router::new().route("/status.json", get(serve_status_json));
     for (path, media_type, content) in ASSETS {
         router = router.route(path, get(move || async move { ([(CONTENT_TYPE, media_type)], content) }));
     }
@@ -68,13 +70,13 @@ pub(super) fn routes(settings: &Settings, inspector: Inspector, ticks: TickLog) 
         .with_state(Arc::new(Mutex::new(cache)))
 }
 
-async fn status(State(cache): State<Arc<Mutex<Cache>>>) -> Response {
+async fn serve_status_json(State(cache): State<Arc<Mutex<DocumentCache>>>) -> Response {
     let mut cache = cache.lock_owned().await;
     // Rebuild in a separate task. Otherwise a client could cancel the rebuild by disconnecting, and the next client
     // would start another.
     let document = tokio::spawn(async move {
         if clock::now() >= cache.expires {
-            cache.document = rebuild(&mut cache.sources).await;
+            cache.document = build_document(&mut cache.sources).await;
             cache.expires = clock::now() + CACHE_LIFE;
         }
         cache.document.clone()
@@ -85,7 +87,7 @@ async fn status(State(cache): State<Arc<Mutex<Cache>>>) -> Response {
     }
 }
 
-async fn rebuild(sources: &mut Sources) -> Result<Bytes, String> {
+async fn build_document(sources: &mut StatusSources) -> Result<Bytes, String> {
     let facts = sources.collect().await?;
     // Read files and mask secrets on another thread, so that voting is not blocked.
     let json = tokio::task::spawn_blocking(move || document::build(facts).to_string()).await;

@@ -22,19 +22,19 @@ use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
 use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
 
 /// Time between warnings about an expiring certificate.
-const REMIND: Duration = Duration::from_secs(24 * 3600);
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// This agent's TCP settings.
 #[derive(Clone, Debug)]
-pub(super) struct Tcp {
+pub(super) struct TcpTransport {
     pub(super) identity: Identity,
     listen: Option<SocketAddr>,
     addresses: BTreeMap<PersonaId, SocketAddr>,
 }
 
-impl Tcp {
+impl TcpTransport {
     /// Loads this agent's TCP settings. Returns `None` if no agent is configured for TCP.
-    pub(super) fn of(settings: &Settings, me: &PersonaId, key: &SigningKey) -> Result<Option<Self>, AgentError> {
+    pub(super) fn load(settings: &Settings, me: &PersonaId, key: &SigningKey) -> Result<Option<Self>, AgentError> {
         if settings.tcp.is_empty() {
             return Ok(None);
         }
@@ -52,24 +52,25 @@ impl Tcp {
     /// Starts the TCP server, if this agent has a listen address.
     pub(super) fn serve(&self, routes: Routes, metrics: AgentMetrics) -> Result<Option<TcpServer>, AgentError> {
         let Some(listen) = self.listen else { return Ok(None) };
-        let seen = move |outcome| metrics.tls_handshake(outcome);
-        Ok(Some(serve(listen, &[PEER, INSPECT], routes, self.identity.clone(), seen)?))
+        let on_handshake = move |outcome| metrics.count_tls_handshake(outcome);
+        Ok(Some(serve(listen, &[PEER, INSPECT], routes, self.identity.clone(), on_handshake)?))
     }
 
     /// Reloads the certificates when they change, and warns before one expires. Never returns.
-    pub(super) async fn follow(self, metrics: AgentMetrics) {
-        let mut said: Option<Timestamp> = None;
-        let seen = move |material: Option<&Material>| {
-            metrics.tls_material(material);
+    pub(super) async fn watch_certificates(self, metrics: AgentMetrics) {
+        let mut warned_at: Option<Timestamp> = None;
+        let on_material = move |material: Option<&Material>| {
+            metrics.record_certificate_expiry(material);
             let Some(material) = material else { return };
+
             let now = clock::now();
             let first = material.own_end().min(material.ca_end());
-            let near = first < (clock::unix() + RENEW_BEFORE).as_secs();
-            if near && said.is_none_or(|at| now.saturating_since(at) >= REMIND) {
-                said = Some(now);
+            let expires_soon = first < (clock::unix() + RENEW_BEFORE).as_secs();
+            if expires_soon && warned_at.is_none_or(|at| now.saturating_since(at) >= EXPIRY_WARNING_INTERVAL) {
+                warned_at = Some(now);
                 warn!(ends = first, "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`");
             }
         };
-        self.identity.follow(seen).await;
+        self.identity.follow(on_material).await;
     }
 }

@@ -5,7 +5,7 @@ mod flood;
 mod inspect;
 mod tcp;
 
-use super::{AgentError, Exit, Startup, run};
+use super::{AgentError, AgentExit, AgentStartup, run};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -83,7 +83,7 @@ impl Node {
     }
 
     fn start(&self, name: &str) -> Running {
-        let agent = Startup {
+        let agent = AgentStartup {
             persona: persona(name),
             key: key(name),
             settings: self.settings.clone(),
@@ -127,7 +127,7 @@ impl Node {
 
 struct Running {
     stop: oneshot::Sender<()>,
-    task: tokio::task::JoinHandle<Result<Exit, AgentError>>,
+    task: tokio::task::JoinHandle<Result<AgentExit, AgentError>>,
 }
 
 impl Running {
@@ -432,7 +432,7 @@ async fn a_refused_agent_exits_if_a_newer_roster_was_signed() {
     std::fs::create_dir_all(signed.parent().unwrap()).unwrap();
     config::roster::write(&signed, &Envelope::seal(&next, &key("operator"), &Proto)).unwrap();
     let ended = node.start("otto").task.await.unwrap();
-    assert!(matches!(ended, Ok(Exit::Outdated)), "{ended:?}");
+    assert!(matches!(ended, Ok(AgentExit::Outdated)), "{ended:?}");
     warden.stop().await;
 }
 
@@ -557,7 +557,7 @@ async fn an_agents_own_view_is_marked_unverified() {
 #[tokio::test]
 async fn an_agent_does_not_start_if_its_key_differs_from_the_roster() {
     let node = Node::new();
-    let agent = Startup {
+    let agent = AgentStartup {
         persona: persona("otto"),
         key: key("somebody"),
         settings: node.settings.clone(),

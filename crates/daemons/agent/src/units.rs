@@ -1,7 +1,7 @@
 //! Forwards each unit state change from the service manager to the event loop. Unlike probe results, these changes are
 //! direct evidence of a crash or a stop.
 
-use super::mailbox::{EventSender, Message};
+use super::mailbox::{EventSender, LoopMessage};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -10,23 +10,23 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{Part, UnitState};
 use zeta_bft_core::protocol::types::SubjectName;
 
-type States = BTreeMap<SubjectName, Unit>;
+type UnitsBySubject = BTreeMap<SubjectName, KnownUnit>;
 
 #[derive(Debug)]
-struct Unit {
+struct KnownUnit {
     state: Option<UnitState>,
     parts: Vec<Part>,
 }
 
 /// The writing end of [`KnownUnits`].
 #[derive(Debug)]
-pub(super) struct Units(watch::Sender<States>);
+pub(super) struct KnownUnitsWriter(watch::Sender<UnitsBySubject>);
 
 /// The latest state of every unit, from the service manager. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct KnownUnits(watch::Receiver<States>);
+pub(super) struct KnownUnits(watch::Receiver<UnitsBySubject>);
 
-impl Units {
+impl KnownUnitsWriter {
     pub(super) fn new() -> (Self, KnownUnits) {
         let (sender, receiver) = watch::channel(BTreeMap::new());
         (Self(sender), KnownUnits(receiver))
@@ -34,7 +34,7 @@ impl Units {
 
     pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, parts: Vec<Part>) {
         self.0.send_modify(|states| {
-            states.insert(subject, Unit { state, parts });
+            states.insert(subject, KnownUnit { state, parts });
         });
     }
 }
@@ -62,7 +62,7 @@ impl KnownUnits {
 }
 
 /// Forwards unit states until the backend or the event loop exits.
-pub(super) async fn watch<B: Backend>(backend: B, units: Units, sender: EventSender) {
+pub(super) async fn forward_unit_states<B: Backend>(backend: B, units: KnownUnitsWriter, sender: EventSender) {
     let mut events = backend.watch();
     while let Some(event) = events.recv().await {
         match event {
@@ -71,7 +71,7 @@ pub(super) async fn watch<B: Backend>(backend: B, units: Units, sender: EventSen
                     warn!(%subject, "cannot get the unit's state from the service manager");
                 }
                 units.set(subject.clone(), state, backend.context(&subject).parts);
-                if sender.send(Message::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
+                if sender.send(LoopMessage::Input(AgentInput::UnitChanged { subject, state })).await.is_err() {
                     return;
                 }
             }

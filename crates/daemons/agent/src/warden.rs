@@ -1,7 +1,7 @@
 //! The agent's connection to the warden: session, episode updates, submitted statements and challenges.
 
-use super::connections::Gone;
-use super::mailbox::{EventSender, Message};
+use super::connections::EventLoopGone;
+use super::mailbox::{EventSender, LoopMessage};
 use super::outbox::WardenConnection;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,13 +23,13 @@ use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 const ANSWER_LIMIT: Duration = Duration::from_secs(12);
 /// The capacity of the queue of statements for the warden. Dropping the excess is safe, because the next heartbeat
 /// repeats the verdicts.
-const SUBMISSIONS: usize = 256;
+const SUBMISSION_CAPACITY: usize = 256;
 /// A connection that lasted this long resets the reconnect backoff.
 const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 
 /// Why the connection to the warden ended.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum WardenConnectionError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error("{what}: {}", status.message())]
@@ -43,7 +43,7 @@ enum Broken {
     #[error("the roster changed since this agent started; exiting so that it restarts with the new one")]
     Outdated,
     #[error(transparent)]
-    Gone(#[from] Gone),
+    Gone(#[from] EventLoopGone),
 }
 
 /// Connects to the warden and reconnects with backoff. Gives up if the warden refuses the session and `is_outdated`
@@ -55,15 +55,18 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
         let began = clock::now();
         let mut was_connected = false;
         let Err(broken) = run_connection(&socket, &sender, &mut was_connected, &is_outdated).await;
-        if matches!(broken, Broken::Outdated) {
-            return warn!("{broken}");
-        }
-        if matches!(broken, Broken::Gone(_)) || sender.send(Message::WardenDown).await.is_err() {
+        if matches!(broken, WardenConnectionError::Outdated) {
+            warn!("{broken}");
             return;
         }
+        if matches!(broken, WardenConnectionError::Gone(_)) || sender.send(LoopMessage::WardenDown).await.is_err() {
+            return;
+        }
+
         if clock::now().saturating_since(began) >= STABLE_CONNECTION {
             backoff.reset();
         }
+
         // Do not log the same cause again on every failed retry.
         let cause = broken.to_string();
         if was_connected || logged.as_ref() != Some(&cause) {
@@ -74,33 +77,36 @@ pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outd
     }
 }
 
+/// Connects to the warden, and relays its challenges, episodes and sessions until the connection fails. Sets
+/// `was_connected` once the event loop has been told of the connection.
 async fn run_connection(
     socket: &Path,
     sender: &EventSender,
     was_connected: &mut bool,
     is_outdated: &impl Fn() -> bool,
-) -> Result<std::convert::Infallible, Broken> {
+) -> Result<std::convert::Infallible, WardenConnectionError> {
     let connection = connect_with(socket, ANSWER_LIMIT).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
 
     let (replies, outgoing) = mpsc::channel(16);
     // Send an empty reply first. It answers no challenge and only opens the stream.
     let _ = replies.try_send(v1::ChallengeReply { nonce: Vec::new() });
-    let mut challenges = answered("challenge", client.challenge(ReceiverStream::new(outgoing))).await?;
-    let mut episodes = answered("watch", client.watch_episodes(v1::WatchEpisodesRequest {})).await?;
-    let answer = answered("nonce", client.nonce(v1::NonceRequest {})).await?;
-    let nonce = challenge_nonce("nonce", &answer.nonce)?;
+    let mut challenges = await_response("challenge", client.challenge(ReceiverStream::new(outgoing))).await?;
+    let mut episodes = await_response("watch", client.watch_episodes(v1::WatchEpisodesRequest {})).await?;
+    let answer = await_response("nonce", client.nonce(v1::NonceRequest {})).await?;
+    let nonce = parse_nonce("nonce", &answer.nonce)?;
 
     let (requests, mut session_requests) = mpsc::channel(2);
-    let (submissions, outgoing) = mpsc::channel(SUBMISSIONS);
+    let (submissions, outgoing) = mpsc::channel(SUBMISSION_CAPACITY);
     let mut submitting = {
         let mut client = client.clone();
         Box::pin(async move { client.submit(ReceiverStream::new(outgoing)).await })
     };
     let link = WardenConnection { requests, submissions };
-    sender.send(Message::WardenUp { nonce, connection: link.clone() }).await?;
+    sender.send(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
     *was_connected = true;
     info!(pid = connection.peer.pid, "connected to the warden");
+
     let mut backoff = Backoff::new();
     let mut logged = None;
     let mut opening = Box::pin(open_session(client.clone(), None));
@@ -108,40 +114,40 @@ async fn run_connection(
         tokio::select! {
             biased;
             challenge = challenges.message() => {
-                let challenge = streamed("challenge", challenge)?;
-                let nonce = challenge_nonce("challenge", &challenge.nonce)?;
-                sender.challenge(nonce, replies.clone()).await?;
+                let challenge = require_stream_message("challenge", challenge)?;
+                let nonce = parse_nonce("challenge", &challenge.nonce)?;
+                sender.send_challenge(nonce, replies.clone()).await?;
             }
             Some(request) = session_requests.recv() => {
                 opening = Box::pin(open_session(client.clone(), Some((request, backoff.next_delay()))));
             }
             answer = &mut opening => {
                 match answer? {
-                    Answer::Session(session) => {
+                    SessionResponse::Session(session) => {
                         backoff.reset();
                         logged = None;
-                        sender.send(Message::Input(AgentInput::SessionOpened(session))).await?;
+                        sender.send(LoopMessage::Input(AgentInput::SessionOpened(session))).await?;
                     }
-                    Answer::Refused { .. } if is_outdated() => return Err(Broken::Outdated),
-                    Answer::Refused { why, nonce } => {
+                    SessionResponse::Refused { .. } if is_outdated() => return Err(WardenConnectionError::Outdated),
+                    SessionResponse::Refused { why, nonce } => {
                         if logged.as_ref() != Some(&why) {
                             warn!(cause = why, "no session with the warden; this agent cannot vote");
                             logged = Some(why);
                         }
-                        sender.send(Message::WardenUp { nonce, connection: link.clone() }).await?;
+                        sender.send(LoopMessage::WardenUp { nonce, connection: link.clone() }).await?;
                     }
                 }
                 opening = Box::pin(open_session(client.clone(), None));
             }
             episode = episodes.message() => {
-                let statement = streamed("watch", episode)?.statement;
-                let envelope = envelope("watch", statement)?;
-                sender.send(Message::Input(AgentInput::FromWarden(envelope))).await?;
+                let statement = require_stream_message("watch", episode)?.statement;
+                let envelope = parse_envelope("watch", statement)?;
+                sender.send(LoopMessage::Input(AgentInput::FromWarden(envelope))).await?;
             }
             ended = &mut submitting => {
                 return Err(match ended {
-                    Ok(_) => Broken::Ended { what: "submit" },
-                    Err(status) => Broken::Refused { what: "submit", status: Box::new(status) },
+                    Ok(_) => WardenConnectionError::Ended { what: "submit" },
+                    Err(status) => WardenConnectionError::Refused { what: "submit", status: Box::new(status) },
                 });
             }
         }
@@ -149,7 +155,7 @@ async fn run_connection(
 }
 
 /// The warden's response to a session request.
-enum Answer {
+enum SessionResponse {
     Session(Envelope),
     /// The request was refused. Use `nonce` for the next one.
     Refused {
@@ -164,45 +170,48 @@ enum Answer {
 async fn open_session(
     mut client: WardenServiceClient<tonic::transport::Channel>,
     request: Option<(Envelope, Duration)>,
-) -> Result<Answer, Broken> {
+) -> Result<SessionResponse, WardenConnectionError> {
     let Some((request, wait)) = request else { return std::future::pending().await };
     let request = v1::OpenSessionRequest { request: Some((&request).into()) };
-    match answered("session", client.open_session(request)).await {
-        Ok(answer) => Ok(Answer::Session(envelope("session", answer.session)?)),
-        Err(Broken::Refused { status, .. }) => {
+    match await_response("session", client.open_session(request)).await {
+        Ok(answer) => Ok(SessionResponse::Session(parse_envelope("session", answer.session)?)),
+        Err(WardenConnectionError::Refused { status, .. }) => {
             tokio::time::sleep(wait).await;
-            let answer = answered("nonce", client.nonce(v1::NonceRequest {})).await?;
-            let nonce = challenge_nonce("nonce", &answer.nonce)?;
-            Ok(Answer::Refused { why: status.message().to_owned(), nonce })
+            let answer = await_response("nonce", client.nonce(v1::NonceRequest {})).await?;
+            let nonce = parse_nonce("nonce", &answer.nonce)?;
+            Ok(SessionResponse::Refused { why: status.message().to_owned(), nonce })
         }
         Err(broken) => Err(broken),
     }
 }
 
-async fn answered<T>(
+async fn await_response<T>(
     what: &'static str,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-) -> Result<T, Broken> {
+) -> Result<T, WardenConnectionError> {
     match tokio::time::timeout(ANSWER_LIMIT, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(Broken::Refused { what, status: Box::new(status) }),
-        Err(_) => Err(Broken::TimedOut { what }),
+        Ok(Err(status)) => Err(WardenConnectionError::Refused { what, status: Box::new(status) }),
+        Err(_) => Err(WardenConnectionError::TimedOut { what }),
     }
 }
 
-fn streamed<T>(what: &'static str, message: Result<Option<T>, Status>) -> Result<T, Broken> {
+fn require_stream_message<T>(
+    what: &'static str,
+    message: Result<Option<T>, Status>,
+) -> Result<T, WardenConnectionError> {
     match message {
         Ok(Some(message)) => Ok(message),
-        Ok(None) => Err(Broken::Ended { what }),
-        Err(status) => Err(Broken::Refused { what, status: Box::new(status) }),
+        Ok(None) => Err(WardenConnectionError::Ended { what }),
+        Err(status) => Err(WardenConnectionError::Refused { what, status: Box::new(status) }),
     }
 }
 
-fn envelope(what: &'static str, message: Option<v1::Envelope>) -> Result<Envelope, Broken> {
-    let message = message.ok_or(Broken::Invalid { what, source: DecodeError::Missing("statement") })?;
-    Envelope::try_from(message).map_err(|source| Broken::Invalid { what, source })
+fn parse_envelope(what: &'static str, message: Option<v1::Envelope>) -> Result<Envelope, WardenConnectionError> {
+    let message = message.ok_or(WardenConnectionError::Invalid { what, source: DecodeError::Missing("statement") })?;
+    Envelope::try_from(message).map_err(|source| WardenConnectionError::Invalid { what, source })
 }
 
-fn challenge_nonce(what: &'static str, bytes: &[u8]) -> Result<Nonce, Broken> {
-    Nonce::from_slice(bytes).ok_or(Broken::Invalid { what, source: DecodeError::OutOfRange("nonce") })
+fn parse_nonce(what: &'static str, bytes: &[u8]) -> Result<Nonce, WardenConnectionError> {
+    Nonce::from_slice(bytes).ok_or(WardenConnectionError::Invalid { what, source: DecodeError::OutOfRange("nonce") })
 }

@@ -9,12 +9,12 @@
 //!   on a recent reading.
 //! * The connection is closed after an unsolicited response, or if no response arrives within [`ANSWER_LIMIT`].
 
-use super::connections::Gone;
+use super::connections::EventLoopGone;
 use super::first_success::FirstSuccess;
-use super::mailbox::Message;
-use super::pace::Pace;
-use super::peers::Gossip;
-use super::ping_schedule::{Answered, Pings};
+use super::mailbox::LoopMessage;
+use super::pace::PingPace;
+use super::peers::AgentContext;
+use super::ping_schedule::{LastPingResponse, WrapperPings};
 use super::status_page::TickLog;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -40,29 +40,29 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// causes a reconnect, which adds to the load.
 const SLOW_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// While a wrapper reports a fault, the agent rereads its tick state this often, to renew its vote.
-const READ_AGAIN: Duration = Duration::from_millis(500);
+const REREAD_INTERVAL: Duration = Duration::from_millis(500);
 /// Capacity of the ping queue. Further pings are dropped, but still count as unanswered.
-const UNREAD: usize = 16;
+const QUEUE_CAPACITY: usize = 16;
 
 #[derive(Clone)]
-pub(super) struct Wrapper {
+pub(super) struct WrapperObserver {
     pub(super) subject: SubjectName,
     pub(super) persona: PersonaId,
     pub(super) socket: PathBuf,
     pub(super) tick_log: TickLog,
     /// Set if the persona had never worked when this agent started.
     pub(super) first_tick: Option<FirstSuccess>,
-    pub(super) pings: Arc<Pings>,
-    pub(super) pace: Pace,
-    pub(super) agent: Arc<Gossip>,
+    pub(super) pings: Arc<WrapperPings>,
+    pub(super) pace: PingPace,
+    pub(super) agent: Arc<AgentContext>,
 }
 
 struct WrapperConnection {
     connection: Connection,
     /// This connection's event queue. Each connection has its own, so a late event from an older connection cannot
     /// close this one.
-    events: mpsc::Sender<Event>,
-    received: mpsc::Receiver<Event>,
+    events: mpsc::Sender<ConnectionEvent>,
+    received: mpsc::Receiver<ConnectionEvent>,
     pings: mpsc::Sender<v1::PingRequest>,
     /// Pings without an answer, oldest first.
     open: VecDeque<(u64, Timestamp)>,
@@ -74,7 +74,7 @@ struct WrapperConnection {
     _task: JoinSet<()>,
 }
 
-enum Event {
+enum ConnectionEvent {
     Answer { at: Timestamp, answer: v1::PingResponse },
     Read { fault: bool },
     Broken,
@@ -83,56 +83,60 @@ enum Event {
 impl WrapperConnection {
     /// Returns the round-trip time of ping `number`, and stops waiting for all older pings. `None` if no such ping is
     /// outstanding.
-    fn round_trip(&mut self, number: u64, at: Timestamp) -> Option<Duration> {
+    fn complete_ping(&mut self, number: u64, at: Timestamp) -> Option<Duration> {
         let place = self.open.iter().position(|(open, _)| *open == number)?;
         let (_, sent) = self.open.drain(..=place).next_back()?;
         Some(at.saturating_since(sent))
     }
 
-    fn answered(&self) -> Option<Answered> {
-        Some(Answered { pid: self.connection.peer.pid, changes: self.changes.filter(|_| self.open.is_empty())? })
+    /// The data from the last ping response. `None` before the first, and while a ping is unanswered.
+    fn last_response(&self) -> Option<LastPingResponse> {
+        if !self.open.is_empty() {
+            return None;
+        }
+        Some(LastPingResponse { pid: self.connection.peer.pid, changes: self.changes? })
     }
 
-    fn is_late(&self, now: Timestamp, limit: Duration) -> bool {
+    fn has_overdue_ping(&self, now: Timestamp, limit: Duration) -> bool {
         self.open.front().is_some_and(|(_, sent)| now.saturating_since(*sent) >= limit)
     }
 }
 
-impl Wrapper {
+impl WrapperObserver {
     /// Pings the wrapper and reads its tick results until the event loop exits. A challenge from the warden triggers an
     /// immediate read.
     pub(super) async fn watch(self, mut challenges: mpsc::Receiver<Nonce>) {
         let vote_ttl = self.agent.policy.timing.broken.vote_ttl;
         let mut units = self.agent.units.clone();
-        let mut readings = in_step(READ_AGAIN);
+        let mut readings = aligned_interval(REREAD_INTERVAL);
         let mut link = None::<WrapperConnection>;
         let mut number = 0;
         let mut run = None;
         let mut has_skipped = false;
 
         let never_worked = AgentInput::NeverWorked { subject: self.subject.clone() };
-        if self.first_tick.is_some() && self.agent.sender.send(Message::Input(never_worked)).await.is_err() {
+        if self.first_tick.is_some() && self.agent.sender.send(LoopMessage::Input(never_worked)).await.is_err() {
             return;
         }
 
         loop {
             match &link {
-                Some(link) => self.pings.set_answered(link.answered()),
-                None => self.pings.disconnected(),
+                Some(link) => self.pings.set_last_response(link.last_response()),
+                None => self.pings.on_disconnect(),
             }
 
             tokio::select! {
                 biased;
                 () = units.changed() => {
-                    let now = units.state(&self.subject).map(|unit| (unit.incarnation, unit.main_pid));
-                    if now != run {
-                        run = now;
+                    let current_run = units.state(&self.subject).map(|unit| (unit.incarnation, unit.main_pid));
+                    if current_run != run {
+                        run = current_run;
                         link = None;
                         self.pings.due.notify_one();
                     }
                 }
                 Some(event) = async { link.as_mut()?.received.recv().await } => {
-                    if self.handle(&mut link, event).await.is_err() {
+                    if self.handle_event(&mut link, event).await.is_err() {
                         return;
                     }
                 }
@@ -143,11 +147,11 @@ impl Wrapper {
                 }
                 () = self.pings.due.notified() => {
                     let sent = AgentInput::PingSent { subject: self.subject.clone() };
-                    if self.agent.sender.send(Message::Input(sent)).await.is_err() {
+                    if self.agent.sender.send(LoopMessage::Input(sent)).await.is_err() {
                         return;
                     }
                     let now = clock::now();
-                    link = link.filter(|link| !link.is_late(now, self.answer_limit()));
+                    link = link.filter(|link| !link.has_overdue_ping(now, self.answer_limit()));
                     self.ensure_connected(&mut link).await;
                     if let Some(link) = &mut link {
                         number += 1;
@@ -160,7 +164,7 @@ impl Wrapper {
                     // While a wrapper reports a fault, the agent rereads its tick state to renew the vote. When idle
                     // (see `is_idle`), skip every second reading, provided that two readings still fit into the vote's
                     // lifetime, `vote_ttl`.
-                    has_skipped = !has_skipped && self.pace.is_idle() && vote_ttl >= READ_AGAIN * 4;
+                    has_skipped = !has_skipped && self.pace.is_idle() && vote_ttl >= REREAD_INTERVAL * 4;
                     if !has_skipped {
                         self.read_ticks(link.as_ref(), None);
                     }
@@ -175,24 +179,31 @@ impl Wrapper {
 
     /// Handles one event from the current connection. Closes the connection if it is broken or a response is
     /// unexpected.
-    async fn handle(&self, current: &mut Option<WrapperConnection>, event: Event) -> Result<(), Gone> {
+    async fn handle_event(
+        &self,
+        current: &mut Option<WrapperConnection>,
+        event: ConnectionEvent,
+    ) -> Result<(), EventLoopGone> {
         let Some(link) = current else { return Ok(()) };
         match event {
-            Event::Answer { at, answer } => {
-                let Some(round_trip) = link.round_trip(answer.number, at) else {
+            ConnectionEvent::Answer { at, answer } => {
+                let Some(round_trip) = link.complete_ping(answer.number, at) else {
                     debug!(subject = %self.subject, "ignoring an unexpected ping response");
                     *current = None;
                     return Ok(());
                 };
                 let subject = self.subject.clone();
                 let pid = link.connection.peer.pid;
-                self.agent.sender.send(Message::Input(AgentInput::PingAnswered { subject, pid, round_trip })).await?;
+                self.agent
+                    .sender
+                    .send(LoopMessage::Input(AgentInput::PingAnswered { subject, pid, round_trip }))
+                    .await?;
                 if link.changes.replace(answer.changes) != Some(answer.changes) {
                     self.read_ticks(Some(link), None);
                 }
             }
-            Event::Read { fault } => link.fault = fault,
-            Event::Broken => *current = None,
+            ConnectionEvent::Read { fault } => link.fault = fault,
+            ConnectionEvent::Broken => *current = None,
         }
         Ok(())
     }
@@ -204,19 +215,25 @@ impl Wrapper {
         }
         let connection = match connect_quietly(&self.socket).await {
             Ok(connection) => connection,
-            Err(error) => return debug!(subject = %self.subject, %error, "cannot reach the wrapper"),
+            Err(error) => {
+                debug!(subject = %self.subject, %error, "cannot reach the wrapper");
+                return;
+            }
         };
-        let (pings, sent) = mpsc::channel(UNREAD);
-        let (events, received) = mpsc::channel(UNREAD);
-        let _task = JoinSet::from_iter([forward_responses(client(&connection), sent, events.clone())]);
+
+        let (pings, sent) = mpsc::channel(QUEUE_CAPACITY);
+        let (events, received) = mpsc::channel(QUEUE_CAPACITY);
+        let _task = JoinSet::from_iter([forward_responses(wrapper_client(&connection), sent, events.clone())]);
         let open = VecDeque::new();
         *link =
             Some(WrapperConnection { connection, events, received, pings, open, changes: None, fault: false, _task });
     }
 
+    /// Starts a task that fetches the wrapper's tick state and passes it to the event loop. Does nothing without a
+    /// connection.
     fn read_ticks(&self, link: Option<&WrapperConnection>, challenge: Option<Nonce>) {
         let Some(link) = link else { return };
-        let mut client = client(&link.connection);
+        let mut client = wrapper_client(&link.connection);
         let pid = link.connection.peer.pid;
         let events = link.events.clone();
         let Self { subject, persona, tick_log, first_tick, agent, .. } = self.clone();
@@ -225,7 +242,7 @@ impl Wrapper {
         tokio::spawn(async move {
             let answer = tokio::time::timeout(limit, client.ticks(v1::TicksRequest {})).await;
             let Ok(Ok(answer)) = answer else {
-                let _ = events.send(Event::Broken).await;
+                let _ = events.send(ConnectionEvent::Broken).await;
                 return;
             };
 
@@ -233,31 +250,37 @@ impl Wrapper {
             let error_line = answer.error_line.take();
             let ticks = match TickState::try_from(answer) {
                 Ok(ticks) => ticks,
-                Err(error) => return debug!(%subject, %error, "ignoring an invalid tick state"),
+                Err(error) => {
+                    debug!(%subject, %error, "ignoring an invalid tick state");
+                    return;
+                }
             };
 
             if agent.units.main_pid(&subject) == Some(pid) {
                 tick_log.record(&subject, &ticks, error_line);
                 if let Some(at) = ticks.last_good_at {
-                    agent.metrics.peer_progress(&persona, at);
-                    first_tick.iter().for_each(FirstSuccess::save);
+                    agent.metrics.record_peer_progress(&persona, at);
+                    if let Some(first_tick) = &first_tick {
+                        first_tick.save();
+                    }
                 }
             }
 
             let fault = ticks.last.as_ref().is_some_and(|last| last.fault.is_some());
-            let _ = agent.sender.send(Message::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
-            let _ = events.send(Event::Read { fault }).await;
+            let _ =
+                agent.sender.send(LoopMessage::Input(AgentInput::TicksRead { subject, pid, ticks, challenge })).await;
+            let _ = events.send(ConnectionEvent::Read { fault }).await;
         });
     }
 }
 
-fn client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Channel> {
+fn wrapper_client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Channel> {
     WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
 }
 
 /// A timer that fires at multiples of `every` on the node's clock. All agents then query a wrapper at the same moment,
 /// so the wrapper wakes only once.
-fn in_step(every: Duration) -> Interval {
+fn aligned_interval(every: Duration) -> Interval {
     let now = clock::now();
     let mut interval = interval_at(clock::deadline(now.next_multiple_of(every).saturating_since(now)), every);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -268,14 +291,14 @@ fn in_step(every: Duration) -> Interval {
 async fn forward_responses(
     mut client: WrapperServiceClient<tonic::transport::Channel>,
     sent: mpsc::Receiver<v1::PingRequest>,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ConnectionEvent>,
 ) {
     if let Ok(mut answers) = client.ping(ReceiverStream::new(sent)).await.map(tonic::Response::into_inner) {
         while let Ok(Some(answer)) = answers.message().await {
-            if events.send(Event::Answer { at: clock::now(), answer }).await.is_err() {
+            if events.send(ConnectionEvent::Answer { at: clock::now(), answer }).await.is_err() {
                 return;
             }
         }
     }
-    let _ = events.send(Event::Broken).await;
+    let _ = events.send(ConnectionEvent::Broken).await;
 }

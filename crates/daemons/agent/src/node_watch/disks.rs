@@ -1,11 +1,12 @@
 //! Decides which local file systems are nearly out of space or inodes. Pure.
 //!
-//! A disk is low if k3s's [forecast](zeta_bft_k3s::probes::pressure) has it full within 15 minutes. It is also low if it is
-//! over 90 % full and would fill within 6 hours, or over 95 % full with little left. Those two last until a further 1 % or
-//! 1 GiB is free.
+//! A disk is low if k3s's [forecast](zeta_bft_k3s::probes::pressure) has it full within 15 minutes. It is also low if
+//! it is over 90 % full and would fill within 6 hours, or over 95 % full with little left. In those two cases it stays
+//! low until a further 1 % or 1 GiB is free.
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
@@ -34,7 +35,7 @@ impl LowDisks {
 
     /// Returns one warning for each pool that is low, about the fullest of its file systems.
     pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> Checked {
-        let levels = self.trends.add(now, disks.iter().flat_map(usages).collect());
+        let levels = self.trends.add(now, disks.iter().flat_map(resource_usages).collect());
         let key = |level: &Level| (level.usage.place.clone(), level.usage.resource);
 
         let mut low: Vec<_> = levels.iter().filter(|level| is_low(level, self.low.contains(&key(level)))).collect();
@@ -42,10 +43,14 @@ impl LowDisks {
         low.sort_by_key(|level| permille_free(&level.usage));
 
         let mut pools = BTreeSet::new();
-        let warnings = low.into_iter().filter_map(|level| {
-            let disk = disks.iter().find(|disk| disk.path == level.usage.place)?;
-            pools.insert(&disk.pool).then(|| warning(level, disk))
-        });
+        let mut warnings = Vec::new();
+        for level in low {
+            if let Some(disk) = disks.iter().find(|disk| disk.path == level.usage.place)
+                && pools.insert(&disk.pool)
+            {
+                warnings.push(low_disk_warning(level, disk));
+            }
+        }
 
         // An earlier agent may have made a forecast for which this one lacks the readings.
         let is_new_agent = now.saturating_since(self.started) < HISTORY;
@@ -54,11 +59,11 @@ impl LowDisks {
         let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
 
         let undecided = BTreeSet::from_iter(may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned());
-        Checked { warnings: warnings.collect(), undecided: undecided.into_iter().collect() }
+        Checked { warnings, undecided: undecided.into_iter().collect() }
     }
 }
 
-fn usages(disk: &LocalDisk) -> impl Iterator<Item = Usage> {
+fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = Usage> {
     let amounts = disk.space.into_iter().flat_map(|it| [(Resource::Bytes, it.bytes), (Resource::Inodes, it.inodes)]);
     amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, Amount { free, total })| Usage {
         place: disk.path.clone(),
@@ -74,13 +79,15 @@ fn permille_free(usage: &Usage) -> u64 {
     (usage.headroom_ratio() * 1000.0) as u64
 }
 
-fn is_below(usage: &Usage, percent_free: u64) -> bool {
+fn has_less_free_than(usage: &Usage, percent_free: u64) -> bool {
     permille_free(usage) < percent_free * 10
 }
 
+/// Whether an agent with more readings than this one might forecast that the disk fills up.
 fn may_have_forecast(Level { usage, rate, .. }: &Level) -> bool {
-    let is_fast = rate.is_none_or(|rate| usage.lasts(rate.per_hour).is_some_and(|left| left < FAST_HORIZON));
-    is_fast || is_below(usage, FILLING_PERCENT_FREE)
+    let Some(rate) = rate else { return true };
+    let is_fast = usage.lasts(rate.per_hour).is_some_and(|left| left < FAST_HORIZON);
+    is_fast || has_less_free_than(usage, FILLING_PERCENT_FREE)
 }
 
 fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
@@ -88,11 +95,24 @@ fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
     let is_little = usage.resource == Resource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
 
     ends_in.is_some()
-        || (*near && is_below(usage, FILLING_PERCENT_FREE + slack))
-        || (is_little && is_below(usage, LOW_PERCENT_FREE + slack))
+        || (*near && has_less_free_than(usage, FILLING_PERCENT_FREE + slack))
+        || (is_little && has_less_free_than(usage, LOW_PERCENT_FREE + slack))
 }
 
-fn warning(level: &Level, disk: &LocalDisk) -> Warning {
+/// The forecast for fast filling or, if the disk is nearly full, the one from the average rate. `None` if it is full.
+fn time_until_full(level: &Level) -> Option<Duration> {
+    if level.usage.free == 0 {
+        return None;
+    }
+
+    match (level.ends_in, level.rate) {
+        (Some(left), _) => Some(left),
+        (None, Some(rate)) if level.near => level.usage.lasts(rate.per_hour),
+        (None, _) => None,
+    }
+}
+
+fn low_disk_warning(level: &Level, disk: &LocalDisk) -> Warning {
     let LocalDisk { path, other_paths, .. } = disk;
     let usage = &level.usage;
     let used = Figure::Permille(1000 - permille_free(usage));
@@ -104,8 +124,7 @@ fn warning(level: &Level, disk: &LocalDisk) -> Warning {
         let state = sentence!["is ", used, " full (", Figure::Bytes(usage.free), " free)"];
         (state, free_space_step(Path::new(path)))
     };
-    let at_average = level.rate.filter(|_| level.near).and_then(|rate| usage.lasts(rate.per_hour));
-    let left = level.ends_in.or(at_average).filter(|_| usage.free > 0);
+    let left = time_until_full(level);
     let forecast = left.map(|left| sentence![", and at this rate runs out in ", Figure::Seconds(left.as_secs())]);
 
     Warning {

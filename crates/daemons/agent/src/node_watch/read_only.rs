@@ -8,7 +8,7 @@ use zeta_bft_config::node_watch::mount_unit;
 use zeta_bft_evidence::local_disks::LocalDisk;
 use zeta_bft_published::warnings::Warning;
 
-/// The agent stores this, so that it outlasts a restart.
+/// The file systems that were seen writable in this boot. The agent stores this, so that it outlasts a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WritableDisks {
     boot: String,
@@ -17,8 +17,12 @@ pub(super) struct WritableDisks {
 }
 
 impl WritableDisks {
+    /// Continues from `saved` if it is from this `boot`, and otherwise starts empty.
     pub(super) fn resume(saved: Option<Self>, boot: String) -> Self {
-        saved.filter(|saved| saved.boot == boot).unwrap_or(Self { boot, mounts: BTreeSet::new() })
+        match saved {
+            Some(saved) if saved.boot == boot => saved,
+            _ => Self { boot, mounts: BTreeSet::new() },
+        }
     }
 
     pub(super) fn contains(&self, disk: &LocalDisk) -> bool {
@@ -31,11 +35,11 @@ impl WritableDisks {
         let known: Vec<_> = disks.iter().filter(|disk| !disk.is_read_only || self.contains(disk)).collect();
         self.mounts = known.iter().map(|disk| (disk.device.clone(), disk.path.clone())).collect();
 
-        known.into_iter().filter(|disk| disk.is_read_only).map(|disk| warning(&disk.path)).collect()
+        known.into_iter().filter(|disk| disk.is_read_only).map(|disk| read_only_warning(&disk.path)).collect()
     }
 }
 
-fn warning(path: &str) -> Warning {
+fn read_only_warning(path: &str) -> Warning {
     Warning {
         key: path.to_owned(),
         text: format!("the disk at {path} has turned read-only").into(),

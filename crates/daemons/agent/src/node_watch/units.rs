@@ -1,4 +1,4 @@
-//! Decides which of the units that are no subjects have been failing for long enough. Pure.
+//! Decides which of the units that are not subjects have been failing for long enough. Pure.
 //!
 //! A unit's trouble begins when it fails or systemd restarts it. It ends when a run ends well, the unit is stopped or
 //! reset, or it stays up for half of the wait. A job's next run therefore ends nothing until it has succeeded.
@@ -15,49 +15,51 @@ use zeta_bft_published::warnings::{Checked, Warning};
 
 /// A service that a timer starts is a job, unless it runs for this long.
 const LONGEST_JOB: Duration = Duration::from_hours(24);
-/// Each takes one of the 512 match rules that the bus allows.
+/// The most restarting units that are followed between samples. Each takes one of the 512 match rules of D-Bus.
 const MAX_RESTARTING: usize = 64;
 
-/// All times are on `CLOCK_MONOTONIC`, as systemd's are.
-pub(super) struct Failures {
+/// Follows each unit's failures from sample to sample. All times are on `CLOCK_MONOTONIC`, as systemd's are.
+pub(super) struct UnitFailureTracker {
     started: Timestamp,
     wait: Duration,
-    units: BTreeMap<String, Known>,
+    units: BTreeMap<String, UnitHistory>,
 }
 
 #[derive(Default)]
-struct Known {
+struct UnitHistory {
     restarts: u32,
     /// Whether the last run that was seen to end did so well. Its restarts are then a schedule, and no fault.
     exits_cleanly: bool,
-    trouble: Option<Trouble>,
+    trouble: Option<UnitTrouble>,
 }
 
-struct Trouble {
+struct UnitTrouble {
     since: Timestamp,
     /// The last time at which the unit was failed or restarted.
     latest: Timestamp,
-    /// Those of the last failed run that was seen, or else those of a running unit.
+    /// The details of the last failed run that was seen, or else those of the running unit.
     details: OtherDetails,
+    /// Whether the unit was left failed, as opposed to being restarted by systemd.
     has_given_up: bool,
+    /// Whether the unit has been failing for long enough to be reported.
     is_due: bool,
     /// Whether the unit runs, and has not failed since the last sample.
     is_ending: bool,
 }
 
-impl Failures {
+impl UnitFailureTracker {
     pub(super) const fn new(now: Timestamp, wait: Duration) -> Self {
         Self { started: now, wait, units: BTreeMap::new() }
     }
 
-    /// The services that systemd has recently restarted, whose ends [`Self::note_ends`] needs.
-    pub(super) fn restarting(&self) -> Vec<String> {
+    /// The services that systemd has recently restarted, for which [`Self::record_run_ends`] needs each run's result.
+    pub(super) fn restarting_units(&self) -> Vec<String> {
         let restarting = self.units.iter().filter(|(_, known)| known.restarts > 0 && known.trouble.is_some());
         restarting.map(|(name, _)| name.clone()).take(MAX_RESTARTING).collect()
     }
 
-    /// Takes how runs have ended between two samples.
-    pub(super) fn note_ends(&mut self, ends: BTreeMap<String, OtherDetails>) {
+    /// Records the results of the runs that ended between two samples.
+    pub(super) fn record_run_ends(&mut self, ends: BTreeMap<String, OtherDetails>) {
         for (name, end) in ends {
             let Some(known) = self.units.get_mut(&name) else { continue };
             known.exits_cleanly = end.result == "success";
@@ -70,7 +72,8 @@ impl Failures {
         }
     }
 
-    /// Returns one warning for each unit. `now_ms` is the Unix time, and `subjects` has their names by unit.
+    /// Takes a sample, and returns one warning for each unit that has been failing for long enough. `now_ms` is the
+    /// Unix time, and `subjects` maps the subjects' units to their names.
     pub(super) fn check(
         &mut self,
         now: Timestamp,
@@ -85,14 +88,14 @@ impl Failures {
         let mut checked = Checked::default();
         for unit in sample {
             let mut known = earlier.remove(&unit.name).unwrap_or_default();
-            known.follow(now, &unit, self.wait);
+            known.apply_sample(now, &unit, self.wait);
 
             if let Some(trouble) = known.trouble.as_ref().filter(|trouble| trouble.is_due) {
                 // systemd dates only a unit's last run, and earlier ones may have failed before this agent started.
                 let is_dated = trouble.since >= self.started || (unit.restarts == 0 && !trouble.details.has_timer);
                 let age_ms = now.saturating_since(trouble.since).as_millis() as u64;
                 let since_ms = is_dated.then(|| now_ms.saturating_sub(age_ms));
-                checked.warnings.push(Warning { since_ms, ..trouble.warning(&unit, subjects) });
+                checked.warnings.push(Warning { since_ms, ..trouble.to_warning(&unit, subjects) });
             } else if is_new_agent && (known.trouble.is_some() || unit.phase == Phase::Changing) {
                 checked.undecided.push(unit.name.clone());
             }
@@ -104,12 +107,16 @@ impl Failures {
     }
 }
 
-impl Known {
-    fn follow(&mut self, now: Timestamp, unit: &OtherUnit, wait: Duration) {
-        let has_restarted = std::mem::replace(&mut self.restarts, unit.restarts) < unit.restarts;
+impl UnitHistory {
+    /// Begins, continues or ends the unit's trouble, and decides whether it has lasted for `wait`.
+    fn apply_sample(&mut self, now: Timestamp, unit: &OtherUnit, wait: Duration) {
+        let has_restarted = self.restarts < unit.restarts;
+        self.restarts = unit.restarts;
         let has_ended = matches!(unit.phase, Phase::Failed | Phase::AwaitsRestart);
-        if let Some(details) = unit.details.as_ref().filter(|_| has_ended || has_restarted) {
-            self.note(now, unit.phase, details);
+        if (has_ended || has_restarted)
+            && let Some(details) = &unit.details
+        {
+            self.record_end_or_restart(now, unit.phase, details);
         }
 
         let Some(trouble) = &mut self.trouble else { return };
@@ -128,9 +135,9 @@ impl Known {
     }
 
     /// Records that a run has ended, or that systemd has started another.
-    fn note(&mut self, now: Timestamp, phase: Phase, details: &OtherDetails) {
+    fn record_end_or_restart(&mut self, now: Timestamp, phase: Phase, details: &OtherDetails) {
         let changed_at = details.changed_at;
-        let new = || Trouble {
+        let new = || UnitTrouble {
             since: changed_at,
             latest: now,
             details: details.clone(),
@@ -159,8 +166,8 @@ impl Known {
     }
 }
 
-impl Trouble {
-    fn warning(&self, unit: &OtherUnit, subjects: &BTreeMap<String, String>) -> Warning {
+impl UnitTrouble {
+    fn to_warning(&self, unit: &OtherUnit, subjects: &BTreeMap<String, String>) -> Warning {
         let OtherDetails { result, exit, linked, .. } = &self.details;
         let ending = match exit {
             _ if result == "success" => Sentence::default(),

@@ -1,6 +1,6 @@
 //! Exec probes. The command runs as the agent's user and inside the agent's sandbox.
 
-use super::outcome::{Failure, Outcome};
+use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
 use zeta_bft_config::probe::Target;
 use zeta_bft_host::clock;
@@ -12,21 +12,23 @@ const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's prog
 
 /// Runs the probe command. The probe passes on exit status 0. If `root_owned` is set, refuses a program that a user
 /// other than root can replace.
-pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> Outcome {
+pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> ProbeOutcome {
     let began = clock::now();
     match command::run(argv, root_owned.then_some(argv), limit).await {
-        Ok(exit) if exit.code == 0 => Outcome::Passed,
-        // A command such as `pg_isready` has a time limit of its own.
-        Ok(exit) if clock::now() > began + limit / 2 => Outcome::Failed(Failure::Silent, describe(argv, &exit)),
-        Ok(exit) => Outcome::Failed(Failure::Unclear, describe(argv, &exit)),
-        Err(Error::TimedOut(_)) => Outcome::timed_out(limit),
-        Err(Error::NotExecuted(why)) => Outcome::Unable(format!("{why}. {SANDBOX_HINT}")),
-        Err(Error::Other(why)) => Outcome::Unable(why),
+        Ok(exit) if exit.code == 0 => ProbeOutcome::Passed,
+        // A slow failure counts as silence, because a command such as `pg_isready` has a time limit of its own.
+        Ok(exit) if clock::now() > began + limit / 2 => {
+            ProbeOutcome::Failed(ProbeFailure::Silent, describe_exit(argv, &exit))
+        }
+        Ok(exit) => ProbeOutcome::Failed(ProbeFailure::Unclear, describe_exit(argv, &exit)),
+        Err(Error::TimedOut(_)) => ProbeOutcome::timed_out(limit),
+        Err(Error::NotExecuted(why)) => ProbeOutcome::Unable(format!("{why}. {SANDBOX_HINT}")),
+        Err(Error::Other(why)) => ProbeOutcome::Unable(why),
     }
 }
 
 /// The exit status and a quote of the output. They are shown after the probe's target, and must fit in that line.
-fn describe(argv: &[String], exit: &Exit) -> String {
+fn describe_exit(argv: &[String], exit: &Exit) -> String {
     let status = format!("exit status {}", exit.code);
     let taken = format!("{}: {status}: ", Target::Exec { argv: argv.to_vec() }).chars().count();
 

@@ -7,16 +7,16 @@ use zeta_bft_core::protocol::cpu::Kept;
 /// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::line` for
 /// display.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ProbeOutcome {
     Passed,
-    Failed(Failure, String),
+    Failed(ProbeFailure, String),
     /// The agent could not run the probe, so the service's health is unknown.
     Unable(String),
 }
 
 /// How a probe failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum ProbeFailure {
     /// The connection is refused, or a process of the service is gone or stopped by a signal.
     Dead,
     /// A time-out, or a connection that ends without a valid answer. The service may hang, or only be busy.
@@ -29,22 +29,22 @@ pub(super) enum Failure {
     Starved,
 }
 
-impl Outcome {
+impl ProbeOutcome {
     pub(super) fn timed_out(limit: Duration) -> Self {
-        Self::Failed(Failure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
+        Self::Failed(ProbeFailure::Silent, format!("no answer within {}", humantime::format_duration(limit)))
     }
 
     /// Corrects a failure by what the kernel shows of the service.
-    pub(super) fn given(self, processes: Processes) -> Self {
-        let starved = |error: String, why: &str| Self::Failed(Failure::Starved, format!("{error}, and {why}"));
+    pub(super) fn corrected_by(self, processes: Processes) -> Self {
+        let starved = |error: String, why: &str| Self::Failed(ProbeFailure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
-            (Self::Failed(Failure::Unclear | Failure::Silent, error), Processes::Stopped) => {
-                Self::Failed(Failure::Dead, error)
+            (Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent, error), Processes::Stopped) => {
+                Self::Failed(ProbeFailure::Dead, error)
             }
-            (Self::Failed(Failure::Silent, error), Processes::Stuck) => {
+            (Self::Failed(ProbeFailure::Silent, error), Processes::Stuck) => {
                 starved(error, "the service is stuck on a disk or mount")
             }
-            (Self::Failed(Failure::Silent, error), Processes::Kept(kept)) => {
+            (Self::Failed(ProbeFailure::Silent, error), Processes::Kept(kept)) => {
                 let load = if kept == Kept::Traced { "" } else { "the host is overloaded: " };
                 starved(error, &format!("{load}the service {}", kept.text()))
             }

@@ -5,9 +5,9 @@
 //!
 //! The verdict's reason tells the warden whether a restart can help. It asks for one only after a whole series of
 //! failures that suggest so. One time-out among a busy service's answers does not. Nor does silence, until it has
-//! outlasted the [`Patience`].
+//! outlasted the [`RestartTolerance`].
 
-use super::outcome::{Failure, Outcome};
+use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
@@ -17,14 +17,14 @@ use zeta_bft_settings::duration::span;
 
 /// What a running service may do without a restart.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct RestartTolerance {
     /// How long it may be silent, from the first probe that it does not answer.
     silence: Duration,
     /// False if the operator wrote the subject's ladder, which then runs whatever the service answers.
     excuses_errors: bool,
 }
 
-impl Patience {
+impl RestartTolerance {
     pub(crate) fn new(written: WrittenKeys, timing: &Timing) -> Self {
         // 3 minutes by default, so that the restart comes before the page.
         let silence = if written.ladder || written.failures { Duration::ZERO } else { page_after(timing) * 3 / 5 };
@@ -34,7 +34,7 @@ impl Patience {
 
 /// The service's status according to the probes so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum ProbeStatus {
     Passing,
     /// The probe fails, but within the grace period.
     Starting,
@@ -58,20 +58,20 @@ pub(super) enum Status {
 }
 
 #[derive(Debug)]
-pub(super) struct Streak {
+pub(super) struct FailureStreak {
     failures: u32,
     /// How many of the latest failures in a row suggest a restart.
     failures_for_restart: u32,
     /// What the last failure that does not suggest a restart showed instead.
-    excuse: Option<Status>,
-    /// When the first probe began that this run has not answered since.
+    excuse: Option<ProbeStatus>,
+    /// When the present silence began: the start of the first probe in a series that got no answer.
     silent_since: Option<Timestamp>,
     has_passed: bool,
-    patience: Patience,
+    patience: RestartTolerance,
 }
 
-impl Streak {
-    pub(super) fn new(has_passed: bool, patience: Patience) -> Self {
+impl FailureStreak {
+    pub(super) fn new(has_passed: bool, patience: RestartTolerance) -> Self {
         Self { failures: 0, failures_for_restart: 0, excuse: None, silent_since: None, has_passed, patience }
     }
 
@@ -79,14 +79,14 @@ impl Streak {
         self.has_passed
     }
 
-    /// Resets the failure count, because the unit was restarted, stopped, frozen or reloaded. The time of a silence
-    /// runs on, or frequent reloads would keep a hung service from its restart.
-    pub(super) fn interrupt(&mut self) {
+    /// Resets the failure count, as after the unit was restarted, stopped, frozen or reloaded. The start of a silence
+    /// is kept, because frequent reloads would otherwise keep a hung service from being restarted.
+    pub(super) fn reset_failures(&mut self) {
         *self = Self { silent_since: self.silent_since, ..Self::new(self.has_passed, self.patience) };
     }
 
     /// Forgets a silence from before the service was started or the node resumed.
-    pub(super) fn runs_since(&mut self, start: Timestamp) {
+    pub(super) fn forget_silence_before(&mut self, start: Timestamp) {
         self.silent_since.take_if(|since| *since < start);
     }
 
@@ -99,54 +99,63 @@ impl Streak {
     pub(super) fn record(
         &mut self,
         began: Timestamp,
-        outcome: &Outcome,
-        excused: Option<Status>,
+        outcome: &ProbeOutcome,
+        excused: Option<ProbeStatus>,
         probe: &Probe,
-    ) -> Status {
+    ) -> ProbeStatus {
         self.silent_since = match outcome {
-            Outcome::Failed(Failure::Silent | Failure::Starved, _) => self.silent_since.or(Some(began)),
-            Outcome::Passed | Outcome::Failed(Failure::Unavailable | Failure::Unclear, _) => None,
-            Outcome::Failed(Failure::Dead, _) | Outcome::Unable(_) => self.silent_since,
+            ProbeOutcome::Failed(ProbeFailure::Silent | ProbeFailure::Starved, _) => self.silent_since.or(Some(began)),
+            ProbeOutcome::Passed | ProbeOutcome::Failed(ProbeFailure::Unavailable | ProbeFailure::Unclear, _) => None,
+            ProbeOutcome::Failed(ProbeFailure::Dead, _) | ProbeOutcome::Unable(_) => self.silent_since,
         };
 
         let status = match (outcome, excused) {
-            (Outcome::Passed, _) => Status::Passing,
-            (Outcome::Unable(_), _) => Status::Unable,
-            (Outcome::Failed(..), Some(status)) => status,
-            (Outcome::Failed(failure, _), None) => return self.count(began, *failure, probe),
+            (ProbeOutcome::Passed, _) => ProbeStatus::Passing,
+            (ProbeOutcome::Unable(_), _) => ProbeStatus::Unable,
+            (ProbeOutcome::Failed(..), Some(status)) => status,
+            (ProbeOutcome::Failed(failure, _), None) => return self.count_failure(began, *failure, probe),
         };
 
-        self.has_passed |= status == Status::Passing;
-        self.interrupt();
+        self.has_passed |= status == ProbeStatus::Passing;
+        self.reset_failures();
         status
     }
 
-    fn count(&mut self, began: Timestamp, failure: Failure, probe: &Probe) -> Status {
+    fn count_failure(&mut self, began: Timestamp, failure: ProbeFailure, probe: &Probe) -> ProbeStatus {
         let excuse = match failure {
-            Failure::Starved => Some(Status::Starved),
-            Failure::Dead | Failure::Silent => None,
-            Failure::Unavailable | Failure::Unclear if !self.patience.excuses_errors => None,
-            Failure::Unavailable => Some(Status::Unavailable),
-            Failure::Unclear => Some(Status::Unclear),
+            ProbeFailure::Starved => Some(ProbeStatus::Starved),
+            ProbeFailure::Dead | ProbeFailure::Silent => None,
+            ProbeFailure::Unavailable | ProbeFailure::Unclear if !self.patience.excuses_errors => None,
+            ProbeFailure::Unavailable => Some(ProbeStatus::Unavailable),
+            ProbeFailure::Unclear => Some(ProbeStatus::Unclear),
         };
         self.failures = self.failures.saturating_add(1);
         self.failures_for_restart = if excuse.is_some() { 0 } else { self.failures_for_restart.saturating_add(1) };
-        self.excuse = excuse.or(self.excuse).filter(|_| self.failures_for_restart < probe.failures);
+        if self.failures_for_restart >= probe.failures {
+            self.excuse = None;
+        } else if excuse.is_some() {
+            self.excuse = excuse;
+        }
 
         let limit = self.patience.silence;
-        let may_be_busy = failure == Failure::Silent && self.silent_since.is_some_and(|since| began < since + limit);
+        let may_be_busy =
+            failure == ProbeFailure::Silent && self.silent_since.is_some_and(|since| began < since + limit);
 
         if self.failures < probe.failures {
-            Status::Failing(self.failures)
-        } else if self.has_passed {
-            self.excuse.unwrap_or(if may_be_busy { Status::Silent(limit) } else { Status::Broken })
+            ProbeStatus::Failing(self.failures)
+        } else if !self.has_passed {
+            ProbeStatus::NeverPassed
+        } else if let Some(status) = self.excuse {
+            status
+        } else if may_be_busy {
+            ProbeStatus::Silent(limit)
         } else {
-            Status::NeverPassed
+            ProbeStatus::Broken
         }
     }
 }
 
-impl Status {
+impl ProbeStatus {
     pub(super) const fn verdict(self) -> (Verdict, Option<FaultClass>, Reason) {
         match self {
             Self::Passing => (Verdict::Up, None, Reason::Running),
@@ -164,7 +173,7 @@ impl Status {
     }
 
     /// The value of the `row` field in `explain --json`.
-    pub(super) const fn name(self) -> &'static str {
+    pub(super) const fn rule_name(self) -> &'static str {
         match self {
             Self::Passing => "passing",
             Self::Starting => "starting",

@@ -1,7 +1,7 @@
 //! Publishes a warning for each unit whose probe cannot run.
 
 use super::ProbeResults;
-use super::streak::Status;
+use super::streak::ProbeStatus;
 use std::time::Duration;
 use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
@@ -13,12 +13,12 @@ use zeta_bft_settings::platform::platform;
 const POLL: Duration = Duration::from_secs(5);
 
 /// Keeps `board` up to date for the units in `subjects`. Never returns.
-pub(crate) async fn publish(board: Board, subjects: Vec<SubjectName>, results: ProbeResults) {
+pub(crate) async fn keep_published(board: Board, subjects: Vec<SubjectName>, results: ProbeResults) {
     loop {
         // Wait first, so that a restarted agent does not end a warning before it has probed.
         tokio::time::sleep(POLL).await;
 
-        let warnings = subjects.iter().filter_map(|subject| warning(subject, &results));
+        let warnings = subjects.iter().filter_map(|subject| cannot_run_warning(subject, &results));
         board.set(PageCause::CheckFails, Some(warnings.collect()));
         if let Some(write) = board.pending_write(clock::now()) {
             tokio::task::spawn_blocking(|| write().inspect_err(|error| warn!(%error, "cannot publish the warnings")));
@@ -26,10 +26,14 @@ pub(crate) async fn publish(board: Board, subjects: Vec<SubjectName>, results: P
     }
 }
 
-fn warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
-    let results = results.lock();
+fn cannot_run_warning(subject: &SubjectName, results: &ProbeResults) -> Option<Warning> {
+    let results = results.lock_latest();
     let (_, observation) = results.get(subject)?;
-    let view = Some(&observation.finding).filter(|view| view.row == Status::Unable.name())?;
+    let view = &observation.finding;
+    if view.row != ProbeStatus::Unable.rule_name() {
+        return None;
+    }
+
     Some(Warning {
         key: subject.to_string(),
         text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed").into(),

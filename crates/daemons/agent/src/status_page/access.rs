@@ -1,8 +1,8 @@
 //! Access control, rate limit and security headers for the status page.
 //!
-//! A web site can point its own DNS name at 127.0.0.1 and then read local ports through a visitor's browser (DNS rebinding).
-//! Such a request still carries the site's name in `Host`, so only loopback and configured names are accepted. The port is
-//! ignored, because an SSH tunnel changes it.
+//! A web site can point its own DNS name at 127.0.0.1 and then read local ports through a visitor's browser (DNS
+//! rebinding). Such a request still carries the site's name in `Host`, so only loopback and configured names are
+//! accepted. The port is ignored, because an SSH tunnel changes it.
 
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::HOST;
@@ -21,7 +21,7 @@ use zeta_bft_net::http::ClientAddress;
 /// pile up, because a connection carries one request at a time.
 const REQUEST_GAP: Duration = Duration::from_millis(10);
 
-const HEADERS: [(&str, &str); 5] = [
+const SECURITY_HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -36,12 +36,12 @@ const HEADERS: [(&str, &str); 5] = [
 const REFUSAL: &str = "The status page is not served under this host name or to this client. Open it through an SSH tunnel as \
                        localhost, or add the name to `status_hosts` under [metrics] (NixOS: zeta.bft.metrics.statusHosts).\n";
 
-pub(super) struct Gate {
+pub(super) struct AccessGate {
     hosts: BTreeSet<String>,
     turn: Mutex<()>,
 }
 
-impl Gate {
+impl AccessGate {
     pub(super) fn new(hosts: BTreeSet<String>) -> Self {
         Self { hosts, turn: Mutex::new(()) }
     }
@@ -57,8 +57,9 @@ impl Gate {
     }
 }
 
+/// Middleware that paces the requests, refuses those that the gate does not allow, and adds the security headers.
 pub(super) async fn admit(
-    State(gate): State<Arc<Gate>>,
+    State(gate): State<Arc<AccessGate>>,
     ConnectInfo(ClientAddress(client)): ConnectInfo<ClientAddress>,
     request: Request,
     next: Next,
@@ -67,11 +68,13 @@ pub(super) async fn admit(
         let _turn = gate.turn.lock().await;
         tokio::time::sleep(REQUEST_GAP).await;
     }
+
     let hosts = request.headers().get_all(HOST).iter().map(|host| host.to_str().unwrap_or_default());
     let hosts: Vec<_> = hosts.chain(request.uri().authority().map(|authority| authority.as_str())).collect();
     let allowed = !hosts.is_empty() && hosts.iter().all(|host| gate.allows(client.ip(), host));
+
     let mut response = if allowed { next.run(request).await } else { (StatusCode::FORBIDDEN, REFUSAL).into_response() };
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
@@ -84,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_remote_client_is_allowed_only_under_a_configured_host_name() {
-        let gate = Gate::new(["node-1.lan".to_owned()].into());
+        let gate = AccessGate::new(["node-1.lan".to_owned()].into());
         let [local, mapped, remote] = ["127.0.0.1", "::ffff:127.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         for host in ["localhost", "127.0.0.1:9465", "[::1]:80"] {
             assert!(gate.allows(local, host) && gate.allows(mapped, host) && !gate.allows(remote, host), "{host}");
@@ -95,7 +98,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_host_that_only_contains_a_loopback_name_is_refused(before in "[ -~]{0,8}", after in "\\PC{0,8}") {
-            let gate = Gate::new(BTreeSet::new());
+            let gate = AccessGate::new(BTreeSet::new());
             for host in [format!("{before}x.localhost{after}"), format!("{before}127.0.0.1{after}x")] {
                 prop_assert!(!gate.allows(IpAddr::from([127, 0, 0, 1]), &host), "{}", host);
             }

@@ -1,9 +1,10 @@
 //! Builds `/status.json`. Its only reader is `assets/status.js`, which declares the same shape.
 //!
-//! The headline, the counts and the problems come from the warden, as in `zeta-bft status`. Secrets are masked in every string.
+//! The headline, the counts and the problems come from the warden, as in `zeta-bft status`. Secrets are masked in every
+//! string.
 
-use super::sources::Facts;
-use super::tick_log::Ticks;
+use super::sources::StatusPageData;
+use super::tick_log::TickHistory;
 use super::uptime;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -31,17 +32,17 @@ use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
 /// Builds the document. May block, because it reads files.
-pub(super) fn build(facts: Facts) -> Value {
+pub(super) fn build(facts: StatusPageData) -> Value {
     let count = layout::count(&facts.policy);
     let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
     let facts = &facts;
 
     let Overview { view, headline, counts, problems, .. } = &facts.overview;
     let site = Site::read(&facts.paths, Some(&facts.policy));
-    let fleet = facts.fleet.as_ref().map(fleet);
+    let fleet = facts.fleet.as_ref().map(fleet_json);
 
     let notes: Vec<_> = settings_notes(view).collect();
-    let subjects: Vec<_> = view.subjects.iter().map(|view| subject(facts, view)).collect();
+    let subjects: Vec<_> = view.subjects.iter().map(|view| subject_json(facts, view)).collect();
     // Only the warden can tell which agent has lost its vote.
     let agents = view.personas.iter().map(|agent| {
         json!({ "name": agent.persona, "vendor": agent.vendor, "votes": !view.verified || health::can_vote(agent) })
@@ -59,8 +60,8 @@ pub(super) fn build(facts: Facts) -> Value {
         "headline": { "tone": headline.tone, "title": headline.title, "text": headline.text },
         "fleet_alert": fleet.as_ref().map(|fleet| &fleet["alert"]),
         "asides": Vec::from_iter(off_personas(problems)),
-        "figures": figures(&facts.overview),
-        "problems": Vec::from_iter(problems.iter().map(|listed| problem(facts, &site, listed, now_ms))),
+        "figures": summary_tiles(&facts.overview),
+        "problems": Vec::from_iter(problems.iter().map(|listed| problem_json(facts, &site, listed, now_ms))),
         "personas": counts.personas,
         "personas_ok": counts.personas_ok,
         "personas_down": counts.personas_down,
@@ -73,52 +74,59 @@ pub(super) fn build(facts: Facts) -> Value {
         "notes": notes,
         "agents": agents.collect::<Vec<_>>(),
         "subjects": subjects,
-        "bars": uptime::bars(&facts.paths, &facts.policy, view, now_ms),
-        "boots": uptime::boots(&facts.paths, now_ms),
+        "bars": uptime::uptime_bars(&facts.paths, &facts.policy, view, now_ms),
+        "boots": uptime::recent_boots(&facts.paths, now_ms),
         "repairs": facts.repairs.as_ref().map(|repairs| repair_list(facts, repairs)),
-        "posts": staffing.map(|summary| posts(facts, summary)),
+        "posts": staffing.map(|summary| posts_json(facts, summary)),
         "fleet": fleet,
     });
-    mask(&mut document);
+    mask_secrets(&mut document);
     // These are masked already, and a second pass would shorten their lines.
     document["diagnoses"] = diagnosis_list(facts).into();
     document
 }
 
 /// The labels and values of the tiles. Without the warden there are none, because no vote counts.
-fn figures(Overview { view, counts, .. }: &Overview) -> Vec<(String, String)> {
+fn summary_tiles(Overview { view, counts, .. }: &Overview) -> Vec<(String, String)> {
     if !view.verified {
         return Vec::new();
     }
 
-    let personas = ("Personas ok".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas));
+    let mut tiles = Vec::new();
+    if counts.personas > 0 {
+        tiles.push(("Personas ok".to_owned(), format!("{} of {}", counts.personas_ok, counts.personas)));
+    }
+
     let spare = view.spare_votes();
-    let of_committee = [
+    tiles.extend([
         (
             format!("Vendors ({} must agree)", view.threshold),
             format!("{} of {} live", view.vendors_live, counts.vendors),
         ),
         (if spare < 0 { "Votes missing" } else { "Votes to spare" }.to_owned(), spare.unsigned_abs().to_string()),
         ("Mode".to_owned(), if view.mode == Mode::Act { "act".to_owned() } else { format!("{} only", view.mode) }),
-    ];
-    (counts.personas > 0).then_some(personas).into_iter().chain(of_committee).collect()
+    ]);
+    tiles
 }
 
 /// Converts a problem to JSON, with any recent k3s changes.
-fn problem(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Value {
-    let mut json = with_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
-    json["changes"] = changes(&facts.changes, listed).unwrap_or_default();
+fn problem_json(facts: &StatusPageData, site: &Site, listed: &Problem, now_ms: u64) -> Value {
+    let mut json = with_wrapper_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
+    json["changes"] = k3s_changes_json(&facts.changes, listed).unwrap_or_default();
     json["tone"] = listed.shown_severity().as_str().into();
     json["is_off"] = listed.is_off().into();
     json
 }
 
-/// Decides a running persona's problem again, with what its wrapper publishes. Any local user can read the page, so it
-/// gets nothing from a unit's log.
-fn with_details(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Option<Problem> {
+/// Rebuilds a running persona's problem with the details that its wrapper publishes. `None` for any other problem. Any
+/// local user can read the page, so nothing is taken from a unit's log.
+fn with_wrapper_details(facts: &StatusPageData, site: &Site, listed: &Problem, now_ms: u64) -> Option<Problem> {
     let Overview { view, problems, .. } = &facts.overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == listed.subject.as_ref())?;
-    let ticks = ticks_of(facts, subject).filter(|_| listed.takes_details() && subject.pid.is_some())?;
+    let ticks = find_ticks(facts, subject)?;
+    if !listed.takes_details() || subject.pid.is_none() {
+        return None;
+    }
 
     let notes = PersonaId::new(&subject.name).ok().and_then(|persona| Notes::read(&facts.paths, &persona));
     let notes = notes.unwrap_or_default();
@@ -136,13 +144,16 @@ fn with_details(facts: &Facts, site: &Site, listed: &Problem, now_ms: u64) -> Op
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
-fn changes(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<Value> {
+fn k3s_changes_json(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<Value> {
     let is_about_health = matches!(problem.kind, Kind::Failing | Kind::Blocked | Kind::Stopped | Kind::Unknown);
-    by_subject.get(problem.subject.as_ref()?).filter(|_| is_about_health).map(|changes| json!(changes))
+    if !is_about_health {
+        return None;
+    }
+    by_subject.get(problem.subject.as_ref()?).map(|changes| json!(changes))
 }
 
 /// The models' diagnoses of the current faults. Any local user can read the page, so it has no quotes of the evidence.
-fn diagnosis_list(facts: &Facts) -> Vec<Value> {
+fn diagnosis_list(facts: &StatusPageData) -> Vec<Value> {
     let mut list = Vec::new();
     for summary in store::read_public(&facts.paths).iter().rev().filter(|summary| summary.is_current(clock::unix_ms()))
     {
@@ -162,21 +173,21 @@ fn diagnosis_list(facts: &Facts) -> Vec<Value> {
     list
 }
 
-fn ticks_of<'a>(facts: &'a Facts, subject: &SubjectView) -> Option<&'a Ticks> {
+fn find_ticks<'a>(facts: &'a StatusPageData, subject: &SubjectView) -> Option<&'a TickHistory> {
     facts.ticks.iter().find(|(name, _)| name.as_str() == subject.name).map(|(_, ticks)| ticks)
 }
 
-fn subject(facts: &Facts, subject: &SubjectView) -> Value {
+fn subject_json(facts: &StatusPageData, subject: &SubjectView) -> Value {
     let view = &facts.overview.view;
     let found = health::assess(view, subject);
     let verdicts = view.personas.iter().map(|agent| {
         let is_gone = view.verified && !agent.live;
-        let said = subject.verdicts.iter().find(|said| said.persona == agent.persona && !is_gone)?;
-        let reported = health::reported(subject, said);
+        let verdict = subject.verdicts.iter().find(|verdict| verdict.persona == agent.persona && !is_gone)?;
+        let reported = health::reported(subject, verdict);
         Some(json!({
             "health": reported.as_str(),
-            "word": wording::verdict(reported, said),
-            "cause": said.reason.known().filter(|_| reported != Health::Ok).map(wording::cause),
+            "word": wording::verdict(reported, verdict),
+            "cause": verdict.reason.known().filter(|_| reported != Health::Ok).map(wording::cause),
         }))
     });
     let has_process = subject.pid.is_some() || !view.verified;
@@ -188,11 +199,12 @@ fn subject(facts: &Facts, subject: &SubjectView) -> Value {
         "state": view.verified.then(|| wording::repair_state(subject)),
         "budget": view.verified.then_some(subject.budget),
         "verdicts": verdicts.collect::<Vec<_>>(),
-        "ticks": ticks_of(facts, subject).map(|ticks| tick_lane(facts.now, ticks, has_process)),
+        "ticks": find_ticks(facts, subject).map(|ticks| tick_lane(facts.now, ticks, has_process)),
     })
 }
 
-fn tick_lane(now: Timestamp, ticks: &Ticks, has_process: bool) -> Vec<Value> {
+/// A wrapper's ticks for its lane of the timeline: the finished ones, oldest first, and then the running one.
+fn tick_lane(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Value> {
     let age_ms = |at| now.saturating_since(at).as_millis() as u64;
     let finished = |tick: &TickEnd| {
         let result = match tick.fault {
@@ -213,19 +225,24 @@ fn tick_lane(now: Timestamp, ticks: &Ticks, has_process: bool) -> Vec<Value> {
         })
     };
     let running = |at| json!({ "number": 0, "age_ms": age_ms(at), "duration_ms": age_ms(at), "result": "running", "cause": null });
-    ticks.finished.iter().map(finished).chain(ticks.running_since.filter(|_| has_process).map(running)).collect()
+
+    let mut lane: Vec<_> = ticks.finished.iter().map(finished).collect();
+    if has_process {
+        lane.extend(ticks.running_since.map(running));
+    }
+    lane
 }
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.
-fn repair_list(facts: &Facts, entries: &[HistoryEntry]) -> Vec<Value> {
+fn repair_list(facts: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
     let followed = Followed::among(entries.iter().rev());
     let names = StepNames::new(&facts.policy);
     let describe =
-        |entry: &HistoryEntry| repair(&names.for_text(facts.overview.results.describe(entry.clone(), &followed)));
+        |entry: &HistoryEntry| repair_json(&names.for_text(facts.overview.results.describe(entry.clone(), &followed)));
     entries.iter().map(describe).collect()
 }
 
-fn repair(entry: &HistoryEntry) -> Value {
+fn repair_json(entry: &HistoryEntry) -> Value {
     let runbook = |it: RunbookRecord| json!({ "text": it.line(), "details": it.details() });
     json!({
         "at": entry.at,
@@ -239,23 +256,26 @@ fn repair(entry: &HistoryEntry) -> Value {
     })
 }
 
-fn posts(facts: &Facts, summary: Summary) -> Value {
+fn posts_json(facts: &StatusPageData, summary: Summary) -> Value {
     let rows = status::board(&facts.paths, layout::count(&facts.policy)).map(|board| board.posts).unwrap_or_default();
     json!({ "summary": summary.to_string(), "rows": rows })
 }
 
-fn fleet(answer: &Result<Vec<u8>, String>) -> Value {
-    let view = answer.as_ref().map_err(String::clone);
-    view.and_then(|json| serde_json::from_slice(json).map_err(|error| error.to_string())).unwrap_or_else(|problem| {
+fn fleet_json(answer: &Result<Vec<u8>, String>) -> Value {
+    let view: Result<Value, String> = match answer {
+        Ok(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),
+        Err(problem) => Err(problem.clone()),
+    };
+    view.unwrap_or_else(|problem| {
         json!({ "problem": format!("the fleet process does not answer: {problem}. Check zeta-bft-fleet.service.") })
     })
 }
 
-fn mask(value: &mut Value) {
+fn mask_secrets(value: &mut Value) {
     match value {
         Value::String(text) => *text = untrusted::line(text),
-        Value::Array(items) => items.iter_mut().for_each(mask),
-        Value::Object(fields) => fields.values_mut().for_each(mask),
+        Value::Array(items) => items.iter_mut().for_each(mask_secrets),
+        Value::Object(fields) => fields.values_mut().for_each(mask_secrets),
         _ => {}
     }
 }
@@ -269,7 +289,8 @@ mod tests {
     fn what_changed_is_shown_with_a_fault_of_k3s_but_not_with_a_warning() {
         let upgrade = Changes { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true };
         let all = BTreeMap::from([("k3s".to_owned(), upgrade)]);
-        let shown = |kind, subject: &str| changes(&all, &Problem::new(kind, Severity::Error, "", "").about(subject));
+        let shown =
+            |kind, subject: &str| k3s_changes_json(&all, &Problem::new(kind, Severity::Error, "", "").about(subject));
         assert_eq!(shown(Kind::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
         assert_eq!([shown(Kind::Workload, "k3s"), shown(Kind::Failing, "otto")], [None, None]);
     }

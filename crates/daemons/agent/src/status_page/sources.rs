@@ -1,8 +1,8 @@
 //! Collects the data for the status page from the warden, this agent and the fleet process. Every request has a time
 //! limit.
 
-use super::tick_log::Ticks;
-use super::{Inspector, Settings, TickLog};
+use super::tick_log::TickHistory;
+use super::{AgentInspector, Settings, TickLog};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use zeta_bft_status::problems::warden::Absence;
 use zeta_bft_status::results::Results;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
-const LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 const MAX_REPAIRS: usize = 50;
 const MAX_FLEET_BYTES: u64 = 256 * 1024;
 
 /// Everything that the status page shows, except the data read from the guard posts' files.
-pub(super) struct Facts {
+pub(super) struct StatusPageData {
     pub(super) paths: Paths,
     pub(super) policy: Arc<Policy>,
     pub(super) agent: PersonaId,
@@ -39,57 +39,61 @@ pub(super) struct Facts {
     pub(super) overview: Overview,
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
-    pub(super) ticks: BTreeMap<SubjectName, Ticks>,
+    pub(super) ticks: BTreeMap<SubjectName, TickHistory>,
     /// For each k3s subject, what this agent has seen change since it was last stable.
     pub(super) changes: BTreeMap<String, Changes>,
     /// The fleet's status as JSON, fetched from the fleet process. `None` if this node is not in a fleet.
     pub(super) fleet: Option<Result<Vec<u8>, String>>,
 }
 
-pub(super) struct Sources {
+pub(super) struct StatusSources {
     in_fleet: bool,
     paths: Paths,
-    inspector: Inspector,
+    inspector: AgentInspector,
     ticks: TickLog,
     /// The cached history. It is read again only when its newest entries change.
-    repairs: Option<(Newest, Vec<HistoryEntry>)>,
+    repairs: Option<(HistoryCacheKey, Vec<HistoryEntry>)>,
 }
 
 #[derive(PartialEq)]
-struct Newest {
+struct HistoryCacheKey {
     last_repairs: Vec<ActionView>,
     runbook_receipt: u64,
 }
 
-impl Sources {
-    pub(super) fn new(settings: &Settings, inspector: Inspector, ticks: TickLog) -> Self {
+impl StatusSources {
+    pub(super) fn new(settings: &Settings, inspector: AgentInspector, ticks: TickLog) -> Self {
         Self { in_fleet: settings.fleet.is_some(), paths: settings.paths.clone(), inspector, ticks, repairs: None }
     }
 
     /// Collects the facts for the status page. Fails if neither the warden nor this agent gives a view.
-    pub(super) async fn collect(&mut self) -> Result<Facts, String> {
+    pub(super) async fn collect(&mut self) -> Result<StatusPageData, String> {
         let in_fleet = self.in_fleet;
         let paths = self.paths.clone();
         // Ask the fleet process even if this agent's configuration has no `[fleet]`. That configuration may be
         // outdated, because `fleet join` does not restart the agents.
-        let fleet = async { Some(within(fleet_view(&paths)).await).filter(|view| in_fleet || view.is_ok()) };
-        let (warden, fleet) = tokio::join!(self.ask_warden(), fleet);
+        let (warden, fleet) = tokio::join!(self.ask_warden(), with_time_limit(fetch_fleet_view(&paths)));
+        let fleet = if in_fleet || fleet.is_ok() { Some(fleet) } else { None };
+
         let (overview, repairs) = match warden {
             Ok(answer) => answer,
             Err(absence) => {
-                let own = within(async { self.inspector.quorum_of(None).await.map_err(message) }).await;
+                let own =
+                    with_time_limit(async { self.inspector.quorum_view(None).await.map_err(status_message) }).await;
                 let view = own.map_err(|own| format!("no status from the warden or this agent ({own})"))?;
                 (Overview::with_status(view, vec![absence.problem(&paths, None)], Results::default()), None)
             }
         };
+
         let policy = Arc::clone(&self.inspector.policy);
         let agent = self.inspector.me.clone();
         let ticks = self.ticks.snapshot();
-        let changes = self.inspector.probe_results.changes();
+        let changes = self.inspector.probe_results.k3s_changes();
         let now = clock::now();
-        Ok(Facts { paths, policy, agent, now, overview, repairs, ticks, changes, fleet })
+        Ok(StatusPageData { paths, policy, agent, now, overview, repairs, ticks, changes, fleet })
     }
 
+    /// Fetches the warden's overview, and its repair history unless the cached one is still current.
     async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), Absence> {
         let question = async {
             let connection =
@@ -98,21 +102,22 @@ impl Sources {
             let response = client.quorum(Overview::request(QuorumRequest::default())).await;
             Ok((client, Overview::of_response(response.map_err(|_| Absence::NoAnswer)?)))
         };
-        let (client, overview) = tokio::time::timeout(LIMIT, question).await.unwrap_or(Err(Absence::NoAnswer))?;
+        let (client, overview) =
+            tokio::time::timeout(REQUEST_LIMIT, question).await.unwrap_or(Err(Absence::NoAnswer))?;
 
         let last_repairs = overview.view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
-        let latest = Newest { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
+        let latest = HistoryCacheKey { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };
         if self.repairs.as_ref().is_none_or(|(known, _)| *known != latest) {
-            self.repairs = within(history(client)).await.ok().map(|repairs| (latest, repairs));
+            self.repairs = with_time_limit(fetch_repair_history(client)).await.ok().map(|repairs| (latest, repairs));
         }
         Ok((overview, self.repairs.as_ref().map(|(_, repairs)| repairs.clone())))
     }
 }
 
-async fn history(mut client: InspectServiceClient<Channel>) -> Result<Vec<HistoryEntry>, String> {
-    let mut entries = client.history(HistoryRequest::default()).await.map_err(message)?.into_inner();
+async fn fetch_repair_history(mut client: InspectServiceClient<Channel>) -> Result<Vec<HistoryEntry>, String> {
+    let mut entries = client.history(HistoryRequest::default()).await.map_err(status_message)?.into_inner();
     let mut newest = VecDeque::new();
-    while let Some(entry) = entries.message().await.map_err(message)? {
+    while let Some(entry) = entries.message().await.map_err(status_message)? {
         if !is_checkpoint(&entry) {
             newest.push_front(entry);
         }
@@ -121,7 +126,7 @@ async fn history(mut client: InspectServiceClient<Channel>) -> Result<Vec<Histor
     Ok(newest.into())
 }
 
-async fn fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {
+async fn fetch_fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {
     let stream =
         UnixStream::connect(FleetPaths(paths.clone()).view_socket()).await.map_err(|error| error.to_string())?;
     let mut json = Vec::new();
@@ -129,11 +134,11 @@ async fn fleet_view(paths: &Paths) -> Result<Vec<u8>, String> {
     Ok(json)
 }
 
-async fn within<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let late = |_| Err(format!("no answer within {} s", LIMIT.as_secs()));
-    tokio::time::timeout(LIMIT, request).await.unwrap_or_else(late)
+async fn with_time_limit<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let late = |_| Err(format!("no answer within {} s", REQUEST_LIMIT.as_secs()));
+    tokio::time::timeout(REQUEST_LIMIT, request).await.unwrap_or_else(late)
 }
 
-fn message(status: tonic::Status) -> String {
+fn status_message(status: tonic::Status) -> String {
     status.message().to_owned()
 }

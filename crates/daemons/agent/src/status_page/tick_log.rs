@@ -14,10 +14,10 @@ const MAX_ERROR_BYTES: usize = 1200;
 
 /// The recent ticks of each wrapper. Clones share the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TickLog(Arc<Mutex<BTreeMap<SubjectName, Ticks>>>);
+pub(crate) struct TickLog(Arc<Mutex<BTreeMap<SubjectName, TickHistory>>>);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ticks {
+pub(super) struct TickHistory {
     /// The finished ticks, oldest first.
     pub(super) finished: VecDeque<TickEnd>,
     pub(super) running_since: Option<Timestamp>,
@@ -32,6 +32,7 @@ impl TickLog {
         ticks.running_since = state.running_since;
         let failed = state.last.as_ref().is_some_and(|last| last.fault.is_some());
         ticks.error_line = error_line.filter(|line| failed && line.len() <= MAX_ERROR_BYTES);
+
         if let Some(last) = &state.last
             && ticks.finished.back().is_none_or(|known| known.began_at < last.began_at)
         {
@@ -47,7 +48,7 @@ impl TickLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(subject)?.error_line.clone()
     }
 
-    pub(super) fn snapshot(&self) -> BTreeMap<SubjectName, Ticks> {
+    pub(super) fn snapshot(&self) -> BTreeMap<SubjectName, TickHistory> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -10,14 +10,14 @@ use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Outage, Record, Repair, State, Subject};
 use zeta_bft_status::{health, wording};
 
-/// The page's longest bar.
+/// The period that the page's longest bar covers.
 const SHOWN_MS: u64 = 30 * 24 * 3_600_000;
 /// How much of the log before and after an outage its command shows.
 const LOG_MARGIN_MS: u64 = 60_000;
 
 /// A bar for each persona, service and k3s, and for each agent that had an outage. A persona that is off on purpose has
 /// none. `None` if the warden has published no record.
-pub(super) fn bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
+pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
     let record = Record::published(paths)?;
     let is_current = view.verified && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
@@ -39,15 +39,15 @@ pub(super) fn bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u6
             "is_agent": is_agent,
             "state": if is_current { subject.state } else { State::Unseen },
             "periods": subject.periods(from_ms, until_ms),
-            "outages": outages.iter().map(|it| outage(&record, subject, it, unit)).collect::<Vec<_>>(),
-            "repairs": subject.repairs.iter().filter(|it| it.at_ms >= from_ms).map(repair).collect::<Vec<_>>(),
+            "outages": outages.iter().map(|it| outage_json(&record, subject, it, unit)).collect::<Vec<_>>(),
+            "repairs": subject.repairs.iter().filter(|it| it.at_ms >= from_ms).map(repair_json).collect::<Vec<_>>(),
         }))
     };
     Some(view.subjects.iter().filter_map(bar).collect())
 }
 
 /// The node's reboots within the longest bar, oldest first.
-pub(super) fn boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
+pub(super) fn recent_boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
     let describe = |boot: &Boot| {
         json!({
             "at_ms": boot.at_ms,
@@ -61,7 +61,7 @@ pub(super) fn boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
     boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_MS)).map(describe).collect()
 }
 
-fn outage(record: &Record, subject: &Subject, outage: &Outage, unit: Option<&str>) -> Value {
+fn outage_json(record: &Record, subject: &Subject, outage: &Outage, unit: Option<&str>) -> Value {
     json!({
         "start_ms": outage.start_ms,
         "end": outage.end,
@@ -75,7 +75,7 @@ fn outage(record: &Record, subject: &Subject, outage: &Outage, unit: Option<&str
     })
 }
 
-fn repair(repair: &Repair) -> Value {
+fn repair_json(repair: &Repair) -> Value {
     let text = format!("{}: {}", repair.action, repair.result.text());
     json!({ "at_ms": repair.at_ms, "result": repair.result, "text": text })
 }

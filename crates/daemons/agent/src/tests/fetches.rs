@@ -1,8 +1,8 @@
 //! Tests fetching statements from peers, one of which never answers.
 
-use super::super::mailbox::{self, Message};
-use super::super::peers::{Fetches, Gossip, fetch};
-use super::super::units::Units;
+use super::super::mailbox::{self, LoopMessage};
+use super::super::peers::{AgentContext, FetchLimits, fetch};
+use super::super::units::KnownUnitsWriter;
 use super::*;
 use crate::metrics::AgentMetrics;
 use v1::peer_service_server::{PeerService, PeerServiceServer, SERVICE_NAME as PEER};
@@ -48,13 +48,13 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
     };
     let servers = [serve_peer("lior", Some(Arc::clone(&waiting))), serve_peer("otto", None)];
 
-    let (sender, mut receiver) = mailbox::open();
-    let (units, known) = Units::new();
+    let (sender, mut receiver) = mailbox::event_channel();
+    let (units, known) = KnownUnitsWriter::new();
     for peer in ["lior", "otto"] {
         units.set(SubjectName::agent(&persona(peer)), Some(running()), Vec::new());
     }
     let personas: Vec<_> = PERSONAS.map(persona).into();
-    let gossip = Arc::new(Gossip {
+    let gossip = Arc::new(AgentContext {
         me: persona("vera"),
         roster: Arc::clone(&node.roster),
         policy: Arc::clone(&node.settings.policy),
@@ -63,7 +63,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
         units: known,
         sender,
         metrics: AgentMetrics::new(&node.settings.policy, &personas, false),
-        fetches: Fetches::from_each(&personas),
+        fetches: FetchLimits::for_peers(&personas),
         admissions: std::sync::Mutex::default(),
     });
 
@@ -83,7 +83,7 @@ async fn an_unresponsive_peer_does_not_block_fetches_from_another() {
 
     fetch(Arc::clone(&gossip), persona("otto"), v1::FetchRequest::default()).await;
     let heard = receiver.next(tokio::time::sleep(Duration::from_secs(1))).await;
-    assert!(matches!(heard, Some(Message::Input(AgentInput::Fetched { .. }))), "{heard:?}");
+    assert!(matches!(heard, Some(LoopMessage::Input(AgentInput::Fetched { .. }))), "{heard:?}");
     assert!(waiting.load(Ordering::SeqCst) < 4, "fetches per peer are limited");
 
     for fetch in asked {

@@ -1,7 +1,7 @@
 //! Tests inspection clients that disconnect before they get an answer.
 
-use super::super::inspect::Inspector;
-use super::super::mailbox::{self, Message};
+use super::super::inspect::AgentInspector;
+use super::super::mailbox::{self, LoopMessage};
 use super::*;
 use v1::inspect_service_server::InspectService as _;
 use zeta_bft_net::grpc::limits::Visitors;
@@ -16,8 +16,8 @@ async fn settle() {
 #[tokio::test]
 async fn disconnected_clients_cannot_fill_the_request_queue() {
     let node = Node::new();
-    let (sender, mut receiver) = mailbox::open();
-    let inspector = Inspector {
+    let (sender, mut receiver) = mailbox::event_channel();
+    let inspector = AgentInspector {
         me: persona("vera"),
         roster: Arc::clone(&node.roster),
         policy: Arc::clone(&node.settings.policy),
@@ -42,7 +42,7 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
     let mut asked = 0;
     while !asking.is_finished() {
         match receiver.next(tokio::time::sleep(Duration::from_millis(10))).await {
-            Some(Message::View(asker)) => drop(asker),
+            Some(LoopMessage::View(asker)) => drop(asker),
             Some(other) => panic!("{other:?}"),
             None => continue,
         }

@@ -10,7 +10,7 @@ fn at(minute: u64) -> Timestamp {
 /// `r` running, `R` running after a further restart, `n` restarted while it was sampled, and `-` stopped.
 /// `X` and `Z` are as `R`, after a crash or a clean exit that was heard between the samples.
 fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
-    let mut failures = Failures::new(at(0), WAIT);
+    let mut failures = UnitFailureTracker::new(at(0), WAIT);
     let subjects = BTreeMap::from([("postgresql.service".to_owned(), "db".to_owned())]);
     let mut restarts = 0;
 
@@ -20,7 +20,7 @@ fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
             let result = if letter == 'X' { "exit-code" } else { "success" };
             let exit = (letter == 'X').then_some(LastExit::Code(3));
             let end = OtherDetails { result: result.into(), exit, ..OtherDetails::default() };
-            failures.note_ends(failures.restarting().into_iter().map(|unit| (unit, end.clone())).collect());
+            failures.record_run_ends(failures.restarting_units().into_iter().map(|unit| (unit, end.clone())).collect());
         }
 
         let (phase, result) = match letter {
@@ -110,7 +110,7 @@ fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
     };
     let sample = vec![old("failed.service", Phase::Failed), old("recovered.service", Phase::Running)];
 
-    let checked = Failures::new(at(0), WAIT).check(at(0), 0, sample, &BTreeMap::new());
+    let checked = UnitFailureTracker::new(at(0), WAIT).check(at(0), 0, sample, &BTreeMap::new());
     assert_eq!(Vec::from_iter(checked.warnings.iter().map(|it| it.key.as_str())), ["failed.service"]);
     assert_eq!(checked.undecided, [""; 0]);
     assert_eq!(checked.warnings[0].since_ms, None, "it was restarted, so it may have failed before that");
