@@ -4,7 +4,7 @@ use crate::commands::error::Failure;
 use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
 use std::process::ExitCode;
-use zeta_bft_up::parent_guard::{self, End};
+use zeta_bft_up::parent_guard::{self, GuardOutcome};
 
 /// systemd's exit status for a command that could not be started.
 const EXIT_EXEC: u8 = 203;
@@ -26,7 +26,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match runtime.block_on(parent_guard::run(args.parent, program, arguments)) {
-        Ok(End::Ended(status)) => {
+        Ok(GuardOutcome::Ended(status)) => {
             // If a signal killed the command, send the same signal to this process, so that `up` sees how the command
             // ended.
             if let Some(signal) = status.terminating_signal().and_then(Signal::from_named_raw) {
@@ -40,8 +40,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
             };
             Ok(ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)))
         }
-        Ok(End::Cut { left: 0 }) => Err(Failure::new("`zeta-bft up` exited, so its command was killed")),
-        Ok(End::Cut { left }) => {
+        Ok(GuardOutcome::Cut { left: 0 }) => Err(Failure::new("`zeta-bft up` exited, so its command was killed")),
+        Ok(GuardOutcome::Cut { left }) => {
             Err(Failure::new(format!("`zeta-bft up` exited; cannot kill {left} processes of its command")))
         }
         Err(error) => {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use zeta_bft_config::fallback;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_root::policy::keep_saving;
-use zeta_bft_up::directory::{self, Options};
+use zeta_bft_up::directory::{self, UpOptions};
 use zeta_bft_up::{self as up, UpError, Verbosity};
 
 /// Run a whole committee in the foreground, without root or systemd.
@@ -48,10 +48,10 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     // Use an absolute path, since children may have another working directory.
     let dir = std::path::absolute(dir)?;
     let paths = Paths::below(&dir);
-    let options = Options { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
+    let options = UpOptions { drill: args.drill, vendor_clis: args.vendor_clis, config: args.config };
 
     super::ask::block_on(async {
-        let mut directory = directory::take(&paths, &options).await.map_err(with_hint)?;
+        let mut directory = directory::lock_and_prepare(&paths, &options).await.map_err(with_hint)?;
         directory.paths = with_fallback(paths.clone());
         // Daemons fall back to a saved copy of the last valid configuration. Refresh it before they start, because it
         // may hold the settings of an earlier `up --drill`. Ignore an error here: `keep_saving` below retries and

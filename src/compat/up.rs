@@ -6,16 +6,16 @@ pub use crate::compat::up::parent_guard as leash;
 pub use zeta_bft_up::UpError;
 
 released! {
-    act = zeta_bft_up::act::{ActError, act, page};
+    act = zeta_bft_up::act::{ActError, run_action as act, start_page_command as page};
     parent = zeta_bft_up::parent::{leave_terminal, watch_parent};
-    parent_guard = zeta_bft_up::parent_guard::{End, NAME, on, run};
-    pid1 = zeta_bft_up::pid1::{Change, Pid1, Pid1Error, RESTART_WAIT, RESTART_WAIT_MAX, Restart, SHORT_LIFE,
+    parent_guard = zeta_bft_up::parent_guard::{GuardOutcome as End, SUBCOMMAND as NAME, guarded_command as on, run};
+    pid1 = zeta_bft_up::pid1::{SupervisorEvent as Change, UnitSupervisor as Pid1, SupervisorError as Pid1Error, RESTART_WAIT, RESTART_WAIT_MAX, RestartPolicy as Restart, SHORT_LIFE,
         STOP_LIMIT, UnitName, UnitSpec};
-    server = zeta_bft_up::server::{Served, bind, serve};
+    server = zeta_bft_up::server::{ServerState as Served, bind, serve};
 }
 
 pub mod folder {
-    pub use zeta_bft_up::directory::Options;
+    pub use zeta_bft_up::directory::UpOptions as Options;
 
     use crate::config::{Settings, paths::Paths};
 
@@ -26,7 +26,7 @@ pub mod folder {
         pub settings: Settings,
         pub first_run: bool,
         pub vendor_clis: bool,
-        pub(super) taken: super::up::directory::Directory,
+        pub(super) taken: super::up::directory::LockedDirectory,
     }
 
     impl Folder {
@@ -38,7 +38,7 @@ pub mod folder {
 
     /// Locks the directory, and sets it up on the first run.
     pub async fn take(paths: &Paths, options: &Options) -> Result<Folder, super::UpError> {
-        let taken = super::up::directory::take(paths, options).await?;
+        let taken = super::up::directory::lock_and_prepare(paths, options).await?;
         let paths = taken.paths.clone();
         let settings = Settings::of(taken.settings.clone());
         Ok(Folder { paths, settings, first_run: taken.first_run, vendor_clis: taken.vendor_clis, taken })

@@ -97,12 +97,12 @@ impl DaemonControl {
     }
 
     /// Lists the units of the running `zeta-bft up`.
-    pub(super) fn up_units(&self) -> Result<Vec<control::Unit>, Failure> {
+    pub(super) fn up_units(&self) -> Result<Vec<control::ListedUnit>, Failure> {
         self.send_to_up(&Request::List)
     }
 
     /// Sends `request` to `zeta-bft up` and returns the units in its reply. Fails if `up` is not running.
-    fn send_to_up(&self, request: &Request) -> Result<Vec<control::Unit>, Failure> {
+    fn send_to_up(&self, request: &Request) -> Result<Vec<control::ListedUnit>, Failure> {
         try_send_to_up(&self.paths, request)?
             .ok_or_else(|| refusal("`zeta-bft up` has stopped", "run the same command again, then start `up`"))
     }
@@ -112,8 +112,8 @@ impl DaemonControl {
         Ok(match self.manager {
             RunningManager::Absent => DaemonState::Stopped,
             RunningManager::Up => match self.up_units()?.into_iter().find(|found| found.name == unit) {
-                Some(control::Unit { changing: true, .. }) => DaemonState::Changing,
-                Some(control::Unit { pid: Some(pid), .. }) => DaemonState::Running { pid },
+                Some(control::ListedUnit { changing: true, .. }) => DaemonState::Changing,
+                Some(control::ListedUnit { pid: Some(pid), .. }) => DaemonState::Running { pid },
                 _ => DaemonState::Stopped,
             },
             RunningManager::Systemd => {
@@ -242,9 +242,9 @@ impl DaemonControl {
 }
 
 /// Sends `request` to `zeta-bft up` and returns the units in its reply, or `None` if no `up` is listening.
-fn try_send_to_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::Unit>>, Failure> {
+fn try_send_to_up(paths: &Paths, request: &Request) -> Result<Option<Vec<control::ListedUnit>>, Failure> {
     let failed = |problem| refusal(problem, "check the output of `zeta-bft up`, then run the same command again");
-    let reply = block_on_with_timeout(UP_ANSWER_LIMIT, control::ask(paths, request));
+    let reply = block_on_with_timeout(UP_ANSWER_LIMIT, control::send_request(paths, request));
     let reply =
         reply.ok_or_else(|| failed(format!("`zeta-bft up` did not answer within {} s", UP_ANSWER_LIMIT.as_secs())))?;
     let reply = reply.map_err(|error| failed(format!("cannot reach `zeta-bft up`: {error}")))?;

@@ -1,8 +1,7 @@
 //! The banner that `up` prints after start-up: the `ready:` line, notes on this run, and commands to try.
 
 use super::READY_LIMIT;
-use super::directory::Directory;
-use std::collections::BTreeMap;
+use super::directory::LockedDirectory;
 use std::path::Path;
 use zeta_bft_config::{self as config, Settings, default_up_toml};
 use zeta_bft_core::protocol::policy::KindName;
@@ -15,10 +14,10 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::Status;
 
 /// The banner. `view` is the warden's last answer, if it gave one.
-pub(super) fn lines(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
+pub(super) fn lines(directory: &LockedDirectory, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
     let settings = &directory.settings;
     let mut lines =
-        vec![ready_line(directory, dir, view), format!("  ticks: {}", ticks(settings, directory.vendor_clis))];
+        vec![ready_line(directory, dir, view), format!("  ticks: {}", describe_ticks(settings, directory.vendor_clis))];
     lines.extend(config::status_page::url(settings).map(|url| format!("  status page: {url}")));
     if !settings.isolation {
         lines.push("  isolation off: all personas run as one user".into());
@@ -31,16 +30,19 @@ pub(super) fn lines(directory: &Directory, dir: &Path, view: Option<&QuorumView>
         lines.push("  mode observe: faults are recorded but not repaired".into());
     }
     lines.extend([String::new(), "Try in another terminal:".into()]);
-    lines.extend(suggestions(&invocation(dir), view, observing));
+    lines.extend(suggested_commands(&command_prefix(dir), view, observing));
     lines.extend([String::new(), "Events appear below. Use --verbose for full logs, Ctrl-C to stop.".into()]);
     lines
 }
 
 /// Builds the `ready:` line. Scripts wait for this line and read the metrics address from it.
-fn ready_line(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> String {
+fn ready_line(directory: &LockedDirectory, dir: &Path, view: Option<&QuorumView>) -> String {
     let announced = files::read_text(&directory.paths.metrics_address("warden"), files::SMALL_FILE);
-    let metrics =
-        announced.map_or_else(|_| directory.settings.warden_metrics.to_string(), |text| text.trim().to_owned());
+    let metrics = match announced {
+        Ok(address) => address.trim().to_owned(),
+        Err(_) => directory.settings.warden_metrics.to_string(),
+    };
+
     let q = directory.settings.q;
     let limit = READY_LIMIT.as_secs();
     let vendors = match view {
@@ -57,27 +59,28 @@ fn ready_line(directory: &Directory, dir: &Path, view: Option<&QuorumView>) -> S
 }
 
 /// Describes the personas' commands, and whether they use the operator's credentials.
-fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
+fn describe_ticks(settings: &Settings, asked_for_clis: bool) -> String {
     let with_default_command = |vendor_clis| -> Vec<&str> {
-        let default = config::parse(&default_up_toml(vendor_clis), "default", &settings.paths);
-        let default = default.map_or_else(|_| BTreeMap::new(), |default| default.personas);
-        let same = |(name, persona): &(&PersonaId, &PersonaSettings)| {
-            default.get(name).is_some_and(|default| default.command == persona.command)
+        let Ok(defaults) = config::parse(&default_up_toml(vendor_clis), "default", &settings.paths) else {
+            return Vec::new();
         };
-        settings.personas.iter().filter(same).map(|(name, _)| name.as_str()).collect()
+        let has_default_command = |(name, persona): &(&PersonaId, &PersonaSettings)| {
+            defaults.personas.get(name).is_some_and(|default| default.command == persona.command)
+        };
+        settings.personas.iter().filter(has_default_command).map(|(name, _)| name.as_str()).collect()
     };
 
-    let local = with_default_command(false);
-    let real = with_default_command(true);
-    if local.len() + real.len() < settings.personas.len() {
+    let with_demo = with_default_command(false);
+    let with_cli = with_default_command(true);
+    if with_demo.len() + with_cli.len() < settings.personas.len() {
         "the commands in your configuration".to_owned()
-    } else if local.is_empty() {
+    } else if with_demo.is_empty() {
         "the vendor CLIs, with your credentials".to_owned()
-    } else if !real.is_empty() {
+    } else if !with_cli.is_empty() {
         format!(
             "the vendor CLI for {}, with your credentials; a demo command for {}",
-            real.join(", "),
-            local.join(", ")
+            with_cli.join(", "),
+            with_demo.join(", ")
         )
     } else if asked_for_clis {
         "a demo command, because claude, gemini and codex are not installed".to_owned()
@@ -86,7 +89,8 @@ fn ticks(settings: &Settings, asked_for_clis: bool) -> String {
     }
 }
 
-fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Vec<String> {
+/// The commands to try in another terminal, each with an aligned comment. `zeta_bft` is how to call the program.
+fn suggested_commands(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Vec<String> {
     let mut commands = vec![
         (format!("{zeta_bft} status"), "show what is wrong, if anything".to_owned()),
         (format!("{zeta_bft} quorum"), "show the health of every subject".to_owned()),
@@ -99,12 +103,13 @@ fn suggestions(zeta_bft: &str, view: Option<&QuorumView>, observing: bool) -> Ve
         commands.push((format!("{zeta_bft} explain {name}"), "show what happened and why".into()));
     }
     commands.push((format!("{zeta_bft} history"), "list the repairs".into()));
+
     let width = commands.iter().map(|(command, _)| command.chars().count()).max().unwrap_or(0);
     commands.iter().map(|(command, purpose)| format!("  {command:width$}  # {purpose}")).collect()
 }
 
 /// The command prefix for examples: the program as it was called, plus `--dir` if that is needed.
-fn invocation(dir: &Path) -> String {
+fn command_prefix(dir: &Path) -> String {
     let program = std::env::args_os().next().unwrap_or_else(|| "zeta-bft".into());
     let program = shell_word(Path::new(&program));
     if Paths::found().dir() == Some(dir) { program } else { format!("{program} --dir {}", shell_word(dir)) }

@@ -3,7 +3,7 @@
 //!
 //! Only the user that runs `up` can open it. Each connection carries one JSON [`Request`] and one [`Reply`].
 
-use super::pid1::{Pid1, UnitName, UnitSpec};
+use super::pid1::{UnitName, UnitSpec, UnitSupervisor};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -31,24 +31,25 @@ pub enum Request {
 }
 
 /// The state of every unit after the request, or an error message.
-pub type Reply = Result<Vec<Unit>, String>;
+pub type Reply = Result<Vec<ListedUnit>, String>;
 
+/// The state of one unit, as the control socket reports it.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Unit {
+pub struct ListedUnit {
     pub name: String,
     pub pid: Option<u32>,
     /// The unit is being repaired or restarted.
     pub changing: bool,
 }
 
-pub fn socket(paths: &Paths) -> PathBuf {
+pub fn socket_path(paths: &Paths) -> PathBuf {
     paths.run().join("control.sock")
 }
 
 /// Sends one request. `None` if `up` is not running.
-pub async fn ask(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
+pub async fn send_request(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
-    let mut stream = match send_to(&socket(paths), request).await {
+    let mut stream = match send_to(&socket_path(paths), request).await {
         Err(LineError::Io(error)) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
         sent => sent?,
     };
@@ -60,7 +61,7 @@ pub async fn ask(paths: &Paths, request: &Request) -> Result<Option<Reply>, Line
 /// current configuration.
 pub(super) async fn serve(
     listener: UnixListener,
-    pid1: &Pid1,
+    supervisor: &UnitSupervisor,
     configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
 ) -> Infallible {
     loop {
@@ -72,28 +73,30 @@ pub(super) async fn serve(
         let Ok(Ok(Some(request))) = tokio::time::timeout(REQUEST_LIMIT, read_line(&mut stream)).await else {
             continue;
         };
-        let done = carry_out(&request, pid1, &configured).await;
-        let reply: Reply = done.map(|()| list(pid1)).map_err(|error| error.to_string());
+        let done = handle_request(&request, supervisor, &configured).await;
+        let reply: Reply = done.map(|()| list_units(supervisor)).map_err(|error| error.to_string());
         let _ = tokio::time::timeout(REQUEST_LIMIT, write_line(stream.get_mut(), &reply)).await;
     }
 }
 
-async fn carry_out(
+async fn handle_request(
     request: &Request,
-    pid1: &Pid1,
+    supervisor: &UnitSupervisor,
     configured: impl Fn() -> Result<Vec<(UnitName, UnitSpec)>, ConfigError>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let find = |name: &str| pid1.units().into_iter().find(|(unit, _)| unit.to_string() == name);
+    let find = |name: &str| supervisor.units().into_iter().find(|(unit, _)| unit.to_string() == name);
     match request {
         Request::List => {}
         Request::Restart(name) => {
             // Reset the restart delays. Agents exit on purpose to load a change, and several changes in a row must not
             // look like a crash loop.
-            pid1.reset_restart_delays();
-            if let Some((unit, state)) = find(name).filter(|(_, state)| state.main_pid.is_some() && !state.job_pending)
+            supervisor.reset_restart_delays();
+            if let Some((unit, state)) = find(name)
+                && state.main_pid.is_some()
+                && !state.job_pending
             {
                 tracing::info!("{unit}: restarting to load the changed configuration");
-                pid1.restart(&pid1.claim(unit, state.incarnation)?, false).await?;
+                supervisor.restart(&supervisor.claim(unit, state.incarnation)?, false).await?;
             }
         }
         Request::Add(name) if find(name).is_some() => {}
@@ -101,22 +104,22 @@ async fn carry_out(
             let found = configured()?.into_iter().find(|(unit, _)| unit.to_string() == *name);
             let (unit, spec) = found.ok_or_else(|| format!("`{name}` is not in the configuration"))?;
             tracing::info!("{unit}: added to the configuration; starting");
-            pid1.add(unit.clone(), spec);
-            pid1.start(&unit)?;
+            supervisor.add(unit.clone(), spec);
+            supervisor.start(&unit)?;
         }
         Request::Remove(name) => {
             if let Some((unit, state)) = find(name) {
                 tracing::info!("{unit}: removed from the configuration; stopping");
-                pid1.stop(&pid1.claim(unit.clone(), state.incarnation)?, false).await?;
-                pid1.forget(&unit);
+                supervisor.stop(&supervisor.claim(unit.clone(), state.incarnation)?, false).await?;
+                supervisor.remove_unit(&unit);
             }
         }
     }
     Ok(())
 }
 
-fn list(pid1: &Pid1) -> Vec<Unit> {
-    let units = pid1.units().into_iter().map(|(name, state)| Unit {
+fn list_units(supervisor: &UnitSupervisor) -> Vec<ListedUnit> {
+    let units = supervisor.units().into_iter().map(|(name, state)| ListedUnit {
         name: name.to_string(),
         pid: state.main_pid,
         changing: state.job_pending || matches!(state.activity, Activity::AutoRestart { .. }),

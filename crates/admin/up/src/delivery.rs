@@ -1,7 +1,7 @@
 //! Sends pages under `zeta-bft up` by running `zeta-bft page` as a child process. An installed node uses a systemd unit
 //! instead.
 
-use super::pid1::{Ended, Pid1};
+use super::pid1::{CommandOutcome, UnitSupervisor};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -10,25 +10,29 @@ use zeta_bft_paging::notice::Notice;
 
 /// A fallback timeout for `zeta-bft page`, like that of the systemd page unit. Normally `zeta-bft page` enforces the
 /// configured limit itself.
-const LIMIT: Duration = Duration::from_secs(65 * 60);
+const DELIVERY_LIMIT: Duration = Duration::from_secs(65 * 60);
 
 /// Delivers a page or resolved notice by running `zeta-bft page`, then kills any processes that it left behind. If
 /// delivery fails, that command prints the reason.
-pub(super) async fn deliver(pid1: &Pid1, dir: &Path, notice: &Notice) -> Result<(), String> {
-    let mut command = Command::new(pid1.program());
+pub(super) async fn deliver(supervisor: &UnitSupervisor, dir: &Path, notice: &Notice) -> Result<(), String> {
+    let mut command = Command::new(supervisor.program());
     command.arg("--dir").arg(dir).args(["page", "0", "--notice", &notice.to_json()]);
     let (reader, writer) = std::io::pipe().map_err(|error| format!("cannot create a pipe: {error}"))?;
     let output = Output::collect(reader).map_err(|error| format!("cannot read a pipe: {error}"))?;
-    let started = pid1.start_command(&command, [writer.into(), Stdio::inherit()]);
-    let ended = started.map_err(|error| error.to_string())?.wait(LIMIT).await;
-    if let Err(error) = pid1.kill_orphans().await {
+
+    let started = supervisor.start_command(&command, [writer.into(), Stdio::inherit()]);
+    let ended = started.map_err(|error| error.to_string())?.wait(DELIVERY_LIMIT).await;
+    if let Err(error) = supervisor.kill_orphans().await {
         tracing::error!(error = %error, "cannot kill the page command's remaining processes");
     }
+
     let printed = output.finish().await;
     match ended {
-        Ended::Succeeded => Ok(()),
+        CommandOutcome::Succeeded => Ok(()),
         _ if !printed.trim().is_empty() => Err(printed.trim().to_owned()),
-        Ended::Failed { how } => Err(format!("`zeta-bft page` failed: {how}")),
-        Ended::TimedOut | Ended::Interrupted => Err("`zeta-bft page` was stopped before it finished".to_owned()),
+        CommandOutcome::Failed { how } => Err(format!("`zeta-bft page` failed: {how}")),
+        CommandOutcome::TimedOut | CommandOutcome::Interrupted => {
+            Err("`zeta-bft page` was stopped before it finished".to_owned())
+        }
     }
 }

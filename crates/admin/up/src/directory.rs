@@ -23,7 +23,7 @@ use zeta_bft_net::keys;
 use zeta_bft_setup as setup;
 
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct UpOptions {
     /// Disables repair budgets and cool-downs.
     pub drill: bool,
     /// Runs the vendors' CLIs that are installed, instead of the demo command.
@@ -35,7 +35,7 @@ pub struct Options {
 
 /// The state directory, locked until this value is dropped.
 #[derive(Debug)]
-pub struct Directory {
+pub struct LockedDirectory {
     pub paths: Paths,
     pub settings: Settings,
     pub first_run: bool,
@@ -47,9 +47,9 @@ pub struct Directory {
 /// The first run stores those settings in node.toml instead.
 pub const RUN_OVERRIDE: &str = "80-up.toml";
 const DRILL_OVERRIDE: &str = "90-drill.toml";
-const DRILL: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
+const DRILL_OVERRIDE_TEXT: &str = "# Written by `zeta-bft up --drill`, and removed by the next `zeta-bft up` without it.\n\
                      [policy.drill]\nenabled = true\n";
-/// What a daemon publishes beside its socket, and is stale once it has exited.
+/// The files that a daemon publishes beside its socket. They are stale once the daemon has exited.
 const RUNTIME_FILES: [&str; 9] = [
     "metrics",
     "loaded.json",
@@ -65,34 +65,39 @@ const RUNTIME_FILES: [&str; 9] = [
 const EXIT_LIMIT: Duration = Duration::from_secs(8);
 
 /// Locks the state directory, initialises it if necessary, and applies this run's options.
-pub async fn take(paths: &Paths, options: &Options) -> Result<Directory, UpError> {
+pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<LockedDirectory, UpError> {
     // Check the socket path's length first, so that nothing is created in a directory whose path is too long.
-    fits(&paths.operator_socket())?;
+    check_socket_length(&paths.operator_socket())?;
 
     for path in [paths.state(), paths.run(), paths.config()] {
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(UpError::io(path))?;
     }
-    let lock = lock(&paths.state().join("up.lock"))?;
+    let lock = take_lock(&paths.state().join("up.lock"))?;
 
     let first_run = !setup::is_initialised(paths);
-    let given = options.config.as_deref().map(config::files::read_argument);
-    let given = given.transpose()?;
+    let given = options.config.as_deref().map(config::files::read_argument).transpose()?;
     let conf_d = paths.conf_d();
     DirBuilder::new().recursive(true).mode(0o700).create(&conf_d).map_err(UpError::io(&conf_d))?;
-    adjust(&conf_d.join(DRILL_OVERRIDE), options.drill.then_some(DRILL))?;
+    write_or_remove(&conf_d.join(DRILL_OVERRIDE), options.drill.then_some(DRILL_OVERRIDE_TEXT))?;
 
     if first_run {
-        adjust(&conf_d.join(RUN_OVERRIDE), None)?;
+        write_or_remove(&conf_d.join(RUN_OVERRIDE), None)?;
         if let Some(file) = &given {
             // Parse the file here, so that errors name the operator's file rather than node.toml.
             config::parse(&file.text, &file.name, paths)?;
         }
-        let given = given.map(|file| file.text);
-        let node_toml = given.unwrap_or_else(|| config::up_toml(|cli| options.vendor_clis && is_installed(cli)));
+        let node_toml = match given {
+            Some(file) => file.text,
+            None => config::up_toml(|cli| options.vendor_clis && is_installed(cli)),
+        };
         setup::initialise(paths, &node_toml)?;
     } else {
-        let commands = options.vendor_clis.then(|| commands_of(&config::up_toml(is_installed)));
-        adjust(&conf_d.join(RUN_OVERRIDE), given.map(|file| file.text).or(commands).as_deref())?;
+        let commands = options.vendor_clis.then(|| vendor_clis_override(&config::up_toml(is_installed)));
+        let run_override = match given {
+            Some(file) => Some(file.text),
+            None => commands,
+        };
+        write_or_remove(&conf_d.join(RUN_OVERRIDE), run_override.as_deref())?;
     }
 
     let settings = config::load(paths)?;
@@ -108,21 +113,21 @@ pub async fn take(paths: &Paths, options: &Options) -> Result<Directory, UpError
 
     // Only this user may reach the sockets.
     std::fs::set_permissions(paths.run(), Permissions::from_mode(0o700)).map_err(UpError::io(paths.run()))?;
-    fits_sockets(paths, &settings)?;
+    check_socket_lengths(paths, &settings)?;
     clear_leftovers(paths).await?;
-    Ok(Directory { paths: paths.clone(), settings, first_run, vendor_clis: options.vendor_clis, _lock: lock })
+    Ok(LockedDirectory { paths: paths.clone(), settings, first_run, vendor_clis: options.vendor_clis, _lock: lock })
 }
 
-impl Directory {
+impl LockedDirectory {
     /// Removes the sockets and the daemons' other runtime files.
     pub fn clear(&self) {
-        for path in leftovers(&self.paths).unwrap_or_default() {
+        for path in list_runtime_files(&self.paths).unwrap_or_default() {
             let _ = std::fs::remove_file(path);
         }
     }
 }
 
-fn lock(path: &Path) -> Result<Lock, UpError> {
+fn take_lock(path: &Path) -> Result<Lock, UpError> {
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(UpError::io(path))?;
     match Lock::try_take(file) {
@@ -133,7 +138,7 @@ fn lock(path: &Path) -> Result<Lock, UpError> {
 }
 
 /// Writes the file, or removes it if `text` is `None`.
-fn adjust(path: &Path, text: Option<&str>) -> Result<(), UpError> {
+fn write_or_remove(path: &Path, text: Option<&str>) -> Result<(), UpError> {
     let done = match text {
         Some(text) => std::fs::write(path, text),
         None => files::remove(path),
@@ -142,7 +147,7 @@ fn adjust(path: &Path, text: Option<&str>) -> Result<(), UpError> {
 }
 
 /// Extracts only the personas' tick settings from `node_toml`, so that `--vendor-clis` overrides nothing else.
-fn commands_of(node_toml: &str) -> String {
+fn vendor_clis_override(node_toml: &str) -> String {
     let mut kept: toml::Table = node_toml.parse().unwrap_or_default();
     kept.retain(|name, value| name == "personas" && value.is_table());
     let personas = kept.get_mut("personas").and_then(toml::Value::as_table_mut).into_iter().flatten();
@@ -152,18 +157,23 @@ fn commands_of(node_toml: &str) -> String {
     format!("# Written by `zeta-bft up --vendor-clis`, for one run.\n{kept}")
 }
 
-fn fits_sockets(paths: &Paths, settings: &Settings) -> Result<(), UpError> {
-    let longest = settings.personas.keys().map(|persona| paths.agent_socket(persona)).chain([paths.operator_socket()]);
-    longest.max_by_key(|path| path.as_os_str().len()).map_or(Ok(()), |path| fits(&path))
+fn check_socket_lengths(paths: &Paths, settings: &Settings) -> Result<(), UpError> {
+    let sockets = settings.personas.keys().map(|persona| paths.agent_socket(persona)).chain([paths.operator_socket()]);
+    match sockets.max_by_key(|path| path.as_os_str().len()) {
+        Some(longest) => check_socket_length(&longest),
+        None => Ok(()),
+    }
 }
 
-fn fits(socket: &Path) -> Result<(), UpError> {
-    let fits = socket.as_os_str().len() <= MAX_SOCKET_PATH;
-    if fits { Ok(()) } else { Err(UpError::PathTooLong { path: socket.to_owned() }) }
+fn check_socket_length(socket: &Path) -> Result<(), UpError> {
+    if socket.as_os_str().len() > MAX_SOCKET_PATH {
+        return Err(UpError::PathTooLong { path: socket.to_owned() });
+    }
+    Ok(())
 }
 
 /// The sockets, metrics addresses and other runtime files in `run` and in the daemons' directories below it.
-fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
+fn list_runtime_files(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(paths.run())? {
         let entry = entry?;
@@ -175,30 +185,33 @@ fn leftovers(paths: &Paths) -> std::io::Result<Vec<PathBuf>> {
             found.push(entry.path());
         }
     }
-    let left = |path: &PathBuf| {
-        path.extension().is_some_and(|kind| kind == "sock")
-            || path.file_name().is_some_and(|name| {
-                RUNTIME_FILES.iter().any(|own| name == *own || name == format!("{own}.new").as_str())
-            })
-    };
-    found.retain(left);
+
+    found.retain(|path| is_socket(path) || is_published_file(path));
     Ok(found)
+}
+
+fn is_socket(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "sock")
+}
+
+/// Whether `path` is one of the [`RUNTIME_FILES`], or the temporary file from which one of them is replaced.
+fn is_published_file(path: &Path) -> bool {
+    let Some(name) = path.file_name() else { return false };
+    RUNTIME_FILES.iter().any(|known| name == *known || name == format!("{known}.new").as_str())
 }
 
 /// Waits for the daemons of a killed `up` to exit, then removes their sockets and runtime files.
 async fn clear_leftovers(paths: &Paths) -> Result<(), UpError> {
-    let found = leftovers(paths).map_err(UpError::io(paths.run()))?;
+    let found = list_runtime_files(paths).map_err(UpError::io(paths.run()))?;
     let deadline = clock::deadline(EXIT_LIMIT);
     for path in found {
-        while path.extension().is_some_and(|kind| kind == "sock")
-            && std::os::unix::net::UnixStream::connect(&path).is_ok()
-        {
+        while is_socket(&path) && std::os::unix::net::UnixStream::connect(&path).is_ok() {
             if clock::is_past(deadline) {
                 return Err(UpError::StillServed { path });
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        adjust(&path, None)?;
+        write_or_remove(&path, None)?;
     }
     Ok(())
 }
@@ -216,32 +229,33 @@ mod tests {
     #[tokio::test]
     async fn only_one_up_can_lock_a_directory() {
         let (_dir, paths) = paths();
-        let first = take(&paths, &Options::default()).await.unwrap();
+        let first = lock_and_prepare(&paths, &UpOptions::default()).await.unwrap();
         assert!(first.first_run);
-        assert!(matches!(take(&paths, &Options::default()).await, Err(UpError::InUse { .. })));
+        assert!(matches!(lock_and_prepare(&paths, &UpOptions::default()).await, Err(UpError::InUse { .. })));
         drop(first);
-        assert!(!take(&paths, &Options::default()).await.unwrap().first_run);
+        assert!(!lock_and_prepare(&paths, &UpOptions::default()).await.unwrap().first_run);
     }
 
     #[tokio::test]
     async fn drill_and_vendor_clis_apply_to_one_run_only() {
         let (_dir, paths) = paths();
-        let quiet = take(&paths, &Options::default()).await.unwrap();
-        let ticks =
-            |directory: &Directory| directory.settings.personas.values().map(|p| p.command.clone()).collect::<Vec<_>>();
+        let quiet = lock_and_prepare(&paths, &UpOptions::default()).await.unwrap();
+        let ticks = |directory: &LockedDirectory| {
+            directory.settings.personas.values().map(|p| p.command.clone()).collect::<Vec<_>>()
+        };
         let usual = ticks(&quiet);
         let journal = std::fs::read(paths.journal()).unwrap();
         drop(quiet);
 
-        let options = Options { drill: true, vendor_clis: true, config: None };
-        let loud = take(&paths, &options).await.unwrap();
+        let options = UpOptions { drill: true, vendor_clis: true, config: None };
+        let loud = lock_and_prepare(&paths, &options).await.unwrap();
         assert!(loud.settings.policy.drill);
         let real = ticks(&loud).iter().filter(|command| command[0] != "/bin/sh").count();
         let installed = ["claude", "gemini", "codex"].iter().filter(|cli| is_installed(cli)).count();
         assert_eq!(real, installed, "each installed CLI is used: {:?}", ticks(&loud));
         drop(loud);
 
-        let quiet = take(&paths, &Options::default()).await.unwrap();
+        let quiet = lock_and_prepare(&paths, &UpOptions::default()).await.unwrap();
         assert!(!quiet.settings.policy.drill);
         assert_eq!(ticks(&quiet), usual);
         assert_eq!(std::fs::read(paths.journal()).unwrap(), journal, "the journal is kept");
@@ -252,10 +266,10 @@ mod tests {
         let (dir, paths) = paths();
         let file = dir.path().join("mine.toml");
         std::fs::write(&file, "clustre = \"x\"\n").unwrap();
-        let options = Options { config: Some(file.clone()), ..Options::default() };
-        let error = take(&paths, &options).await.unwrap_err().to_string();
+        let options = UpOptions { config: Some(file.clone()), ..UpOptions::default() };
+        let error = lock_and_prepare(&paths, &options).await.unwrap_err().to_string();
         assert!(error.contains("mine.toml:1") && error.contains("clustre"), "{error}");
         assert!(!paths.roster().exists() && !paths.journal().exists());
-        assert!(take(&paths, &Options::default()).await.unwrap().first_run);
+        assert!(lock_and_prepare(&paths, &UpOptions::default()).await.unwrap().first_run);
     }
 }

@@ -4,7 +4,7 @@
 //! comparing successive status views from the warden. Views arrive at most every 100 ms, so a shorter-lived state can
 //! be missed; `zeta-bft history` lists every repair. The warden logs pages itself.
 
-use super::pid1::{Change, Pid1, UnitName};
+use super::pid1::{SupervisorEvent, UnitName, UnitSupervisor};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use tokio::sync::broadcast::error::RecvError;
@@ -23,35 +23,37 @@ use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::runbooks::{self, progress};
 use zeta_bft_status::wording;
 
+/// The tracing target of the event lines.
 pub const TARGET: &str = module_path!();
 
 /// Logs events until the future is dropped.
-pub(super) async fn report(pid1: &Pid1, paths: &Paths) -> Infallible {
+pub(super) async fn log_events(supervisor: &UnitSupervisor, paths: &Paths) -> Infallible {
     tokio::select! {
-        never = report_processes(pid1) => never,
-        never = report_views(paths) => never,
+        never = log_process_events(supervisor) => never,
+        never = log_view_changes(paths) => never,
     }
 }
 
-async fn report_processes(pid1: &Pid1) -> Infallible {
-    let (_, mut changes) = pid1.watch();
+async fn log_process_events(supervisor: &UnitSupervisor) -> Infallible {
+    let (_, mut changes) = supervisor.watch();
     let mut pids = BTreeMap::new();
     loop {
         match changes.recv().await {
-            Ok(Change::Unit(unit, state)) => {
-                let before = pids.insert(unit.clone(), state.main_pid).flatten();
-                if let Some(line) = process_event(&unit, before, &state) {
+            Ok(SupervisorEvent::Unit(unit, state)) => {
+                let previous_pid = pids.insert(unit.clone(), state.main_pid).flatten();
+                if let Some(line) = process_event_line(&unit, previous_pid, &state) {
                     tracing::info!("{line}");
                 }
             }
             Err(RecvError::Lagged(_)) => {}
-            Ok(Change::Stopping) | Err(RecvError::Closed) => return std::future::pending().await,
+            Ok(SupervisorEvent::Stopping) | Err(RecvError::Closed) => return std::future::pending().await,
         }
     }
 }
 
-fn process_event(unit: &UnitName, before: Option<u32>, state: &UnitState) -> Option<String> {
-    match (before, state.main_pid, state.last_exit) {
+/// The log line for a unit whose process has exited or was restarted automatically. `None` for any other change.
+fn process_event_line(unit: &UnitName, previous_pid: Option<u32>, state: &UnitState) -> Option<String> {
+    match (previous_pid, state.main_pid, state.last_exit) {
         (Some(pid), None, LastExit::Signal(signal)) => Some(format!("{unit}: pid {pid} was killed by signal {signal}")),
         (Some(pid), None, LastExit::Code(code)) => Some(format!("{unit}: pid {pid} exited with status {code}")),
         (None, Some(pid), _) if state.restarts > 0 => Some(format!("{unit}: restarted automatically as pid {pid}")),
@@ -59,13 +61,14 @@ fn process_event(unit: &UnitName, before: Option<u32>, state: &UnitState) -> Opt
     }
 }
 
-async fn report_views(paths: &Paths) -> Infallible {
-    let mut reported = Reported::since(clock::unix_ms());
+/// Follows the warden's status views and logs what changes between them. Reconnects whenever the stream ends.
+async fn log_view_changes(paths: &Paths) -> Infallible {
+    let mut reported = EventTracker::starting_at(clock::unix_ms());
     let mut backoff = Backoff::new();
     loop {
-        // Retry silently while the warden is starting or restarting, because `report_processes` already logs the
+        // Retry silently while the warden is starting or restarting, because `log_process_events` already logs the
         // warden's exits.
-        if let Some(mut views) = subscribe(paths).await {
+        if let Some(mut views) = subscribe_to_views(paths).await {
             while let Ok(Some(view)) = views.message().await {
                 backoff.reset();
                 let Overview { view, results, .. } = Overview::decode(view);
@@ -74,7 +77,7 @@ async fn report_views(paths: &Paths) -> Infallible {
                 }
                 if view.subjects.iter().any(|subject| subject.held_by.is_some()) {
                     let all = zeta_bft_published::runbooks::read(paths).into_iter().flat_map(|status| status.runbooks);
-                    reported.with_runbooks = all.map(|it| it.runbook.subject.to_string()).collect();
+                    reported.with_runbooks = all.map(|status| status.runbook.subject.to_string()).collect();
                 }
                 reported.update(&view).iter().for_each(|line| tracing::info!("{line}"));
             }
@@ -83,13 +86,10 @@ async fn report_views(paths: &Paths) -> Infallible {
     }
 }
 
-async fn subscribe(paths: &Paths) -> Option<Responses<QuorumView>> {
-    inspector(&paths.inspect_socket())
-        .await?
-        .watch(Overview::request(QuorumRequest::default()))
-        .await
-        .ok()
-        .map(Responses::new)
+async fn subscribe_to_views(paths: &Paths) -> Option<Responses<QuorumView>> {
+    let mut warden = inspector(&paths.inspect_socket()).await?;
+    let views = warden.watch(Overview::request(QuorumRequest::default())).await.ok()?;
+    Some(Responses::new(views))
 }
 
 /// A part of the node's status whose changes `up` logs.
@@ -106,7 +106,7 @@ enum Topic {
 
 /// The states that have already been logged, so that each change is logged once.
 #[derive(Debug, Default)]
-struct Reported {
+struct EventTracker {
     /// Repairs before this time belong to a previous run of `up`.
     since_ms: u64,
     /// The journal sequence number up to which runbook events have already been logged.
@@ -116,11 +116,12 @@ struct Reported {
     had_quorum: bool,
     /// The last reported state of each topic that is not in its normal state.
     states: BTreeMap<Topic, String>,
+    /// The lines that are still to be logged.
     lines: Vec<String>,
 }
 
-impl Reported {
-    fn since(since_ms: u64) -> Self {
+impl EventTracker {
+    fn starting_at(since_ms: u64) -> Self {
         Self { since_ms, ..Self::default() }
     }
 
@@ -130,9 +131,9 @@ impl Reported {
         let needed = view.threshold;
         if live >= needed {
             self.had_quorum = true;
-            self.leave(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
+            self.return_to_normal(&Topic::Quorum, format!("quorum restored: {live} vendors can vote"));
         } else if self.had_quorum {
-            self.enter(
+            self.enter_state(
                 Topic::Quorum,
                 "",
                 format!("quorum lost: {live} of {needed} required vendors can vote; nothing is repaired"),
@@ -143,9 +144,13 @@ impl Reported {
             let name = &persona.persona;
             let topic = Topic::Quarantine(persona.persona.clone());
             if persona.quarantined {
-                self.enter(topic, "", format!("{name}: quarantined; it cannot vote until `zeta-bft readmit {name}`"));
+                self.enter_state(
+                    topic,
+                    "",
+                    format!("{name}: quarantined; it cannot vote until `zeta-bft readmit {name}`"),
+                );
             } else {
-                self.leave(&topic, format!("{name}: readmitted"));
+                self.return_to_normal(&topic, format!("{name}: readmitted"));
             }
         }
 
@@ -179,6 +184,7 @@ impl Reported {
         Some(())
     }
 
+    /// Queues a line if a hold on `subject` has begun, changed or ended. `None` stands for the hold on all subjects.
     fn update_hold(&mut self, view: &QuorumView, subject: Option<&str>) {
         let name = subject.unwrap_or("all subjects");
         let topic = Topic::Hold(subject.map(str::to_owned));
@@ -190,14 +196,15 @@ impl Reported {
                     zeta_bft_status::wording::holder(hold),
                     hold.reason
                 );
-                // `enter` logs the line whenever its second argument changes, so leave the hold's end time out of that
-                // argument. The end time comes from the wall clock, and its jitter would log the same hold again.
-                self.enter(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
+                // The line is logged whenever the state changes, so leave the hold's end time out of the state.
+                // The end time comes from the wall clock, and its jitter would log the same hold again.
+                self.enter_state(topic, &format!("{} {}", hold.until.is_some(), hold.reason), line);
             }
-            None => self.leave(&topic, format!("{name}: hold ended")),
+            None => self.return_to_normal(&topic, format!("{name}: hold ended")),
         }
     }
 
+    /// Queues a line for the subject's last repair, if it is new and was made in this run. Skips runbook steps.
     fn update_repair(&mut self, subject: &SubjectView) {
         let Some(last) = subject.last_action.as_ref().filter(|last| !runbooks::is_step_number(last.rung)) else {
             return;
@@ -207,10 +214,11 @@ impl Reported {
             let name = &subject.name;
             let outcome = wording::outcome(&last.outcome);
             let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
-            self.enter(Topic::Repair(name.clone()), &last.certificate, line);
+            self.enter_state(Topic::Repair(name.clone()), &last.certificate, line);
         }
     }
 
+    /// Queues a line if the subject's health has changed.
     fn update_health(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
         let found = health::assess(view, subject);
@@ -218,37 +226,38 @@ impl Reported {
         match found.health {
             // Health is briefly unknown after every start, so do not report it.
             Health::Unknown => {}
-            Health::Ok => self.leave(&topic, format!("{name}: healthy again")),
-            health => self.enter(topic, health.as_str(), wording::headline(subject, found)),
+            Health::Ok => self.return_to_normal(&topic, format!("{name}: healthy again")),
+            health => self.enter_state(topic, health.as_str(), wording::headline(subject, found)),
         }
     }
 
+    /// Queues a line if the subject has run out of repairs, or if its repairs have resumed.
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
         let topic = Topic::Pause(subject.name.clone());
         match (&subject.held_by, wording::repair(subject, view.threshold as usize, false, None)) {
             (Some(cause @ Known(HeldBy::Ladder)), _) if self.with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
-                self.enter(topic, cause, line);
+                self.enter_state(topic, cause, line);
             }
             (Some(cause), Some(text)) if subject.is_out_of_repairs() => {
-                self.enter(topic, cause, format!("{name}: {text}"))
+                self.enter_state(topic, cause, format!("{name}: {text}"))
             }
             (None, _) if progress::is_under_way(subject) => drop(self.states.remove(&topic)),
-            (None, _) => self.leave(&topic, format!("{name}: repairs resumed")),
+            (None, _) => self.return_to_normal(&topic, format!("{name}: repairs resumed")),
             _ => {}
         }
     }
 
     /// Reports `line` unless the topic is already in `state`.
-    fn enter(&mut self, topic: Topic, state: &str, line: String) {
+    fn enter_state(&mut self, topic: Topic, state: &str, line: String) {
         if self.states.insert(topic, state.to_owned()).as_deref() != Some(state) {
             self.lines.push(line);
         }
     }
 
     /// Marks `topic` as back to normal. Reports `line` unless the topic was already normal.
-    fn leave(&mut self, topic: &Topic, line: String) {
+    fn return_to_normal(&mut self, topic: &Topic, line: String) {
         if self.states.remove(topic).is_some() {
             self.lines.push(line);
         }
@@ -262,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_quorum_is_reported_lost_only_after_it_has_formed_and_only_once() {
-        let mut reported = Reported::since(0);
+        let mut reported = EventTracker::starting_at(0);
         let mut live = |vendors_live| reported.update(&QuorumView { vendors_live, threshold: 2, ..Default::default() });
         assert!(live(0).is_empty() && live(3).is_empty());
         assert_eq!(live(1), ["quorum lost: 1 of 2 required vendors can vote; nothing is repaired"]);
@@ -272,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_repair_is_reported_once_and_repairs_of_earlier_runs_are_ignored() {
-        let mut reported = Reported::since(5_000);
+        let mut reported = EventTracker::starting_at(5_000);
         let mut repaired = |at: &str| {
             let action = "restart".into();
             let outcome = "ok".into();

@@ -1,8 +1,8 @@
 //! `zeta-bft up`: runs the whole committee as child processes, with this process as their service manager.
 //!
-//! * [`directory`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the repairs
-//!   that the warden authorises. [`server`] is the socket through which the warden and agents query units and request
-//!   repairs.
+//! * [`directory`] locks and initialises the state directory, [`pid1`] supervises the units, and [`act`] runs the
+//!   repairs that the warden authorises. [`server`] is the socket through which the warden and agents query units and
+//!   request repairs.
 //! * [`parent`] and [`parent_guard`] make sure that no child outlives `up`.
 //! * `warden_watch` pages if the warden stays down, and sends the daily digest.
 //! * `banner` and `events` print the output for the operator.
@@ -24,8 +24,8 @@ pub mod server;
 mod tree;
 mod warden_watch;
 
-use directory::Directory;
-use pid1::{Change, Pid1, Pid1Error, Restart, UnitName, UnitSpec};
+use directory::LockedDirectory;
+use pid1::{RestartPolicy, SupervisorError, SupervisorEvent, UnitName, UnitSpec, UnitSupervisor};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -64,12 +64,13 @@ pub enum UpError {
     #[error(transparent)]
     Journal(#[from] zeta_bft_journal::JournalError),
     #[error(transparent)]
-    Pid1(#[from] Pid1Error),
+    Pid1(#[from] SupervisorError),
     #[error("`{unit}` exited with status {code} during start-up; its error is printed above")]
     DiedAtOnce { unit: UnitName, code: i32 },
 }
 
 impl UpError {
+    /// Returns a function that wraps an I/O error on `path`, for use with `map_err`.
     fn io(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }
@@ -87,64 +88,72 @@ pub enum Verbosity {
 /// Runs the committee until it is asked to stop or fails during start-up. No child outlives the call.
 ///
 /// `dir` is the absolute state directory. `say` gets each line that is meant for the operator.
-pub async fn run(directory: Directory, dir: &Path, verbosity: Verbosity, say: impl Fn(&str)) -> Result<(), UpError> {
-    let stop = StopSignals::catch()?;
+pub async fn run(
+    directory: LockedDirectory,
+    dir: &Path,
+    verbosity: Verbosity,
+    say: impl Fn(&str),
+) -> Result<(), UpError> {
+    let stop = StopSignals::install()?;
     let program = std::env::current_exe().map_err(UpError::io(Path::new("/proc/self/exe")))?;
-    let pid1 = Pid1::new(&program)?;
+    let supervisor = UnitSupervisor::new(&program)?;
 
     let socket = directory.paths.pid1_socket();
     let listener = server::bind(&socket).map_err(UpError::io(&socket))?;
     let page = directory.settings.page.command.clone();
-    let served = server::Served { pid1: pid1.clone(), dir: dir.to_owned(), page };
+    let served = server::ServerState { pid1: supervisor.clone(), dir: dir.to_owned(), page };
     let server = tokio::spawn(server::serve(listener, served));
 
-    let socket = control::socket(&directory.paths);
+    let socket = control::socket_path(&directory.paths);
     let control = server::bind(&socket).map_err(UpError::io(&socket))?;
-    let configured = || Ok(units(&config::load(&directory.paths)?, &program, dir, verbosity));
-    let control = control::serve(control, &pid1, configured);
+    let configured = || Ok(unit_specs(&config::load(&directory.paths)?, &program, dir, verbosity));
+    let control = control::serve(control, &supervisor, configured);
 
-    let units = units(&directory.settings, &program, dir, verbosity);
-    let run = tokio::select! {
+    let units = unit_specs(&directory.settings, &program, dir, verbosity);
+    let result = tokio::select! {
         // Poll the event reporter first, so that it subscribes before any unit starts.
         biased;
-        never = events::report(&pid1, &directory.paths), if verbosity == Verbosity::Events => match never {},
-        run = committee(&pid1, units, &directory, dir, stop, say) => run,
+        never = events::log_events(&supervisor, &directory.paths), if verbosity == Verbosity::Events => match never {},
+        result = run_committee(&supervisor, units, &directory, dir, stop, say) => result,
         never = control => match never {},
-        never = warden_watch::run(&pid1, &directory.settings, dir) => match never {},
+        never = warden_watch::run(&supervisor, &directory.settings, dir) => match never {},
     };
 
-    let drained = pid1.drain().await;
+    let drained = supervisor.drain().await;
     server.abort();
     directory.clear();
-    run.and(drained.map_err(UpError::from))
+    result.and(drained.map_err(UpError::from))
 }
 
-async fn committee(
-    pid1: &Pid1,
+/// Starts the units, prints the banner once they are ready, and then waits for a stop signal.
+async fn run_committee(
+    supervisor: &UnitSupervisor,
     units: Vec<(UnitName, UnitSpec)>,
-    directory: &Directory,
+    directory: &LockedDirectory,
     dir: &Path,
     mut stop: StopSignals,
     say: impl Fn(&str),
 ) -> Result<(), UpError> {
-    let (_, mut changes) = pid1.watch();
+    let (_, mut changes) = supervisor.watch();
     for (unit, spec) in units {
-        pid1.add(unit.clone(), spec);
-        pid1.start(&unit)?;
+        supervisor.add(unit.clone(), spec);
+        supervisor.start(&unit)?;
     }
+
     let view = tokio::select! {
-        view = readiness(directory) => view,
-        error = first_failure(&mut changes) => return Err(error),
-        () = stop.received() => return Ok(()),
+        view = wait_until_ready(directory) => view,
+        error = wait_for_failure(&mut changes) => return Err(error),
+        () = stop.wait() => return Ok(()),
     };
     banner::lines(directory, dir, view.as_ref()).iter().for_each(|line| say(line));
-    stop.received().await;
+
+    stop.wait().await;
     say("stopping");
     Ok(())
 }
 
 /// The committee's units, in start order.
-fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) -> Vec<(UnitName, UnitSpec)> {
+fn unit_specs(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) -> Vec<(UnitName, UnitSpec)> {
     let spec = |words: &[&str], restart, stop_order| {
         let mut args: Vec<OsString> = vec!["--dir".into(), dir.into()];
         args.extend(words.iter().map(Into::into));
@@ -152,13 +161,13 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
         UnitSpec { program: program.to_owned(), args, restart, stop_order }
     };
 
-    let mut units = vec![(UnitName::Warden, spec(&["warden"], Restart::Always, 2))];
+    let mut units = vec![(UnitName::Warden, spec(&["warden"], RestartPolicy::Always, 2))];
     for persona in settings.personas.keys() {
-        let agent = spec(&["agent", "--persona", persona.as_str()], Restart::Always, 1);
+        let agent = spec(&["agent", "--persona", persona.as_str()], RestartPolicy::Always, 1);
         units.push((UnitName::Subject(SubjectName::agent(persona)), agent));
     }
     for persona in settings.personas.keys() {
-        let wrapper = spec(&["wrap", "--persona", persona.as_str()], Restart::OnWord, 0);
+        let wrapper = spec(&["wrap", "--persona", persona.as_str()], RestartPolicy::OnWord, 0);
         units.push((UnitName::Subject(SubjectName::wrapper(persona)), wrapper));
     }
 
@@ -166,10 +175,10 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
         // `UnitName` has no variant for the fleet process, so name it as a subject. That is harmless, because the
         // warden ignores unknown subjects.
         let name = SubjectName::new(zeta_bft_fleet::settings::USER).expect("a user's name is a label");
-        units.push((UnitName::Subject(name), spec(&["fleet", "serve"], Restart::Always, 1)));
+        units.push((UnitName::Subject(name), spec(&["fleet", "serve"], RestartPolicy::Always, 1)));
     }
     for post in 1..=posts::layout::count(&settings.policy) {
-        let spec = spec(&["post", &post.to_string()], Restart::OnWord, 0);
+        let spec = spec(&["post", &post.to_string()], RestartPolicy::OnWord, 0);
         units.push((UnitName::Subject(posts::layout::subject(post)), spec));
     }
 
@@ -187,7 +196,7 @@ fn units(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbosity) 
 
 /// Waits until the committee is healthy and any guard posts are staffed, for at most [`READY_LIMIT`]. Returns the
 /// warden's last view.
-async fn readiness(directory: &Directory) -> Option<QuorumView> {
+async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
     let mut last = None;
     let watch = async {
         loop {
@@ -208,28 +217,29 @@ async fn readiness(directory: &Directory) -> Option<QuorumView> {
 
 /// Waits for a unit to exit with an error status. A unit killed by a signal does not count, because the kill is assumed
 /// to be deliberate.
-async fn first_failure(changes: &mut Receiver<Change>) -> UpError {
+async fn wait_for_failure(changes: &mut Receiver<SupervisorEvent>) -> UpError {
     loop {
         match changes.recv().await {
-            Ok(Change::Unit(unit, state)) => {
+            Ok(SupervisorEvent::Unit(unit, state)) => {
                 if let LastExit::Code(code @ 1..) = state.last_exit {
                     return UpError::DiedAtOnce { unit, code };
                 }
             }
-            Ok(Change::Stopping) | Err(_) => std::future::pending().await,
+            Ok(SupervisorEvent::Stopping) | Err(_) => std::future::pending().await,
         }
     }
 }
 
+/// The handlers of SIGTERM, SIGINT and SIGHUP.
 struct StopSignals([Signal; 3]);
 
 impl StopSignals {
-    fn catch() -> Result<Self, UpError> {
-        let catch = |kind| signal(kind).map_err(Pid1Error::kernel("cannot install the stop signal handlers"));
+    fn install() -> Result<Self, UpError> {
+        let catch = |kind| signal(kind).map_err(SupervisorError::kernel("cannot install the stop signal handlers"));
         Ok(Self([catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?, catch(SignalKind::hangup())?]))
     }
 
-    async fn received(&mut self) {
+    async fn wait(&mut self) {
         let [terminate, interrupt, hangup] = &mut self.0;
         tokio::select! {
             _ = terminate.recv() => {}

@@ -16,16 +16,17 @@ use tokio::io::unix::AsyncFd;
 pub fn leave_terminal() -> std::io::Result<()> {
     // Join the parent's process group first, because `setsid` fails for a group leader, and `up` started this process
     // as one.
-    let group = group_of_parent().ok_or_else(|| std::io::Error::other("the process group of `up` is not visible"))?;
+    let group =
+        parent_process_group().ok_or_else(|| std::io::Error::other("the process group of `up` is not visible"))?;
     setpgid(None, Some(group))?;
     setsid()?;
     Ok(())
 }
 
-/// `None` if the group's leader is outside this PID namespace. The kernel then reports the group 0, for which rustix's
-/// `getpgid` has undefined behaviour.
-fn group_of_parent() -> Option<Pid> {
-    let parent = tree::stat(std::os::unix::process::parent_id())?;
+/// Reads the parent's process group from `/proc`. Returns `None` if the group's leader is outside this PID namespace.
+/// The kernel then reports the group 0, for which rustix's `getpgid` has undefined behaviour.
+fn parent_process_group() -> Option<Pid> {
+    let parent = tree::read_stat(std::os::unix::process::parent_id())?;
     Pid::from_raw(parent.pgrp)
 }
 

@@ -16,13 +16,14 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The name of the hidden subcommand that runs this guard.
-pub const NAME: &str = "leash";
+pub const SUBCOMMAND: &str = "leash";
 /// Time limit for killing the command's processes after `up` exits. Only a process stuck in the kernel outlasts it.
 const KILL_LIMIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// How a command that ran under the guard has ended.
 #[derive(Clone, Copy, Debug)]
-pub enum End {
+pub enum GuardOutcome {
     Ended(WaitStatus),
     /// The parent exited, so the command and its descendants were killed.
     Cut {
@@ -33,9 +34,9 @@ pub enum End {
 
 /// Wraps `command` so that it is killed when this process exits. `program` is the zeta-bft binary, which supervises it.
 /// The arguments and environment are copied, but the caller must set standard output and error on the result.
-pub fn on(program: &Path, command: &Command) -> Command {
+pub fn guarded_command(program: &Path, command: &Command) -> Command {
     let mut guarded = Command::new(program);
-    guarded.args([NAME, "--parent", &std::process::id().to_string(), "--"]);
+    guarded.args([SUBCOMMAND, "--parent", &std::process::id().to_string(), "--"]);
     guarded.arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
@@ -48,51 +49,51 @@ pub fn on(program: &Path, command: &Command) -> Command {
 
 /// Runs a command until it or the parent of this process exits. Needs a tokio runtime, and must be the only code in
 /// this process that starts children.
-pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<End> {
+pub async fn run(parent: u32, program: &OsStr, args: &[OsString]) -> io::Result<GuardOutcome> {
     // Become a subreaper, so that the command's orphans become our children and can be found and killed, even if they
     // are in another session.
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-    let mut ends = signal(SignalKind::child())?;
-    let mut gone = pin!(watch_parent(Some(parent)));
+    let mut child_exits = signal(SignalKind::child())?;
+    let mut parent_exit = pin!(watch_parent(Some(parent)));
 
     // Do not start the command if the parent has already exited.
     tokio::select! {
         biased;
-        gone = &mut gone => return gone.map(|()| End::Cut { left: 0 }),
+        watched = &mut parent_exit => return watched.map(|()| GuardOutcome::Cut { left: 0 }),
         () = std::future::ready(()) => {}
     }
 
     let leader = Command::new(program).args(args).spawn()?.id();
     loop {
-        if let Some(status) = reap(leader) {
-            return Ok(End::Ended(status));
+        if let Some(status) = reap_children(leader) {
+            return Ok(GuardOutcome::Ended(status));
         }
         tokio::select! {
-            _ = ends.recv() => {}
-            gone = &mut gone => {
-                let left = kill_all().await?;
-                return gone.map(|()| End::Cut { left });
+            _ = child_exits.recv() => {}
+            watched = &mut parent_exit => {
+                let left = kill_descendants().await?;
+                return watched.map(|()| GuardOutcome::Cut { left });
             }
         }
     }
 }
 
 /// Reaps every exited child. Returns the status of `leader` if it is among them.
-fn reap(leader: u32) -> Option<WaitStatus> {
-    let mut of_leader = None;
+fn reap_children(leader: u32) -> Option<WaitStatus> {
+    let mut leader_status = None;
     while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
         if pid.as_raw_pid().unsigned_abs() == leader {
-            of_leader = Some(status);
+            leader_status = Some(status);
         }
     }
-    of_leader
+    leader_status
 }
 
 /// Kills all children, repeating as their own children are reparented to us. Returns how many survived.
-async fn kill_all() -> io::Result<usize> {
+async fn kill_descendants() -> io::Result<usize> {
     let began = zeta_bft_host::clock::now();
     loop {
-        reap(0);
+        reap_children(0);
         let children = tree::children_of(std::process::id())?;
         if children.is_empty() || zeta_bft_host::clock::now().saturating_since(began) > KILL_LIMIT {
             return Ok(children.len());

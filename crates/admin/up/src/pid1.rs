@@ -14,8 +14,8 @@ mod command;
 mod ending;
 mod error;
 
-pub(super) use command::Ended;
-pub use error::Pid1Error;
+pub(super) use command::CommandOutcome;
+pub use error::SupervisorError;
 
 use super::{parent_guard, tree};
 use command::StartedCommand;
@@ -67,7 +67,7 @@ impl fmt::Display for UnitName {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restart {
+pub enum RestartPolicy {
     /// Restart automatically after every exit.
     Always,
     /// Restart only on request, from the warden or a command such as `zeta-bft apply`.
@@ -79,13 +79,13 @@ pub enum Restart {
 pub struct UnitSpec {
     pub program: PathBuf,
     pub args: Vec<OsString>,
-    pub restart: Restart,
+    pub restart: RestartPolicy,
     /// Units are stopped in this order, lowest first.
     pub stop_order: u8,
 }
 
 #[derive(Clone, Debug)]
-pub enum Change {
+pub enum SupervisorEvent {
     Unit(UnitName, UnitState),
     /// Everything is being stopped.
     Stopping,
@@ -93,21 +93,22 @@ pub enum Change {
 
 /// The process supervisor that stands in for systemd under `zeta-bft up`. Clones share one state.
 #[derive(Clone)]
-pub struct Pid1 {
-    shared: Arc<Shared>,
+pub struct UnitSupervisor {
+    shared: Arc<SupervisorState>,
 }
 
-struct Shared {
+struct SupervisorState {
     program: PathBuf,
     boot: BootId,
-    table: Mutex<Table>,
-    changes: broadcast::Sender<Change>,
+    table: Mutex<ProcessTable>,
+    changes: broadcast::Sender<SupervisorEvent>,
+    /// Counts the reaped children, so that a task can wait for the next exit.
     reaps: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct Table {
-    units: BTreeMap<UnitName, Unit>,
+struct ProcessTable {
+    units: BTreeMap<UnitName, SupervisedUnit>,
     /// The running one-off commands (`run` steps, runbook commands and pages), by pid.
     commands: BTreeMap<u32, RunningCommand>,
     /// The children that this process already had when it was started with `exec`. They are reaped but never killed.
@@ -115,7 +116,7 @@ struct Table {
     stopping: bool,
 }
 
-struct Unit {
+struct SupervisedUnit {
     spec: UnitSpec,
     state: UnitState,
     /// The delay of the last scheduled automatic restart. It doubles if the unit exits quickly again.
@@ -126,7 +127,11 @@ struct Unit {
     busy: bool,
 }
 
-impl Unit {
+impl SupervisedUnit {
+    fn restarts_automatically(&self) -> bool {
+        self.spec.restart == RestartPolicy::Always && !self.state.stop_requested
+    }
+
     /// Keeps the unit down, and cancels its automatic restart.
     fn request_stop(&mut self) {
         self.state.stop_requested = true;
@@ -150,75 +155,78 @@ struct RunningCommand {
 }
 
 /// Exclusive access to one unit for the duration of an action.
-pub(super) struct Claim {
-    pid1: Pid1,
+pub(super) struct UnitClaim {
+    supervisor: UnitSupervisor,
     pub(super) unit: UnitName,
 }
 
-impl Drop for Claim {
+impl Drop for UnitClaim {
     fn drop(&mut self) {
-        self.pid1.release(&self.unit);
+        self.supervisor.release_claim(&self.unit);
     }
 }
 
-impl Pid1 {
+impl UnitSupervisor {
     /// Makes this process a subreaper and starts reaping. Needs a tokio runtime. Create only one per process, because
     /// it reaps every child. `program` is the zeta-bft binary, which runs commands under [`super::parent_guard`].
-    pub fn new(program: &Path) -> Result<Self, Pid1Error> {
-        let boot = clock::boot_id().map_err(Pid1Error::kernel("cannot read the boot id"))?;
+    pub fn new(program: &Path) -> Result<Self, SupervisorError> {
+        let boot = clock::boot_id().map_err(SupervisorError::kernel("cannot read the boot id"))?;
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
-            .map_err(Pid1Error::kernel("cannot become a child subreaper"))?;
-        let mut ends = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())
-            .map_err(Pid1Error::kernel("cannot install the SIGCHLD handler"))?;
+            .map_err(SupervisorError::kernel("cannot become a child subreaper"))?;
+        let mut child_exits = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::child())
+            .map_err(SupervisorError::kernel("cannot install the SIGCHLD handler"))?;
+
         let changes = broadcast::Sender::new(1024);
         let reaps = watch::Sender::new(0);
         let inherited =
-            tree::children_of(std::process::id()).map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
-        let table = Mutex::new(Table { inherited: inherited.into_iter().collect(), ..Table::default() });
-        let pid1 = Self { shared: Arc::new(Shared { program: program.to_owned(), boot, table, changes, reaps }) };
-        let reaper = pid1.clone();
+            tree::children_of(std::process::id()).map_err(SupervisorError::kernel("cannot list processes in /proc"))?;
+        let table = Mutex::new(ProcessTable { inherited: inherited.into_iter().collect(), ..ProcessTable::default() });
+        let supervisor =
+            Self { shared: Arc::new(SupervisorState { program: program.to_owned(), boot, table, changes, reaps }) };
+
+        let reaper = supervisor.clone();
         tokio::spawn(async move {
-            while ends.recv().await.is_some() {
-                reaper.reap();
+            while child_exits.recv().await.is_some() {
+                reaper.reap_children();
             }
         });
-        Ok(pid1)
+        Ok(supervisor)
     }
 
     /// Adds a unit without starting it.
     pub fn add(&self, unit: UnitName, spec: UnitSpec) {
-        let never = Incarnation { boot: self.shared.boot, invocation: InvocationId::default() };
-        let state = UnitState::never_started(never);
-        let unit_entry = Unit { spec, state, wait: RESTART_WAIT, generation: 0, busy: false };
-        self.table().units.insert(unit, unit_entry);
+        let incarnation = Incarnation { boot: self.shared.boot, invocation: InvocationId::default() };
+        let state = UnitState::never_started(incarnation);
+        let unit_entry = SupervisedUnit { spec, state, wait: RESTART_WAIT, generation: 0, busy: false };
+        self.lock_table().units.insert(unit, unit_entry);
     }
 
     /// Starts a unit for the first time. Fails while everything is being stopped.
-    pub fn start(&self, unit: &UnitName) -> Result<(), Pid1Error> {
-        self.start_if(unit, None)
+    pub fn start(&self, unit: &UnitName) -> Result<(), SupervisorError> {
+        self.start_unless_superseded(unit, None)
     }
 
     pub fn state(&self, unit: &UnitName) -> Option<UnitState> {
-        self.table().units.get(unit).map(|unit| unit.state)
+        self.lock_table().units.get(unit).map(|unit| unit.state)
     }
 
     pub(super) fn units(&self) -> Vec<(UnitName, UnitState)> {
-        self.table().units.iter().map(|(name, unit)| (name.clone(), unit.state)).collect()
+        self.lock_table().units.iter().map(|(name, unit)| (name.clone(), unit.state)).collect()
     }
 
     /// Forgets earlier quick exits, so that each unit's next restart has a short delay again.
     pub(super) fn reset_restart_delays(&self) {
-        self.table().units.values_mut().for_each(|unit| unit.wait = RESTART_WAIT);
+        self.lock_table().units.values_mut().for_each(|unit| unit.wait = RESTART_WAIT);
     }
 
-    pub(super) fn forget(&self, unit: &UnitName) {
-        self.table().units.remove(unit);
+    pub(super) fn remove_unit(&self, unit: &UnitName) {
+        self.lock_table().units.remove(unit);
     }
 
     /// Every subject's state, and a receiver for all later changes.
-    pub fn watch(&self) -> (Vec<(SubjectName, UnitState)>, broadcast::Receiver<Change>) {
-        let table = self.table();
-        let subject = |(name, unit): (&UnitName, &Unit)| match name {
+    pub fn watch(&self) -> (Vec<(SubjectName, UnitState)>, broadcast::Receiver<SupervisorEvent>) {
+        let table = self.lock_table();
+        let subject = |(name, unit): (&UnitName, &SupervisedUnit)| match name {
             UnitName::Warden => None,
             UnitName::Subject(subject) => Some((subject.clone(), unit.state)),
         };
@@ -228,12 +236,12 @@ impl Pid1 {
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.table().stopping
+        self.lock_table().stopping
     }
 
     /// The subject whose main process is `pid` or an ancestor of `pid`.
     pub fn unit_of(&self, pid: u32) -> Option<PeerUnit> {
-        let table = self.table();
+        let table = self.lock_table();
         table.units.iter().find_map(|(name, unit)| match (name, unit.state.main_pid) {
             (UnitName::Subject(subject), Some(main_pid)) if tree::descends_from(pid, main_pid) => {
                 Some(PeerUnit { subject: subject.clone(), main_pid, invocation: unit.state.incarnation.invocation })
@@ -248,29 +256,30 @@ impl Pid1 {
     }
 
     /// Locks a unit for an action. Fails if it is already locked, or its incarnation is no longer `wanted`. Until the
-    /// [`Claim`] is dropped, the unit's state shows a pending job, so that a restarted warden can see that the action
-    /// has begun.
-    pub(super) fn claim(&self, unit: UnitName, wanted: Incarnation) -> Result<Claim, Pid1Error> {
-        let mut table = self.table_unless_stopping()?;
-        let entry = table.units.get_mut(&unit).ok_or_else(|| Pid1Error::NoSuchUnit(unit.to_string()))?;
+    /// [`UnitClaim`] is dropped, the unit's state shows a pending job, so that a restarted warden can see that the
+    /// action has begun.
+    pub(super) fn claim(&self, unit: UnitName, wanted: Incarnation) -> Result<UnitClaim, SupervisorError> {
+        let mut table = self.lock_table_unless_stopping()?;
+        let entry = table.units.get_mut(&unit).ok_or_else(|| SupervisorError::NoSuchUnit(unit.to_string()))?;
         if entry.busy {
-            return Err(Pid1Error::Busy(unit));
+            return Err(SupervisorError::Busy(unit));
         }
         let current = entry.state.incarnation;
         if current != wanted {
-            return Err(Pid1Error::OtherRun { unit, current, wanted });
+            return Err(SupervisorError::OtherRun { unit, current, wanted });
         }
+
         entry.busy = true;
         entry.state.job_pending = true;
         self.announce(&unit, entry.state);
-        Ok(Claim { pid1: self.clone(), unit })
+        Ok(UnitClaim { supervisor: self.clone(), unit })
     }
 
     /// Starts a unit. An automatic restart passes `generation`, the unit's change counter at the time it was scheduled.
     /// The restart is skipped if the unit has started, exited or been stopped since then.
-    fn start_if(&self, name: &UnitName, generation: Option<u64>) -> Result<(), Pid1Error> {
-        let mut table = self.table_unless_stopping()?;
-        let unit = table.units.get_mut(name).ok_or_else(|| Pid1Error::NoSuchUnit(name.to_string()))?;
+    fn start_unless_superseded(&self, name: &UnitName, generation: Option<u64>) -> Result<(), SupervisorError> {
+        let mut table = self.lock_table_unless_stopping()?;
+        let unit = table.units.get_mut(name).ok_or_else(|| SupervisorError::NoSuchUnit(name.to_string()))?;
         if generation.is_some_and(|generation| generation != unit.generation) {
             return Ok(());
         }
@@ -281,7 +290,9 @@ impl Pid1 {
         // Remove `NOTIFY_SOCKET`, so that if `up` itself runs as a systemd service, its children cannot send
         // notifications on its behalf.
         command.env_remove("NOTIFY_SOCKET");
-        command.envs((*name == UnitName::Warden).then_some(WARDEN_ALLOCATOR));
+        if *name == UnitName::Warden {
+            command.envs([WARDEN_ALLOCATOR]);
+        }
         let spawned = command.stdin(Stdio::null()).process_group(0).spawn();
 
         let restarts = if generation.is_some() { unit.state.restarts + 1 } else { 0 };
@@ -300,7 +311,7 @@ impl Pid1 {
             Err(source) => {
                 unit.state.activity = Activity::Failed;
                 unit.state.last_exit = LastExit::Code(EXIT_EXEC);
-                Err(Pid1Error::Start { program: unit.spec.program.display().to_string(), source })
+                Err(SupervisorError::Start { program: unit.spec.program.display().to_string(), source })
             }
         };
 
@@ -310,18 +321,23 @@ impl Pid1 {
 
     /// Starts a command in its own process group, wrapped by `parent_guard` so that it is killed if `up` dies. `output`
     /// gives its stdout and stderr.
-    pub(super) fn start_command(&self, command: &Command, output: [Stdio; 2]) -> Result<StartedCommand, Pid1Error> {
-        let mut table = self.table_unless_stopping()?;
+    pub(super) fn start_command(
+        &self,
+        command: &Command,
+        output: [Stdio; 2],
+    ) -> Result<StartedCommand, SupervisorError> {
+        let mut table = self.lock_table_unless_stopping()?;
         let invocation = fresh_invocation()?;
         let program = command.get_program().to_string_lossy().into_owned();
-        let mut command = parent_guard::on(&self.shared.program, command);
+        let mut command = parent_guard::guarded_command(&self.shared.program, command);
         let [out, err] = output;
         command.env(tree::INVOCATION_ENV, invocation.to_string()).process_group(0);
         command.stdin(Stdio::null()).stdout(out).stderr(err);
-        let pid = command.spawn().map_err(|source| Pid1Error::Start { program, source })?.id();
+        let pid = command.spawn().map_err(|source| SupervisorError::Start { program, source })?.id();
+
         let (ended, end) = oneshot::channel();
         table.commands.insert(pid, RunningCommand { invocation, ended });
-        Ok(StartedCommand { pid1: self.clone(), pid, end })
+        Ok(StartedCommand { supervisor: self.clone(), pid, end })
     }
 
     /// The zeta-bft executable.
@@ -329,11 +345,12 @@ impl Pid1 {
         &self.shared.program
     }
 
-    fn reap(&self) {
-        let mut table = self.table();
-        let mut ends = 0;
+    /// Reaps every child that has exited, and passes its exit status to the command or unit that it belonged to.
+    fn reap_children(&self) {
+        let mut table = self.lock_table();
+        let mut reaped = 0;
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
-            ends += 1;
+            reaped += 1;
             let pid = pid.as_raw_pid().unsigned_abs();
             if table.inherited.remove(&pid) {
                 continue;
@@ -342,16 +359,18 @@ impl Pid1 {
                 let _ = command.ended.send(status);
             } else if let Some((name, unit)) = table.units.iter_mut().find(|(_, unit)| unit.state.main_pid == Some(pid))
             {
-                self.unit_ended(name, unit, status);
+                self.record_exit(name, unit, status);
             }
         }
         drop(table);
-        if ends > 0 {
-            self.shared.reaps.send_modify(|count| *count += ends);
+
+        if reaped > 0 {
+            self.shared.reaps.send_modify(|count| *count += reaped);
         }
     }
 
-    fn unit_ended(&self, name: &UnitName, unit: &mut Unit, status: WaitStatus) {
+    /// Records that a unit's main process has exited. Then kills its orphans, and restarts it if its policy says so.
+    fn record_exit(&self, name: &UnitName, unit: &mut SupervisedUnit, status: WaitStatus) {
         let now = clock::now();
         let exit = last_exit(status);
         let lived = unit.state.active_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
@@ -362,60 +381,68 @@ impl Pid1 {
         unit.state.last_exit = exit;
         unit.state.activity = if exit == LastExit::Code(0) { Activity::Inactive } else { Activity::Failed };
         unit.generation += 1;
+
         // If a repair action has locked this unit, leave it to that action to kill the orphans and restart the unit.
         if unit.busy {
             return self.announce(name, unit.state);
         }
-        let planned = if unit.spec.restart == Restart::Always && !unit.state.stop_requested {
-            let again = lived < SHORT_LIFE && unit.state.restarts > 0;
-            let wait = if again { (unit.wait * 2).min(RESTART_WAIT_MAX) } else { RESTART_WAIT };
-            Some(self.plan(name, unit, wait))
+
+        let planned = if unit.restarts_automatically() {
+            let is_crash_looping = lived < SHORT_LIFE && unit.state.restarts > 0;
+            let wait = if is_crash_looping { (unit.wait * 2).min(RESTART_WAIT_MAX) } else { RESTART_WAIT };
+            Some(self.schedule_restart(name, unit, wait))
         } else {
             self.announce(name, unit.state);
             None
         };
-        tokio::spawn(self.clone().after_exit(name.clone(), planned));
+        tokio::spawn(self.clone().clean_up_and_restart(name.clone(), planned));
     }
 
     /// Kills the orphans of an exited unit, then restarts it if a restart is planned.
-    async fn after_exit(self, name: UnitName, mut restart: Option<PlannedRestart>) {
+    async fn clean_up_and_restart(self, name: UnitName, mut restart: Option<PlannedRestart>) {
         if let Err(error) = self.kill_orphans().await {
             tracing::error!(unit = %name, error = %error, "cannot kill the remaining processes of an exited unit");
         }
         while let Some(planned) = restart {
             tokio::time::sleep(planned.wait).await;
-            let error = match self.kill_orphans().await.and_then(|()| self.start_if(&name, Some(planned.generation))) {
-                Ok(()) | Err(Pid1Error::Stopping) => return,
+            let started =
+                self.kill_orphans().await.and_then(|()| self.start_unless_superseded(&name, Some(planned.generation)));
+            let error = match started {
+                Ok(()) | Err(SupervisorError::Stopping) => return,
                 Err(error) => error,
             };
             tracing::error!(unit = %name, error = %error, "cannot restart the unit");
-            let mut table = self.table();
+
+            let mut table = self.lock_table();
             let stopping = table.stopping;
-            restart = table
-                .units
-                .get_mut(&name)
-                .filter(|unit| !stopping && unit.generation == planned.generation)
-                .map(|unit| self.plan(&name, unit, RESTART_WAIT_MAX));
+            restart = match table.units.get_mut(&name) {
+                Some(unit) if !stopping && unit.generation == planned.generation => {
+                    Some(self.schedule_restart(&name, unit, RESTART_WAIT_MAX))
+                }
+                _ => None,
+            };
         }
     }
 
-    /// Unlocks a unit after an action. If a failed action left a [`Restart::Always`] unit down, schedules a restart.
-    fn release(&self, name: &UnitName) {
-        let mut table = self.table();
+    /// Unlocks a unit after an action. Schedules a restart if the action left a [`RestartPolicy::Always`] unit down.
+    fn release_claim(&self, name: &UnitName) {
+        let mut table = self.lock_table();
         let stopping = table.stopping;
         let Some(unit) = table.units.get_mut(name) else { return };
         unit.busy = false;
         unit.state.job_pending = false;
-        let down = matches!(unit.state.activity, Activity::Failed | Activity::Inactive);
-        if down && unit.spec.restart == Restart::Always && !unit.state.stop_requested && !stopping {
-            let planned = self.plan(name, unit, RESTART_WAIT_MAX);
-            tokio::spawn(self.clone().after_exit(name.clone(), Some(planned)));
+
+        let is_down = matches!(unit.state.activity, Activity::Failed | Activity::Inactive);
+        if is_down && unit.restarts_automatically() && !stopping {
+            let planned = self.schedule_restart(name, unit, RESTART_WAIT_MAX);
+            tokio::spawn(self.clone().clean_up_and_restart(name.clone(), Some(planned)));
         } else {
             self.announce(name, unit.state);
         }
     }
 
-    fn plan(&self, name: &UnitName, unit: &mut Unit, wait: Duration) -> PlannedRestart {
+    /// Marks the unit as due to restart after `wait`, and announces that. The caller carries out the returned restart.
+    fn schedule_restart(&self, name: &UnitName, unit: &mut SupervisedUnit, wait: Duration) -> PlannedRestart {
         unit.generation += 1;
         unit.wait = wait;
         unit.state.activity = Activity::AutoRestart { due: clock::now() + wait, wait };
@@ -423,8 +450,9 @@ impl Pid1 {
         PlannedRestart { wait, generation: unit.generation }
     }
 
-    fn update(&self, name: &UnitName, change: impl FnOnce(&mut Unit)) {
-        let mut table = self.table();
+    /// Applies `change` to a unit, and announces the unit's state if it has changed.
+    fn update_unit(&self, name: &UnitName, change: impl FnOnce(&mut SupervisedUnit)) {
+        let mut table = self.lock_table();
         if let Some(unit) = table.units.get_mut(name) {
             let before = unit.state;
             change(unit);
@@ -436,21 +464,28 @@ impl Pid1 {
 
     /// Broadcasts a unit's new state. Call it with the table locked, so that changes are sent in order.
     fn announce(&self, name: &UnitName, state: UnitState) {
-        let _ = self.shared.changes.send(Change::Unit(name.clone(), state));
+        let _ = self.shared.changes.send(SupervisorEvent::Unit(name.clone(), state));
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn lock_table(&self) -> MutexGuard<'_, ProcessTable> {
         self.shared.table.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    fn table_unless_stopping(&self) -> Result<MutexGuard<'_, Table>, Pid1Error> {
-        Some(self.table()).filter(|table| !table.stopping).ok_or(Pid1Error::Stopping)
+    fn lock_table_unless_stopping(&self) -> Result<MutexGuard<'_, ProcessTable>, SupervisorError> {
+        let table = self.lock_table();
+        if table.stopping {
+            return Err(SupervisorError::Stopping);
+        }
+        Ok(table)
     }
 }
 
-impl Table {
+impl ProcessTable {
+    /// Kills the command `pid` and its process group, unless the command has already been reaped.
     fn kill_command(&mut self, pid: u32) {
-        if let Some(target) = kernel_pid(pid).filter(|_| self.commands.remove(&pid).is_some()) {
+        if let Some(target) = kernel_pid(pid)
+            && self.commands.remove(&pid).is_some()
+        {
             let _ = rustix::process::kill_process_group(target, Signal::KILL);
             let _ = rustix::process::kill_process(target, Signal::KILL);
         }
@@ -461,9 +496,9 @@ fn kernel_pid(pid: u32) -> Option<Pid> {
     i32::try_from(pid).ok().and_then(Pid::from_raw)
 }
 
-fn fresh_invocation() -> Result<InvocationId, Pid1Error> {
+fn fresh_invocation() -> Result<InvocationId, SupervisorError> {
     let mut bytes = [0; 16];
-    let failed = Pid1Error::kernel("cannot get random bytes for an invocation id");
+    let failed = SupervisorError::kernel("cannot get random bytes for an invocation id");
     getrandom::fill(&mut bytes).map_err(|error| failed(std::io::Error::other(error.to_string())))?;
     Ok(InvocationId(bytes))
 }

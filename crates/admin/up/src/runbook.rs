@@ -1,7 +1,7 @@
 //! Runs a runbook's step or undo under `up`, by the same rules as the executor.
 
-use super::act::{describe, run_command};
-use super::pid1::{Claim, Pid1, Pid1Error, UnitName};
+use super::act::{describe_error, run_command};
+use super::pid1::{SupervisorError, UnitClaim, UnitName, UnitSupervisor};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
@@ -17,7 +17,7 @@ use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
 /// Lets only one runbook step or undo run at a time, even if the warden restarts meanwhile. An in-process lock is
 /// enough, because no command outlives `up`.
-static LOCK: Mutex<()> = Mutex::const_new(());
+static RUNBOOK_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Converts the configured runbooks to the form in which the warden sends them to `up`.
 pub fn commands(settings: &Settings) -> Vec<Commands> {
@@ -29,31 +29,38 @@ pub fn commands(settings: &Settings) -> Vec<Commands> {
     commands.collect()
 }
 
-pub(super) async fn act(pid1: &Pid1, dir: &Path, request: &RunbookRequest) -> Result<String, NotDone> {
+/// Runs a runbook's step or its undo, flushes the changes to disk, and then starts or restarts the unit if that is
+/// needed. Returns the command's output.
+pub(super) async fn run_step_or_undo(
+    supervisor: &UnitSupervisor,
+    dir: &Path,
+    request: &RunbookRequest,
+) -> Result<String, NotDone> {
     let RunbookRequest { runbook, undo, order } = request;
     let busy = |_| NotDone::Untouched("another runbook is running".into());
-    let _alone = if *undo { LOCK.lock().await } else { LOCK.try_lock().map_err(busy)? };
-    let claim = prepare(pid1, request).await.map_err(|error| NotDone::Untouched(error.to_string()))?;
+    let _exclusive = if *undo { RUNBOOK_LOCK.lock().await } else { RUNBOOK_LOCK.try_lock().map_err(busy)? };
+    let claim = claim_and_check(supervisor, request).await.map_err(|error| NotDone::Untouched(error.to_string()))?;
+
     let argv = if *undo { &runbook.undo } else { &runbook.run };
     tracing::info!(unit = %claim.unit, ?argv, undo, "running a runbook");
     let command = plain_command(argv).map_err(|error| NotDone::Untouched(error.to_string()))?;
-    let ran = run_command(pid1, &command, runbook.limit).await;
-    if ran.is_err() && pid1.is_stopping() {
+    let ran = run_command(supervisor, &command, runbook.limit).await;
+    if ran.is_err() && supervisor.is_stopping() {
         return Err(NotDone::Interrupted);
     }
-    let mut output = ran.map_err(|error| NotDone::Failed(describe(&error)))?;
+    let mut output = ran.map_err(|error| NotDone::Failed(describe_error(&error)))?;
 
     let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();
     let synced = tokio::task::spawn_blocking(move || sync(paths.iter().map(PathBuf::as_path))).await;
     synced.unwrap_or_else(|error| Err(error.to_string())).map_err(NotDone::Failed)?;
 
     // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
-    let state = pid1.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
-    let wanted = state.map(|state| FollowUp::of(&state, exit_zero(runbook), runbook.restart, clock::now()));
+    let state = supervisor.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
+    let follow_up = state.map(|state| FollowUp::of(&state, exit_zero_policy(runbook), runbook.restart, clock::now()));
     let hangs = order.class().is_ok_and(|class| class == FaultClass::Hang)
         && order.incarnation().ok() == state.map(|state| state.incarnation);
-    if matches!(wanted, Some(FollowUp::Start | FollowUp::Restart))
-        && let Err(error) = pid1.restart(&claim, hangs).await
+    if matches!(follow_up, Some(FollowUp::Start | FollowUp::Restart))
+        && let Err(error) = supervisor.restart(&claim, hangs).await
     {
         output += &format!("\n{} was not started: {error}", claim.unit);
     }
@@ -62,22 +69,25 @@ pub(super) async fn act(pid1: &Pid1, dir: &Path, request: &RunbookRequest) -> Re
 
 /// Locks the unit. Unless the request is an undo, also checks that the unit is not under operator control, that it has
 /// not restarted since the vote (safety rule S3), and that the runbook's precondition holds.
-async fn prepare(pid1: &Pid1, request: &RunbookRequest) -> Result<Claim, Box<dyn Error + Send + Sync>> {
+async fn claim_and_check(
+    supervisor: &UnitSupervisor,
+    request: &RunbookRequest,
+) -> Result<UnitClaim, Box<dyn Error + Send + Sync>> {
     let RunbookRequest { runbook, undo, order } = request;
     let unit = UnitName::Subject(protocol::subject(&order.subject)?);
-    let state = pid1.state(&unit).ok_or_else(|| Pid1Error::NoSuchUnit(unit.to_string()))?;
+    let state = supervisor.state(&unit).ok_or_else(|| SupervisorError::NoSuchUnit(unit.to_string()))?;
     if *undo {
-        return Ok(pid1.claim(unit, state.incarnation)?);
+        return Ok(supervisor.claim(unit, state.incarnation)?);
     }
-    if let UnitReading::Operator(reason) = classify_unit(&state, exit_zero(runbook), clock::now()) {
+    if let UnitReading::Operator(reason) = classify_unit(&state, exit_zero_policy(runbook), clock::now()) {
         return Err(format!("`{unit}` is under operator control ({reason})").into());
     }
-    let claim = pid1.claim(unit, order.incarnation()?)?;
+    let claim = supervisor.claim(unit, order.incarnation()?)?;
     let check = plain_command(&runbook.check)?;
-    run_command(pid1, &check, CHECK_LIMIT).await.map_err(unmet)?;
+    run_command(supervisor, &check, CHECK_LIMIT).await.map_err(unmet)?;
     Ok(claim)
 }
 
-fn exit_zero(runbook: &Commands) -> ExitZero {
+fn exit_zero_policy(runbook: &Commands) -> ExitZero {
     if runbook.exit_zero_is_fault { ExitZero::Fault } else { ExitZero::Operator }
 }

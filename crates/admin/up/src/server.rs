@@ -1,7 +1,7 @@
 //! Serves the socket through which the daemons reach `zeta-bft up`, their supervisor.
 //! [`zeta_bft_backend::process::protocol`] defines the messages.
 
-use super::pid1::{Change, Pid1, UnitName};
+use super::pid1::{SupervisorEvent, UnitName, UnitSupervisor};
 use super::{act, delivery, runbook};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,12 +24,12 @@ use zeta_bft_paging::notice::Notice;
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 /// Before `up` sends a page, it asks the daemons for details. This is the time limit for each daemon. It is short,
 /// because the warden waits only 2 s for `up` to answer a page request.
-const PAGE_DETAILS: Duration = Duration::from_millis(700);
+const PAGE_DETAILS_LIMIT: Duration = Duration::from_millis(700);
 
 /// The state shared by the request handlers.
 #[derive(Clone)]
-pub struct Served {
-    pub pid1: Pid1,
+pub struct ServerState {
+    pub pid1: UnitSupervisor,
     /// Repair steps may move or copy aside only the files below this directory.
     pub dir: PathBuf,
     pub page: Option<CommandSettings>,
@@ -42,23 +42,23 @@ pub fn bind(path: &Path) -> std::io::Result<UnixListener> {
 }
 
 /// Accepts and serves connections until the future is dropped.
-pub async fn serve(listener: UnixListener, served: Served) {
+pub async fn serve(listener: UnixListener, served: ServerState) {
     let served = Arc::new(served);
-    let mut failed = Sparing::default();
-    let intruders = Arc::new(Mutex::new(Sparing::default()));
+    let mut accept_warnings = Sparing::default();
+    let refusal_warnings = Arc::new(Mutex::new(Sparing::default()));
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let served = Arc::clone(&served);
-                let intruders = Arc::clone(&intruders);
+                let refusal_warnings = Arc::clone(&refusal_warnings);
                 tokio::spawn(async move {
-                    if let Err(error) = handle_connection(stream, &served, &intruders).await {
+                    if let Err(error) = handle_connection(stream, &served, &refusal_warnings).await {
                         tracing::debug!(error = %error, "supervisor client disconnected");
                     }
                 });
             }
             Err(error) => {
-                if let Some(unsaid) = failed.say(clock::now()) {
+                if let Some(unsaid) = accept_warnings.say(clock::now()) {
                     tracing::warn!(error = %error, unsaid, "cannot accept a connection on the supervisor socket");
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -67,46 +67,53 @@ pub async fn serve(listener: UnixListener, served: Served) {
     }
 }
 
-enum Asked {
+enum ClientRequest {
     Request(Request),
     Delivery(DeliveryRequest<Notice>),
     Runbook(RunbookRequest),
 }
 
-async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<Asked>, LineError> {
+async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Result<Option<ClientRequest>, LineError> {
     let Some(line) = protocol::read_line::<serde_json::Value, _>(from).await? else { return Ok(None) };
-    Ok(Some(match line.get("deliver") {
-        Some(_) => Asked::Delivery(serde_json::from_value(line)?),
-        None if line.get("runbook").is_some() => Asked::Runbook(serde_json::from_value(line)?),
-        None => Asked::Request(serde_json::from_value(line)?),
-    }))
+    let request = if line.get("deliver").is_some() {
+        ClientRequest::Delivery(serde_json::from_value(line)?)
+    } else if line.get("runbook").is_some() {
+        ClientRequest::Runbook(serde_json::from_value(line)?)
+    } else {
+        ClientRequest::Request(serde_json::from_value(line)?)
+    };
+    Ok(Some(request))
 }
 
+/// Reads one request from a client and answers it. Only the warden may request actions and pages.
 async fn handle_connection(
     stream: UnixStream,
-    served: &Arc<Served>,
-    intruders: &Mutex<Sparing>,
+    served: &Arc<ServerState>,
+    refusal_warnings: &Mutex<Sparing>,
 ) -> Result<(), LineError> {
     let peer = stream.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
+    let is_from_warden = || peer.is_some_and(|pid| served.pid1.is_the_warden(pid));
     let (reading, mut writing) = stream.into_split();
     let mut reading = BufReader::new(reading);
     let asked = tokio::time::timeout(REQUEST_LIMIT, read_request(&mut reading)).await;
 
     let request = match asked {
-        Ok(Ok(Some(Asked::Request(request)))) => request,
-        Ok(Ok(Some(Asked::Delivery(request)))) => {
-            let delivered = if peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) {
+        Ok(Ok(Some(ClientRequest::Request(request)))) => request,
+        Ok(Ok(Some(ClientRequest::Delivery(request)))) => {
+            let delivered = if is_from_warden() {
                 delivery::deliver(&served.pid1, &served.dir, &request.deliver).await
             } else {
                 Err("only the warden started by `up` may send pages".to_owned())
             };
-            let answer =
-                delivered.map_or_else(|why| Answer::Refused { why }, |()| Answer::Done { output: String::new() });
+            let answer = match delivered {
+                Ok(()) => Answer::Done { output: String::new() },
+                Err(why) => Answer::Refused { why },
+            };
             return protocol::write_line(&mut writing, &answer).await;
         }
-        Ok(Ok(Some(Asked::Runbook(request)))) => {
-            let result = if peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) {
-                runbook::act(&served.pid1, &served.dir, &request).await
+        Ok(Ok(Some(ClientRequest::Runbook(request)))) => {
+            let result = if is_from_warden() {
+                runbook::run_step_or_undo(&served.pid1, &served.dir, &request).await
             } else {
                 Err(NotDone::Untouched("only the warden started by `up` may request actions".into()))
             };
@@ -127,10 +134,10 @@ async fn handle_connection(
                 _ = reading.read(&mut end) => Ok(()),
             };
         }
-        Request::Read { subject } => read(&served.pid1, &subject)?,
+        Request::Read { subject } => unit_state_answer(&served.pid1, &subject)?,
         Request::UnitOf { pid } => Answer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
-        Request::Act(_) | Request::Page(_) if !peer.is_some_and(|pid| served.pid1.is_the_warden(pid)) => {
-            if let Some(unsaid) = intruders.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
+        Request::Act(_) | Request::Page(_) if !is_from_warden() => {
+            if let Some(unsaid) = refusal_warnings.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
                 tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
             }
             Answer::Refused { why: "only the warden started by `up` may request actions".into() }
@@ -138,11 +145,11 @@ async fn handle_connection(
         Request::Act(order) => {
             // Use a separate task, so that the action finishes even if the warden disconnects.
             let shared = Arc::clone(served);
-            let acting = tokio::spawn(async move { act::act(&shared.pid1, &shared.dir, &order).await });
+            let acting = tokio::spawn(async move { act::run_action(&shared.pid1, &shared.dir, &order).await });
             match acting.await {
                 Ok(Ok(output)) => Answer::Done { output },
                 Ok(Err(_)) if served.pid1.is_stopping() => Answer::Stopping,
-                Ok(Err(error)) => refused(&error),
+                Ok(Err(error)) => refusal(&error),
                 // Close the connection without a reply, because the result is unknown.
                 Err(_) => return Ok(()),
             }
@@ -150,43 +157,51 @@ async fn handle_connection(
         Request::Page(page) => {
             let notice = Notice::of_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
             let paths = with_fallback(Paths::below(&served.dir));
-            let page = Page { text: zeta_bft_report::page::whole_line(&paths, &notice, PAGE_DETAILS).await, ..page };
-            let paged = served.page.as_ref().map_or(Ok(()), |settings| act::page(&served.pid1, settings, &page));
-            paged.map_or_else(|error| refused(&error), |()| Answer::Done { output: String::new() })
+            let page =
+                Page { text: zeta_bft_report::page::whole_line(&paths, &notice, PAGE_DETAILS_LIMIT).await, ..page };
+            if let Some(settings) = &served.page
+                && let Err(error) = act::start_page_command(&served.pid1, settings, &page)
+            {
+                refusal(&error)
+            } else {
+                Answer::Done { output: String::new() }
+            }
         }
     };
     protocol::write_line(&mut writing, &answer).await
 }
 
-fn refused(error: &act::ActError) -> Answer {
-    Answer::Refused { why: act::describe(error) }
+fn refusal(error: &act::ActError) -> Answer {
+    Answer::Refused { why: act::describe_error(error) }
 }
 
-fn read(pid1: &Pid1, subject: &str) -> Result<Answer, LineError> {
+fn unit_state_answer(supervisor: &UnitSupervisor, subject: &str) -> Result<Answer, LineError> {
     let name = protocol::subject(subject)?;
-    let state = pid1.state(&UnitName::Subject(name.clone()));
-    Ok(state.map_or_else(
-        || Answer::Refused { why: format!("unknown unit `{name}`") },
-        |state| Answer::Unit(UnitReport::new(&name, &state)),
-    ))
+    match supervisor.state(&UnitName::Subject(name.clone())) {
+        Some(state) => Ok(Answer::Unit(UnitReport::new(&name, &state))),
+        None => Ok(Answer::Refused { why: format!("unknown unit `{name}`") }),
+    }
 }
 
 /// Sends every subject's state, then each change. If the client falls behind, sends all states again.
-async fn stream_changes(to: &mut (impl tokio::io::AsyncWrite + Unpin), pid1: &Pid1) -> Result<(), LineError> {
+async fn stream_changes(
+    to: &mut (impl tokio::io::AsyncWrite + Unpin),
+    supervisor: &UnitSupervisor,
+) -> Result<(), LineError> {
     loop {
-        let (units, mut changes) = pid1.watch();
+        let (units, mut changes) = supervisor.watch();
         let reports = units.iter().map(|(subject, state)| UnitReport::new(subject, state)).collect();
         protocol::write_line(to, &Answer::Units(reports)).await?;
-        if pid1.is_stopping() {
+        if supervisor.is_stopping() {
             protocol::write_line(to, &Answer::Stopping).await?;
         }
         loop {
             match changes.recv().await {
-                Ok(Change::Unit(UnitName::Subject(subject), state)) => {
+                Ok(SupervisorEvent::Unit(UnitName::Subject(subject), state)) => {
                     protocol::write_line(to, &Answer::Unit(UnitReport::new(&subject, &state))).await?;
                 }
-                Ok(Change::Unit(UnitName::Warden, _)) => {}
-                Ok(Change::Stopping) => protocol::write_line(to, &Answer::Stopping).await?,
+                Ok(SupervisorEvent::Unit(UnitName::Warden, _)) => {}
+                Ok(SupervisorEvent::Stopping) => protocol::write_line(to, &Answer::Stopping).await?,
                 Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return Ok(()),
             }

@@ -18,7 +18,7 @@ pub(crate) fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
 
 /// Like [`children_of`], but omits the pids for which `known` is true, without reading their state.
 pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
-    let is_alive = |pid: &u32| stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
+    let is_alive = |pid: &u32| read_stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
     let unknown = || Ok::<_, std::io::Error>(listed_children(parent)?.into_iter().filter(|pid| !known(pid)));
     let (mut alive, exited): (Vec<_>, Vec<_>) = unknown()?.partition(is_alive);
     // List the children again, because `parent` inherits the orphans of a child that has just exited. Those orphans may
@@ -37,7 +37,7 @@ pub(crate) fn descends_from(pid: u32, ancestor: u32) -> bool {
         if current == ancestor {
             return true;
         }
-        match stat(current) {
+        match read_stat(current) {
             Some(stat) if stat.ppid > 1 => current = stat.ppid.cast_unsigned(),
             _ => return false,
         }
@@ -46,41 +46,43 @@ pub(crate) fn descends_from(pid: u32, ancestor: u32) -> bool {
 }
 
 pub(crate) fn leads_a_group(pid: u32) -> bool {
-    stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
+    read_stat(pid).is_some_and(|stat| stat.pgrp.cast_unsigned() == pid)
 }
 
 /// Where a process came from, according to its environment. A process can forge this.
-pub(crate) enum Origin {
+pub(crate) enum ProcessOrigin {
     Invocation(InvocationId),
     Unknown,
     /// The process is in the middle of an `exec` or an exit, when its environment reads as empty or cut short.
     AskAgain,
 }
 
-pub(crate) fn origin_of(pid: u32) -> Origin {
-    let Ok(environ) = std::fs::read(format!("/proc/{pid}/environ")) else { return Origin::Unknown };
+/// Finds the invocation that the process `pid` came from, by reading its environment.
+pub(crate) fn read_origin(pid: u32) -> ProcessOrigin {
+    let Ok(environ) = std::fs::read(format!("/proc/{pid}/environ")) else { return ProcessOrigin::Unknown };
 
-    match invocation_in(&environ) {
-        Some(invocation) => Origin::Invocation(invocation),
-        None if environment_size(pid) == u64::try_from(environ.len()).ok() => Origin::Unknown,
-        None => Origin::AskAgain,
+    match parse_invocation(&environ) {
+        Some(invocation) => ProcessOrigin::Invocation(invocation),
+        None if environment_size(pid) == u64::try_from(environ.len()).ok() => ProcessOrigin::Unknown,
+        None => ProcessOrigin::AskAgain,
     }
 }
 
-fn invocation_in(environ: &[u8]) -> Option<InvocationId> {
+fn parse_invocation(environ: &[u8]) -> Option<InvocationId> {
     let value = environ
         .split(|byte| *byte == 0)
         .find_map(|line| line.strip_prefix(INVOCATION_ENV.as_bytes())?.strip_prefix(b"="))?;
     InvocationId::from_slice(&data_encoding::HEXLOWER.decode(value).ok()?)
 }
 
-/// `None` during an `exec`, which sets `startcode` only after it has set up the environment.
+/// The size of the process's environment in bytes. `None` during an `exec`, which sets `startcode` only after it has
+/// set up the environment.
 fn environment_size(pid: u32) -> Option<u64> {
-    let stat = stat(pid).filter(|stat| stat.startcode != 0)?;
+    let stat = read_stat(pid).filter(|stat| stat.startcode != 0)?;
     stat.env_end?.checked_sub(stat.env_start?)
 }
 
-pub(super) fn stat(pid: u32) -> Option<Stat> {
+pub(super) fn read_stat(pid: u32) -> Option<Stat> {
     Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 

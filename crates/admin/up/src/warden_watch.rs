@@ -2,7 +2,7 @@
 //! installed node.
 
 use super::delivery;
-use super::pid1::{Pid1, UnitName};
+use super::pid1::{UnitName, UnitSupervisor};
 use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,12 +17,13 @@ use zeta_bft_paging::digest::Schedule;
 use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
 use zeta_bft_report::{client, error_watch};
 
-pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infallible {
+/// Checks the warden at intervals and pages if it stays down. Also sends the daily digest. Runs until it is dropped.
+pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &Path) -> Infallible {
     let paths = with_fallback(settings.paths.clone());
     let mut watch =
         Watch::load(&paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
-    let courier = Courier::new((pid1.clone(), dir.to_owned()), |(pid1, dir), notice| async move {
-        delivery::deliver(&pid1, &dir, &notice).await.map_err(BackendError::Refused)
+    let courier = Courier::new((supervisor.clone(), dir.to_owned()), |(supervisor, dir), notice| async move {
+        delivery::deliver(&supervisor, &dir, &notice).await.map_err(BackendError::Refused)
     });
 
     let digests = send_digests(&paths, watch.interval(), &courier);
@@ -34,8 +35,8 @@ pub(super) async fn run(pid1: &Pid1, settings: &Settings, dir: &Path) -> Infalli
             }
 
             let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(&paths)).await;
-            if let Some(state) = pid1.state(&UnitName::Warden) {
-                watch.update(&seen(matches!(answer, Ok(Some(_))), &state), &courier).await;
+            if let Some(state) = supervisor.state(&UnitName::Warden) {
+                watch.update(&warden_observation(matches!(answer, Ok(Some(_))), &state), &courier).await;
             }
         }
     };
@@ -56,7 +57,8 @@ async fn send_digests(paths: &Paths, interval: Duration, courier: &Courier) -> I
     }
 }
 
-fn seen(answers: bool, state: &UnitState) -> Seen {
+/// Describes the warden for the pager, from whether it `answers` and from the state of its unit.
+fn warden_observation(answers: bool, state: &UnitState) -> Seen {
     if answers {
         let crashed_at = state.active_since.filter(|_| state.restarts > 0);
         return Seen::Answers { since_crash: crashed_at.map(|at| clock::now().saturating_since(at)) };

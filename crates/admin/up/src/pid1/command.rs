@@ -1,18 +1,18 @@
-//! Waits for a command that [`Pid1::start_command`] has started.
+//! Waits for a command that [`UnitSupervisor::start_command`] has started.
 
-use super::Pid1;
+use super::UnitSupervisor;
 use rustix::process::WaitStatus;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use zeta_bft_root::step;
 
 pub(crate) struct StartedCommand {
-    pub(super) pid1: Pid1,
+    pub(super) supervisor: UnitSupervisor,
     pub(super) pid: u32,
     pub(super) end: oneshot::Receiver<WaitStatus>,
 }
 
-pub(crate) enum Ended {
+pub(crate) enum CommandOutcome {
     Succeeded,
     /// `how` names the exit status or the signal.
     Failed {
@@ -24,15 +24,18 @@ pub(crate) enum Ended {
 }
 
 impl StartedCommand {
-    /// Kills the command's process group after `limit`. The next [`Pid1::kill_orphans`] kills its other descendants.
-    pub(crate) async fn wait(self, limit: Duration) -> Ended {
+    /// Waits for the command to exit, and kills its process group if that takes longer than `limit`. The next
+    /// [`UnitSupervisor::kill_orphans`] kills its other descendants.
+    pub(crate) async fn wait(self, limit: Duration) -> CommandOutcome {
         match tokio::time::timeout(limit, self.end).await {
-            Ok(Ok(status)) if status.exit_status() == Some(0) => Ended::Succeeded,
-            Ok(Ok(status)) => Ended::Failed { how: step::how(status.exit_status(), status.terminating_signal()) },
-            Ok(Err(_)) => Ended::Interrupted,
+            Ok(Ok(status)) if status.exit_status() == Some(0) => CommandOutcome::Succeeded,
+            Ok(Ok(status)) => {
+                CommandOutcome::Failed { how: step::how(status.exit_status(), status.terminating_signal()) }
+            }
+            Ok(Err(_)) => CommandOutcome::Interrupted,
             Err(_) => {
-                self.pid1.table().kill_command(self.pid);
-                Ended::TimedOut
+                self.supervisor.lock_table().kill_command(self.pid);
+                CommandOutcome::TimedOut
             }
         }
     }

@@ -1,34 +1,37 @@
 //! Stops or kills one unit or all of them, including their descendants.
 
-use super::{Change, Claim, Pid1, Pid1Error, STOP_LIMIT, SWEEP_LIMIT, Unit, UnitName, kernel_pid};
-use crate::tree::{self, Origin};
+use super::{
+    STOP_LIMIT, SWEEP_LIMIT, SupervisedUnit, SupervisorError, SupervisorEvent, UnitClaim, UnitName, UnitSupervisor,
+    kernel_pid,
+};
+use crate::tree::{self, ProcessOrigin};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Activity;
 use zeta_bft_host::clock;
 
-impl Pid1 {
+impl UnitSupervisor {
     /// Stops a unit, kills its whole process tree, and starts it again.
-    pub(crate) async fn restart(&self, claim: &Claim, kill_first: bool) -> Result<(), Pid1Error> {
-        self.update(&claim.unit, |unit| unit.generation += 1);
-        self.end(&claim.unit, kill_first).await?;
+    pub(crate) async fn restart(&self, claim: &UnitClaim, kill_first: bool) -> Result<(), SupervisorError> {
+        self.update_unit(&claim.unit, |unit| unit.generation += 1);
+        self.stop_main_process(&claim.unit, kill_first).await?;
         self.kill_orphans().await?;
-        self.start_if(&claim.unit, None)
+        self.start_unless_superseded(&claim.unit, None)
     }
 
     /// Stops a unit and cancels its automatic restart.
-    pub(crate) async fn stop(&self, claim: &Claim, kill_first: bool) -> Result<(), Pid1Error> {
-        self.update(&claim.unit, Unit::request_stop);
-        self.end(&claim.unit, kill_first).await?;
+    pub(crate) async fn stop(&self, claim: &UnitClaim, kill_first: bool) -> Result<(), SupervisorError> {
+        self.update_unit(&claim.unit, SupervisedUnit::request_stop);
+        self.stop_main_process(&claim.unit, kill_first).await?;
         self.kill_orphans().await
     }
 
     /// Stops all units in their stop order, then kills the orphans. Fails if a process survives SIGKILL.
-    pub async fn drain(&self) -> Result<(), Pid1Error> {
+    pub async fn drain(&self) -> Result<(), SupervisorError> {
         let mut orders: BTreeMap<u8, Vec<UnitName>> = BTreeMap::new();
         {
-            let mut table = self.table();
+            let mut table = self.lock_table();
             table.stopping = true;
             let commands: Vec<u32> = table.commands.keys().copied().collect();
             commands.into_iter().for_each(|pid| table.kill_command(pid));
@@ -37,62 +40,63 @@ impl Pid1 {
                 unit.request_stop();
             }
         }
-        let _ = self.shared.changes.send(Change::Stopping);
+        let _ = self.shared.changes.send(SupervisorEvent::Stopping);
 
-        let mut worst = Ok(());
+        let mut stopped = Ok(());
         for units in orders.into_values() {
             // Signal all units of this group before waiting for any, so that their timeouts run concurrently.
             units.iter().for_each(|unit| self.ask_to_stop(unit));
             let deadline = clock::deadline(STOP_LIMIT);
             for unit in units {
                 let gone = self.wait_until_gone(&unit, deadline).await;
-                if !gone && let Err(error) = self.end(&unit, true).await {
-                    worst = Err(error);
+                if !gone && let Err(error) = self.stop_main_process(&unit, true).await {
+                    stopped = Err(error);
                 }
             }
         }
 
         let killed = self.kill_orphans().await;
-        worst.and(killed)
+        stopped.and(killed)
     }
 
     /// Stops a unit's main process with SIGTERM, then SIGKILL. With `kill_first`, sends SIGKILL at once.
-    async fn end(&self, unit: &UnitName, kill_first: bool) -> Result<(), Pid1Error> {
+    async fn stop_main_process(&self, unit: &UnitName, kill_first: bool) -> Result<(), SupervisorError> {
         if !kill_first {
             self.ask_to_stop(unit);
             if self.wait_until_gone(unit, clock::deadline(STOP_LIMIT)).await {
                 return Ok(());
             }
         }
-        self.signal(unit, Signal::KILL);
+        self.send_signal(unit, Signal::KILL);
         if self.wait_until_gone(unit, clock::deadline(STOP_LIMIT)).await {
             return Ok(());
         }
         match self.state(unit).and_then(|state| state.main_pid) {
-            Some(pid) => Err(Pid1Error::WillNotDie { unit: unit.clone(), pid }),
+            Some(pid) => Err(SupervisorError::WillNotDie { unit: unit.clone(), pid }),
             None => Ok(()),
         }
     }
 
     fn ask_to_stop(&self, unit: &UnitName) {
-        self.update(unit, |unit| {
+        self.update_unit(unit, |unit| {
             if unit.state.main_pid.is_some() {
                 unit.state.activity = Activity::Deactivating;
             }
         });
-        self.signal(unit, Signal::TERM);
+        self.send_signal(unit, Signal::TERM);
         // Send SIGCONT too, because a stopped process cannot handle SIGTERM.
-        self.signal(unit, Signal::CONT);
+        self.send_signal(unit, Signal::CONT);
     }
 
-    fn signal(&self, unit: &UnitName, signal: Signal) {
-        let table = self.table();
+    fn send_signal(&self, unit: &UnitName, signal: Signal) {
+        let table = self.lock_table();
         // Nothing is reaped while the lock is held, so the pid cannot have been reused.
         if let Some(pid) = table.units.get(unit).and_then(|unit| unit.state.main_pid).and_then(kernel_pid) {
             let _ = rustix::process::kill_process(pid, signal);
         }
     }
 
+    /// Waits until the unit has no main process. Returns false if it still has one at `deadline`.
     async fn wait_until_gone(&self, unit: &UnitName, deadline: tokio::time::Instant) -> bool {
         let mut reaps = self.shared.reaps.subscribe();
         loop {
@@ -106,25 +110,26 @@ impl Pid1 {
     }
 
     /// Kills the orphans of exited units, repeating until none is left.
-    pub(crate) async fn kill_orphans(&self) -> Result<(), Pid1Error> {
+    pub(crate) async fn kill_orphans(&self) -> Result<(), SupervisorError> {
         let mut reaps = self.shared.reaps.subscribe();
         let deadline = clock::deadline(SWEEP_LIMIT);
         loop {
-            self.reap();
+            self.reap_children();
             reaps.mark_unchanged();
             let strays = self.kill_strays()?;
             let Some(example) = strays.first().copied() else { return Ok(()) };
             if clock::is_past(deadline) {
-                return Err(Pid1Error::StraysRemain { left: strays.len(), example });
+                return Err(SupervisorError::StraysRemain { left: strays.len(), example });
             }
             // Wait until a child is reaped, or at most 20 ms in case that notification was missed.
             let _ = tokio::time::timeout(Duration::from_millis(20), reaps.changed()).await;
         }
     }
 
-    /// Kills every child that belongs to no running unit or command. Returns their pids, and those that need another check.
-    fn kill_strays(&self) -> Result<Vec<u32>, Pid1Error> {
-        let table = self.table();
+    /// Kills every child that belongs to no running unit or command. Returns the pids of the killed children, and of
+    /// those whose origin could not be read yet.
+    fn kill_strays(&self) -> Result<Vec<u32>, SupervisorError> {
+        let table = self.lock_table();
         let running = table.units.values().filter(|unit| unit.state.main_pid.is_some() && !table.stopping);
         let mut living: Vec<_> = running.map(|unit| unit.state.incarnation.invocation).collect();
         living.extend(table.commands.values().map(|command| command.invocation));
@@ -134,14 +139,14 @@ impl Pid1 {
                 || table.units.values().any(|unit| unit.state.main_pid == Some(*pid))
         };
         let orphans = tree::children_except(std::process::id(), is_known)
-            .map_err(Pid1Error::kernel("cannot list processes in /proc"))?;
+            .map_err(SupervisorError::kernel("cannot list processes in /proc"))?;
 
         let mut strays = Vec::new();
         for pid in orphans {
-            match tree::origin_of(pid) {
-                Origin::Invocation(run) if living.contains(&run) => continue,
-                Origin::Invocation(_) | Origin::Unknown => kill_stray(pid),
-                Origin::AskAgain => {}
+            match tree::read_origin(pid) {
+                ProcessOrigin::Invocation(run) if living.contains(&run) => continue,
+                ProcessOrigin::Invocation(_) | ProcessOrigin::Unknown => kill_stray(pid),
+                ProcessOrigin::AskAgain => {}
             }
             strays.push(pid);
         }
@@ -149,7 +154,8 @@ impl Pid1 {
     }
 }
 
-/// The child is not reaped yet, so its pid and process group ID cannot have been reused.
+/// Kills the child `pid`, and its process group if it leads one. The child is not reaped yet, so its pid and process
+/// group ID cannot have been reused.
 fn kill_stray(pid: u32) {
     let Some(target) = kernel_pid(pid) else { return };
     if tree::leads_a_group(pid) {

@@ -4,7 +4,7 @@ use super::{STOP_LIMIT, SWEEP_LIMIT, UnitName};
 use zeta_bft_core::protocol::types::Incarnation;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Pid1Error {
+pub enum SupervisorError {
     #[error("unknown unit `{0}`")]
     NoSuchUnit(String),
     /// The unit has restarted since the vote, so the repair is refused (rule S3 in docs/protocol.md).
@@ -28,7 +28,8 @@ pub enum Pid1Error {
     Kernel { what: &'static str, source: std::io::Error },
 }
 
-impl Pid1Error {
+impl SupervisorError {
+    /// Returns a function that wraps a failed system call with the message `what`, for use with `map_err`.
     pub(crate) fn kernel<E: Into<std::io::Error>>(what: &'static str) -> impl FnOnce(E) -> Self {
         move |error| Self::Kernel { what, source: error.into() }
     }
