@@ -160,7 +160,7 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
         complain!("warning: the input has no line in a k3s log format; {LOG_HINT}");
     }
 
-    let evidence = || zeta_bft_evidence::from_log(&tail.into_lines());
+    let evidence = || zeta_bft_evidence::document_from_log(&tail.into_lines());
     if args.evidence {
         return print(&evidence()).map(|_| ExitCode::SUCCESS);
     }

@@ -58,7 +58,8 @@ pub(crate) fn answer(data: &[u8]) {
 
 /// The input is a log. A line with a secret is appended to it.
 pub(crate) fn excerpt(data: &[u8]) {
-    let document = zeta_bft_evidence::from_log(&[data, b"\nerror: bad key sk-ant-api03-", SECRET.as_bytes()].concat());
+    let document =
+        zeta_bft_evidence::document_from_log(&[data, b"\nerror: bad key sk-ant-api03-", SECRET.as_bytes()].concat());
     assert!(document.len() <= MAX_EVIDENCE && document.split('\n').all(is_plain));
 
     let headings: Vec<_> = document.lines().filter(|line| !line.is_empty() && !line.starts_with(' ')).collect();

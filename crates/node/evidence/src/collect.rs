@@ -1,11 +1,11 @@
 //! Decides which sources a subject has, and reads them.
 
-use crate::document::{Document, Lines, Section, or_reason, shorten};
-use crate::limit::blocking;
-use crate::log::{Log, input, journal};
-use crate::sources::committee::{self, Findings};
-use crate::sources::configuration::{Configuration, read_tokens};
-use crate::sources::k3s::Cluster;
+use crate::document::{DocumentSection, EvidenceDocument, SourceLines, lines_or_reason, shorten};
+use crate::limit::read_on_thread;
+use crate::log::{ParsedLog, input, journal};
+use crate::sources::committee::{self, CommitteeFindings};
+use crate::sources::configuration::{UnitConfiguration, read_tokens};
+use crate::sources::k3s::K3sEvidence;
 use crate::sources::{changes, disks, host, network, ports, unit};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,7 @@ const RECENT_ENTRIES: usize = 200;
 const ERRORS_WITH_PORTS: usize = 10;
 const NO_JOURNAL: &str = "`zeta-bft up` does not use the system journal";
 
+/// The evidence document about one subject or workload, with its main error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Evidence {
     pub text: String,
@@ -38,28 +39,30 @@ pub struct Evidence {
     pub main_error: Option<String>,
 }
 
-/// Collects the document about a subject, or about one of its workloads (`NAMESPACE/KIND/NAME`). Under systemd this needs
-/// root. It fails only if the subject is unknown.
+/// Collects the document about a subject, or about one of its workloads (`NAMESPACE/KIND/NAME`). Under systemd this
+/// needs root. It fails only if the subject is unknown.
 pub async fn collect(settings: &Settings, subject: &str, workload: Option<&str>) -> Result<Evidence, String> {
-    Ok(Box::pin(Subject::find(settings, subject, workload)?.evidence()).await)
+    Ok(Box::pin(SubjectCollector::for_subject(settings, subject, workload)?.collect_evidence()).await)
 }
 
 /// Builds a document from a saved log alone. It reads nothing from this machine.
-pub fn from_log(log: &[u8]) -> String {
+pub fn document_from_log(log: &[u8]) -> String {
     let secrets = Secrets::default();
-    let mut document = Document::new("a saved log", &secrets);
-    add_log(&mut document, Section::Log, Ok(Log::new(&input::parse(log), None)), None);
+    let mut document = EvidenceDocument::new("a saved log", &secrets);
+    add_log(&mut document, DocumentSection::Log, Ok(ParsedLog::new(&input::parse_entries(log), None)), None);
     document.into_text()
 }
 
 /// A short, masked excerpt of the end of a subject's log, for a runbook question without `[diagnosis]`.
 pub async fn recent_log(settings: &Settings, subject: &str) -> Result<Vec<String>, String> {
-    let subject = Subject::find(settings, subject, None)?;
-    let (entries, configuration) = tokio::join!(journal::last(subject.policy, RECENT_ENTRIES), subject.configuration());
-    Ok(Log::new(&entries?, None).excerpt(&configuration.secrets, Note::MAX_PER_AGENT * 2 / 3, None))
+    let subject = SubjectCollector::for_subject(settings, subject, None)?;
+    let (entries, configuration) =
+        tokio::join!(journal::read_last_entries(subject.policy, RECENT_ENTRIES), subject.read_configuration());
+    Ok(ParsedLog::new(&entries?, None).excerpt(&configuration.secrets, Note::MAX_PER_AGENT * 2 / 3, None))
 }
 
-struct Subject<'a> {
+/// Collects the evidence about one subject, or about one of its workloads.
+struct SubjectCollector<'a> {
     settings: &'a Settings,
     name: &'a str,
     workload: Option<&'a str>,
@@ -69,8 +72,8 @@ struct Subject<'a> {
     on_systemd: bool,
 }
 
-impl<'a> Subject<'a> {
-    fn find(settings: &'a Settings, name: &'a str, workload: Option<&'a str>) -> Result<Self, String> {
+impl<'a> SubjectCollector<'a> {
+    fn for_subject(settings: &'a Settings, name: &'a str, workload: Option<&'a str>) -> Result<Self, String> {
         let found = settings.policy.subjects.iter().find(|(known, _)| known.as_str() == name);
         let (key, policy) = found.ok_or_else(|| format!("the configuration has no subject `{name}`"))?;
         Ok(Self {
@@ -84,46 +87,51 @@ impl<'a> Subject<'a> {
         })
     }
 
-    async fn evidence(&self) -> Evidence {
+    /// Reads all of the subject's sources, concurrently where they do not depend on each other, and builds the
+    /// document.
+    async fn collect_evidence(&self) -> Evidence {
         let (findings, configuration, host_sections) = tokio::join!(
-            Findings::read(&self.settings.paths, self.name, self.workload),
-            self.configuration(),
+            CommitteeFindings::read(&self.settings.paths, self.name, self.workload),
+            self.read_configuration(),
             self.host_sections()
         );
-        let known = findings.as_ref().ok();
-        let from_ms = known.and_then(|known| known.since_ms).map(|since| since.saturating_sub(DETECTION_MS));
+        let known_findings = findings.as_ref().ok();
+        let from_ms =
+            known_findings.and_then(|findings| findings.since_ms).map(|since| since.saturating_sub(DETECTION_MS));
 
         let (log, kernel, cluster, process_sections) = tokio::join!(
-            self.log(&configuration, from_ms),
-            self.kernel_log(from_ms),
-            self.cluster(&configuration),
+            self.read_log(&configuration, from_ms),
+            self.read_kernel_log(from_ms),
+            self.read_k3s(&configuration),
             self.process_sections()
         );
-        let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known).await;
-        let errors = self.main_errors(log.as_ref().ok(), known, cluster.as_ref());
+        let later_sections = self.sections_from_errors(log.as_ref().ok(), &configuration, known_findings).await;
+
+        let errors = self.main_errors(log.as_ref().ok(), known_findings, cluster.as_ref());
         let errors = errors.into_iter().map(|line| shorten(&configuration.secrets.mask(line), MAX_MAIN_ERROR));
         let main_error = errors.reduce(|all, next| format!("{all}; {next}"));
 
-        let mut document = Document::new(&self.title(), &configuration.secrets);
+        let mut document = EvidenceDocument::new(&self.title(), &configuration.secrets);
         for (section, lines) in host_sections.into_iter().chain(process_sections).chain(later_sections) {
             document.add(section, lines);
         }
         if self.has_configuration() {
-            document.add(Section::Configuration, Ok(configuration.lines));
+            document.add(DocumentSection::Configuration, Ok(configuration.lines));
         }
         if let Some(cluster) = cluster {
-            document.add(Section::Node, cluster.node);
-            document.add(Section::Pods, cluster.pods.lines);
-            document.add(Section::Datastore, cluster.datastore);
-            add_log(&mut document, Section::Containerd, cluster.containerd, self.workload_name());
+            document.add(DocumentSection::Node, cluster.node);
+            document.add(DocumentSection::Pods, cluster.pods.lines);
+            document.add(DocumentSection::Datastore, cluster.datastore);
+            add_log(&mut document, DocumentSection::Containerd, cluster.containerd, self.workload_name());
         }
-        document.add(Section::Status, findings.map(|findings| findings.status()));
-        add_log(&mut document, Section::Kernel, kernel, Some("Killed process"));
+        document.add(DocumentSection::Status, findings.map(|findings| findings.status_lines()));
+        add_log(&mut document, DocumentSection::Kernel, kernel, Some("Killed process"));
 
         // The log comes last, because it gets all the space that is left.
-        let most = if self.workload.is_some() { WORKLOAD_LOG_BYTES } else { usize::MAX };
-        document
-            .add_excerpt(Section::Log, |secrets, left| Ok(log?.excerpt(secrets, left.min(most), self.workload_name())));
+        let max_bytes = if self.workload.is_some() { WORKLOAD_LOG_BYTES } else { usize::MAX };
+        document.add_excerpt(DocumentSection::Log, |secrets, left| {
+            Ok(log?.excerpt(secrets, left.min(max_bytes), self.workload_name()))
+        });
         Evidence { text: document.into_text(), main_error }
     }
 
@@ -133,58 +141,73 @@ impl<'a> Subject<'a> {
         format!("{workload}{} ({kind}, {}) on node {}", self.name, self.policy.unit, self.settings.node)
     }
 
+    /// The last part of the workload's `NAMESPACE/KIND/NAME`.
     fn workload_name(&self) -> Option<&str> {
         Some(self.workload?.rsplit_once('/')?.1)
     }
 
+    /// The program that the persona's ticks run. `None` if the subject is not a persona's wrapper.
     fn cli_program(&self) -> Option<String> {
         let SubjectKind::Wrapper(persona) = &self.policy.kind else { return None };
         self.settings.personas.get(persona)?.command.first().cloned()
     }
 
+    /// Whether the document shows the subject's configuration, which it does for k3s and plain units under systemd.
     fn has_configuration(&self) -> bool {
         self.on_systemd && matches!(self.policy.kind, SubjectKind::K3s | SubjectKind::Unit)
     }
 
-    async fn configuration(&self) -> Configuration {
+    async fn read_configuration(&self) -> UnitConfiguration {
         if !self.has_configuration() {
-            return Configuration::default();
+            return UnitConfiguration::default();
         }
 
         let unit = self.policy.unit.clone();
         let data = self.k3s.map(|k3s| k3s.data().to_owned());
-        let read = blocking(&self.policy.unit, move || Ok(Configuration::read(root(), &unit, data.as_deref()))).await;
-        let mut configuration =
-            read.unwrap_or_else(|why| Configuration { lines: or_reason(Err(why)), ..Configuration::default() });
+        let read = read_on_thread(&self.policy.unit, move || {
+            Ok(UnitConfiguration::read(root_directory(), &unit, data.as_deref()))
+        })
+        .await;
+        let mut configuration = read.unwrap_or_else(|why| UnitConfiguration {
+            lines: lines_or_reason(Err(why)),
+            ..UnitConfiguration::default()
+        });
 
-        // The data directory may be on another disk, which must not take the configuration with it if it hangs.
-        if let Some(files) = self.k3s.map(|k3s| configuration.token_files(root(), k3s.data())) {
-            for token in blocking("tokens", move || Ok(read_tokens(&files))).await.unwrap_or_default() {
+        // Read the tokens separately. The data directory may be on another disk, and if that disk hangs, the rest of
+        // the configuration must still be shown.
+        if let Some(files) = self.k3s.map(|k3s| configuration.token_files(root_directory(), k3s.data())) {
+            for token in read_on_thread("tokens", move || Ok(read_tokens(&files))).await.unwrap_or_default() {
                 configuration.secrets.learn("token", &token);
             }
         }
         configuration
     }
 
-    async fn host_sections(&self) -> [(Section, Lines); 4] {
+    async fn host_sections(&self) -> [(DocumentSection, SourceLines); 4] {
         let (disks, memory, time, network) = tokio::join!(
             disks::read(),
-            blocking("memory", || host::memory(root())),
-            host::time(self.on_systemd),
-            blocking("network", || network::read(root()))
+            read_on_thread("memory", || host::read_memory_and_load(root_directory())),
+            host::read_clock(self.on_systemd),
+            read_on_thread("network", || network::read(root_directory()))
         );
-        [(Section::Disks, disks), (Section::Memory, memory), (Section::Clock, Ok(time)), (Section::Network, network)]
+        [
+            (DocumentSection::Disks, disks),
+            (DocumentSection::Memory, memory),
+            (DocumentSection::Clock, Ok(time)),
+            (DocumentSection::Network, network),
+        ]
     }
 
-    async fn process_sections(&self) -> Vec<(Section, Lines)> {
+    /// The sections about the subject's own process: a persona's CLI errors, and the unit's state under systemd.
+    async fn process_sections(&self) -> Vec<(DocumentSection, SourceLines)> {
         let mut sections = Vec::new();
         if let SubjectKind::Wrapper(persona) = &self.policy.kind {
             let errors = committee::cli_errors(self.settings.paths.clone(), persona.clone(), self.policy.uid).await;
-            sections.push((Section::CliErrors, errors));
+            sections.push((DocumentSection::CliErrors, errors));
         }
         if self.on_systemd {
             let is_persona = matches!(self.policy.kind, SubjectKind::Wrapper(_));
-            sections.push((Section::Unit, unit::read(&self.policy.unit, is_persona).await));
+            sections.push((DocumentSection::Unit, unit::read(&self.policy.unit, is_persona).await));
         }
         sections
     }
@@ -192,64 +215,74 @@ impl<'a> Subject<'a> {
     /// The sections that depend on the files, ports and version that the log names.
     async fn sections_from_errors(
         &self,
-        log: Option<&Log>,
-        configuration: &Configuration,
-        findings: Option<&Findings>,
-    ) -> [(Section, Lines); 3] {
+        log: Option<&ParsedLog>,
+        configuration: &UnitConfiguration,
+        findings: Option<&CommitteeFindings>,
+    ) -> [(DocumentSection, SourceLines); 3] {
         let mut inputs = configuration.files.clone();
         let cli = self.cli_program().zip(self.policy.uid);
-        let named = log.map(|log| changes::named_paths(log, &configuration.secrets)).unwrap_or_default();
-        let errors = log.into_iter().flat_map(Log::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
+        let named = log.map(|log| changes::paths_in_errors(log, &configuration.secrets)).unwrap_or_default();
+        let errors = log.into_iter().flat_map(ParsedLog::errors).take(ERRORS_WITH_PORTS).collect::<Vec<_>>().join(" ");
         let data = self.k3s.map(|k3s| k3s.data().to_owned());
         let read_files = move || {
-            inputs.extend(cli.iter().flat_map(|(program, uid)| changes::of_persona(program, *uid)));
-            Ok(changes::read(root(), inputs, &named, data.as_deref()))
+            inputs.extend(cli.iter().flat_map(|(program, uid)| changes::persona_files(program, *uid)));
+            Ok(changes::describe_changes(root_directory(), inputs, &named, data.as_deref()))
         };
         let files_of_subject = format!("files of {}", self.name);
 
         let (files, ports, versions) = tokio::join!(
-            blocking(&files_of_subject, read_files),
-            blocking("ports", move || ports::read(root(), &errors)),
-            blocking("versions", || host::versions(root()))
+            read_on_thread(&files_of_subject, read_files),
+            read_on_thread("ports", move || ports::read(root_directory(), &errors)),
+            read_on_thread("versions", || host::read_versions(root_directory()))
         );
 
-        let changes = findings.into_iter().flat_map(Findings::changes).chain(or_reason(files)).collect();
-        let k3s_version = log.and_then(Log::k3s_version).map(|version| format!("k3s {version}"));
-        let versions = k3s_version.into_iter().chain(or_reason(versions)).collect();
-        [(Section::Changes, Ok(changes)), (Section::Ports, ports), (Section::Versions, Ok(versions))]
+        let changes =
+            findings.into_iter().flat_map(CommitteeFindings::change_lines).chain(lines_or_reason(files)).collect();
+        let k3s_version = log.and_then(ParsedLog::k3s_version).map(|version| format!("k3s {version}"));
+        let versions = k3s_version.into_iter().chain(lines_or_reason(versions)).collect();
+        [
+            (DocumentSection::Changes, Ok(changes)),
+            (DocumentSection::Ports, ports),
+            (DocumentSection::Versions, Ok(versions)),
+        ]
     }
 
-    async fn log(&self, configuration: &Configuration, from_ms: Option<u64>) -> Result<Log, String> {
+    async fn read_log(&self, configuration: &UnitConfiguration, from_ms: Option<u64>) -> Result<ParsedLog, String> {
         if !self.on_systemd {
             return Err(NO_JOURNAL.to_owned());
         }
 
-        let journal = journal::of_fault(self.policy, from_ms);
-        let Some(path) = self.k3s.and(configuration.value("log")).map(PathBuf::from) else {
-            return Ok(Log::new(&journal.await?, from_ms));
+        let journal = journal::read_fault_entries(self.policy, from_ms);
+        // With its `log` option, k3s writes to that file instead of the journal.
+        let Some(path) = self.k3s.and(configuration.setting_value("log")).map(PathBuf::from) else {
+            return Ok(ParsedLog::new(&journal.await?, from_ms));
         };
 
-        let (journal, file) = tokio::join!(journal, blocking("k3s's log file", move || input::tail(&path)));
+        let (journal, file) = tokio::join!(journal, read_on_thread("k3s's log file", move || input::read_tail(&path)));
         let file = file.unwrap_or_else(|why| format!("k3s's log file cannot be read: {why}").into_bytes());
         let mut entries = journal.unwrap_or_default();
-        entries.extend(input::parse(&file));
-        Ok(Log::new(&entries, from_ms))
+        entries.extend(input::parse_entries(&file));
+        Ok(ParsedLog::new(&entries, from_ms))
     }
 
-    async fn kernel_log(&self, from_ms: Option<u64>) -> Result<Log, String> {
-        if self.on_systemd { Ok(Log::new(&journal::kernel().await?, from_ms)) } else { Err(NO_JOURNAL.to_owned()) }
+    async fn read_kernel_log(&self, from_ms: Option<u64>) -> Result<ParsedLog, String> {
+        if !self.on_systemd {
+            return Err(NO_JOURNAL.to_owned());
+        }
+        Ok(ParsedLog::new(&journal::read_kernel_entries().await?, from_ms))
     }
 
-    async fn cluster(&self, configuration: &Configuration) -> Option<Cluster> {
-        Some(Cluster::read(self.k3s?, &self.policy.unit, configuration, self.namespaces, self.workload).await)
+    async fn read_k3s(&self, configuration: &UnitConfiguration) -> Option<K3sEvidence> {
+        Some(K3sEvidence::read(self.k3s?, &self.policy.unit, configuration, self.namespaces, self.workload).await)
     }
 
-    /// The lines that tell this fault from others. The last one alone is often as generic as "startup failed".
+    /// The error lines that tell this fault from others. There can be several, because the last error alone is often
+    /// as generic as "startup failed".
     fn main_errors<'b>(
         &self,
-        log: Option<&'b Log>,
-        findings: Option<&'b Findings>,
-        cluster: Option<&'b Cluster>,
+        log: Option<&'b ParsedLog>,
+        findings: Option<&'b CommitteeFindings>,
+        cluster: Option<&'b K3sEvidence>,
     ) -> Vec<&'b str> {
         if self.workload.is_some() {
             return cluster.and_then(|cluster| cluster.pods.symptom.as_deref()).into_iter().collect();
@@ -266,7 +299,9 @@ impl<'a> Subject<'a> {
         if errors.iter().any(|error| error.contains("containerd")) {
             errors.extend(cluster.and_then(|cluster| cluster.containerd.as_ref().ok()?.errors().next()));
         }
-        if let Some(Findings { report, .. }) = findings.filter(|_| errors.is_empty()) {
+        if errors.is_empty()
+            && let Some(CommitteeFindings { report, .. }) = findings
+        {
             errors.extend(self.k3s.and(report.samples.first()).map(|sample| sample.row.as_str()));
             errors.extend(report.response.evidence.error_line.as_deref());
         }
@@ -274,10 +309,16 @@ impl<'a> Subject<'a> {
     }
 }
 
-fn root() -> &'static Path {
+fn root_directory() -> &'static Path {
     Path::new("/")
 }
 
-fn add_log(document: &mut Document<'_>, section: Section, log: Result<Log, String>, focus: Option<&str>) {
+/// Adds an excerpt of `log` as `section`. Records that mention `focus` are preferred.
+fn add_log(
+    document: &mut EvidenceDocument<'_>,
+    section: DocumentSection,
+    log: Result<ParsedLog, String>,
+    focus: Option<&str>,
+) {
     document.add_excerpt(section, |secrets, budget| Ok(log?.excerpt(secrets, budget, focus)));
 }

@@ -12,11 +12,11 @@ pub(crate) const NOTE_BYTES: usize = 36;
 const MAX_LINE: usize = 500;
 
 /// A source's lines, most important first, or why it cannot be read.
-pub(crate) type Lines = Result<Vec<String>, String>;
+pub(crate) type SourceLines = Result<Vec<String>, String>;
 
 /// The sections, in the order in which they are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Section {
+pub(crate) enum DocumentSection {
     Status,
     Changes,
     Pods,
@@ -36,7 +36,7 @@ pub(crate) enum Section {
     Ports,
 }
 
-impl Section {
+impl DocumentSection {
     /// The heading, and the most bytes that may follow it.
     const fn layout(self) -> (&'static str, usize) {
         match self {
@@ -65,48 +65,53 @@ impl Section {
     }
 }
 
-pub(crate) struct Document<'a> {
+pub(crate) struct EvidenceDocument<'a> {
     secrets: &'a Secrets,
     title: String,
-    sections: BTreeMap<Section, String>,
+    sections: BTreeMap<DocumentSection, String>,
 }
 
-impl<'a> Document<'a> {
-    pub(crate) fn new(about: &str, secrets: &'a Secrets) -> Self {
-        let title = format!("# Evidence about {}\n", shorten(&secrets.mask(about), MAX_LINE));
+impl<'a> EvidenceDocument<'a> {
+    pub(crate) fn new(topic: &str, secrets: &'a Secrets) -> Self {
+        let title = format!("# Evidence about {}\n", shorten(&secrets.mask(topic), MAX_LINE));
         Self { secrets, title, sections: BTreeMap::new() }
     }
 
     /// Adds as many of the first lines as fit in the section's budget.
-    pub(crate) fn add(&mut self, section: Section, lines: Lines) {
-        let lines = or_reason(lines);
+    pub(crate) fn add(&mut self, section: DocumentSection, lines: SourceLines) {
+        let lines = lines_or_reason(lines);
         let masked = lines.iter().map(|line| shorten(&self.secrets.mask(line), MAX_LINE)).collect();
-        self.insert(section, masked);
+        self.insert_masked(section, masked);
     }
 
     /// Adds the lines that `excerpt` picks and masks for the given number of bytes.
-    pub(crate) fn add_excerpt(&mut self, section: Section, excerpt: impl FnOnce(&Secrets, usize) -> Lines) {
-        match excerpt(self.secrets, self.budget(section)) {
-            Ok(masked) => self.insert(section, masked),
+    pub(crate) fn add_excerpt(
+        &mut self,
+        section: DocumentSection,
+        excerpt: impl FnOnce(&Secrets, usize) -> SourceLines,
+    ) {
+        match excerpt(self.secrets, self.bytes_available(section)) {
+            Ok(masked) => self.insert_masked(section, masked),
             Err(why) => self.add(section, Err(why)),
         }
     }
 
-    fn budget(&self, section: Section) -> usize {
+    /// How many bytes the lines of `section` may take, given its own limit and what the document already holds.
+    fn bytes_available(&self, section: DocumentSection) -> usize {
         let used = self.title.len() + self.sections.values().map(String::len).sum::<usize>() + section.heading().len();
         section.layout().1.min(MAX_BYTES.saturating_sub(used)).saturating_sub(NOTE_BYTES)
     }
 
-    fn insert(&mut self, section: Section, mut lines: Vec<String>) {
+    fn insert_masked(&mut self, section: DocumentSection, mut lines: Vec<String>) {
         if lines.is_empty() {
             lines.push("none".to_owned());
         }
 
-        let budget = self.budget(section);
+        let budget = self.bytes_available(section);
         let mut body = String::new();
         for (index, line) in lines.iter().enumerate() {
             if body.len() + line.len() + LINE_OVERHEAD > budget {
-                body.extend(["  ", &left_out(lines.len() - index), "\n"]);
+                body.extend(["  ", &omission_note(lines.len() - index), "\n"]);
                 break;
             }
             body.extend(["  ", line, "\n"]);
@@ -119,7 +124,7 @@ impl<'a> Document<'a> {
     }
 }
 
-pub(crate) fn left_out(lines: usize) -> String {
+pub(crate) fn omission_note(lines: usize) -> String {
     format!("[{lines} {} left out]", if lines == 1 { "line" } else { "lines" })
 }
 
@@ -135,6 +140,6 @@ pub(crate) fn shorten(line: &str, max_bytes: usize) -> String {
 }
 
 /// The lines, or one line that says why there are none.
-pub(crate) fn or_reason(lines: Lines) -> Vec<String> {
+pub(crate) fn lines_or_reason(lines: SourceLines) -> Vec<String> {
     lines.unwrap_or_else(|why| vec![format!("cannot be read: {why}")])
 }

@@ -1,4 +1,5 @@
-//! Builds the evidence document: one bounded, masked, plain text about a subject or workload, for models and bug reports.
+//! Builds the evidence document: one bounded, masked, plain text about a subject or workload, for models and bug
+//! reports.
 //!
 //! * Each source has a time limit. A source that cannot be read says so, and the others are still shown.
 //! * Sources return whole lines. `document` masks each line, and only then shortens it.
@@ -13,9 +14,9 @@ mod log;
 pub mod service;
 mod sources;
 
-pub use collect::{Evidence, collect, from_log, recent_log};
+pub use collect::{Evidence, collect, document_from_log, recent_log};
 pub use service::fetch;
 
-fn pattern(text: &str) -> regex::Regex {
+fn compile_regex(text: &str) -> regex::Regex {
     regex::Regex::new(text).expect("a fixed, valid pattern")
 }

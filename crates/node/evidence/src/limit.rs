@@ -13,20 +13,20 @@ const MAX_OUTPUT: u64 = 8 * 1024 * 1024;
 static STUCK: Mutex<Vec<(String, JoinHandle<()>)>> = Mutex::new(Vec::new());
 
 /// The limits for a system tool of which this many lines are wanted.
-pub(crate) const fn lines(lines: usize) -> Limits {
+pub(crate) const fn tool_limits(lines: usize) -> Limits {
     Limits { lines, bytes: MAX_OUTPUT, time: SOURCE_LIMIT }
 }
 
-pub(crate) async fn within<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    tokio::time::timeout(SOURCE_LIMIT, work).await.map_err(|_| timed_out())?
+pub(crate) async fn with_timeout<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    tokio::time::timeout(SOURCE_LIMIT, work).await.map_err(|_| timeout_message())?
 }
 
 /// Runs `read` on its own thread. While an earlier read of `source` is stuck, no further thread is started for it.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn read_on_thread<T: Send + 'static>(
     source: &str,
     read: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    if stuck().iter().any(|(name, _)| name == source) {
+    if lock_stuck_threads().iter().any(|(name, _)| name == source) {
         return Err("an earlier read still hangs".to_owned());
     }
 
@@ -35,23 +35,24 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
 
     let Ok(result) = tokio::time::timeout(SOURCE_LIMIT, result).await else {
-        stuck().push((source.to_owned(), thread));
-        return Err(timed_out());
+        lock_stuck_threads().push((source.to_owned(), thread));
+        return Err(timeout_message());
     };
     result.map_err(|_| "the reader panicked".to_owned())?
 }
 
-pub(crate) fn stuck_threads() -> usize {
-    stuck().len()
+pub(crate) fn stuck_thread_count() -> usize {
+    lock_stuck_threads().len()
 }
 
-fn stuck() -> MutexGuard<'static, Vec<(String, JoinHandle<()>)>> {
+/// Locks the list of stuck threads, after removing those that have finished.
+fn lock_stuck_threads() -> MutexGuard<'static, Vec<(String, JoinHandle<()>)>> {
     let mut stuck = STUCK.lock().unwrap_or_else(PoisonError::into_inner);
     stuck.retain(|(_, thread)| !thread.is_finished());
     stuck
 }
 
-fn timed_out() -> String {
+fn timeout_message() -> String {
     format!("no answer within {} s", SOURCE_LIMIT.as_secs())
 }
 
@@ -63,8 +64,8 @@ mod tests {
     async fn a_hung_source_times_out_keeps_one_thread_and_blocks_no_other() {
         let (_release, hang) = std::sync::mpsc::channel::<()>();
 
-        assert_eq!(blocking("hung", move || Ok(hang.recv())).await, Err(timed_out()));
-        assert_eq!(blocking("hung", || Ok(1)).await, Err("an earlier read still hangs".to_owned()));
-        assert_eq!(blocking("other", || Ok(1)).await, Ok(1));
+        assert_eq!(read_on_thread("hung", move || Ok(hang.recv())).await, Err(timeout_message()));
+        assert_eq!(read_on_thread("hung", || Ok(1)).await, Err("an earlier read still hangs".to_owned()));
+        assert_eq!(read_on_thread("other", || Ok(1)).await, Ok(1));
     }
 }

@@ -1,4 +1,4 @@
-//! The collector's socket, on which agents fetch evidence: one JSON [`Question`] in, one JSON result out.
+//! The collector's socket, on which agents fetch evidence: one JSON [`QuestionId`] in, one JSON result out.
 //!
 //! * Only root and the agents' users are served. Nothing is read from any other caller.
 //! * The question must be one that the warden has published, and the subject is taken from there.
@@ -26,41 +26,43 @@ use zeta_bft_host::socket::listen;
 const FETCH_LIMIT: Duration = Duration::from_secs(40);
 /// The collector restarts with the warden, so an agent tries again for a few seconds.
 const ATTEMPTS: u32 = 5;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 const LISTEN_RETRY: Duration = Duration::from_secs(60);
 /// JSON takes up to six bytes for one, and the document's main error is shorter than the document.
 const MAX_MESSAGE: u64 = 2 * 6 * document::MAX_BYTES as u64;
 const CONNECTIONS_PER_USER: usize = 16;
-const ROOT: u32 = 0;
+const ROOT_UID: u32 = 0;
 
 /// What the evidence is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Question {
+enum QuestionId {
     Diagnosis { id: u64 },
     Runbook { digest: String },
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct OpenQuestion {
-    question: Question,
+    question: QuestionId,
     subject: String,
     workload: Option<String>,
 }
 
 /// Gets the evidence for a diagnosis. The error holds no evidence.
 pub async fn fetch(settings: &Settings, request: &Request) -> Result<Evidence, String> {
-    get(settings, &Question::Diagnosis { id: request.id }, &request.subject, request.workload.as_deref()).await
+    fetch_or_collect(settings, &QuestionId::Diagnosis { id: request.id }, &request.subject, request.workload.as_deref())
+        .await
 }
 
 /// Gets the evidence for the runbook question that has this digest.
 pub async fn fetch_for_runbook(settings: &Settings, subject: &str, digest: String) -> Result<Evidence, String> {
-    get(settings, &Question::Runbook { digest }, subject, None).await
+    fetch_or_collect(settings, &QuestionId::Runbook { digest }, subject, None).await
 }
 
-async fn get(
+/// Asks the collector for the evidence, with retries. Under `up` there is no collector, so this process collects it.
+async fn fetch_or_collect(
     settings: &Settings,
-    question: &Question,
+    question: &QuestionId,
     subject: &str,
     workload: Option<&str>,
 ) -> Result<Evidence, String> {
@@ -70,19 +72,19 @@ async fn get(
 
     let asking = async {
         for _ in 1..ATTEMPTS {
-            if let Ok(reply) = exchange(&settings.paths, question).await {
+            if let Ok(reply) = ask_collector(&settings.paths, question).await {
                 return Ok(reply);
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        exchange(&settings.paths, question).await
+        ask_collector(&settings.paths, question).await
     };
     let reply = tokio::time::timeout(FETCH_LIMIT, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     reply.map_err(|error| format!("the collector does not answer ({error}); see `systemctl status zeta-bft-checks`"))?
 }
 
-async fn exchange(paths: &Paths, question: &Question) -> io::Result<Result<Evidence, String>> {
-    let mut stream = UnixStream::connect(socket(paths)).await?;
+async fn ask_collector(paths: &Paths, question: &QuestionId) -> io::Result<Result<Evidence, String>> {
+    let mut stream = UnixStream::connect(socket_path(paths)).await?;
     send(&mut stream, question).await?;
     receive(&mut stream).await
 }
@@ -99,14 +101,14 @@ async fn receive<T: serde::de::DeserializeOwned>(stream: &mut UnixStream) -> io:
     serde_json::from_slice(&bytes).map_err(|_| io::ErrorKind::InvalidData.into())
 }
 
-fn socket(paths: &Paths) -> PathBuf {
+fn socket_path(paths: &Paths) -> PathBuf {
     paths.run().join("checks/evidence.sock")
 }
 
-/// Serves the agents. While none asks, it does nothing.
+/// Serves evidence to the agents and root on the collector's socket. Nothing is collected until one of them asks.
 pub async fn serve(settings: Arc<Settings>) -> Infallible {
     let listener = loop {
-        match listen(&socket(&settings.paths), 0o666) {
+        match listen(&socket_path(&settings.paths), 0o666) {
             Ok(listener) => break listener,
             Err(error) => {
                 tracing::error!(%error, "cannot create the evidence socket, so no model can diagnose a fault")
@@ -116,17 +118,18 @@ pub async fn serve(settings: Arc<Settings>) -> Infallible {
     };
 
     let agents = settings.policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
-    let users = agents.filter_map(|agent| agent.uid).chain([ROOT]);
+    let users = agents.filter_map(|agent| agent.uid).chain([ROOT_UID]);
     let slots: BTreeMap<_, _> = users.map(|uid| (uid, Arc::new(Semaphore::new(CONNECTIONS_PER_USER)))).collect();
-    let server = Arc::new(Server { settings, documents: Mutex::default() });
+    let server = Arc::new(EvidenceServer { settings, documents: Mutex::default() });
 
     loop {
         let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
-        let of_user = stream.peer_cred().ok().and_then(|peer| slots.get(&peer.uid()));
-        let Some(slot) = of_user.and_then(|slots| Arc::clone(slots).try_acquire_owned().ok()) else { continue };
+        let Ok(peer) = stream.peer_cred() else { continue };
+        let Some(user_slots) = slots.get(&peer.uid()) else { continue };
+        let Ok(slot) = Arc::clone(user_slots).try_acquire_owned() else { continue };
 
         let server = Arc::clone(&server);
         tokio::spawn(async move {
@@ -136,20 +139,21 @@ pub async fn serve(settings: Arc<Settings>) -> Infallible {
     }
 }
 
-struct Server {
+struct EvidenceServer {
     settings: Arc<Settings>,
     documents: Mutex<BTreeMap<OpenQuestion, Arc<OnceCell<Evidence>>>>,
 }
 
-impl Server {
+impl EvidenceServer {
     async fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
         let question = receive(&mut stream).await?;
-        send(&mut stream, &self.evidence(&question).await).await
+        send(&mut stream, &self.collect_once(&question).await).await
     }
 
-    async fn evidence(&self, question: &Question) -> Result<Evidence, String> {
+    /// The evidence for an open question. It is collected on the first request, and kept while the question is open.
+    async fn collect_once(&self, question: &QuestionId) -> Result<Evidence, String> {
         let paths = self.settings.paths.clone();
-        let open = limit::blocking("open questions", move || Ok(open_questions(&paths))).await?;
+        let open = limit::read_on_thread("open questions", move || Ok(open_questions(&paths))).await?;
         let asked =
             open.iter().find(|open| open.question == *question).ok_or("the warden has no such open question")?;
 
@@ -166,16 +170,17 @@ impl Server {
     }
 }
 
+/// Reads the diagnoses and runbook questions that the warden has published.
 fn open_questions(paths: &Paths) -> Vec<OpenQuestion> {
     let diagnoses = request::read(paths).into_iter().map(|Request { id, subject, workload, .. }| OpenQuestion {
-        question: Question::Diagnosis { id },
+        question: QuestionId::Diagnosis { id },
         subject,
         workload,
     });
 
     let calls = zeta_bft_published::runbooks::read(paths).unwrap_or_default().calls;
     let runbooks = calls.into_iter().filter_map(|call| {
-        let question = Question::Runbook { digest: call.question?.digest() };
+        let question = QuestionId::Runbook { digest: call.question?.digest() };
         Some(OpenQuestion { question, subject: call.subject.to_string(), workload: None })
     });
     diagnoses.chain(runbooks).collect()

@@ -1,6 +1,6 @@
 //! Reads log entries from `journalctl`'s JSON, from its text formats and from plain files.
 
-use crate::pattern;
+use crate::compile_regex;
 use regex::Regex;
 use serde_json::Value;
 use std::path::Path;
@@ -13,55 +13,57 @@ const FILE_TAIL: u64 = 1024 * 1024;
 
 /// `TIME HOST PROGRAM[PID]: `, with the time and the program as groups.
 static SYSLOG_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"(?-u)^([A-Z][a-z]{2} [ \d]\d [\d:.]{8,15}|\d{4}-[\d-]{5}T[\d:.+Z-]{8,21}) [\w.-]+ ([\w.()@-]+)\[\d+\]: ?")
+    compile_regex(
+        r"(?-u)^([A-Z][a-z]{2} [ \d]\d [\d:.]{8,15}|\d{4}-[\d-]{5}T[\d:.+Z-]{8,21}) [\w.-]+ ([\w.()@-]+)\[\d+\]: ?",
+    )
 });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum EntryOrigin {
     Program,
     Systemd,
     /// systemd's report that the program exited.
     Exit,
 }
 
-pub(crate) struct Entry {
+pub(crate) struct LogEntry {
     /// The time as it is shown. Empty if it is unknown.
     pub(super) time: String,
     pub(super) unix_ms: Option<u64>,
-    pub(super) origin: Origin,
+    pub(super) origin: EntryOrigin,
     pub(super) message: String,
 }
 
-impl Entry {
-    pub(super) fn of_json(line: &str) -> Option<Self> {
+impl LogEntry {
+    pub(super) fn parse_json(line: &str) -> Option<Self> {
         let fields: Value = serde_json::from_str(line).ok()?;
         let message = fatal::text(&fields["MESSAGE"])?.into_owned();
 
         let origin = match (fields["_PID"].as_str(), fields.get("EXIT_STATUS")) {
-            (Some("1"), Some(_)) => Origin::Exit,
-            (Some("1"), None) => Origin::Systemd,
-            _ => Origin::Program,
+            (Some("1"), Some(_)) => EntryOrigin::Exit,
+            (Some("1"), None) => EntryOrigin::Systemd,
+            _ => EntryOrigin::Program,
         };
         let unix_ms = fatal::number::<u64>(&fields["__REALTIME_TIMESTAMP"]).map(|micros| micros / 1000);
         Some(Self { time: unix_ms.map(|ms| rfc3339_s(ms / 1000)).unwrap_or_default(), unix_ms, origin, message })
     }
 
-    fn of_line(line: &str) -> Self {
+    fn from_text_line(line: &str) -> Self {
         let Some(prefix) = SYSLOG_PREFIX.captures(line) else {
-            return Self { time: String::new(), unix_ms: None, origin: Origin::Program, message: line.to_owned() };
+            return Self { time: String::new(), unix_ms: None, origin: EntryOrigin::Program, message: line.to_owned() };
         };
-        let origin = if &prefix[2] == "systemd" { Origin::Systemd } else { Origin::Program };
+        let origin = if &prefix[2] == "systemd" { EntryOrigin::Systemd } else { EntryOrigin::Program };
         Self { time: prefix[1].to_owned(), unix_ms: None, origin, message: line[prefix[0].len()..].to_owned() }
     }
 }
 
-pub(crate) fn parse(log: &[u8]) -> Vec<Entry> {
+pub(crate) fn parse_entries(log: &[u8]) -> Vec<LogEntry> {
     let text = String::from_utf8_lossy(log);
-    text.lines().map(|line| Entry::of_json(line).unwrap_or_else(|| Entry::of_line(line))).collect()
+    text.lines().map(|line| LogEntry::parse_json(line).unwrap_or_else(|| LogEntry::from_text_line(line))).collect()
 }
 
 /// The last whole lines of a file.
-pub(crate) fn tail(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_tail(path: &Path) -> Result<Vec<u8>, String> {
     let lines = zeta_bft_host::files::open_plain(path).and_then(|file| tail::whole_lines(&file, FILE_TAIL));
     lines.map_err(|error| format!("{}: {error}", path.display()))
 }

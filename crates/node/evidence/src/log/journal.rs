@@ -1,6 +1,6 @@
 //! Queries the system journal.
 
-use super::input::Entry;
+use super::input::LogEntry;
 use crate::limit;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_host::tools::journalctl;
@@ -12,28 +12,32 @@ const KERNEL_ENTRIES: usize = 400;
 const SPAWN_FAILED: &str = "MESSAGE_ID=641257651c1b4ec9a8624d7a40a9e1e7";
 
 /// The end of a subject's log and, if that does not reach back so far, the entries that follow `from_ms`.
-pub(crate) async fn of_fault(subject: &SubjectPolicy, from_ms: Option<u64>) -> Result<Vec<Entry>, String> {
-    let end = last(subject, END_ENTRIES).await?;
+pub(crate) async fn read_fault_entries(subject: &SubjectPolicy, from_ms: Option<u64>) -> Result<Vec<LogEntry>, String> {
+    let end = read_last_entries(subject, END_ENTRIES).await?;
     let oldest_ms = end.first().and_then(|entry| entry.unix_ms);
-    let Some(from_ms) = from_ms.filter(|from| Some(*from) < oldest_ms) else { return Ok(end) };
+    let Some(from_ms) = from_ms else { return Ok(end) };
+    if oldest_ms.is_none_or(|oldest_ms| oldest_ms <= from_ms) {
+        return Ok(end);
+    }
 
-    let mut arguments = matches(subject);
+    let mut arguments = subject_filters(subject);
     arguments.push(format!("--since=@{}", from_ms / 1000));
     let start = query(arguments, START_ENTRIES).await.unwrap_or_default();
     Ok(start.into_iter().filter(|entry| entry.unix_ms < oldest_ms).chain(end).collect())
 }
 
-pub(crate) async fn last(subject: &SubjectPolicy, count: usize) -> Result<Vec<Entry>, String> {
-    newest(matches(subject), count).await
+pub(crate) async fn read_last_entries(subject: &SubjectPolicy, count: usize) -> Result<Vec<LogEntry>, String> {
+    query_newest(subject_filters(subject), count).await
 }
 
 /// The kernel's warnings and errors, which include OOM kills. The collector's sandbox hides `/dev/kmsg`.
-pub(crate) async fn kernel() -> Result<Vec<Entry>, String> {
+pub(crate) async fn read_kernel_entries() -> Result<Vec<LogEntry>, String> {
     let arguments = ["_TRANSPORT=kernel", "--priority=warning", "--since=-24h"];
-    newest(arguments.map(str::to_owned).into(), KERNEL_ENTRIES).await
+    query_newest(arguments.map(str::to_owned).into(), KERNEL_ENTRIES).await
 }
 
-fn matches(subject: &SubjectPolicy) -> Vec<String> {
+/// The `journalctl` arguments that select the subject's entries.
+fn subject_filters(subject: &SubjectPolicy) -> Vec<String> {
     let unit = &subject.unit;
     if !matches!(subject.kind, SubjectKind::Wrapper(_)) {
         return vec![format!("--unit={unit}")];
@@ -43,16 +47,18 @@ fn matches(subject: &SubjectPolicy) -> Vec<String> {
     ["_PID=1", &format!("UNIT={unit}"), "+", SPAWN_FAILED, &format!("_SYSTEMD_UNIT={unit}")].map(str::to_owned).into()
 }
 
-async fn newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, String> {
+/// The last `count` entries that `arguments` select, oldest first.
+async fn query_newest(mut arguments: Vec<String>, count: usize) -> Result<Vec<LogEntry>, String> {
     arguments.push("--reverse".to_owned());
     let mut entries = query(arguments, count).await?;
     entries.reverse();
     Ok(entries)
 }
 
-async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<Entry>, String> {
+async fn query(mut arguments: Vec<String>, count: usize) -> Result<Vec<LogEntry>, String> {
     arguments.extend(["--all", "--output=json", "--output-fields=MESSAGE,_PID,EXIT_STATUS"].map(str::to_owned));
-    let lines =
-        journalctl::query(&arguments, limit::lines(count)).await.map_err(|error| format!("journalctl {error}"))?;
-    Ok(lines.iter().filter_map(|line| Entry::of_json(line)).collect())
+    let lines = journalctl::query(&arguments, limit::tool_limits(count))
+        .await
+        .map_err(|error| format!("journalctl {error}"))?;
+    Ok(lines.iter().filter_map(|line| LogEntry::parse_json(line)).collect())
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::document::MAX_BYTES;
-use crate::from_log;
+use crate::document_from_log;
 use proptest::prelude::*;
 use serde_json::json;
 use std::ops::Range;
@@ -23,7 +23,7 @@ fn a_long_log_keeps_the_first_error_with_its_context_and_a_whole_panic() {
     let prefixed: String = log.lines().flat_map(|line| ["Jan  1 10:00:00 node k3s[7]: ", line, "\n"]).collect();
 
     for log in [log, prefixed] {
-        let text = from_log(log.as_bytes());
+        let text = document_from_log(log.as_bytes());
         for wanted in ["reloading", "failed calling webhook", "nil map", "store.go:41\n  main.main()", "lines left out"]
         {
             assert!(text.contains(wanted), "{wanted}: {text}");
@@ -37,7 +37,7 @@ fn repeats_are_folded_unless_an_address_or_status_differs() {
     let mut lines: Vec<_> = (0..500).map(|try_| format!("try {try_}: dial 10.0.0.1:2380\nstatus=1")).collect();
     lines.push("try 1: dial 10.0.0.2:2380\nstatus=2".to_owned());
 
-    let text = from_log(lines.join("\n").as_bytes());
+    let text = document_from_log(lines.join("\n").as_bytes());
     let wanted = "## Log\n  try 499: dial 10.0.0.1:2380 [500 times]\n  status=1 [500 times]\n  try 1: dial 10.0.0.2:2380\n  status=2\n";
     assert!(text.ends_with(wanted), "{text}");
 }
@@ -64,7 +64,7 @@ fn no_planted_secret_leaves_a_log() {
         "Ignoring invalid environment assignment 'export A=PLANTED': /etc/default/app",
         r#"{"auth":"PLANTED"} SIGNING_KEY=PLANTED postgres://app:PLANTED@db"#,
     ] {
-        let text = from_log(log.as_bytes());
+        let text = document_from_log(log.as_bytes());
         assert!(!text.contains("PLANTED") && text.contains(MASK), "{text}");
     }
 }
@@ -79,7 +79,7 @@ fn the_main_error_is_the_same_at_every_moment_of_a_crash_loop() {
     for written in 0..=run.len() {
         let journal = [&run[..], &run[..written]].concat().join("\n");
         assert_eq!(
-            Log::new(&input::parse(journal.as_bytes()), None).exit_errors(None),
+            ParsedLog::new(&input::parse_entries(journal.as_bytes()), None).exit_errors(None),
             ["KeyError: 'port'", "cleanup failed"]
         );
     }
@@ -92,7 +92,7 @@ proptest! {
     fn any_log_gives_bounded_printable_text_without_new_headings(
         lines in prop::collection::vec("(## |panic: |error | |\r## |\u{1b})?.{0,700}", 0..60),
     ) {
-        let text = from_log(lines.join("\n").as_bytes());
+        let text = document_from_log(lines.join("\n").as_bytes());
         prop_assert!(text.len() <= MAX_BYTES && !text.contains(|c: char| c.is_control() && c != '\n'));
         prop_assert_eq!(text.lines().filter(|line| line.starts_with('#')).count(), 2);
     }
@@ -100,6 +100,7 @@ proptest! {
 
 #[test]
 fn a_klog_error_of_several_lines_is_named_by_its_text() {
-    let log = Log::new(&input::parse("E0102 1] \"Sync failed\" err=<\n\texit status 2\n >\n".as_bytes()), None);
+    let log =
+        ParsedLog::new(&input::parse_entries("E0102 1] \"Sync failed\" err=<\n\texit status 2\n >\n".as_bytes()), None);
     assert_eq!(Vec::from_iter(log.errors()), ["exit status 2"]);
 }

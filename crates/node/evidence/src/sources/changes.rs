@@ -1,8 +1,8 @@
 //! When the subject's files and the system's packages last changed.
 
 use super::files;
-use crate::log::{Log, input};
-use crate::pattern;
+use crate::compile_regex;
+use crate::log::{ParsedLog, input};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::users::Login;
@@ -14,16 +14,17 @@ const MAX_NAMED: usize = 4;
 const MAX_PACKAGES: usize = 4;
 const ERRORS_SEARCHED: usize = 20;
 /// Private directories, and those that look different inside the collector's sandbox.
-const SKIPPED: [&str; 7] = ["/home", "/root", "/proc", "/dev", "/var/lib/zeta", "/var/lib/zeta-bft", "/etc/zeta-bft"];
+const SKIPPED_DIRECTORIES: [&str; 7] =
+    ["/home", "/root", "/proc", "/dev", "/var/lib/zeta", "/var/lib/zeta-bft", "/etc/zeta-bft"];
 
 /// The paths that the newest errors name.
-pub(crate) fn named_paths(log: &Log, secrets: &Secrets) -> Vec<PathBuf> {
-    let path = pattern(r#"[\s"'=(](/(?:etc|var|run|opt|srv|usr|mnt|data|tmp)(?:/\.?[\w@+-]+(?:\.[\w@+-]+)*)+)"#);
+pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &Secrets) -> Vec<PathBuf> {
+    let path = compile_regex(r#"[\s"'=(](/(?:etc|var|run|opt|srv|usr|mnt|data|tmp)(?:/\.?[\w@+-]+(?:\.[\w@+-]+)*)+)"#);
     let mut paths = Vec::new();
     for error in log.errors().take(ERRORS_SEARCHED) {
         for found in path.captures_iter(&secrets.mask(error)) {
             let named = PathBuf::from(&found[1]);
-            if !paths.contains(&named) && !SKIPPED.iter().any(|skipped| named.starts_with(skipped)) {
+            if !paths.contains(&named) && !SKIPPED_DIRECTORIES.iter().any(|skipped| named.starts_with(skipped)) {
                 paths.push(named);
             }
         }
@@ -33,41 +34,53 @@ pub(crate) fn named_paths(log: &Log, secrets: &Secrets) -> Vec<PathBuf> {
 }
 
 /// A persona's program as the default `PATH` finds it, its home, and the CLI's directory there, such as `~/.codex`.
-pub(crate) fn of_persona(program: &str, uid: u32) -> Vec<PathBuf> {
+pub(crate) fn persona_files(program: &str, uid: u32) -> Vec<PathBuf> {
     let Some(login) = Login::of(uid) else { return Vec::new() };
     let search_path = login.search_path();
     let found = std::env::split_paths(&search_path).map(|directory| directory.join(program)).find(|path| path.exists());
 
-    let state = login.home.join(format!(".{}", files::name(Path::new(program))));
+    let state = login.home.join(format!(".{}", files::file_name(Path::new(program))));
     found.into_iter().chain([state, login.home]).collect()
 }
 
 /// Describes the most recently changed `inputs` and k3s keys, the `named` paths and the last changes of packages.
-pub(crate) fn read(root: &Path, mut inputs: Vec<PathBuf>, named: &[PathBuf], k3s_data: Option<&Path>) -> Vec<String> {
+pub(crate) fn describe_changes(
+    root: &Path,
+    mut inputs: Vec<PathBuf>,
+    named: &[PathBuf],
+    k3s_data: Option<&Path>,
+) -> Vec<String> {
     inputs.retain(|path| path.symlink_metadata().is_ok() && !named.contains(path));
     inputs.sort_by_cached_key(|path| (Reverse(files::changed_at(path)), path.clone()));
     inputs.dedup();
 
     let mut lines: Vec<_> = inputs.iter().take(MAX_FILES).map(|path| files::describe(path)).collect();
     for path in named {
-        let parent = path.parent().filter(|_| !path.exists()).map(|parent| format!(" in {}", files::describe(parent)));
-        lines.push(format!("named in an error: {}{}", files::describe(path), parent.unwrap_or_default()));
+        let parent = match path.parent() {
+            Some(parent) if !path.exists() => format!(" in {}", files::describe(parent)),
+            _ => String::new(),
+        };
+        lines.push(format!("named in an error: {}{}", files::describe(path), parent));
     }
 
-    lines.extend(k3s_data.map(newest_keys).unwrap_or_default());
+    if let Some(k3s_data) = k3s_data {
+        lines.extend(describe_newest_keys(k3s_data));
+    }
 
     let system = root.join("nix/var/nix/profiles/system");
-    lines.extend(system.exists().then(|| format!("NixOS generation: {}", files::describe(&system))));
+    if system.exists() {
+        lines.push(format!("NixOS generation: {}", files::describe(&system)));
+    }
 
-    let dpkg = input::tail(&root.join("var/log/dpkg.log")).unwrap_or_default();
+    let dpkg = input::read_tail(&root.join("var/log/dpkg.log")).unwrap_or_default();
     let is_change = |line: &&str| matches!(line.split(' ').nth(2), Some("install" | "upgrade" | "remove"));
     let dpkg = String::from_utf8_lossy(&dpkg);
     lines.extend(dpkg.lines().rev().filter(is_change).take(MAX_PACKAGES).map(|line| format!("dpkg: {line}")));
     lines
 }
 
-/// Go's TLS errors do not name the file.
-fn newest_keys(k3s_data: &Path) -> Vec<String> {
+/// Describes the k3s keys and certificates that changed last. They are listed because Go's TLS errors name no file.
+fn describe_newest_keys(k3s_data: &Path) -> Vec<String> {
     let mut keys = ["server/tls", "server/tls/etcd", "agent"].map(|name| files::list(k3s_data.join(name))).concat();
     keys.retain(|path| zeta_bft_host::files::is_key_or_certificate(path));
     keys.sort_by_cached_key(|path| Reverse(files::changed_at(path)));

@@ -1,6 +1,7 @@
-//! What the warden, the agents and a wrapper know. zeta-bft's advice is left out, so that a model does not just repeat it.
+//! What the warden, the agents and a wrapper know. zeta-bft's advice is left out, so that a model does not just repeat
+//! it.
 
-use crate::document::Lines;
+use crate::document::SourceLines;
 use crate::limit::{self, SOURCE_LIMIT};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
@@ -11,7 +12,8 @@ use zeta_bft_report::{Listed, Reader, Report, client};
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::response::Label;
 
-pub(crate) struct Findings {
+/// What the warden and the agents report about one subject, and about the rest of the node.
+pub(crate) struct CommitteeFindings {
     pub(crate) report: Report,
     /// The subject's problems, with those of the workload first.
     own: Vec<Problem>,
@@ -21,9 +23,9 @@ pub(crate) struct Findings {
     pub(crate) is_running: bool,
 }
 
-impl Findings {
+impl CommitteeFindings {
     pub(crate) async fn read(paths: &Paths, name: &str, workload: Option<&str>) -> Result<Self, String> {
-        let overview = limit::within(async { Ok(client::overview(paths).await) }).await;
+        let overview = limit::with_timeout(async { Ok(client::overview(paths).await) }).await;
         let overview = overview.ok().flatten().ok_or("the warden does not answer")?;
         let subject = overview.view.subjects.iter().find(|subject| subject.name == name);
         let subject = subject.ok_or("the running warden does not know this subject")?;
@@ -37,9 +39,9 @@ impl Findings {
         Ok(Self { report, own, others, since_ms, is_running: subject.pid.is_some() })
     }
 
-    pub(crate) fn status(&self) -> Vec<String> {
+    pub(crate) fn status_lines(&self) -> Vec<String> {
         let mut lines = vec![self.report.response.summary.clone()];
-        lines.extend(self.labelled(&[
+        lines.extend(self.lines_with_labels(&[
             Label::Since,
             Label::Error,
             Label::LastLine,
@@ -52,27 +54,27 @@ impl Findings {
         for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
         }
-        let full = self.others.iter().filter(|problem| problem.kind == Kind::Disk);
-        lines.extend(full.map(|problem| format!("Warning: {}", problem.text)));
+        let full_disks = self.others.iter().filter(|problem| problem.kind == Kind::Disk);
+        lines.extend(full_disks.map(|problem| format!("Warning: {}", problem.text)));
 
         let failing = self.others.iter().filter(|problem| problem.kind.is_health());
         lines.extend(failing.filter_map(|problem| Some(format!("Also not healthy: {}", problem.subject.as_ref()?))));
         lines
     }
 
-    pub(crate) fn changes(&self) -> Vec<String> {
-        self.labelled(&[Label::Changed, Label::Cli, Label::Settings, Label::Tried])
+    pub(crate) fn change_lines(&self) -> Vec<String> {
+        self.lines_with_labels(&[Label::Changed, Label::Cli, Label::Settings, Label::Tried])
     }
 
-    fn labelled(&self, labels: &[Label]) -> Vec<String> {
+    fn lines_with_labels(&self, labels: &[Label]) -> Vec<String> {
         let wanted = self.report.response.lines(clock::unix_ms()).filter(|(label, _)| labels.contains(label));
         wanted.map(|(label, text)| format!("{}: {text}", label.as_str())).collect()
     }
 }
 
 /// The result and error line of a persona's last ticks, newest first. The answers in the same file are not used.
-pub(crate) async fn cli_errors(paths: Paths, persona: PersonaId, uid: Option<u32>) -> Lines {
-    limit::blocking(&format!("ticks of {persona}"), move || {
+pub(crate) async fn cli_errors(paths: Paths, persona: PersonaId, uid: Option<u32>) -> SourceLines {
+    limit::read_on_thread(&format!("ticks of {persona}"), move || {
         let log = TickLog::locate(&paths, &persona, uid, &persona).ok_or("the persona has no home directory")?;
         let mut ticks = log.read();
         ticks.sort_by_key(|tick| std::cmp::Reverse(tick.ended_ms));

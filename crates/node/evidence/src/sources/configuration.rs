@@ -6,13 +6,13 @@ use zeta_bft_k3s::settings::discovery::effective::{self, Setting};
 use zeta_bft_untrusted::mask::Secrets;
 
 const HIDDEN: &str = "[not shown]";
-const ALLOWED: &str = include_str!("allowed-keys.txt");
+const ALLOWED_KEYS: &str = include_str!("allowed-keys.txt");
 /// Files in k3s's data directory whose content is a secret.
 const TOKEN_FILES: [&str; 2] = ["server/token", "server/agent-token"];
 const NODE_PASSWORD: &str = "etc/rancher/node/password";
 
 #[derive(Default)]
-pub(crate) struct Configuration {
+pub(crate) struct UnitConfiguration {
     pub(crate) lines: Vec<String>,
     /// The program and the files that configure it.
     pub(crate) files: Vec<PathBuf>,
@@ -20,7 +20,7 @@ pub(crate) struct Configuration {
     pub(crate) settings: Vec<Setting>,
 }
 
-impl Configuration {
+impl UnitConfiguration {
     /// Reads the configuration of `unit`. `k3s_data` is the data directory if the unit runs k3s.
     pub(crate) fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Self {
         let found = effective::read(root, unit, k3s_data);
@@ -31,61 +31,67 @@ impl Configuration {
             }
         }
 
-        let hidden = found.environment.iter().filter(|variable| !is_allowed(&variable.name));
+        let hidden = found.environment.iter().filter(|variable| !may_show_value(&variable.name));
         for value in hidden.flat_map(|variable| &variable.values) {
             secrets.learn_if_random(value);
         }
 
         let mut lines: Vec<_> = found.errors.iter().map(|error| format!("incomplete: {error}")).collect();
         lines.extend(found.program.map(|program| format!("program: {program}")));
-        lines.extend(found.settings.iter().map(describe));
-        lines.extend(found.environment.iter().map(|variable| format!("environment {}", describe(variable))));
+        lines.extend(found.settings.iter().map(describe_setting));
+        lines.extend(found.environment.iter().map(|variable| format!("environment {}", describe_setting(variable))));
         Self { lines, files: found.files, secrets, settings: found.settings }
     }
 
-    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+    pub(crate) fn setting_value(&self, name: &str) -> Option<&str> {
         self.settings.iter().find(|setting| setting.name == name)?.values.last().map(String::as_str)
     }
 
     /// The files that hold k3s's tokens.
     pub(crate) fn token_files(&self, root: &Path, k3s_data: &Path) -> Vec<PathBuf> {
-        let named = ["token-file", "agent-token-file"].into_iter().filter_map(|key| self.value(key)).map(PathBuf::from);
+        let named =
+            ["token-file", "agent-token-file"].into_iter().filter_map(|key| self.setting_value(key)).map(PathBuf::from);
         named.chain(TOKEN_FILES.map(|file| k3s_data.join(file))).chain([root.join(NODE_PASSWORD)]).collect()
     }
 }
 
 pub(crate) fn read_tokens(paths: &[PathBuf]) -> Vec<String> {
-    paths.iter().filter_map(|path| files::read(path).ok()).collect()
+    paths.iter().filter_map(|path| files::read_trimmed(path).ok()).collect()
 }
 
-fn describe(setting: &Setting) -> String {
+fn describe_setting(setting: &Setting) -> String {
     // A typo such as `token:abc: x` or `-pPASSWORD` makes a secret part of a key.
-    if !is_name(&setting.name) {
+    if !is_valid_key(&setting.name) {
         return format!("a key that is not a valid name: {HIDDEN}");
     }
 
-    let values: Vec<_> = setting.values.iter().map(|value| shown(&setting.name, value)).collect();
+    let values: Vec<_> = setting.values.iter().map(|value| displayed_value(&setting.name, value)).collect();
     format!("{}: {}", setting.name, values.join(", "))
 }
 
-fn shown(key: &str, value: &str) -> String {
+/// The value as the document shows it: hidden, unless its key or its `flag=` is on the allow-list.
+fn displayed_value(key: &str, value: &str) -> String {
     // A wrongly indented line of YAML becomes part of the previous value, after a space.
     let is_one_word = !value.contains(char::is_whitespace);
     match value.trim_start_matches('-').split_once('=') {
         _ if value.is_empty() => "(no value)".to_owned(),
-        _ if is_allowed(key) && is_one_word => value.to_owned(),
-        Some((flag, value)) if key.ends_with("-arg") && is_name(flag) => {
-            format!("{flag}={}", if is_allowed(flag) && is_one_word { value } else { HIDDEN })
+        _ if may_show_value(key) && is_one_word => value.to_owned(),
+        Some((flag, value)) if key.ends_with("-arg") && is_valid_key(flag) => {
+            format!("{flag}={}", if may_show_value(flag) && is_one_word { value } else { HIDDEN })
         }
         _ => HIDDEN.to_owned(),
     }
 }
 
-fn is_allowed(key: &str) -> bool {
-    ALLOWED.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).any(|allowed| allowed == key)
+fn may_show_value(key: &str) -> bool {
+    ALLOWED_KEYS
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .flat_map(str::split_whitespace)
+        .any(|allowed| allowed == key)
 }
 
-fn is_name(key: &str) -> bool {
+fn is_valid_key(key: &str) -> bool {
     const MAX_NAME: usize = 48;
     (1..=MAX_NAME).contains(&key.len()) && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }

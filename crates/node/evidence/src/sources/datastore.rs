@@ -1,8 +1,8 @@
 //! The size, members and newest snapshot of k3s's datastore. No stored object is shown.
 
 use super::files;
-use super::host::after;
-use crate::document::Lines;
+use super::host::value_after;
+use crate::document::SourceLines;
 use crate::limit;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,67 +17,69 @@ const METRICS: [&str; 5] = [
 
 /// What the names and sizes of the datastore's files show.
 #[derive(Default)]
-struct OnDisk {
+struct DatastoreFiles {
     lines: Vec<String>,
     is_etcd: bool,
     metrics: Option<SocketAddr>,
 }
 
-pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> Lines {
+/// Describes the datastore's files and, for embedded etcd, its members and metrics. `snapshots` is the configured
+/// snapshot directory.
+pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> SourceLines {
     let directory = data_dir.join("server/db");
-    let found = limit::blocking("datastore", move || Ok(on_disk(&directory, snapshots))).await?;
+    let found = limit::read_on_thread("datastore", move || Ok(inspect_files(&directory, snapshots))).await?;
     if !found.is_etcd {
         return Ok(found.lines);
     }
 
-    let (members, metrics) = tokio::join!(members(data_dir.to_owned()), metrics(found.metrics));
+    let (members, metrics) = tokio::join!(describe_members(data_dir.to_owned()), read_metrics(found.metrics));
     Ok([found.lines, vec![members], metrics].concat())
 }
 
-async fn members(data_dir: PathBuf) -> String {
+async fn describe_members(data_dir: PathBuf) -> String {
     let search = move || zeta_bft_k3s::inspect::members(&data_dir).map_err(|error| error.to_string());
-    match limit::blocking("etcd's members", search).await {
+    match limit::read_on_thread("etcd's members", search).await {
         Ok(urls) if urls.is_empty() => "members: not found in the database".to_owned(),
         Ok(urls) => format!("members, perhaps with removed ones: {}", urls.join(", ")),
         Err(why) => format!("the members cannot be read: {why}"),
     }
 }
 
-async fn metrics(address: Option<SocketAddr>) -> Vec<String> {
+async fn read_metrics(address: Option<SocketAddr>) -> Vec<String> {
     let Some(address) = address else { return Vec::new() };
     let is_wanted = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
-    match limit::within(zeta_bft_k3s::inspect::metrics(address)).await {
+    match limit::with_timeout(zeta_bft_k3s::inspect::metrics(address)).await {
         Ok(text) => text.lines().filter(is_wanted).map(str::to_owned).collect(),
         Err(why) => vec![format!("etcd's metrics at {address} cannot be read: {why}")],
     }
 }
 
-fn on_disk(directory: &Path, snapshots: Option<PathBuf>) -> OnDisk {
+fn inspect_files(directory: &Path, snapshots: Option<PathBuf>) -> DatastoreFiles {
     let etcd = directory.join("etcd");
     if !etcd.join("member").exists() {
         let sqlite = ["state.db", "state.db-wal"].map(|name| directory.join(name));
         let found = sqlite.iter().filter(|path| path.exists());
         let lines = found.map(|path| format!("SQLite: {}", files::describe(path))).collect();
-        return OnDisk { lines, ..OnDisk::default() };
+        return DatastoreFiles { lines, ..DatastoreFiles::default() };
     }
 
     let mut logs = files::list(etcd.join("member/wal"));
     logs.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
     let snapshots = files::list(snapshots.unwrap_or_else(|| directory.join("snapshots")));
-    let config = files::read(etcd.join("config")).unwrap_or_default();
+    let config = files::read_trimmed(etcd.join("config")).unwrap_or_default();
 
     let lines = vec![
         format!("embedded etcd: {}", files::describe(&etcd.join("member/snap/db"))),
-        newest("WAL file", &logs),
-        newest("snapshot", &snapshots),
-        format!("this member: {}", after(&config, "name:").unwrap_or("unknown")),
+        describe_newest("WAL file", &logs),
+        describe_newest("snapshot", &snapshots),
+        format!("this member: {}", value_after(&config, "name:").unwrap_or("unknown")),
     ];
-    let urls = after(&config, "listen-metrics-urls:").unwrap_or_default().split(',');
+    let urls = value_after(&config, "listen-metrics-urls:").unwrap_or_default().split(',');
     let mut addresses = urls.filter_map(|url| url.strip_prefix("http://")?.parse::<SocketAddr>().ok());
-    OnDisk { lines, is_etcd: true, metrics: addresses.find(|address| address.ip().is_loopback()) }
+    DatastoreFiles { lines, is_etcd: true, metrics: addresses.find(|address| address.ip().is_loopback()) }
 }
 
-fn newest(kind: &str, paths: &[PathBuf]) -> String {
+fn describe_newest(kind: &str, paths: &[PathBuf]) -> String {
     match paths.iter().max_by_key(|path| path.metadata().and_then(|file| file.modified()).ok()) {
         Some(path) => format!("newest {kind} of {}: {}", paths.len(), files::describe(path)),
         None => format!("no {kind} on this node"),

@@ -2,15 +2,15 @@
 //!
 //! The mounts are those of process 1, because everything is read-only inside the collector's sandbox.
 
-use super::files::{self, size};
-use crate::document::Lines;
+use super::files::{self, format_size};
+use crate::document::SourceLines;
 use crate::limit;
 use futures_util::future::join_all;
 use procfs_core::process::MountInfo;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// Each mount is measured on its own thread.
+/// The most mounts that are measured. Each takes a thread of its own.
 const MAX_MOUNTS: usize = 32;
 const MAX_PATHS: usize = 5;
 /// File systems that hold no data, or are always full. Measuring `autofs` would mount it.
@@ -26,10 +26,10 @@ const SKIPPED_PATHS: [&str; 8] = [
     "/nix/store/",
 ];
 /// zeta-bft's own small mounts, which are listed only if something is wrong with them.
-pub(crate) const OWN: &str = "/run/zeta-bft/";
+pub(crate) const OWN_MOUNTS_PREFIX: &str = "/run/zeta-bft/";
 /// The rank of a mount that cannot be measured, and the least rank of a read-only one. Others rank by percent used.
-const UNREADABLE: u64 = 101;
-const READ_ONLY: u64 = 95;
+const UNREADABLE_RANK: u64 = 101;
+const READ_ONLY_RANK: u64 = 95;
 
 #[derive(Debug)]
 pub(crate) struct Mount {
@@ -51,13 +51,16 @@ impl Mount {
     }
 }
 
-pub(crate) async fn read() -> Lines {
-    let table = || files::read("/proc/1/mountinfo").or_else(|_| files::read("/proc/self/mountinfo"));
-    let mounts = mounts(&limit::blocking("mounts", table).await?);
+/// One line for each mount, with the fullest, the read-only and the unreadable ones first.
+pub(crate) async fn read() -> SourceLines {
+    let table = || files::read_trimmed("/proc/1/mountinfo").or_else(|_| files::read_trimmed("/proc/self/mountinfo"));
+    let mounts = parse_mounts(&limit::read_on_thread("mounts", table).await?);
 
     let measured = join_all(mounts.iter().take(MAX_MOUNTS).map(measure)).await;
-    let notable =
-        mounts.iter().zip(measured).filter(|(mount, (rank, _))| *rank >= READ_ONLY || !mount.path.starts_with(OWN));
+    let notable = mounts
+        .iter()
+        .zip(measured)
+        .filter(|(mount, (rank, _))| *rank >= READ_ONLY_RANK || !mount.path.starts_with(OWN_MOUNTS_PREFIX));
     let mut measured: Vec<_> = notable.map(|(_, measured)| measured).collect();
     measured.sort_by_key(|(rank, _)| Reverse(*rank));
     let rest = mounts.iter().skip(MAX_MOUNTS).map(|mount| format!("{} was not measured", mount.path));
@@ -65,8 +68,8 @@ pub(crate) async fn read() -> Lines {
 }
 
 /// Parses `proc_pid_mountinfo(5)`. Mounts of one file system with the same restrictions are merged.
-pub(crate) fn mounts(table: &str) -> Vec<Mount> {
-    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse).filter(is_relevant).collect();
+pub(crate) fn parse_mounts(table: &str) -> Vec<Mount> {
+    let mut mounts: Vec<_> = table.lines().rev().filter_map(parse_mount).filter(is_relevant).collect();
     mounts.sort_by_key(|mount| mount.path.len());
 
     let mut paths = BTreeSet::new();
@@ -83,8 +86,8 @@ pub(crate) fn mounts(table: &str) -> Vec<Mount> {
     merged
 }
 
-/// `procfs-core` leaves the kernel's escapes in the path.
-fn parse(line: &str) -> Option<Mount> {
+/// Parses one line of the mount table. It unescapes spaces, because `procfs-core` leaves the kernel's escapes in paths.
+fn parse_mount(line: &str) -> Option<Mount> {
     let info = MountInfo::from_line(line).ok()?;
     let is_writable = !info.super_options.keys().any(|option| matches!(option.as_str(), "ro" | "emergency_ro"));
 
@@ -100,20 +103,22 @@ fn parse(line: &str) -> Option<Mount> {
     })
 }
 
+/// Whether a mount can hold the node's data. Mounts of containers and of the kernel's own file systems cannot.
 fn is_relevant(mount: &Mount) -> bool {
     let directory = format!("{}/", mount.path);
-    let is_of_container = match mount.kind.as_str() {
+    let belongs_to_container = match mount.kind.as_str() {
         "tmpfs" => directory.contains("/kubelet/pods/"),
         "overlay" => directory.ends_with("/rootfs/") || directory.ends_with("/merged/"),
         _ => false,
     };
     let is_skipped = SKIPPED_PATHS.iter().any(|start| directory.starts_with(start)) && mount.path != "/dev/shm";
-    !is_of_container && !is_skipped && !SKIPPED_TYPES.contains(&mount.kind.as_str())
+    !belongs_to_container && !is_skipped && !SKIPPED_TYPES.contains(&mount.kind.as_str())
 }
 
+/// Measures a mount. Returns its rank, which is higher the more it needs attention, and its line for the document.
 async fn measure(mount: &Mount) -> (u64, String) {
     let path = mount.path.clone();
-    let usage = limit::blocking(&mount.path, move || {
+    let usage = limit::read_on_thread(&mount.path, move || {
         let usage = rustix::fs::statvfs(format!("/proc/1/root{path}")).or_else(|_| rustix::fs::statvfs(&path));
         usage.map_err(|error| error.to_string())
     });
@@ -124,16 +129,16 @@ async fn measure(mount: &Mount) -> (u64, String) {
     let name = format!("{} ({}{read_only}{noexec})", paths.join(", "), mount.kind);
     let usage = match usage.await {
         Ok(usage) => usage,
-        Err(why) => return (UNREADABLE, format!("{name} cannot be measured: {why}")),
+        Err(why) => return (UNREADABLE_RANK, format!("{name} cannot be measured: {why}")),
     };
 
-    let space = percent(usage.f_blocks.saturating_sub(usage.f_bfree), usage.f_bavail);
-    let inodes = percent(usage.f_files.saturating_sub(usage.f_ffree), usage.f_ffree);
-    let free = size(usage.f_bavail.saturating_mul(usage.f_frsize));
-    let rank = space.max(inodes).max(if mount.is_read_only { READ_ONLY } else { 0 });
+    let space = percent_used(usage.f_blocks.saturating_sub(usage.f_bfree), usage.f_bavail);
+    let inodes = percent_used(usage.f_files.saturating_sub(usage.f_ffree), usage.f_ffree);
+    let free = format_size(usage.f_bavail.saturating_mul(usage.f_frsize));
+    let rank = space.max(inodes).max(if mount.is_read_only { READ_ONLY_RANK } else { 0 });
     (rank, format!("{name}: {space}% of space used, {free} free, {inodes}% of inodes used"))
 }
 
-fn percent(used: u64, free: u64) -> u64 {
+fn percent_used(used: u64, free: u64) -> u64 {
     used.saturating_mul(100).checked_div(used.saturating_add(free)).unwrap_or(0)
 }

@@ -11,7 +11,7 @@ use zeta_bft_settings::duration::span;
 /// Large enough for the socket and mount tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;
 
-pub(crate) fn read(path: impl AsRef<Path>) -> Result<String, String> {
+pub(crate) fn read_trimmed(path: impl AsRef<Path>) -> Result<String, String> {
     let path = path.as_ref();
     let bytes = zeta_bft_host::files::read_regular(path, MAX_FILE);
     let bytes = bytes.map_err(|error| format!("{}: {error}", path.display()))?;
@@ -20,17 +20,18 @@ pub(crate) fn read(path: impl AsRef<Path>) -> Result<String, String> {
 
 /// The entries of a directory, sorted. Empty if it cannot be read.
 pub(super) fn list(directory: impl AsRef<Path>) -> Vec<PathBuf> {
-    let mut paths: Vec<_> = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()).collect();
+    let mut paths: Vec<_> =
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     paths.sort();
     paths
 }
 
-pub(super) fn name(path: &Path) -> String {
+pub(super) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// When the file's content, owner or mode last changed, in Unix seconds. Unlike the modification time, it is also set by
-/// package managers and in the Nix store.
+/// When the file's content, owner or mode last changed, in Unix seconds. Unlike the modification time, it is also set
+/// by package managers and in the Nix store.
 pub(super) fn changed_at(path: &Path) -> Option<u64> {
     u64::try_from(path.metadata().ok()?.ctime()).ok()
 }
@@ -40,10 +41,12 @@ pub(super) fn describe(path: &Path) -> String {
     let target = path.read_link().map(|target| format!(" -> {}", target.display())).unwrap_or_default();
     let facts = match path.metadata() {
         Ok(file) => {
-            let kind = if file.is_dir() { "directory".to_owned() } else { size(file.len()) };
-            let changed = moment(u64::try_from(file.ctime()).unwrap_or(0));
-            let owner =
-                Login::of(file.uid()).map_or_else(|| file.uid().to_string(), |user| user.name.display().to_string());
+            let kind = if file.is_dir() { "directory".to_owned() } else { format_size(file.len()) };
+            let changed = time_with_age(u64::try_from(file.ctime()).unwrap_or(0));
+            let owner = match Login::of(file.uid()) {
+                Some(user) => user.name.display().to_string(),
+                None => file.uid().to_string(),
+            };
             format!("{kind}, mode {:o}, owner {owner}, changed {changed}", file.mode() & 0o7777)
         }
         Err(error) => error.to_string(),
@@ -51,7 +54,7 @@ pub(super) fn describe(path: &Path) -> String {
     format!("{}{target} ({facts})", path.display())
 }
 
-fn moment(unix_seconds: u64) -> String {
+fn time_with_age(unix_seconds: u64) -> String {
     match clock::unix().as_secs().checked_sub(unix_seconds) {
         Some(age) => format!("{}, {} ago", rfc3339_s(unix_seconds), span(Duration::from_secs(age))),
         None => format!("{}, in the future", rfc3339_s(unix_seconds)),
@@ -59,7 +62,7 @@ fn moment(unix_seconds: u64) -> String {
 }
 
 /// A size in the largest unit that leaves two digits.
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> shift >= 10);
     let (shift, name) = unit.unwrap_or((0, "bytes"));
     format!("{} {name}", bytes >> shift)

@@ -1,7 +1,7 @@
 //! Versions, memory, load and the clock.
 
-use super::files::{self, size};
-use crate::document::Lines;
+use super::files::{self, format_size};
+use crate::document::SourceLines;
 use crate::limit;
 use std::path::Path;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -11,31 +11,34 @@ use zeta_bft_host::tools;
 use zeta_bft_settings::duration::span;
 
 /// Kernel limits that a Kubernetes node often reaches.
-const LIMITS: [&str; 4] = [
+const KERNEL_LIMITS: [&str; 4] = [
     "fs/inotify/max_user_instances",
     "fs/inotify/max_user_watches",
     "net/netfilter/nf_conntrack_count",
     "net/netfilter/nf_conntrack_max",
 ];
 
-pub(crate) fn versions(root: &Path) -> Lines {
-    let kernel = files::read(root.join("proc/sys/kernel/osrelease"))?;
-    let release = files::read(root.join("etc/os-release")).unwrap_or_default();
-    let system = after(&release, "PRETTY_NAME=").unwrap_or("unknown system").trim_matches('"');
-    let controllers = files::read(root.join("sys/fs/cgroup/cgroup.controllers"));
+pub(crate) fn read_versions(root: &Path) -> SourceLines {
+    let kernel = files::read_trimmed(root.join("proc/sys/kernel/osrelease"))?;
+    let release = files::read_trimmed(root.join("etc/os-release")).unwrap_or_default();
+    let system = value_after(&release, "PRETTY_NAME=").unwrap_or("unknown system").trim_matches('"');
+    let controllers = match files::read_trimmed(root.join("sys/fs/cgroup/cgroup.controllers")) {
+        Ok(names) => format!("cgroup v2 controllers: [{names}]"),
+        Err(_) => "no cgroup v2".to_owned(),
+    };
 
     Ok(vec![
         format!("{system}, kernel {kernel} on {}, zeta-bft {}", std::env::consts::ARCH, env!("CARGO_PKG_VERSION")),
-        controllers.map_or_else(|_| "no cgroup v2".to_owned(), |names| format!("cgroup v2 controllers: [{names}]")),
+        controllers,
     ])
 }
 
-pub(crate) fn memory(root: &Path) -> Lines {
-    let read = |name: &str| files::read(root.join("proc").join(name));
+pub(crate) fn read_memory_and_load(root: &Path) -> SourceLines {
+    let read = |name: &str| files::read_trimmed(root.join("proc").join(name));
     let meminfo = read("meminfo")?;
     let amount = |key: &str| {
-        let kibibytes = after(&meminfo, key).and_then(|text| text.trim_end_matches(" kB").parse::<u64>().ok());
-        kibibytes.map_or_else(|| "?".to_owned(), |count| size(count.saturating_mul(1024)))
+        let kibibytes = value_after(&meminfo, key).and_then(|text| text.trim_end_matches(" kB").parse::<u64>().ok());
+        kibibytes.map_or_else(|| "?".to_owned(), |count| format_size(count.saturating_mul(1024)))
     };
     let mut lines = vec![
         format!("memory: {} available of {}", amount("MemAvailable:"), amount("MemTotal:")),
@@ -43,7 +46,7 @@ pub(crate) fn memory(root: &Path) -> Lines {
     ];
 
     let vmstat = read("vmstat").unwrap_or_default();
-    lines.extend(after(&vmstat, "oom_kill ").map(|count| format!("OOM kills since boot: {count}")));
+    lines.extend(value_after(&vmstat, "oom_kill ").map(|count| format!("OOM kills since boot: {count}")));
     let cpus = read("stat").unwrap_or_default().matches("\ncpu").count();
     lines.extend(read("loadavg").map(|load| format!("loadavg on {cpus} CPUs: {load}")));
 
@@ -52,27 +55,29 @@ pub(crate) fn memory(root: &Path) -> Lines {
         let stalled = pressure.split(' ').find_map(|word| word.strip_prefix("avg60="));
         lines.extend(stalled.map(|percent| format!("{resource} pressure in the last minute: {percent}%")));
     }
-    for name in LIMITS {
+    for name in KERNEL_LIMITS {
         lines.extend(read(&format!("sys/{name}")).map(|value| format!("{}={value}", name.replace('/', "."))));
     }
     Ok(lines)
 }
 
-pub(crate) async fn time(on_systemd: bool) -> Vec<String> {
+pub(crate) async fn read_clock(on_systemd: bool) -> Vec<String> {
     let uptime = span(clock::now().saturating_since(Timestamp::ZERO));
     let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::unix().as_secs()))];
 
     if on_systemd {
         let arguments = ["show", "--property=NTPSynchronized", "--property=Timezone"];
-        let status = tools::lines(tools::command("timedatectl").args(arguments), limit::lines(arguments.len())).await;
-        lines.push(
-            status.map_or_else(|why| format!("cannot be read: timedatectl {why}"), |properties| properties.join(", ")),
-        );
+        let status =
+            tools::lines(tools::command("timedatectl").args(arguments), limit::tool_limits(arguments.len())).await;
+        lines.push(match status {
+            Ok(properties) => properties.join(", "),
+            Err(why) => format!("cannot be read: timedatectl {why}"),
+        });
     }
     lines
 }
 
 /// The rest of the first line that starts with `key`.
-pub(super) fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+pub(super) fn value_after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
 }

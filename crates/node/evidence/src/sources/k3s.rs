@@ -1,10 +1,10 @@
 //! The sources that only k3s has. The API server is asked with the agents' credential, never with the administrator's.
 
-use super::configuration::Configuration;
+use super::configuration::UnitConfiguration;
 use super::datastore;
-use crate::document::Lines;
+use crate::document::SourceLines;
 use crate::limit;
-use crate::log::{Log, input};
+use crate::log::{ParsedLog, input};
 use futures_util::future::join_all;
 use std::path::PathBuf;
 use zeta_bft_k3s::inspect::Api;
@@ -12,64 +12,68 @@ use zeta_bft_k3s::settings::config::K3sConfig;
 
 const CONTAINERD_LOG: &str = "agent/containerd/containerd.log";
 
-pub(crate) struct Pods {
-    pub(crate) lines: Lines,
-    /// How the workload in question fails.
+pub(crate) struct FailingPods {
+    pub(crate) lines: SourceLines,
+    /// How the workload that the document is about fails.
     pub(crate) symptom: Option<String>,
 }
 
-pub(crate) struct Cluster {
-    pub(crate) node: Lines,
-    pub(crate) pods: Pods,
-    pub(crate) datastore: Lines,
-    pub(crate) containerd: Result<Log, String>,
+pub(crate) struct K3sEvidence {
+    pub(crate) node: SourceLines,
+    pub(crate) pods: FailingPods,
+    pub(crate) datastore: SourceLines,
+    pub(crate) containerd: Result<ParsedLog, String>,
 }
 
-impl Cluster {
+impl K3sEvidence {
     pub(crate) async fn read(
         config: &K3sConfig,
         unit: &str,
-        configuration: &Configuration,
+        configuration: &UnitConfiguration,
         namespaces: &[String],
         workload: Option<&str>,
     ) -> Self {
         let from_api = async {
-            match api(config.clone(), unit.to_owned()).await {
+            match open_api(config.clone(), unit.to_owned()).await {
                 Ok(api) => {
-                    let (node, pods) = tokio::join!(node(&api), pods(&api, namespaces, workload));
+                    let (node, pods) = tokio::join!(describe_node(&api), read_failing_pods(&api, namespaces, workload));
                     (Ok(node), pods)
                 }
-                Err(why) => (Err(why.clone()), Pods { lines: Err(why), symptom: None }),
+                Err(why) => (Err(why.clone()), FailingPods { lines: Err(why), symptom: None }),
             }
         };
         let log = config.data().join(CONTAINERD_LOG);
 
         let ((node, pods), datastore, containerd) = tokio::join!(
             from_api,
-            datastore::read(config.data(), configuration.value("etcd-snapshot-dir").map(PathBuf::from)),
-            limit::blocking(CONTAINERD_LOG, move || Ok(Log::new(&input::parse(&input::tail(&log)?), None))),
+            datastore::read(config.data(), configuration.setting_value("etcd-snapshot-dir").map(PathBuf::from)),
+            limit::read_on_thread(CONTAINERD_LOG, move || Ok(ParsedLog::new(
+                &input::parse_entries(&input::read_tail(&log)?),
+                None
+            ))),
         );
         Self { node, pods, datastore, containerd }
     }
 }
 
-async fn api(config: K3sConfig, unit: String) -> Result<Api, String> {
-    limit::blocking("the agents' credential", move || Api::new(&config, &unit)).await
+async fn open_api(config: K3sConfig, unit: String) -> Result<Api, String> {
+    limit::read_on_thread("the agents' credential", move || Api::new(&config, &unit)).await
 }
 
-async fn node(api: &Api) -> Vec<String> {
-    let (readiness, node) = tokio::join!(limit::within(api.readiness()), limit::within(api.node()));
+async fn describe_node(api: &Api) -> Vec<String> {
+    let (readiness, node) = tokio::join!(limit::with_timeout(api.readiness()), limit::with_timeout(api.node()));
     let mut lines = readiness.unwrap_or_else(|why| vec![format!("/readyz cannot be read: {why}")]);
     lines.extend(node.unwrap_or_else(|why| vec![format!("the Node cannot be read: {why}")]));
     lines
 }
 
-async fn pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> Pods {
+/// Describes the failing pods in `namespaces`, with those of `workload` first.
+async fn read_failing_pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> FailingPods {
     if namespaces.is_empty() {
-        return Pods { lines: Ok(vec!["not watched (`pod_namespaces` is not set)".to_owned()]), symptom: None };
+        return FailingPods { lines: Ok(vec!["not watched (`pod_namespaces` is not set)".to_owned()]), symptom: None };
     }
 
-    let lists = join_all(namespaces.iter().map(|namespace| limit::within(api.failing_pods(namespace)))).await;
+    let lists = join_all(namespaces.iter().map(|namespace| limit::with_timeout(api.failing_pods(namespace)))).await;
     let mut pods = Vec::new();
     let mut errors = Vec::new();
     for (namespace, list) in namespaces.iter().zip(lists) {
@@ -80,7 +84,9 @@ async fn pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> Pods 
     }
 
     pods.sort_by_key(|pod| (Some(pod.workload.as_str()) != workload, pod.symptom.is_none()));
-    let of_workload = pods.first().filter(|pod| Some(pod.workload.as_str()) == workload);
-    let symptom = of_workload.and_then(|pod| pod.symptom.clone());
-    Pods { lines: Ok(pods.into_iter().flat_map(|pod| pod.lines).chain(errors).collect()), symptom }
+    let symptom = match pods.first() {
+        Some(pod) if Some(pod.workload.as_str()) == workload => pod.symptom.clone(),
+        _ => None,
+    };
+    FailingPods { lines: Ok(pods.into_iter().flat_map(|pod| pod.lines).chain(errors).collect()), symptom }
 }

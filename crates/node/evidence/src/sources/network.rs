@@ -1,7 +1,7 @@
 //! Links, addresses, routes and name servers. They are read from `/proc` and `/sys`, because `ip` may not be installed.
 
 use super::files;
-use crate::document::Lines;
+use crate::document::SourceLines;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -10,17 +10,19 @@ use zeta_bft_k3s::inspect::local_addresses;
 /// The names of links that exist once per pod.
 const POD_LINKS: [&str; 3] = ["veth", "cali", "lxc"];
 
-pub(crate) fn read(root: &Path) -> Lines {
-    let optional = |path: &str| files::read(root.join(path)).unwrap_or_default();
-    let mut routes: Vec<_> = files::read(root.join("proc/net/route"))?.lines().filter_map(ipv4_route).collect();
-    routes.extend(optional("proc/net/ipv6_route").lines().filter_map(ipv6_route));
+/// Describes the node's host name, links, addresses, name servers and routes.
+pub(crate) fn read(root: &Path) -> SourceLines {
+    let optional = |path: &str| files::read_trimmed(root.join(path)).unwrap_or_default();
+    let mut routes: Vec<_> =
+        files::read_trimmed(root.join("proc/net/route"))?.lines().filter_map(parse_ipv4_route).collect();
+    routes.extend(optional("proc/net/ipv6_route").lines().filter_map(parse_ipv6_route));
     routes.sort_by_key(|(prefix, _)| *prefix);
     let (default, specific) = routes.split_at(routes.partition_point(|(prefix, _)| *prefix == 0));
 
     let trie = optional("proc/net/fib_trie");
     let mut addresses: BTreeSet<_> = local_addresses(&trie).map(|address| address.to_string()).collect();
     let inet6 = optional("proc/net/if_inet6");
-    let inet6 = inet6.lines().filter_map(|line| ipv6(line.split(' ').next()?));
+    let inet6 = inet6.lines().filter_map(|line| parse_ipv6(line.split(' ').next()?));
     addresses.extend(inet6.filter(|address| !address.is_unicast_link_local()).map(|address| address.to_string()));
 
     let resolver = optional("etc/resolv.conf");
@@ -29,54 +31,68 @@ pub(crate) fn read(root: &Path) -> Lines {
 
     let mut lines = vec![
         format!("host name: {}", optional("proc/sys/kernel/hostname")),
-        listed("links", links.iter().filter_map(|path| link(path))),
-        listed("addresses", addresses),
-        listed("default routes", default.iter().map(|(_, route)| route.clone())),
-        listed("name servers", servers.map(str::to_owned)),
+        list_line("links", links.iter().filter_map(|path| describe_link(path))),
+        list_line("addresses", addresses),
+        list_line("default routes", default.iter().map(|(_, route)| route.clone())),
+        list_line("name servers", servers.map(str::to_owned)),
         format!("net.ipv4.ip_forward={}", optional("proc/sys/net/ipv4/ip_forward")),
     ];
     lines.extend(specific.iter().map(|(_, route)| format!("route {route}")));
     Ok(lines)
 }
 
-fn listed(label: &str, items: impl IntoIterator<Item = String>) -> String {
+fn list_line(label: &str, items: impl IntoIterator<Item = String>) -> String {
     let items: Vec<_> = items.into_iter().collect();
     format!("{label}: {}", if items.is_empty() { "none".to_owned() } else { items.join(", ") })
 }
 
-fn link(path: &Path) -> Option<String> {
-    let name = Some(files::name(path)).filter(|name| !POD_LINKS.iter().any(|start| name.starts_with(start)))?;
+fn describe_link(path: &Path) -> Option<String> {
+    let name = files::file_name(path);
+    if POD_LINKS.iter().any(|start| name.starts_with(start)) {
+        return None;
+    }
+
     // A virtual link that is up reports `unknown`.
-    let state = files::read(path.join("operstate")).ok()?.replace("unknown", "up");
-    Some(format!("{name} ({state}, mtu {})", files::read(path.join("mtu")).ok()?))
+    let state = files::read_trimmed(path.join("operstate")).ok()?.replace("unknown", "up");
+    Some(format!("{name} ({state}, mtu {})", files::read_trimmed(path.join("mtu")).ok()?))
 }
 
 /// The prefix length and the description of a route.
-fn ipv4_route(line: &str) -> Option<(u32, String)> {
+fn parse_ipv4_route(line: &str) -> Option<(u32, String)> {
     let [link, target, gateway, _, _, _, _, mask, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
         return None;
     };
-    let prefix = ipv4(mask)?.to_bits().count_ones();
-    let via = ipv4(gateway).filter(|it| !it.is_unspecified()).map(|it| format!(" via {it}")).unwrap_or_default();
+    let prefix = parse_ipv4(mask)?.to_bits().count_ones();
+    let via = match parse_ipv4(gateway) {
+        Some(gateway) if !gateway.is_unspecified() => format!(" via {gateway}"),
+        _ => String::new(),
+    };
     let device = if link == "*" { "blackhole or unreachable".to_owned() } else { format!("dev {link}") };
-    Some((prefix, format!("{}/{prefix}{via} {device}", ipv4(target)?)))
+    Some((prefix, format!("{}/{prefix}{via} {device}", parse_ipv4(target)?)))
 }
 
-fn ipv6_route(line: &str) -> Option<(u32, String)> {
+fn parse_ipv6_route(line: &str) -> Option<(u32, String)> {
     let [target, prefix, _, _, gateway, .., link] = line.split_whitespace().collect::<Vec<_>>()[..] else {
         return None;
     };
-    let target = ipv6(target).filter(|it| link != "lo" && !it.is_multicast() && !it.is_unicast_link_local())?;
+    let target = parse_ipv6(target)?;
+    if link == "lo" || target.is_multicast() || target.is_unicast_link_local() {
+        return None;
+    }
+
     let prefix = u32::from_str_radix(prefix, 16).ok()?;
-    let via = ipv6(gateway).filter(|it| !it.is_unspecified()).map(|it| format!(" via {it}")).unwrap_or_default();
+    let via = match parse_ipv6(gateway) {
+        Some(gateway) if !gateway.is_unspecified() => format!(" via {gateway}"),
+        _ => String::new(),
+    };
     Some((prefix, format!("{target}/{prefix}{via} dev {link}")))
 }
 
 /// Parses four bytes that the kernel printed as a number in host byte order.
-pub(super) fn ipv4(hex: &str) -> Option<Ipv4Addr> {
+pub(super) fn parse_ipv4(hex: &str) -> Option<Ipv4Addr> {
     Some(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes().into())
 }
 
-fn ipv6(hex: &str) -> Option<Ipv6Addr> {
+fn parse_ipv6(hex: &str) -> Option<Ipv6Addr> {
     u128::from_str_radix(hex, 16).ok().map(Ipv6Addr::from_bits)
 }

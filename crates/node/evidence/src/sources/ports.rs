@@ -1,16 +1,19 @@
 //! The listening ports, grouped by the processes that hold them.
 
-use crate::document::Lines;
+use crate::document::SourceLines;
 use std::collections::BTreeSet;
 use std::path::Path;
 use zeta_bft_report::listeners::{self, Listener};
 
-/// One line per process. Those that hold a port which `errors` mention come first.
-pub(crate) fn read(root: &Path, errors: &str) -> Lines {
+/// Lists the listening ports, in one line per process. Processes that hold a port which `errors` mention come first.
+pub(crate) fn read(root: &Path, errors: &str) -> SourceLines {
     let numbers = errors.split(|c: char| !c.is_ascii_digit());
     let mentioned: BTreeSet<u16> = numbers.filter_map(|number| number.parse().ok()).collect();
     let mut listeners = listeners::read(&root.join("proc"))?;
-    listeners.sort_by_key(|it| (!mentioned.contains(&it.address.port()), it.address.port(), it.protocol));
+    listeners.sort_by_key(|listener| {
+        let port = listener.address.port();
+        (!mentioned.contains(&port), port, listener.protocol)
+    });
 
     let mut holders: Vec<(String, Vec<String>)> = Vec::new();
     for Listener { protocol, address, holder } in listeners {

@@ -1,8 +1,8 @@
 //! The files in these tests are constructed.
 
-use super::configuration::{Configuration, read_tokens};
+use super::configuration::{UnitConfiguration, read_tokens};
 use super::*;
-use crate::document::{Document, MAX_BYTES, Section};
+use crate::document::{DocumentSection, EvidenceDocument, MAX_BYTES};
 use std::path::Path;
 use tempfile::TempDir;
 use zeta_bft_untrusted::mask::Secrets;
@@ -34,15 +34,15 @@ fn configured_secrets_are_hidden_and_are_masked_wherever_they_are_quoted() {
         ("data/server/token", "K10abcdef01::server:PLANTED-j\n"),
     ]);
     let data = root.path().join("data");
-    let mut found = Configuration::read(root.path(), "k3s.service", Some(&data));
+    let mut found = UnitConfiguration::read(root.path(), "k3s.service", Some(&data));
     for token in read_tokens(&found.token_files(root.path(), &data)) {
         found.secrets.learn("token", &token);
     }
 
-    let mut document = Document::new("k3s", &found.secrets);
-    document.add(Section::Configuration, Ok(found.lines));
-    document.add(Section::Status, Ok(('a'..='j').map(|letter| format!("rejected PLANTED-{letter}")).collect()));
-    document.add(Section::Node, Err("already shortened: PLANTED…".to_owned()));
+    let mut document = EvidenceDocument::new("k3s", &found.secrets);
+    document.add(DocumentSection::Configuration, Ok(found.lines));
+    document.add(DocumentSection::Status, Ok(('a'..='j').map(|letter| format!("rejected PLANTED-{letter}")).collect()));
+    document.add(DocumentSection::Node, Err("already shortened: PLANTED…".to_owned()));
     let text = document.into_text();
 
     assert!(!text.contains("PLANTED"), "{text}");
@@ -74,15 +74,15 @@ fn a_plain_units_arguments_are_hidden() {
     let unit = "[Service]\nEnvironment=DB=PLANTED\nExecStart=/bin/app PLANTED -pPLANTED --port 80 --login PLANTED";
     let root = root_with(&[("etc/systemd/system/app.service", unit)]);
 
-    let lines = Configuration::read(root.path(), "app.service", None).lines;
+    let lines = UnitConfiguration::read(root.path(), "app.service", None).lines;
     assert_eq!(lines, ["program: /bin/app", "login: [not shown]", "port: 80", "environment DB: [not shown]"]);
 }
 
 #[test]
 fn every_section_is_masked_and_a_flood_in_all_leaves_space_for_the_log() {
-    use Section::*;
+    use DocumentSection::*;
     let secrets = Secrets::default();
-    let mut document = Document::new("k3s", &secrets);
+    let mut document = EvidenceDocument::new("k3s", &secrets);
     let of_k3s = [Status, Changes, Pods, Containerd, Unit, Configuration, Versions, Node, Datastore];
     for section in of_k3s.into_iter().chain([Disks, Memory, Kernel, Clock, Network, Ports]) {
         document.add(section, Ok(vec!["token=PLANTED".to_owned(); 200]));
@@ -100,7 +100,7 @@ fn a_mount_is_read_only_by_its_own_or_its_file_systems_options() {
                  3 1 8:1 /b /a\\040b ro - ext4 /dev/a rw\n4 1 8:2 / /broken rw - ext4 /dev/b ro\n\
                  5 1 0:5 / /proc rw - proc proc rw\n6 1 0:6 / /net rw - autofs x rw";
 
-    let mounts = disks::mounts(table);
+    let mounts = disks::parse_mounts(table);
     let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
     assert_eq!(found, [("/", false), ("/a b", true), ("/broken", true)]);
 }
@@ -110,7 +110,7 @@ fn a_damaged_line_or_an_unusual_mount_hides_no_other_mount() {
     let table = "1 0 8:1 / /a rw shared:1 unknown:2 - ext4 /dev/a rw\n2 1 8:2 / /cut rw\n\
                  3 1 0:3 / /no-source rw - tmpfs  rw\n4 1 8:4 / /caf\u{fffd} rw - ext4 /dev/b rw,emergency_ro";
 
-    let mounts = disks::mounts(table);
+    let mounts = disks::parse_mounts(table);
     let found: Vec<_> = mounts.iter().map(|mount| (mount.path.as_str(), mount.is_read_only)).collect();
     assert_eq!(found, [("/a", false), ("/caf\u{fffd}", true), ("/no-source", false)]);
 }
@@ -139,7 +139,7 @@ fn a_missing_default_route_and_an_unreadable_source_are_stated() {
 
     let text = network::read(root.path()).unwrap().join("\n");
     assert!(text.contains("default routes: none") && text.contains("route 10.0.2.0/24 dev eth0"), "{text}");
-    assert!(host::memory(Path::new("/nonexistent")).unwrap_err().contains("meminfo"));
+    assert!(host::read_memory_and_load(Path::new("/nonexistent")).unwrap_err().contains("meminfo"));
 }
 
 #[tokio::test]

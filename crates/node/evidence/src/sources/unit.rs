@@ -1,6 +1,6 @@
 //! A unit's state, limits and sandbox, as systemd reports them.
 
-use crate::document::Lines;
+use crate::document::SourceLines;
 use crate::limit::{self, SOURCE_LIMIT};
 use zeta_bft_host::tools::{self, systemctl};
 
@@ -15,10 +15,12 @@ const SANDBOX: &str = "ProtectSystem,ProtectHome,PrivateTmp,PrivateNetwork,ReadO
 const UNSET: [&str; 5] = ["", "no", "infinity", "[not set]", "~"];
 const MAX_FAILED: usize = 6;
 
-pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
+/// Lists the unit's properties that are in use, and the node's failed units. For a persona, the properties of its start
+/// and sandbox are left out.
+pub(crate) async fn read(unit: &str, is_persona: bool) -> SourceLines {
     let groups: &[&str] = if is_persona { &[STATE, USAGE, LIMITS] } else { &[STATE, USAGE, LIMITS, START, SANDBOX] };
     let show = async { systemctl::show(&[unit], &groups.join(","), SOURCE_LIMIT).await };
-    let (properties, failed) = tokio::join!(show, failed_units());
+    let (properties, failed) = tokio::join!(show, failed_units_line());
     let properties = properties.map_err(|error| format!("systemctl {error}"))?;
 
     let find = |name: &str| {
@@ -29,9 +31,12 @@ pub(crate) async fn read(unit: &str, is_persona: bool) -> Lines {
     Ok(lines.filter(|line| !line.is_empty()).chain(failed).collect())
 }
 
-async fn failed_units() -> Option<String> {
+async fn failed_units_line() -> Option<String> {
     let arguments = ["list-units", "--failed", "--plain", "--no-legend", "--full"];
-    let lines = tools::lines(tools::command("systemctl").args(arguments), limit::lines(MAX_FAILED)).await.ok()?;
+    let lines = tools::lines(tools::command("systemctl").args(arguments), limit::tool_limits(MAX_FAILED)).await.ok()?;
     let names: Vec<_> = lines.iter().filter_map(|line| line.split_whitespace().next()).collect();
-    (!names.is_empty()).then(|| format!("failed units on this node: {}", names.join(", ")))
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!("failed units on this node: {}", names.join(", ")))
 }
