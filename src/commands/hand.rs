@@ -13,7 +13,7 @@ pub struct Args {}
 /// Runs the executor in this process, for unit files that do not use the `zeta-bft-root` binary.
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    zeta_bft_root::run_executor(&root_policy::store(paths), root_policy::save).map_err(to_cli_failure)?;
+    zeta_bft_root::run_executor(&root_policy::new_store(paths), root_policy::save).map_err(to_cli_failure)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -14,7 +14,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::outside::{self, RuleFile};
+use zeta_bft_setup::outside::{self, PolkitRuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
 use zeta_bft_status::problems::{Kind, Severity};
@@ -152,7 +152,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             platform().set_mode(&program, "observe")
         ),
     }
-    if let Some(hint) = zeta_bft_setup::guard::hint(&created.settings) {
+    if let Some(hint) = zeta_bft_setup::guard::unguarded_k3s_hint(&created.settings) {
         say!("  {hint}");
     }
     if args.no_personas {
@@ -172,7 +172,7 @@ fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
     if setup::is_initialised(paths) {
         let settings = config::load(paths).map_err(super::config_failure)?;
         let personas: Vec<_> = settings.personas.keys().cloned().collect();
-        let hint = format!("to turn its personas off, {}", activation::stop_personas_step(&settings, &personas));
+        let hint = format!("to turn its personas off, {}", activation::stop_personas_instruction(&settings, &personas));
         return Err(Failure::new(SetupError::Finished { roster: paths.roster() }).hint(hint));
     }
     Ok(())
@@ -231,7 +231,7 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     fits.map_err(super::config_failure)?;
     let code = update_system(&settings, no_start, true);
     say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");
-    if let Some(hint) = zeta_bft_setup::guard::hint(&settings) {
+    if let Some(hint) = zeta_bft_setup::guard::unguarded_k3s_hint(&settings) {
         say!("  {hint}");
     }
     Ok(code)
@@ -241,10 +241,10 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
 /// stops the units of removed personas. A failed step is reported and the others still run.
 fn update_system(settings: &Settings, no_start: bool, retire: bool) -> ExitCode {
     let mut failed = false;
-    match outside::write_rule(Path::new(outside::POLKIT_RULES)) {
-        Ok(RuleFile::Written(path)) => say!("wrote {}", path.display()),
-        Ok(RuleFile::Unchanged(path)) => say!("{} is up to date", path.display()),
-        Ok(RuleFile::NoPolkit) => say!(
+    match outside::write_polkit_rule(Path::new(outside::POLKIT_RULES)) {
+        Ok(PolkitRuleFile::Written(path)) => say!("wrote {}", path.display()),
+        Ok(PolkitRuleFile::Unchanged(path)) => say!("{} is up to date", path.display()),
+        Ok(PolkitRuleFile::NoPolkit) => say!(
             "{} does not exist, so pages cannot be sent. Install polkit, then run `zeta-bft init --refresh`",
             outside::POLKIT_RULES
         ),
@@ -281,11 +281,12 @@ fn activate_units(settings: &Settings, retire: bool) -> Result<(), Failure> {
     let paths = &settings.paths;
     let policy = &settings.policy;
     let links = outside::enabled_units();
-    let unusable = |error| Failure::new(format!("cannot use {}: {error}", activation::known_file(paths).display()));
-    let known = activation::known(paths, policy, &links).map_err(unusable)?;
+    let unusable =
+        |error| Failure::new(format!("cannot use {}: {error}", activation::known_units_file(paths).display()));
+    let known = activation::load_known_units(paths, policy, &links).map_err(unusable)?;
 
     systemctl::run(&["daemon-reload"])?;
-    let mut plan = activation::plan(policy, settings.fleet.is_some(), &links, &known, UnitStatus::read)?;
+    let mut plan = activation::plan_activation(policy, settings.fleet.is_some(), &links, &known, UnitStatus::read)?;
     for note in &plan.notes {
         say!("{note}");
     }
@@ -298,7 +299,7 @@ fn activate_units(settings: &Settings, retire: bool) -> Result<(), Failure> {
     if enabled {
         plan.known.extend(plan.enable);
     }
-    activation::save_known(paths, &plan.known).map_err(unusable)?;
+    activation::save_known_units(paths, &plan.known).map_err(unusable)?;
     let started = run_systemctl(&["start"], &plan.start);
 
     if retired && enabled && started && plan.missing.is_empty() {

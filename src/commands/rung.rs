@@ -19,7 +19,7 @@ pub struct Args {
 
 /// Runs the step in this process, for unit files that do not use the `zeta-bft-root` binary.
 pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    let store = root_policy::store(paths);
+    let store = root_policy::new_store(paths);
     let program = std::env::current_exe()?;
     zeta_bft_root::run_step(&store, &program, &args.instance, args.persona_only)
         .map_err(super::hand::to_cli_failure)?;

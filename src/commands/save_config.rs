@@ -18,7 +18,7 @@ pub(super) struct Args {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if args.print_policy {
-        super::ask::print(&serde_json::to_string(&root_policy::store(paths).recompile()?)?)?;
+        super::ask::print(&serde_json::to_string(&root_policy::new_store(paths).recompile()?)?)?;
         return Ok(ExitCode::SUCCESS);
     }
     if let Err(error) = root_policy::save(paths) {

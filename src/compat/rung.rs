@@ -6,7 +6,7 @@ pub use zeta_bft_root::step::{Place, Put, RungError, copy_file, how, move_file};
 /// Runs the repair step identified by `instance`, the part of its systemd unit name after `@`. Returns the command's
 /// output, or a list of the files moved or copied.
 pub async fn carry_out(settings: &super::config::Settings, instance: &str) -> Result<String, RungError> {
-    let policy = zeta_bft_setup::root_policy::of_settings(&settings.current());
+    let policy = zeta_bft_setup::root_policy::from_settings(&settings.current());
     let program = std::env::current_exe().unwrap_or_default();
     zeta_bft_root::step::carry_out(&policy, &settings.paths, &program, instance).await
 }

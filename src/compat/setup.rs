@@ -9,21 +9,24 @@ use zeta_bft_setup as setup;
 pub use zeta_bft_setup::{SetupError, is_initialised};
 
 released! {
-    certificates = zeta_bft_setup::certificates::{Ca, CertifyError, Written, check_agents};
+    certificates = zeta_bft_setup::certificates::{Ca, CertifyError, WrittenFiles as Written, check_agents};
 }
 
 pub mod outside {
-    pub use zeta_bft_setup::outside::{ENABLED, POLKIT_RULES, RuleFile, SYSTEMD, write_rule};
+    pub use zeta_bft_setup::outside::{
+        POLKIT_RULES, PolkitRuleFile as RuleFile, SYSTEMD_RUNTIME_DIRECTORY as SYSTEMD,
+        TARGET_WANTS_DIRECTORY as ENABLED, write_polkit_rule as write_rule,
+    };
 
     use zeta_bft_core::compat::policy::{Policy, current_policy};
     use zeta_bft_setup::outside;
 
     pub fn units(policy: &Policy) -> Vec<String> {
-        outside::units(&current_policy(policy))
+        outside::wanted_units(&current_policy(policy))
     }
 
     pub fn stale<'a>(enabled: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
-        outside::stale(enabled, &current_policy(policy))
+        outside::stale_units(enabled, &current_policy(policy))
     }
 }
 
@@ -50,6 +53,6 @@ pub struct Initialised {
 
 /// Sets up the node at `paths`. If it has no `node.toml` yet, creates one with the text `node_toml`.
 pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupError> {
-    let setup::Initialised { settings, roster, written } = setup::initialise(paths, node_toml)?;
+    let setup::InitialisedNode { settings, roster, written } = setup::initialise(paths, node_toml)?;
     Ok(Initialised { settings: Settings::of(settings), roster, written })
 }

@@ -24,7 +24,7 @@ use zeta_bft_runbooks::collector;
 use zeta_bft_runbooks::settings::missing_safe_entries;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guard::{self, Found};
+use zeta_bft_setup::guard::{self, K3sInstallation};
 use zeta_bft_setup::systemctl;
 
 /// Where the package installs `mint-credential` and `rbac.yaml`.
@@ -68,7 +68,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
     if let Some(name) = settings.k3s.keys().next() {
         say!("k3s is already guarded as subject {name}. See `zeta-bft explain {name}`.");
-        let found = guard::find(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
+        let found = guard::find_k3s(Some(&settings.policy.subjects[name].unit)).and_then(Result::ok);
         if let Some(found) = &found {
             manifests::update_installed(found, args.dry_run)?;
         }
@@ -82,7 +82,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     let unit = args.unit.as_deref().map(config::full_unit_name);
-    let found = guard::find(unit.as_deref())
+    let found = guard::find_k3s(unit.as_deref())
         .ok_or_else(|| Failure::new("found no k3s unit on this node").hint("name the unit with --unit"))?
         .map_err(|error| match error {
             DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
@@ -103,7 +103,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         );
     }
 
-    let subject_table = |has_certificate| found.subject(&credentials, has_certificate, lacks_kube_proxy == Some(true));
+    let subject_table =
+        |has_certificate| found.subject_toml(&credentials, has_certificate, lacks_kube_proxy == Some(true));
     let has_certificate = || credential::is_installed(&credentials);
     if args.dry_run {
         say!("# {}\n{}", file.display(), subject_table(found.setup.server || has_certificate()));
@@ -121,8 +122,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let ca = files::read_regular(&found.ca(), files::SMALL_FILE).map_err(|error| {
-        Failure::new(format!("cannot read {}: {error}", found.ca().display()))
+    let ca = files::read_regular(&found.ca_file(), files::SMALL_FILE).map_err(|error| {
+        Failure::new(format!("cannot read {}: {error}", found.ca_file().display()))
             .hint("run it as root, after k3s has started once")
     })?;
     write_if_absent(&credentials.join("ca.crt"), &ca)?;
@@ -164,7 +165,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 }
 
 /// Opens the sandbox for the probes, and turns on the options in `args`. Returns whether anything changed.
-fn add_extras(paths: &Paths, settings: &config::Settings, found: Option<&Found>, args: &Args) -> Result<bool, Failure> {
+fn add_extras(
+    paths: &Paths,
+    settings: &config::Settings,
+    found: Option<&K3sInstallation>,
+    args: &Args,
+) -> Result<bool, Failure> {
     let mut has_changed = false;
     if let Some(found) = found
         && !platform().is_nixos()
@@ -192,7 +198,7 @@ fn nixos_refusal(hint: &str) -> Failure {
 }
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
-fn allow_service_probe(found: &Found, dry_run: bool) -> Result<bool, Failure> {
+fn allow_service_probe(found: &K3sInstallation, dry_run: bool) -> Result<bool, Failure> {
     let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
         Ok(addresses) => addresses.allow_list(),
         Err(why) => {
@@ -205,7 +211,7 @@ fn allow_service_probe(found: &Found, dry_run: bool) -> Result<bool, Failure> {
 }
 
 /// Opens the pod network to the agents, or closes it if the DNS probe is off. Returns whether that changed their unit.
-fn allow_dns_probe(found: &Found, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
+fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
     let path = Path::new(DNS_DROP_IN);
     let is_probe_off = settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS);
     if is_probe_off {
@@ -265,7 +271,7 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
 }
 
 /// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
-fn add_pod_watch(paths: &Paths, found: Option<&Found>, dry_run: bool) -> Result<bool, Failure> {
+fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) -> Result<bool, Failure> {
     if platform().is_nixos() && !dry_run {
         return Err(nixos_refusal(platform().watch_pods()));
     }
@@ -354,7 +360,7 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
 
 /// Issues the agents' client certificate for k3s if `exists` is false, and installs its RBAC manifest. A failure to
 /// issue it is only a warning, because k3s can be guarded without the certificate.
-fn issue_credential(found: &Found, exists: bool) -> Result<(), Failure> {
+fn issue_credential(found: &K3sInstallation, exists: bool) -> Result<(), Failure> {
     let server = found.setup.data_dir.join("server");
     if !exists {
         let mut mint = Command::new(Path::new(SHARE_DIR).join("mint-credential"));
@@ -386,7 +392,7 @@ fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
 
     let settings = config::load(paths).map_err(config_failure)?;
     let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
-    let discovered = || guard::find(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
+    let discovered = || guard::find_k3s(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
     let Some((Role::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
 
     // Find the script relative to this program, because NixOS has no /usr/share.

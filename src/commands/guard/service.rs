@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guardable::{self, Guardable};
+use zeta_bft_setup::guardable::{self, GuardableUnit};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "service")]
@@ -78,7 +78,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return unguard(paths, &settings, typed, &args.options);
     }
 
-    let Guardable { unit, is_job, hides_its_exit, final_exits } = guardable::find(typed)?;
+    let GuardableUnit { unit, is_job, hides_its_exit, final_exits } = guardable::find_service(typed)?;
     let name = choose_subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);

@@ -42,8 +42,8 @@ impl SystemdBackend {
     pub(in crate::compat) fn executor(&self) -> Executor {
         // Pass an empty path as the k3s data directory. The executor does not need that path; only the separate unit
         // that runs a repair step does.
-        let policy = root_policy::of_policy(&self.current.policy, |_| PathBuf::new());
-        Executor::new(policy, root_policy::store(&self.current.paths), self.current.client.clone())
+        let policy = root_policy::from_policy(&self.current.policy, |_| PathBuf::new());
+        Executor::new(policy, root_policy::new_store(&self.current.paths), self.current.client.clone())
     }
 }
 

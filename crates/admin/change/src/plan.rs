@@ -248,7 +248,13 @@ impl RolloutPlan {
 
         let known = services.known_units()?;
         let enabled = outside::enabled_units();
-        let found = activation::plan(&settings.policy, settings.fleet.is_some(), &enabled, &known, UnitStatus::read)?;
+        let found = activation::plan_activation(
+            &settings.policy,
+            settings.fleet.is_some(),
+            &enabled,
+            &known,
+            UnitStatus::read,
+        )?;
         let (created, missing): (Vec<_>, Vec<_>) =
             found.missing.into_iter().partition(|unit| draft.accounts.creates_unit(unit));
         self.notes.extend(
@@ -319,7 +325,7 @@ fn removed_daemons(draft: &ChangeDraft, committee: &RunningCommittee<'_>) -> Res
         let status = UnitStatus::read(&unit)?;
 
         let is_ours = match &daemon {
-            Daemon::Wrapper(name) => activation::is_our_wrapper(&unit, name.as_str(), &status),
+            Daemon::Wrapper(name) => activation::is_packaged_wrapper(&unit, name.as_str(), &status),
             _ => true,
         };
         let is_subject = draft.settings.policy.subjects.values().any(|subject| subject.unit == unit);

@@ -59,7 +59,7 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
              or the node's /tmp"
         }
     };
-    trial::run(settings, probe)?.map_err(|error| {
+    trial::run_probe(settings, probe)?.map_err(|error| {
         refusal(format!("the probe fails in the agents' sandbox, so nothing was changed: {target}: {error}"), hint)
     })?;
     say(&format!("the probe passes in the agents' sandbox: {target}"));

@@ -197,8 +197,8 @@ impl DaemonControl {
     /// The units that zeta-bft must not enable automatically: those it has enabled before, or deliberately left
     /// disabled. If one is disabled now, the operator may want it that way.
     pub(super) fn known_units(&self) -> Result<BTreeSet<String>, Failure> {
-        activation::known(&self.paths, &self.policy, &outside::enabled_units())
-            .map_err(io_failure("read", &activation::known_file(&self.paths)))
+        activation::load_known_units(&self.paths, &self.policy, &outside::enabled_units())
+            .map_err(io_failure("read", &activation::known_units_file(&self.paths)))
     }
 
     /// Adds `unit` to the stored list of [`Self::known_units`], or removes it.
@@ -209,7 +209,8 @@ impl DaemonControl {
         } else {
             known.remove(unit);
         }
-        activation::save_known(&self.paths, &known).map_err(io_failure("write", &activation::known_file(&self.paths)))
+        activation::save_known_units(&self.paths, &known)
+            .map_err(io_failure("write", &activation::known_units_file(&self.paths)))
     }
 
     /// Starts a new unit (if `start` is set), then enables it. In the reverse order, an interruption would leave the

@@ -19,7 +19,7 @@ use zeta_bft_host::ownership::{Kind, Node, Unread};
 use zeta_bft_host::paths::Manager;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::activation::stop_personas_step;
+use zeta_bft_setup::activation::stop_personas_instruction;
 use zeta_bft_untrusted as untrusted;
 
 /// The `PATH` of a unit that sets none (systemd.exec(5)).
@@ -110,8 +110,11 @@ fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Repo
     let Some(fix) = last.and_then(|finding| finding.fix.as_mut()) else { return };
 
     let names: Vec<_> = personas.iter().map(PersonaId::as_str).collect();
-    *fix =
-        format!("{fix}. To guard this node without {}, {}", names.join(", "), stop_personas_step(settings, personas));
+    *fix = format!(
+        "{fix}. To guard this node without {}, {}",
+        names.join(", "),
+        stop_personas_instruction(settings, personas)
+    );
 }
 
 /// `PATH` and working directory of the wrapper that listens on `socket`.

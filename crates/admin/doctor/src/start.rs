@@ -30,7 +30,7 @@ impl StartAdvice {
             (Some(part), Some(facts)) => units::is_declared_stopped(part, facts),
             _ => false,
         };
-        let everything = outside::units(&settings.policy).into_iter().filter(|unit| !is_stopped(unit)).collect();
+        let everything = outside::wanted_units(&settings.policy).into_iter().filter(|unit| !is_stopped(unit)).collect();
         Self { reported, watchers: watcher_units(settings), everything }
     }
 

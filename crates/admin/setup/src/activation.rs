@@ -23,11 +23,12 @@ const TARGET: &str = "zeta-bft.target";
 
 /// The units that `init` will enable, start, or retire (disable and stop).
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Activation {
+pub struct ActivationPlan {
     /// Units to disable and stop, because their personas are no longer configured.
     pub retire: Vec<String>,
     pub enable: Vec<String>,
     pub start: Vec<String>,
+    /// Units that the configuration needs, but that systemd cannot find.
     pub missing: Vec<String>,
     /// A message to the operator for each unit that is left unchanged, such as a masked one.
     pub notes: Vec<String>,
@@ -42,27 +43,30 @@ pub fn adoption_drop_in(unit: &str) -> PathBuf {
 
 /// The file that lists the units that have been enabled before, which `init` does not enable again. It is outside the
 /// configuration directory, so that `init` enables every unit after the configuration is restored to a new disk.
-pub fn known_file(paths: &Paths) -> PathBuf {
+pub fn known_units_file(paths: &Paths) -> PathBuf {
     paths.state().join("known-units")
 }
 
-pub fn save_known(paths: &Paths, known: &BTreeSet<String>) -> io::Result<()> {
+pub fn save_known_units(paths: &Paths, known: &BTreeSet<String>) -> io::Result<()> {
     let text: String = known.iter().flat_map(|unit| [unit, "\n"]).collect();
-    files::replace(&known_file(paths), text.as_bytes(), 0o644)
+    files::replace(&known_units_file(paths), text.as_bytes(), 0o644)
 }
 
 /// Marks every persona as stopped, so that its unit is not enabled, and the node is healthy without it.
 pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
-    settings.personas.keys().try_for_each(|persona| {
+    for persona in settings.personas.keys() {
         let marker = stopped_persona(&settings.paths, persona.as_str());
-        marker.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        files::replace(&marker, b"", 0o644)
-    })
+        if let Some(directory) = marker.parent() {
+            std::fs::create_dir_all(directory)?;
+        }
+        files::replace(&marker, b"", 0o644)?;
+    }
+    Ok(())
 }
 
-/// The step that turns `personas` off on a node that is set up, as [`keep_personas_stopped`] does on a new one. It is one
-/// command, so that a single `sudo` covers it.
-pub fn stop_personas_step(settings: &Settings, personas: &[PersonaId]) -> String {
+/// Tells the operator how to turn `personas` off on a node that is set up, as [`keep_personas_stopped`] does on a new
+/// one. The instruction is one command, so that a single `sudo` covers it.
+pub fn stop_personas_instruction(settings: &Settings, personas: &[PersonaId]) -> String {
     if platform().is_nixos() {
         let options: Vec<_> = personas.iter().map(|name| format!("zeta.bft.personas.{name}.stopped = true")).collect();
         return format!("set {}", options.join(", "));
@@ -79,70 +83,82 @@ pub fn stop_personas_step(settings: &Settings, personas: &[PersonaId]) -> String
 }
 
 /// The units that only the operator may enable: those that were enabled before, and those of stopped personas.
-pub fn known(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+pub fn load_known_units(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
     let stopped = policy.subjects.iter().filter(|(name, _)| stopped_persona(paths, name.as_str()).exists());
-    let mut known = enabled_before(paths, policy, links)?;
+    let mut known = read_enabled_before(paths, policy, links)?;
     known.extend(stopped.map(|(_, subject)| subject.unit.clone()));
     Ok(known)
 }
 
 /// Reads the list of units that have been enabled before. The file may be missing after an upgrade or a restore. The
 /// list is then inferred from the agents' state directories and from `links`, the units that `zeta-bft.target` wants.
-fn enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
-    match files::read_text(&known_file(paths), files::SMALL_FILE) {
+fn read_enabled_before(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
+    match files::read_text(&known_units_file(paths), files::SMALL_FILE) {
         Ok(text) => return Ok(text.split_whitespace().map(str::to_owned).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
+
     let mut known = BTreeSet::new();
     let mut new = BTreeSet::new();
-    let mut ever_ran = false;
+    let mut any_agent_ran = false;
     for persona in policy.subjects.values().filter_map(|subject| subject.kind.persona()) {
-        let own = policy.subjects.values().filter(|subject| subject.kind.persona() == Some(persona));
-        let units: Vec<_> = own.map(|subject| subject.unit.clone()).collect();
-        let ran = paths.state().join(format!("agent-{persona}")).exists();
-        ever_ran |= ran;
-        if ran || units.iter().any(|unit| links.contains(unit)) { known.extend(units) } else { new.extend(units) }
+        let subjects = policy.subjects.values().filter(|subject| subject.kind.persona() == Some(persona));
+        let units: Vec<_> = subjects.map(|subject| subject.unit.clone()).collect();
+        let agent_ran = paths.state().join(format!("agent-{persona}")).exists();
+        any_agent_ran |= agent_ran;
+        if agent_ran || units.iter().any(|unit| links.contains(unit)) {
+            known.extend(units);
+        } else {
+            new.extend(units);
+        }
     }
-    known.extend(outside::units(policy).into_iter().filter(|unit| ever_ran && !new.contains(unit)));
+
+    if any_agent_ran {
+        known.extend(outside::wanted_units(policy).into_iter().filter(|unit| !new.contains(unit)));
+    }
     Ok(known)
 }
 
 /// Decides which units to enable, start or retire. `links` are the units that `zeta-bft.target` wants, and `status`
 /// reads a unit's state from systemd.
-pub fn plan(
+pub fn plan_activation(
     policy: &Policy,
     in_fleet: bool,
     links: &[String],
     known: &BTreeSet<String>,
     status: impl Fn(&str) -> Result<UnitStatus, CommandError>,
-) -> Result<Activation, CommandError> {
+) -> Result<ActivationPlan, CommandError> {
     let wrappers: BTreeMap<_, _> = policy
         .subjects
         .iter()
         .filter(|(_, subject)| matches!(subject.kind, SubjectKind::Wrapper(_)))
         .map(|(name, subject)| (subject.unit.as_str(), name.as_str()))
         .collect();
-    let mut plan = Activation { known: known.clone(), ..Activation::default() };
-    for unit in outside::stale(links.iter().map(String::as_str), policy) {
+    let mut plan = ActivationPlan { known: known.clone(), ..ActivationPlan::default() };
+
+    for unit in outside::stale_units(links.iter().map(String::as_str), policy) {
         let found = status(&unit)?;
         let persona = unit.strip_prefix("zeta-").and_then(|name| name.strip_suffix(".service")).unwrap_or_default();
-        if !found.is_masked() && (unit.starts_with("zeta-bft-agent@") || is_our_wrapper(&unit, persona, &found)) {
+        if !found.is_masked() && (unit.starts_with("zeta-bft-agent@") || is_packaged_wrapper(&unit, persona, &found)) {
             plan.known.remove(&unit);
             plan.retire.push(unit);
         }
     }
 
     let target = status(TARGET)?;
-    let may_start = target.is_started() || !(known.contains(TARGET) || target.is_enabled() || target.is_masked());
+    let target_is_new = !known.contains(TARGET) && !target.is_enabled() && !target.is_masked();
+    let may_start = target.is_started() || target_is_new;
     let fleet = in_fleet.then(|| zeta_bft_fleet::settings::UNIT.to_owned());
-    for unit in fleet.into_iter().chain(outside::units(policy)) {
+    for unit in fleet.into_iter().chain(outside::wanted_units(policy)) {
         let found = status(&unit)?;
         if found.is_missing() {
             plan.missing.push(unit);
         } else if found.is_masked() {
             plan.notes.push(format!("{unit} is masked; left as it is"));
-        } else if let Some(persona) = wrappers.get(unit.as_str()).filter(|name| !is_our_wrapper(&unit, name, &found)) {
+        } else if let Some(persona) = wrappers.get(unit.as_str())
+            && !is_packaged_wrapper(&unit, persona, &found)
+        {
             if !found.starts_wrapper(persona) && found.runs_wrapper() != Some(true) {
                 plan.notes.push(format!(
                     "{unit} is your own unit and does not run the wrapper; left as it is. To guard it, run `zeta-bft adopt`"
@@ -156,7 +172,9 @@ pub fn plan(
         } else if known.contains(&unit) {
             plan.notes.push(format!("{unit} is disabled; left as it is. To run it: systemctl enable --now {unit}"));
         } else {
-            plan.start.extend((may_start && !found.is_started()).then(|| unit.clone()));
+            if may_start && !found.is_started() {
+                plan.start.push(unit.clone());
+            }
             plan.enable.push(unit);
         }
     }
@@ -166,9 +184,9 @@ pub fn plan(
 
 /// Whether `unit` is the persona unit that the package ships, or a copy of it. False for a unit that the operator
 /// wrote, even if `zeta-bft adopt` has taken it over.
-pub fn is_our_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
-    let adopted = found.lists("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
-    found.starts_wrapper(persona) && found.lists("PartOf", TARGET) && !adopted
+pub fn is_packaged_wrapper(unit: &str, persona: &str, found: &UnitStatus) -> bool {
+    let adopted = found.property_contains("DropInPaths", &adoption_drop_in(unit).to_string_lossy());
+    found.starts_wrapper(persona) && found.property_contains("PartOf", TARGET) && !adopted
 }
 
 #[cfg(test)]
@@ -186,18 +204,18 @@ mod tests {
     }
 
     /// The plan when the units in `special` have the given states and all other units have the state `usual`.
-    fn planned(known: &BTreeSet<String>, links: &[&str], usual: &str, special: &[(&str, &str)]) -> Activation {
+    fn planned(known: &BTreeSet<String>, links: &[&str], usual: &str, special: &[(&str, &str)]) -> ActivationPlan {
         let links: Vec<_> = links.iter().map(ToString::to_string).collect();
         let status = |unit: &str| {
             let persona = unit.trim_start_matches("zeta-").trim_end_matches(".service");
             let state = special.iter().find(|(name, _)| *name == unit).map_or(usual, |(_, state)| state);
             Ok(UnitStatus::parse(&format!("PartOf={TARGET}\nExecStart=zeta-bft wrap --persona {persona}\n{state}")))
         };
-        plan(&policy(), false, &links, known, status).unwrap()
+        plan_activation(&policy(), false, &links, known, status).unwrap()
     }
 
     fn all_but(new: &[&str]) -> BTreeSet<String> {
-        outside::units(&policy()).into_iter().filter(|unit| !new.contains(&unit.as_str())).collect()
+        outside::wanted_units(&policy()).into_iter().filter(|unit| !new.contains(&unit.as_str())).collect()
     }
 
     #[test]
@@ -224,7 +242,7 @@ mod tests {
         let paths = Paths::below(dir.path());
         keep_personas_stopped(&parse(&default_up_toml(false), "node.toml", &paths).unwrap()).unwrap();
 
-        let plan = planned(&known(&paths, &policy(), &[]).unwrap(), &[], DISABLED, &[]);
+        let plan = planned(&load_known_units(&paths, &policy(), &[]).unwrap(), &[], DISABLED, &[]);
         let wrappers = ["zeta-lior.service", "zeta-otto.service", "zeta-vera.service"];
         assert_eq!(BTreeSet::from_iter(plan.start), all_but(&wrappers));
     }
@@ -234,10 +252,10 @@ mod tests {
         use zeta_bft_fleet::settings::UNIT;
         let status = |unit: &str| Ok(UnitStatus::parse(if unit == UNIT { DISABLED } else { RUNNING }));
         let mut known = all_but(&[]);
-        let first = plan(&policy(), true, &[], &known, status).unwrap();
+        let first = plan_activation(&policy(), true, &[], &known, status).unwrap();
         assert!(first.enable == [UNIT] && first.start == [UNIT], "{first:?}");
         known.insert(UNIT.to_owned());
-        assert!(plan(&policy(), true, &[], &known, status).unwrap().enable.is_empty());
+        assert!(plan_activation(&policy(), true, &[], &known, status).unwrap().enable.is_empty());
     }
 
     #[test]
@@ -251,12 +269,12 @@ mod tests {
     fn without_the_known_units_file_init_treats_units_that_ran_or_are_enabled_as_not_new() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        assert_eq!(known(&paths, &policy(), &[]).unwrap(), BTreeSet::new());
-        let restored = known(&paths, &policy(), &[LIOR[1].to_owned()]).unwrap();
+        assert_eq!(load_known_units(&paths, &policy(), &[]).unwrap(), BTreeSet::new());
+        let restored = load_known_units(&paths, &policy(), &[LIOR[1].to_owned()]).unwrap();
         assert_eq!(restored, LIOR.map(str::to_owned).into());
         for persona in ["otto", "vera"] {
             std::fs::create_dir_all(paths.state().join(format!("agent-{persona}"))).unwrap();
         }
-        assert_eq!(known(&paths, &policy(), &[]).unwrap(), all_but(&LIOR));
+        assert_eq!(load_known_units(&paths, &policy(), &[]).unwrap(), all_but(&LIOR));
     }
 }

@@ -14,30 +14,38 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_settings::platform::platform;
 
-const DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
-const FILE: &str = "zeta-bft-runbooks.conf";
+const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
+const DROP_IN_NAME: &str = "zeta-bft-runbooks.conf";
 
-/// Writes the systemd drop-in that lets the agents execute those programs, or removes it if there are none.
+/// Writes the systemd drop-in that lets the agents execute the probes and runbook checks. Removes it if there are none.
 /// The change takes effect after a `daemon-reload`, when an agent restarts.
 pub fn update(settings: &Settings) -> Result<(), Failure> {
     if !is_outdated(settings) {
         return Ok(());
     }
-    let path = Path::new(DIRECTORY).join(FILE);
-    let written = wanted(settings).map_or_else(|| files::remove(&path), |text| write(&path, &text));
-    written.map_err(|error| Failure::new(format!("cannot update {}: {error}", path.display())))
+
+    let path = Path::new(DROP_IN_DIRECTORY).join(DROP_IN_NAME);
+    let updated = match drop_in_text(settings) {
+        Some(text) => write_drop_in(&path, &text),
+        None => files::remove(&path),
+    };
+    updated.map_err(|error| Failure::new(format!("cannot update {}: {error}", path.display())))
 }
 
-/// Whether [`update`] would change the drop-in. That can be so although the agents have loaded the current settings.
+/// Whether [`update`] would change the drop-in. It can be outdated even if the agents have loaded the current settings.
 pub fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
-    Manager::of(&settings.paths) == Manager::Systemd
-        && !platform().is_nixos()
-        && wanted(settings) != files::read_text(&Path::new(DIRECTORY).join(FILE), files::SMALL_FILE).ok()
+    if Manager::of(&settings.paths) != Manager::Systemd || platform().is_nixos() {
+        return false;
+    }
+
+    let path = Path::new(DROP_IN_DIRECTORY).join(DROP_IN_NAME);
+    drop_in_text(settings) != files::read_text(&path, files::SMALL_FILE).ok()
 }
 
-fn wanted(settings: &Settings) -> Option<String> {
+/// The text that the drop-in should have, or `None` if the agents need no drop-in.
+fn drop_in_text(settings: &Settings) -> Option<String> {
     let header = "# Written by `zeta-bft apply`, so that the agents can run the probes and the runbooks' checks.";
     exec_paths(settings).map(|paths| format!("{header}\n[Service]\nExecPaths={paths}\n"))
 }
@@ -49,36 +57,40 @@ fn exec_paths(settings: &Settings) -> Option<String> {
         Target::Exec { argv } => argv.first(),
         Target::Http { .. } | Target::Tcp { .. } => None,
     });
-    allow_list(&checks.chain(probes).flat_map(|program| needed_by(program)).collect())
+    allow_list(&checks.chain(probes).flat_map(|program| paths_needed_by(program)).collect())
 }
 
-/// The program, and the interpreter of a script, with their links followed. Software in /opt keeps its libraries and
-/// helpers in its own directory, so all of that is needed.
-fn needed_by(program: &str) -> Vec<String> {
-    let real = |path: &str| fs::canonicalize(path).unwrap_or_else(|_| path.into());
-    let script = files::read_text(&real(program), files::SMALL_FILE).unwrap_or_default();
+/// The real paths that must be executable to run `program`: the program itself and, for a script, its interpreter.
+/// For software in /opt, returns its whole directory, because that holds its libraries and helpers.
+fn paths_needed_by(program: &str) -> Vec<String> {
+    let real_path = |path: &str| fs::canonicalize(path).unwrap_or_else(|_| path.into());
+    let script = files::read_text(&real_path(program), files::SMALL_FILE).unwrap_or_default();
     let interpreter = script_interpreter(&script).filter(|path| path.starts_with('/'));
 
-    let with_package = |file: PathBuf| {
+    let widen_to_package = |file: PathBuf| {
         let package = file.ancestors().find(|directory| directory.parent() == Some(Path::new("/opt")));
         package.unwrap_or(&file).display().to_string()
     };
-    [program].into_iter().chain(interpreter).map(real).map(with_package).collect()
+    [program].into_iter().chain(interpreter).map(real_path).map(widen_to_package).collect()
 }
 
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    fs::create_dir_all(DIRECTORY)?;
+fn write_drop_in(path: &Path, text: &str) -> io::Result<()> {
+    fs::create_dir_all(DROP_IN_DIRECTORY)?;
     files::replace(path, text.as_bytes(), 0o644)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }
 
-/// The `ExecPaths=` value that allows `programs`; `None` if there are none. It also allows /usr, /bin and /sbin, because
-/// a script needs its tools.
+/// The `ExecPaths=` value that allows `programs`; `None` if there are none. It also allows /usr, /bin and /sbin,
+/// because a script needs its tools.
 fn allow_list(programs: &BTreeSet<String>) -> Option<String> {
+    if programs.is_empty() {
+        return None;
+    }
+
     let others = programs.iter().filter(|program| !program.starts_with("/usr/") && !program.contains(char::is_control));
     let escape = |path: &str| path.replace('\\', r"\\").replace('"', r#"\""#).replace('%', "%%");
     let others: String = others.map(|program| format!(" \"-{}\"", escape(program))).collect();
-    (!programs.is_empty()).then(|| format!("/usr -/bin -/sbin{others}"))
+    Some(format!("/usr -/bin -/sbin{others}"))
 }
 
 #[cfg(test)]
@@ -108,7 +120,7 @@ mod tests {
         fs::write(&script, "#!/srv/venv/python -I\n").unwrap();
         std::os::unix::fs::symlink(&script, &link).unwrap();
 
-        assert_eq!(needed_by(link.to_str().unwrap()), [script.to_str().unwrap(), "/srv/venv/python"]);
+        assert_eq!(paths_needed_by(link.to_str().unwrap()), [script.to_str().unwrap(), "/srv/venv/python"]);
     }
 
     #[test]

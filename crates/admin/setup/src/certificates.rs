@@ -8,7 +8,7 @@
 //! * An inspector's key is created in a directory that the operator gives to that client. The node keeps a copy of the
 //!   certificate, and accepts only inspectors whose certificate it has (pinning).
 
-use super::load_or_generate;
+use super::load_or_generate_key;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -41,31 +41,37 @@ pub enum CertifyError {
     Io { path: PathBuf, source: io::Error },
 }
 
+/// The node's certificate authority, which issues the certificates of agents and inspectors.
 #[derive(Debug)]
 pub struct Ca {
     key: SigningKey,
 }
 
-pub type Written = Vec<PathBuf>;
+pub type WrittenFiles = Vec<PathBuf>;
 
 impl Ca {
     /// Loads the node's CA, or creates its key and certificate. Renews a certificate that is about to expire.
     ///
     /// # Errors
     /// [`KeyFileError::Missing`] if the CA certificate exists but its key does not.
-    pub fn of(paths: &Paths, roster: &Roster, key_file: &Path) -> Result<(Self, Written), CertifyError> {
+    pub fn of(paths: &Paths, roster: &Roster, key_file: &Path) -> Result<(Self, WrittenFiles), CertifyError> {
         let certificate = paths.tls_ca();
         let mut written = Vec::new();
         create_directory(&paths.tls(), 0o755)?;
-        let key = if certificate.exists() { keys::load(key_file)? } else { load_or_generate(key_file, &mut written)? };
+        let key =
+            if certificate.exists() { keys::load(key_file)? } else { load_or_generate_key(key_file, &mut written)? };
         let ca = Self { key };
+
         let exists = certificate.exists();
         if exists && !Material::is_for(&certificate, &ca.key.public())? {
             return Err(CertifyError::NotTheCa { key: key_file.to_owned(), certificate });
         }
-        if !exists || Material::end_in(&certificate)? < (zeta_bft_host::clock::unix() + RENEW_BEFORE).as_secs() {
+
+        let needs_certificate =
+            !exists || Material::end_in(&certificate)? < (zeta_bft_host::clock::unix() + RENEW_BEFORE).as_secs();
+        if needs_certificate {
             let pem = ca.authority(roster).certificate(Validity::lasting(CA_LIFE))?;
-            write(certificate, pem.as_bytes(), &mut written)?;
+            write_and_record(certificate, pem.as_bytes(), &mut written)?;
         }
         Ok((ca, written))
     }
@@ -75,13 +81,14 @@ impl Ca {
         Authority::new(&self.key, &statement.cluster, &statement.node)
     }
 
-    pub fn certify_agents(&self, paths: &Paths, roster: &Roster, life: Duration) -> Result<Written, CertifyError> {
+    /// Issues a new certificate, valid for `life`, to each persona in the roster.
+    pub fn certify_agents(&self, paths: &Paths, roster: &Roster, life: Duration) -> Result<WrittenFiles, CertifyError> {
         let mut written = Vec::new();
         for member in roster.members() {
             let pem = self.authority(roster).agent(&member.persona, member.key, Validity::lasting(life))?;
             let place = Place::of_agent(paths, &member.persona);
-            check(&Material::with(&pem, &place)?, &member.key, &place, paths)?;
-            write(paths.tls_certificate(member.persona.as_str()), pem.as_bytes(), &mut written)?;
+            check_certificate(&Material::with(&pem, &place)?, &member.key, &place, paths)?;
+            write_and_record(paths.tls_certificate(member.persona.as_str()), pem.as_bytes(), &mut written)?;
         }
         Ok(written)
     }
@@ -96,10 +103,10 @@ impl Ca {
         name: &InspectorName,
         into: &Path,
         life: Duration,
-    ) -> Result<Written, CertifyError> {
+    ) -> Result<WrittenFiles, CertifyError> {
         create_directory(into, 0o700)?;
         let mut written = Vec::new();
-        let key = load_or_generate(&into.join("inspector.pem"), &mut written)?;
+        let key = load_or_generate_key(&into.join("inspector.pem"), &mut written)?;
         let pem = self.authority(roster).inspector(name, key.public(), Validity::lasting(life))?;
 
         for (from, name) in [(paths.tls_ca(), "ca.crt"), (paths.roster(), "roster")] {
@@ -107,17 +114,17 @@ impl Ca {
                 let source = io::Error::new(error.kind(), format!("cannot read {}: {error}", from.display()));
                 CertifyError::Io { path: into.join(name), source }
             })?;
-            write(into.join(name), &bytes, &mut written)?;
+            write_and_record(into.join(name), &bytes, &mut written)?;
         }
 
         let place = Place::of_inspector(into);
-        check(&Material::with(&pem, &place)?, &key.public(), &place, paths)?;
-        write(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
+        check_certificate(&Material::with(&pem, &place)?, &key.public(), &place, paths)?;
+        write_and_record(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
 
         // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
         // files are written.
         create_directory(&paths.tls_inspectors(), 0o755)?;
-        write(paths.tls_inspectors().join(format!("{name}.crt")), pem.as_bytes(), &mut written)?;
+        write_and_record(paths.tls_inspectors().join(format!("{name}.crt")), pem.as_bytes(), &mut written)?;
         Ok(written)
     }
 }
@@ -126,11 +133,12 @@ impl Ca {
 pub fn check_agents(paths: &Paths, roster: &Roster) -> Result<(), CertifyError> {
     roster.members().try_for_each(|member| {
         let place = Place::of_agent(paths, &member.persona);
-        check(&Material::read(&place)?, &member.key, &place, paths)
+        check_certificate(&Material::read(&place)?, &member.key, &place, paths)
     })
 }
 
-fn check(material: &Material, key: &PublicKey, place: &Place, paths: &Paths) -> Result<(), CertifyError> {
+/// Checks that the certificate in `material` is for `key`, and that the CA has signed it.
+fn check_certificate(material: &Material, key: &PublicKey, place: &Place, paths: &Paths) -> Result<(), CertifyError> {
     material.check_own(key, place)?;
     material.check_vouched().map_err(|source| CertifyError::NotVouched { certificate: paths.tls_ca(), source })
 }
@@ -140,7 +148,7 @@ fn create_directory(path: &Path, mode: u32) -> Result<(), CertifyError> {
     made.map_err(|source| CertifyError::Io { path: path.to_owned(), source })
 }
 
-fn write(path: PathBuf, bytes: &[u8], written: &mut Written) -> Result<(), CertifyError> {
+fn write_and_record(path: PathBuf, bytes: &[u8], written: &mut WrittenFiles) -> Result<(), CertifyError> {
     files::replace(&path, bytes, 0o644).map_err(|source| CertifyError::Io { path: path.clone(), source })?;
     written.push(path);
     Ok(())

@@ -1,4 +1,5 @@
-//! Finds a k3s on this node and plans the files that make it a subject, for `zeta-bft guard k3s` and the hint in `init`.
+//! Finds a k3s on this node and plans the files that make it a subject, for `zeta-bft guard k3s` and the hint in
+//! `init`.
 
 use crate::systemctl::UnitStatus;
 use std::fmt::Write as _;
@@ -16,33 +17,39 @@ use zeta_bft_settings::platform::platform;
 /// The units that k3s's install script and NixOS create. NixOS runs workers as `k3s.service` too.
 pub(crate) const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
 
+/// A k3s that was found on this node: its systemd unit, and how it is configured.
 #[derive(Debug)]
-pub struct Found {
+pub struct K3sInstallation {
     pub unit: String,
     pub setup: Setup,
 }
 
 /// Finds k3s in `unit`, or else in the usual units, preferring a running one. `None` if no such unit exists.
-pub fn find(unit: Option<&str>) -> Option<Result<Found, DiscoveryError>> {
-    let mut units = unit.map_or_else(|| UNITS.to_vec(), |unit| vec![unit]);
+pub fn find_k3s(unit: Option<&str>) -> Option<Result<K3sInstallation, DiscoveryError>> {
+    let mut units = match unit {
+        Some(unit) => vec![unit],
+        None => UNITS.to_vec(),
+    };
+    // Running units come first. systemd keeps this link only while a unit runs.
     units.sort_by_key(|unit| std::fs::read_link(format!("/run/systemd/units/invocation:{unit}")).is_err());
-    let found = |unit: &str| {
+
+    let discover_in = |unit: &str| {
         let mut setup = discover(Path::new("/"), unit)?;
         // Resolve the data directory's real path, because the repair steps do not follow symbolic links.
         setup.data_dir = std::fs::canonicalize(&setup.data_dir).unwrap_or(setup.data_dir);
-        Ok(Found { unit: unit.to_owned(), setup })
+        Ok(K3sInstallation { unit: unit.to_owned(), setup })
     };
-    units.into_iter().map(found).find(|found| !matches!(found, Err(DiscoveryError::NoUnit(_))))
+    units.into_iter().map(discover_in).find(|found| !matches!(found, Err(DiscoveryError::NoUnit(_))))
 }
 
 /// The hint that `init` prints if k3s is installed but not yet a subject.
-pub fn hint(settings: &Settings) -> Option<String> {
+pub fn unguarded_k3s_hint(settings: &Settings) -> Option<String> {
     if !settings.k3s.is_empty() || Manager::of(&settings.paths) == Manager::Up {
         return None;
     }
-    Some(match find(None)? {
+    Some(match find_k3s(None)? {
         _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s()),
-        Ok(Found { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
+        Ok(K3sInstallation { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
         Err(error) => {
             format!(
                 "Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as {} describes.",
@@ -59,17 +66,17 @@ pub fn credential_directory(paths: &Paths) -> PathBuf {
 
 /// The line of a k3s subject that selects the client certificate in `directory`.
 pub fn credential_line(directory: &Path) -> String {
-    let [certificate, key] = ["client.crt", "client.key"].map(|name| quoted(&directory.join(name)));
+    let [certificate, key] = ["client.crt", "client.key"].map(|name| toml_string(&directory.join(name)));
     format!("credential = {{ certificate = {certificate}, key = {key} }}")
 }
 
-fn quoted(path: &Path) -> toml::Value {
+fn toml_string(path: &Path) -> toml::Value {
     path.to_string_lossy().into_owned().into()
 }
 
-impl Found {
+impl K3sInstallation {
     /// k3s's own CA file, which only root can read.
-    pub fn ca(&self) -> PathBuf {
+    pub fn ca_file(&self) -> PathBuf {
         K3sSettings::with_data(self.setup.role(), &self.setup.data_dir).ca
     }
 
@@ -77,34 +84,35 @@ impl Found {
     /// `--disable-kube-proxy` from its server, so its ports are checked. `None` for a worker that may still be joining.
     pub fn lacks_kube_proxy(&self) -> Option<bool> {
         let listens = |address: Option<_>| {
-            address
-                .is_some_and(|address| holders(Path::new("/proc/self/net"), address).is_ok_and(|all| !all.is_empty()))
+            let Some(address) = address else { return false };
+            holders(Path::new("/proc/self/net"), address).is_ok_and(|sockets| !sockets.is_empty())
         };
         if self.setup.server || self.setup.kube_proxy.is_none() || listens(self.setup.kube_proxy) {
             return Some(false);
         }
 
         let unit = UnitStatus::read(&self.unit).ok()?;
-        (listens(self.setup.kubelet) && has_joined(&unit, clock::unix())).then_some(true)
+        let is_fully_started = listens(self.setup.kubelet) && has_joined(&unit, clock::unix());
+        if is_fully_started { Some(true) } else { None }
     }
 
     /// The text of the `conf.d` file that makes this k3s a subject. Ports and the node name are omitted, because the
     /// collector discovers them at each k3s start.
-    pub fn subject(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
+    pub fn subject_toml(&self, credentials: &Path, has_certificate: bool, lacks_kube_proxy: bool) -> String {
         let role = if self.setup.server { "server" } else { "agent" };
         let mut text = format!(
             "# Written by `zeta-bft guard k3s`. You may edit it; {} lists the options.\n\
              [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
             manual::page("k3s.md"),
             toml::Value::from(&*self.unit),
-            quoted(&credentials.join("ca.crt")),
+            toml_string(&credentials.join("ca.crt")),
         );
         text.push_str("exit0 = \"fault\" # k3s exits with 0 when containerd or another component dies\n");
         if has_certificate {
             let _ = writeln!(text, "{}", credential_line(credentials));
         }
         if self.setup.data_dir != Path::new(K3sSettings::DATA) {
-            let _ = writeln!(text, "data_dir = {}", quoted(&self.setup.data_dir));
+            let _ = writeln!(text, "data_dir = {}", toml_string(&self.setup.data_dir));
         }
         if lacks_kube_proxy {
             text.push_str("kube_proxy = false\n");
@@ -121,10 +129,12 @@ impl Found {
     /// k3s has lost its connection or the network is down.
     fn servers_drop_in(&self) -> Option<(PathBuf, String)> {
         let addresses: Vec<_> = servers(&self.setup.data_dir).iter().map(|server| server.ip().to_string()).collect();
-        (!self.setup.server && !addresses.is_empty()).then(|| {
-            let text = format!("[Service]\nIPAddressAllow={}\n", addresses.join(" "));
-            ("/etc/systemd/system/zeta-bft-agent@.service.d/k3s-servers.conf".into(), text)
-        })
+        if self.setup.server || addresses.is_empty() {
+            return None;
+        }
+
+        let text = format!("[Service]\nIPAddressAllow={}\n", addresses.join(" "));
+        Some(("/etc/systemd/system/zeta-bft-agent@.service.d/k3s-servers.conf".into(), text))
     }
 
     /// The systemd drop-ins needed for a non-default k3s data directory. They let the units of k3s's first two repair
@@ -146,7 +156,7 @@ impl Found {
     }
 }
 
-/// Whether a worker has had the time to start kube-proxy, which follows its kubelet.
+/// Whether a worker has been active for long enough to have started kube-proxy, which starts after its kubelet.
 fn has_joined(unit: &UnitStatus, now: Duration) -> bool {
     unit.active_for(now) >= Some(GRACE)
 }
@@ -166,8 +176,9 @@ mod tests {
             let units = dir.path().join("etc/systemd/system");
             std::fs::create_dir_all(&units).unwrap();
             std::fs::write(units.join("k3s.service"), format!("[Service]\nExecStart=/bin/k3s {command}\n")).unwrap();
-            let found = Found { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
-            let text = default_up_toml(false) + &found.subject(Path::new("/etc/zeta-bft/k3s"), true, true);
+            let found =
+                K3sInstallation { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
+            let text = default_up_toml(false) + &found.subject_toml(Path::new("/etc/zeta-bft/k3s"), true, true);
             let settings = parse(&text, "node.toml", &Paths::below(dir.path())).unwrap();
             let (name, config) = settings.k3s.first_key_value().unwrap();
             assert_eq!(settings.policy.subjects[name].unit, "k3s.service");
@@ -197,7 +208,7 @@ mod tests {
             std::fs::create_dir_all(dir.path().join(path).parent().unwrap()).unwrap();
             std::fs::write(dir.path().join(path), text).unwrap();
         }
-        let found = Found { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
+        let found = K3sInstallation { unit: "k3s.service".into(), setup: discover(dir.path(), "k3s.service").unwrap() };
         assert_eq!(found.drop_ins().last().unwrap().1, "[Service]\nIPAddressAllow=192.0.2.1 2001:db8::2\n");
     }
 }

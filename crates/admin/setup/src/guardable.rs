@@ -1,7 +1,7 @@
 //! Finds the unit that the operator names, and refuses one that the committee would not check or repair.
 //!
-//! A unit that only groups others has no process to guard. If another unit held the probe's port, the service would be
-//! restarted whenever that unit is down.
+//! A unit that only groups others is refused, because it has no process to guard. Its probe's port would belong to
+//! another unit, so the guarded unit would be restarted whenever that other unit is down.
 
 use crate::guard::UNITS as K3S_UNITS;
 use zeta_bft_cli::error::Failure;
@@ -15,10 +15,12 @@ use zeta_bft_settings::platform::platform;
 const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,\
     Triggers,WantedBy,RestartPreventExitStatus";
 
-pub struct Guardable {
+/// A systemd service that the committee can check and repair.
+pub struct GuardableUnit {
     /// The unit's real name.
     pub unit: String,
-    /// Whether a timer or a path unit starts it, and it is no daemon that starts at boot or from a one-time timer.
+    /// Whether it is a job that a timer or a path unit starts. A daemon that starts at boot, or from a one-time timer,
+    /// is not a job.
     pub is_job: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
@@ -26,8 +28,9 @@ pub struct Guardable {
     pub final_exits: Option<String>,
 }
 
-/// The service that `typed` names, which may be an alias or lack `.service`.
-pub fn find(typed: &str) -> Result<Guardable, Failure> {
+/// Looks up the service that the operator typed, and checks that it can be guarded. The name may be an alias, or lack
+/// `.service`.
+pub fn find_service(typed: &str) -> Result<GuardableUnit, Failure> {
     let name = full_unit_name(typed);
     if name.contains(['*', '?', '[']) || name.contains("@.") {
         return Err(Failure::new(format!("{name} does not name a single unit"))
@@ -36,42 +39,48 @@ pub fn find(typed: &str) -> Result<Guardable, Failure> {
 
     let shown = block_on("systemctl", show(&name, PROPERTIES))?;
     let unit = shown.get("Id").unwrap_or(&name);
-    if let Some((problem, hint)) = objection(unit, &shown) {
+    if let Some((problem, hint)) = reason_not_to_guard(unit, &shown) {
         return Err(Failure::new(format!("{unit} {problem}")).hint(hint));
     }
 
     let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
-    let is_job = is_job(&shown, repeats);
-    Ok(Guardable { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
+    let is_job = is_job(&shown, is_repeating_timer);
+    Ok(GuardableUnit { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
 }
 
-fn is_job(shown: &Properties, repeats: impl Fn(&str) -> bool) -> bool {
+/// Whether the unit is a job that a timer or a path unit starts, and not a daemon.
+fn is_job(shown: &Properties, timer_repeats: impl Fn(&str) -> bool) -> bool {
     let get = |name| shown.get(name).unwrap_or_default();
     let mut schedules = get("TriggeredBy").split_whitespace().filter(|trigger| !trigger.ends_with(".socket"));
     if get("Type") == "oneshot" {
         return schedules.next().is_some();
     }
-    get("WantedBy").is_empty() && schedules.any(|trigger| trigger.ends_with(".path") || repeats(trigger))
+    get("WantedBy").is_empty() && schedules.any(|trigger| trigger.ends_with(".path") || timer_repeats(trigger))
 }
 
-/// A timer that cannot be read counts as a one-time timer, so that `guard` promises no warning about a hang.
-fn repeats(timer: &str) -> bool {
+/// Asks systemd whether `timer` fires repeatedly. A timer that cannot be read counts as a one-time timer, so that
+/// `guard` promises no warning about a hang.
+fn is_repeating_timer(timer: &str) -> bool {
     let read = async { Ok(matches!(bus::timer_repeats(timer).await, Ok(true))) };
     block_on("systemd", read).unwrap_or(false)
 }
 
+/// Whether the unit is an active forking daemon whose main process systemd does not know.
 fn hides_its_exit(shown: &Properties) -> bool {
     let signs = [("Type", "forking"), ("ActiveState", "active"), ("MainPID", "0")];
     signs.into_iter().all(|(name, value)| shown.get(name) == Some(value))
 }
 
 /// Why `unit` should not be guarded, and what to do instead.
-fn objection(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
+fn reason_not_to_guard(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
     let get = |name| shown.get(name).unwrap_or_default();
-    let guard_each = |property| {
+    let hint_to_guard = |property| {
         let services = get(property).split_whitespace().filter(|other| other.ends_with(".service"));
         let commands: Vec<_> = services.map(|service| format!("`zeta-bft guard {service}`")).collect();
-        (!commands.is_empty()).then(|| format!("guard what it runs: {}", commands.join(", ")))
+        if commands.is_empty() {
+            return None;
+        }
+        Some(format!("guard what it runs: {}", commands.join(", ")))
     };
 
     let is_service = unit.ends_with(".service");
@@ -89,10 +98,10 @@ fn objection(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
         ("is masked, so it would not be repaired", platform().unmask(unit, None, &format!("systemctl unmask {unit}")))
     } else if get("LoadState") != "loaded" {
         ("cannot be loaded", format!("see `systemctl status {unit}`"))
-    } else if let Some(hint) = guard_each("ConsistsOf").filter(|_| has_no_process) {
+    } else if has_no_process && let Some(hint) = hint_to_guard("ConsistsOf") {
         ("only groups other units, and has no process to watch", hint)
     } else if !is_service {
-        ("is not a service", guard_each("Triggers").unwrap_or_else(|| "name a .service unit".to_owned()))
+        ("is not a service", hint_to_guard("Triggers").unwrap_or_else(|| "name a .service unit".to_owned()))
     } else if has_no_process && get("RemainAfterExit") == "no" && !is_triggered {
         ("runs once and exits, so it has no process to watch", "if it is a regular job, start its timer".to_owned())
     } else if get("UnitFileState") == "disabled" && !is_triggered {
@@ -111,7 +120,9 @@ mod tests {
     /// The objection to a running, enabled service with these changes. The properties are constructed.
     fn objection_to(unit: &str, changes: &str) -> String {
         let text = format!("LoadState=loaded\nActiveState=active\nUnitFileState=enabled\nMainPID=7\n{changes}");
-        objection(unit, &text.as_str().into()).map(|(problem, hint)| format!("{problem}: {hint}")).unwrap_or_default()
+        reason_not_to_guard(unit, &text.as_str().into())
+            .map(|(problem, hint)| format!("{problem}: {hint}"))
+            .unwrap_or_default()
     }
 
     #[test]

@@ -35,7 +35,7 @@ use zeta_bft_journal::{Damage, Journal, JournalError, Salt};
 use zeta_bft_net::keys::{self, KeyFileError};
 
 #[derive(Debug)]
-pub struct Initialised {
+pub struct InitialisedNode {
     pub settings: Settings,
     /// The node's first roster, whose epoch (version number) is 1.
     pub roster: Arc<Roster>,
@@ -66,6 +66,7 @@ pub enum SetupError {
 }
 
 impl SetupError {
+    /// Returns a function that wraps an I/O error on `path`, for use with `map_err`.
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }
@@ -80,7 +81,7 @@ pub fn is_initialised(paths: &Paths) -> bool {
 ///
 /// # Errors
 /// Nothing is written if the configuration is invalid. After any other error the call can be repeated.
-pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupError> {
+pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, SetupError> {
     if is_initialised(paths) {
         return Err(SetupError::Finished { roster: paths.roster() });
     }
@@ -105,8 +106,8 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
     }
     let journal = paths.journal();
     let journal_directory = journal.parent().map(Path::to_owned);
-    if let Some(of_warden) = &journal_directory {
-        create_directory(of_warden, 0o700)?;
+    if let Some(directory) = &journal_directory {
+        create_directory(directory, 0o700)?;
     }
 
     create_directory(&paths.keys(), 0o700)?;
@@ -114,13 +115,14 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         let marker = tracked_persona(paths, persona);
         files::replace(&marker, b"", 0o644).map_err(SetupError::io(&marker))?;
     }
-    let mut key = |path: PathBuf| load_or_generate(&path, &mut written);
-    let operator = key(paths.operator_key())?;
-    let warden = key(paths.warden_key())?.public();
+
+    let mut key_at = |path: PathBuf| load_or_generate_key(&path, &mut written);
+    let operator = key_at(paths.operator_key())?;
+    let warden = key_at(paths.warden_key())?.public();
     let personas = settings
         .personas
         .keys()
-        .map(|persona| Ok((persona.clone(), key(paths.persona_key(persona))?.public())))
+        .map(|persona| Ok((persona.clone(), key_at(paths.persona_key(persona))?.public())))
         .collect::<Result<_, SetupError>>()?;
 
     let created = Journal::create(&journal, Salt::random()?);
@@ -154,11 +156,11 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<Initialised, SetupEr
         // because the executor tries again and reports it.
         let _ = config::fallback::save(paths);
     }
-    Ok(Initialised { settings, roster, written })
+    Ok(InitialisedNode { settings, roster, written })
 }
 
 /// Loads the key in `path`. A missing key is generated and saved, and its path is added to `written`.
-fn load_or_generate(path: &Path, written: &mut Vec<PathBuf>) -> Result<SigningKey, KeyFileError> {
+fn load_or_generate_key(path: &Path, written: &mut Vec<PathBuf>) -> Result<SigningKey, KeyFileError> {
     if path.exists() {
         return keys::load(path);
     }
@@ -172,6 +174,7 @@ fn create_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
     DirBuilder::new().recursive(true).mode(mode).create(path).map_err(SetupError::io(path))
 }
 
+/// Gives `directory`, and the entries directly in it, to an account. Does not follow symbolic links.
 fn chown_all(directory: &Path, Account { uid, gid }: Account) -> Result<(), SetupError> {
     for entry in std::fs::read_dir(directory).map_err(SetupError::io(directory))? {
         let path = entry.map_err(SetupError::io(directory))?.path();

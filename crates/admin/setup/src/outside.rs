@@ -15,71 +15,73 @@ use zeta_bft_posts::layout;
 
 /// polkit's directory for local rules.
 pub const POLKIT_RULES: &str = "/etc/polkit-1/rules.d";
-const RULE: &str = "49-zeta-bft.rules";
+const RULE_FILE_NAME: &str = "49-zeta-bft.rules";
 /// A directory that exists only if systemd is the service manager (`sd_booted(3)`).
-pub const SYSTEMD: &str = "/run/systemd/system";
+pub const SYSTEMD_RUNTIME_DIRECTORY: &str = "/run/systemd/system";
 
 /// The directory in which `systemctl enable` creates a link for each unit that `zeta-bft.target` wants.
-pub const ENABLED: &str = "/etc/systemd/system/zeta-bft.target.wants";
+pub const TARGET_WANTS_DIRECTORY: &str = "/etc/systemd/system/zeta-bft.target.wants";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RuleFile {
+pub enum PolkitRuleFile {
     Written(PathBuf),
     Unchanged(PathBuf),
     NoPolkit,
 }
 
 /// Writes the polkit rule into `directory` unless it is up to date. An error includes the file's path.
-pub fn write_rule(directory: &Path) -> Result<RuleFile, (PathBuf, io::Error)> {
+pub fn write_polkit_rule(directory: &Path) -> Result<PolkitRuleFile, (PathBuf, io::Error)> {
     if !directory.is_dir() {
-        return Ok(RuleFile::NoPolkit);
+        return Ok(PolkitRuleFile::NoPolkit);
     }
-    let path = directory.join(RULE);
+    let path = directory.join(RULE_FILE_NAME);
     let text = polkit::rule();
     if files::read_regular(&path, files::SMALL_FILE).is_ok_and(|existing| existing == text.as_bytes()) {
-        return Ok(RuleFile::Unchanged(path));
+        return Ok(PolkitRuleFile::Unchanged(path));
     }
     match files::replace(&path, text.as_bytes(), 0o644) {
-        Ok(()) => Ok(RuleFile::Written(path)),
+        Ok(()) => Ok(PolkitRuleFile::Written(path)),
         Err(error) => Err((path, error)),
     }
 }
 
 /// The units that are enabled for `zeta-bft.target`, read from its `.wants` directory.
 pub fn enabled_units() -> Vec<String> {
-    let links = std::fs::read_dir(ENABLED).into_iter().flatten().flatten();
+    let links = std::fs::read_dir(TARGET_WANTS_DIRECTORY).into_iter().flatten().flatten();
     links.filter_map(|link| link.file_name().into_string().ok()).collect()
 }
 
 /// The units to enable and start. The systemd `.target` unit comes last.
-pub fn units(policy: &Policy) -> Vec<String> {
-    let ours = ["zeta-bft-hand.socket", "zeta-bft-hand.service", "zeta-bft-warden.socket", "zeta-bft-warden.service"];
+pub fn wanted_units(policy: &Policy) -> Vec<String> {
+    let fixed = ["zeta-bft-hand.socket", "zeta-bft-hand.service", "zeta-bft-warden.socket", "zeta-bft-warden.service"];
     // The collector is needed only for k3s.
     let watches_k3s = policy.subjects.values().any(|subject| subject.kind == SubjectKind::K3s);
     let collector = watches_k3s.then_some("zeta-bft-lookout.service");
-    let ours = ours.into_iter().chain(collector).map(str::to_owned);
+    let shared = fixed.into_iter().chain(collector).map(str::to_owned);
+
     let personas = policy
         .subjects
         .values()
         .filter(|subject| matches!(subject.kind, SubjectKind::Agent(_) | SubjectKind::Wrapper(_)));
     let target = "zeta-bft.target".to_owned();
     let posts = (1..=layout::count(policy)).map(layout::unit);
-    ours.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
+    shared.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
 }
 
 /// The units that are still enabled although their persona or guard post is no longer configured. `links` are the units
 /// that `zeta-bft.target` wants.
-pub fn stale<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
-    let wanted = units(policy);
+pub fn stale_units<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy) -> Vec<String> {
+    let wanted = wanted_units(policy);
     let names = links.into_iter().collect::<BTreeSet<_>>();
     let personas = names.iter().filter_map(|name| {
         let persona = name.strip_prefix("zeta-bft-agent@")?.strip_suffix(".service")?;
         PersonaId::new(persona).ok()
     });
-    let theirs =
+
+    let persona_units =
         personas.flat_map(|persona| [format!("zeta-bft-agent@{persona}.service"), format!("zeta-{persona}.service")]);
-    let theirs = theirs.chain((1..=layout::MAX_POSTS).map(layout::unit));
-    theirs.filter(|unit| names.contains(unit.as_str()) && !wanted.contains(unit)).collect()
+    let candidates = persona_units.chain((1..=layout::MAX_POSTS).map(layout::unit));
+    candidates.filter(|unit| names.contains(unit.as_str()) && !wanted.contains(unit)).collect()
 }
 
 #[cfg(test)]
@@ -97,19 +99,19 @@ mod tests {
     fn the_polkit_rule_is_written_only_if_it_differs_and_polkit_is_installed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("49-zeta-bft.rules");
-        assert_eq!(write_rule(dir.path()).unwrap(), RuleFile::Written(path.clone()));
-        assert_eq!(write_rule(dir.path()).unwrap(), RuleFile::Unchanged(path.clone()));
+        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Written(path.clone()));
+        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Unchanged(path.clone()));
         std::fs::write(&path, "// an older one\n").unwrap();
-        assert_eq!(write_rule(dir.path()).unwrap(), RuleFile::Written(path.clone()));
+        assert_eq!(write_polkit_rule(dir.path()).unwrap(), PolkitRuleFile::Written(path.clone()));
         assert_eq!(std::fs::read_to_string(&path).unwrap(), polkit::rule());
-        assert_eq!(write_rule(&dir.path().join("none")).unwrap(), RuleFile::NoPolkit);
+        assert_eq!(write_polkit_rule(&dir.path().join("none")).unwrap(), PolkitRuleFile::NoPolkit);
     }
 
     #[test]
     fn init_enables_only_zeta_bft_units_and_the_collector_only_if_k3s_is_watched() {
         let with_k3s = policy(&(default_up_toml(false) + "[subjects.k3s]\nkind = \"k3s\"\n"));
         assert_eq!(
-            units(&with_k3s),
+            wanted_units(&with_k3s),
             [
                 "zeta-bft-hand.socket",
                 "zeta-bft-hand.service",
@@ -125,7 +127,7 @@ mod tests {
                 "zeta-bft.target",
             ]
         );
-        let without = units(&policy(&default_up_toml(false)));
+        let without = wanted_units(&policy(&default_up_toml(false)));
         assert!(!without.contains(&"zeta-bft-lookout.service".to_owned()), "{without:?}");
     }
 
@@ -141,7 +143,7 @@ mod tests {
             "zeta-bft-agent@riven.service",
         ];
         assert_eq!(
-            stale(links, &policy(&default_up_toml(false))),
+            stale_units(links, &policy(&default_up_toml(false))),
             ["zeta-bft-agent@alexa.service", "zeta-alexa.service", "zeta-bft-agent@riven.service"]
         );
     }

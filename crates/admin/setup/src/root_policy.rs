@@ -12,32 +12,35 @@ use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
 /// Creates the store for the policy that the root services use. This store builds the policy from the configuration
 /// files in the current process.
-pub fn store(paths: &Paths) -> Store {
+pub fn new_store(paths: &Paths) -> Store {
     Store::new(paths.clone(), |paths| Ok(compile(paths)))
 }
 
+/// Loads the configuration and compiles the root policy. If it cannot be loaded, the result holds the error's text.
 fn compile(paths: &Paths) -> Compiled {
     // Take the fingerprint before reading the files, so that a concurrent edit marks the result as stale.
     let inputs = policy::fingerprint(paths);
-    let policy = config::load(paths).map(|settings| of_settings(&settings)).map_err(|error| match &error {
+    let policy = config::load(paths).map(|settings| from_settings(&settings)).map_err(|error| match &error {
         ConfigError::Unreadable { source, .. } => format!("{error}: {source}"),
         _ => error.to_string(),
     });
     Compiled { version: policy::VERSION, inputs, forbids_repairs: fallback::forbids_repairs(paths), policy }
 }
 
-pub fn of_settings(settings: &Settings) -> RootPolicy {
-    let runbooks = settings.runbooks.iter().map(of_runbook).collect();
-    RootPolicy { runbooks, ..of_policy(&settings.policy, |subject| settings.grounds(subject).k3s.to_owned()) }
+/// Builds the root services' policy from the node's settings, including the runbooks.
+pub fn from_settings(settings: &Settings) -> RootPolicy {
+    let runbooks = settings.runbooks.iter().map(root_runbook).collect();
+    RootPolicy { runbooks, ..from_policy(&settings.policy, |subject| settings.grounds(subject).k3s.to_owned()) }
 }
 
 /// The systemd units that run the runbooks' commands, each with its subject.
 pub fn runbook_units(settings: &Settings) -> Vec<(SubjectName, String)> {
-    let runbooks = settings.runbooks.iter().map(of_runbook);
+    let runbooks = settings.runbooks.iter().map(root_runbook);
     runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook.subject.clone(), unit))).collect()
 }
 
-fn of_runbook(settings: &RunbookSettings) -> Runbook {
+/// Converts a configured runbook to the form that the root services read.
+fn root_runbook(settings: &RunbookSettings) -> Runbook {
     let RunbookSettings { runbook, check, run, as_persona, restart, .. } = settings.clone();
     Runbook {
         name: runbook.name,
@@ -53,7 +56,9 @@ fn of_runbook(settings: &RunbookSettings) -> Runbook {
     }
 }
 
-pub fn of_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) -> RootPolicy {
+/// Builds the root services' policy from the committee's, without runbooks. `k3s_data` gives the k3s data directory of
+/// a subject.
+pub fn from_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) -> RootPolicy {
     let subject = |(name, subject): (&SubjectName, &SubjectPolicy)| Subject {
         name: name.clone(),
         kind: match subject.kind {
@@ -74,7 +79,7 @@ pub fn of_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) ->
 /// Saves a copy of the last valid configuration, then the policy file that the executor reads.
 pub fn save(paths: &Paths) -> io::Result<()> {
     fallback::save_when_settled(paths)?;
-    let compiled = store(paths).recompile()?;
+    let compiled = new_store(paths).recompile()?;
     // Save the policy only once the node has a roster and the saved copy of the last valid configuration is up to date.
     // The executor retries this function only until the policy is saved. Saving it sooner would leave that copy
     // outdated.

@@ -60,8 +60,8 @@ pub fn sign_next(
     operator_is_new: bool,
 ) -> Result<Succession, SuccessionError> {
     let paths = &settings.paths;
-    let present = roster::read(&paths.roster())?;
-    let before = roster::open(&present, &Proto)?;
+    let current = roster::read(&paths.roster())?;
+    let before = roster::open(&current, &Proto)?;
     let named = before.statement().operator;
     let held = operator.public();
     if named != held && !operator_is_new {
@@ -91,11 +91,12 @@ pub fn sign_next(
     offsets.and_then(|offsets| ports::save(paths, &offsets)).map_err(io(ports::file(paths)))?;
 
     // Archive the current roster. It is safe to overwrite a copy that an interrupted attempt left.
-    files::replace(&kept, &encode_envelope(&present), 0o644).map_err(io(kept.clone()))?;
+    files::replace(&kept, &encode_envelope(&current), 0o644).map_err(io(kept.clone()))?;
     files::replace(&paths.roster(), &encode_envelope(&next), 0o644).map_err(io(paths.roster()))?;
     Ok(Succession { before, kept, after })
 }
 
+/// Describes how the roster `after` differs from `before`, in one sentence for each difference.
 pub fn differences(before: &Roster, after: &Roster) -> Vec<String> {
     let mut found = Vec::new();
     for member in after.members() {
@@ -108,8 +109,8 @@ pub fn differences(before: &Roster, after: &Roster) -> Vec<String> {
             Some(_) => {}
         }
     }
-    let left = before.members().filter(|member| after.member(&member.persona).is_none());
-    found.extend(left.map(|member| format!("{} was removed", member.persona)));
+    let removed = before.members().filter(|member| after.member(&member.persona).is_none());
+    found.extend(removed.map(|member| format!("{} was removed", member.persona)));
 
     let old = before.statement();
     let new = after.statement();

@@ -14,7 +14,7 @@ const PROPERTIES: &str = "LoadState,ActiveState,UnitFileState,FreezerState,MainP
 
 /// Whether systemd is the service manager (`sd_booted(3)`).
 pub fn is_booted() -> bool {
-    std::path::Path::new(super::outside::SYSTEMD).is_dir()
+    std::path::Path::new(super::outside::SYSTEMD_RUNTIME_DIRECTORY).is_dir()
 }
 
 /// Runs `systemctl` without letting it ask for a password.
@@ -36,72 +36,76 @@ impl UnitStatus {
         Self(text.into())
     }
 
-    fn get(&self, name: &str) -> &str {
+    fn property(&self, name: &str) -> &str {
         self.0.get(name).unwrap_or_default()
     }
 
     pub fn is_missing(&self) -> bool {
-        self.get("LoadState") == "not-found"
+        self.property("LoadState") == "not-found"
     }
 
     pub fn is_masked(&self) -> bool {
-        self.get("LoadState") == "masked" || self.get("UnitFileState").starts_with("masked")
+        self.property("LoadState") == "masked" || self.property("UnitFileState").starts_with("masked")
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.get("UnitFileState").starts_with("enabled")
+        self.property("UnitFileState").starts_with("enabled")
     }
 
     /// Whether the unit is running, starting, or waiting for systemd to restart it.
     pub fn is_started(&self) -> bool {
-        ActiveState::from_word(self.get("ActiveState")).is_some_and(ActiveState::is_started)
+        ActiveState::from_word(self.property("ActiveState")).is_some_and(ActiveState::is_started)
     }
 
     /// Whether the unit has a pending job, or is starting or stopping.
     pub fn is_changing(&self) -> bool {
-        !matches!(self.get("Job"), "" | "0") || matches!(self.get("ActiveState"), "activating" | "deactivating")
+        !matches!(self.property("Job"), "" | "0")
+            || matches!(self.property("ActiveState"), "activating" | "deactivating")
     }
 
     pub fn main_pid(&self) -> Option<u32> {
-        self.get("MainPID").parse().ok().filter(|pid| *pid != 0)
+        self.property("MainPID").parse().ok().filter(|pid| *pid != 0)
     }
 
     /// When the main process started, on `CLOCK_MONOTONIC`.
     pub fn started_at(&self) -> Timestamp {
-        let micros: u64 = self.get("ExecMainStartTimestampMonotonic").parse().unwrap_or(0);
+        let micros: u64 = self.property("ExecMainStartTimestampMonotonic").parse().unwrap_or(0);
         Timestamp::from_nanos(micros.saturating_mul(1000))
     }
 
     pub fn exited_with(&self, status: u8) -> bool {
-        self.get("ExecMainStatus").parse() == Ok(status)
+        self.property("ExecMainStatus").parse() == Ok(status)
     }
 
     pub fn is_failed(&self) -> bool {
-        self.get("ActiveState") == "failed"
+        self.property("ActiveState") == "failed"
     }
 
     pub fn is_frozen(&self) -> bool {
-        !matches!(self.get("FreezerState"), "" | "running")
+        !matches!(self.property("FreezerState"), "" | "running")
     }
 
     /// Whether `ExecStart=` names the wrapper of `persona`.
     pub fn starts_wrapper(&self, persona: &str) -> bool {
-        Definition::of(self.get("ExecStart")).names_wrapper(persona)
+        Definition::of(self.property("ExecStart")).names_wrapper(persona)
     }
 
     /// How long the unit has been active at the Unix time `now`; `None` if it is not active.
     pub(crate) fn active_for(&self, now: Duration) -> Option<Duration> {
-        let since = self.0.unix_ms("ActiveEnterTimestamp").filter(|_| self.get("ActiveState") == "active")?;
+        if self.property("ActiveState") != "active" {
+            return None;
+        }
+        let since = self.0.unix_ms("ActiveEnterTimestamp")?;
         Some(now.saturating_sub(Duration::from_millis(since)))
     }
 
     /// Whether the main process is the wrapper; `None` if there is no main process.
     pub fn runs_wrapper(&self) -> Option<bool> {
-        Definition::of(self.get("ExecStart")).is_wrapper_process(self.main_pid()?)
+        Definition::of(self.property("ExecStart")).is_wrapper_process(self.main_pid()?)
     }
 
     /// Whether `word` is an item of the list property `name`.
-    pub fn lists(&self, name: &str, word: &str) -> bool {
-        self.get(name).split_whitespace().any(|item| item == word)
+    pub fn property_contains(&self, name: &str, word: &str) -> bool {
+        self.property(name).split_whitespace().any(|item| item == word)
     }
 }

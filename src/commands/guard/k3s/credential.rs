@@ -5,13 +5,13 @@ use crate::commands::error::Failure;
 use std::path::Path;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guard::{self, Found};
+use zeta_bft_setup::guard::{self, K3sInstallation};
 
 pub(super) fn is_installed(directory: &Path) -> bool {
     ["client.crt", "client.key"].iter().all(|name| directory.join(name).exists())
 }
 
-pub(super) fn explain_how_to_issue(found: &Found) {
+pub(super) fn explain_how_to_issue(found: &K3sInstallation) {
     let program = platform().mint_program();
     let arguments = if found.setup.server { "" } else { " --for NODE --out /root/NODE" };
     let server = if found.setup.server { "this" } else { "a" };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_setup::guard::Found;
+use zeta_bft_setup::guard::K3sInstallation;
 
 pub(super) struct RbacManifest {
     /// The file's name in [`SHARE_DIR`].
@@ -42,7 +42,7 @@ pub(super) const PODS: RbacManifest = RbacManifest {
 };
 
 /// Updates the installed manifests. A missing one is not installed, because the operator may have withdrawn its rights.
-pub(super) fn update_installed(found: &Found, dry_run: bool) -> Result<(), Failure> {
+pub(super) fn update_installed(found: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
     if platform().is_nixos() {
         return Ok(());
     }
@@ -56,7 +56,7 @@ pub(super) fn update_installed(found: &Found, dry_run: bool) -> Result<(), Failu
 }
 
 impl RbacManifest {
-    fn installed_path(&self, found: &Found) -> PathBuf {
+    fn installed_path(&self, found: &K3sInstallation) -> PathBuf {
         found.setup.data_dir.join("server/manifests").join(self.target)
     }
 
@@ -65,7 +65,7 @@ impl RbacManifest {
     }
 
     /// Copies the manifest into k3s's `server/manifests`, unless the operator has edited the copy that is there.
-    pub(super) fn install(&self, found: &Found, dry_run: bool) -> Result<(), Failure> {
+    pub(super) fn install(&self, found: &K3sInstallation, dry_run: bool) -> Result<(), Failure> {
         let path = self.installed_path(found);
         let source = Path::new(SHARE_DIR).join(self.source);
         let new = files::read_regular(&source, files::SMALL_FILE)

@@ -8,9 +8,9 @@ use zeta_bft_config::Settings;
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::types::SubjectName;
 
-/// The beginnings of the settings that make the agent's unit a daemon, or give it its key and directories. Every other
+/// The prefixes of the settings that make the agent's unit a daemon, or give it its key and directories. Every other
 /// setting is copied, so that the trial cannot miss a restriction.
-const OF_THE_DAEMON: [&str; 16] = [
+const DAEMON_SETTING_PREFIXES: [&str; 16] = [
     "Type",
     "NotifyAccess",
     "ExecStart",
@@ -30,16 +30,18 @@ const OF_THE_DAEMON: [&str; 16] = [
 ];
 
 /// Runs `probe` in the sandbox that the agents have once `settings` are applied. The inner error is the probe's own.
-pub fn run(settings: &Settings, probe: &Probe) -> Result<Result<(), String>, Failure> {
+pub fn run_probe(settings: &Settings, probe: &Probe) -> Result<Result<(), String>, Failure> {
     let persona = settings.personas.keys().next().expect("a valid configuration has personas");
     let unit = &settings.policy.subjects[&SubjectName::agent(persona)].unit;
     let mut text = systemctl::run(&["cat", unit])?;
     text.extend(super::exec_paths(settings).map(|paths| format!("\n[Service]\nExecPaths={paths}\n")));
 
-    let all = service_settings(&text, persona.as_str());
-    let start = all.iter().rev().find_map(|setting| setting.strip_prefix("ExecStart=")?.split_whitespace().next());
+    let unit_settings = service_settings(&text, persona.as_str());
+    let start =
+        unit_settings.iter().rev().find_map(|setting| setting.strip_prefix("ExecStart=")?.split_whitespace().next());
     let program = start.ok_or_else(|| Failure::new(format!("{unit} has no ExecStart=")))?;
-    let sandbox = all.iter().filter(|setting| !OF_THE_DAEMON.iter().any(|name| setting.starts_with(name)));
+    let sandbox =
+        unit_settings.iter().filter(|setting| !DAEMON_SETTING_PREFIXES.iter().any(|name| setting.starts_with(name)));
 
     let mut command = Command::new("systemd-run");
     command.args([
@@ -79,7 +81,9 @@ fn service_settings(text: &str, instance: &str) -> Vec<String> {
     for line in joined.lines() {
         if line.starts_with('[') {
             section = line;
-        } else if let Some((name, value)) = line.split_once('=').filter(|_| section == "[Service]") {
+        } else if let Some((name, value)) = line.split_once('=')
+            && section == "[Service]"
+        {
             let parts: Vec<_> = value.trim().split("%%").map(|part| part.replace("%i", instance)).collect();
             settings.push(format!("{}={}", name.trim(), parts.join("%")));
         }
