@@ -63,7 +63,7 @@ fn answer_crash_request(settings: &Settings) -> Result<ExitCode, Failure> {
 
     super::ask::block_on(async {
         let stream = tokio::net::UnixStream::from_std(stream)?;
-        zeta_bft_report::crash::service::answer(settings, stream).await.map_err(Failure::new)?;
+        zeta_bft_report::crash::service::answer_request(settings, stream).await.map_err(Failure::new)?;
         Ok(ExitCode::SUCCESS)
     })
 }

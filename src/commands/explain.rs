@@ -25,7 +25,7 @@ use zeta_bft_core::protocol::types::EpisodeId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest, SubjectView};
-use zeta_bft_report::{Listed, Reader, Report};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::health::Health;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::Kind;
@@ -152,8 +152,8 @@ async fn print_explanation(
     json: bool,
 ) -> Result<(), Failure> {
     let mut subject = explanation.subject.take().unwrap_or_default();
-    let listed = Listed { view: &view, problems: &warnings, subject: &subject };
-    let report = Report::collect(Reader::Operator, paths, listed, PATIENCE).await;
+    let listed = ListedSubject { view: &view, problems: &warnings, subject: &subject };
+    let report = SubjectReport::collect(ReportAudience::Operator, paths, listed, PATIENCE).await;
     let response = &report.response;
     explanation.looks.clone_from(&report.samples);
     warnings.retain(|problem| {
@@ -290,11 +290,16 @@ struct ExplanationJson<'a> {
     #[serde(flatten)]
     explanation: &'a Explanation,
     #[serde(flatten)]
-    report: &'a Report,
+    report: &'a SubjectReport,
 }
 
 /// Renders the conclusion: the summary, the labelled details below it, and the warnings.
-fn render_head(explanation: &Explanation, report: &Report, warnings: &[SubjectWarning], terminal: Terminal) -> String {
+fn render_head(
+    explanation: &Explanation,
+    report: &SubjectReport,
+    warnings: &[SubjectWarning],
+    terminal: Terminal,
+) -> String {
     let health = report.response.found.health;
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
     let summary =
@@ -312,7 +317,7 @@ fn render_head(explanation: &Explanation, report: &Report, warnings: &[SubjectWa
 fn render_evidence(
     explanation: &Explanation,
     subject: &SubjectView,
-    report: &Report,
+    report: &SubjectReport,
     last_ticks: &LastTicks,
     detail: HistoryDetail,
     terminal: Terminal,
@@ -345,7 +350,7 @@ fn render_evidence(
 }
 
 /// Returns the last lines of the subject's log, or a hint if they are missing because this user is not root.
-fn last_log_lines(subject: &SubjectView, report: &Report) -> Vec<String> {
+fn last_log_lines(subject: &SubjectView, report: &SubjectReport) -> Vec<String> {
     let lines = &report.response.evidence.last_lines;
     let has_log =
         report.response.found.has_exited(subject) && (subject.kind == KindName::Unit || subject.kind == KindName::K3s);
@@ -434,8 +439,13 @@ mod tests {
             now_ms: 0,
         };
         let response = respond(situation, Some(&Details { ticks: Some(ticks), ..Details::default() }));
-        let report =
-            Report { node: "node-1".into(), response, changes: None, samples: Vec::new(), node_facts: Vec::new() };
+        let report = SubjectReport {
+            node: "node-1".into(),
+            response,
+            changes: None,
+            samples: Vec::new(),
+            node_facts: Vec::new(),
+        };
         let wanted = "\
 lior: failing.
   Node:      node-1

@@ -14,7 +14,7 @@ use zeta_bft_paging::digest::ATTEMPT_LIMIT;
 use zeta_bft_paging::notice::{Notice, Undelivered};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
-use zeta_bft_report::digest::Digest;
+use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_report::page as page_text;
 use zeta_bft_settings::platform::platform;
 
@@ -120,18 +120,18 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
         return send_text(node, &notice).await;
     }
 
-    notice.diagnosis = notice.diagnosis.as_deref().map(page_text::masked);
+    notice.diagnosis = notice.diagnosis.as_deref().map(page_text::mask_joined_fields);
     let text = match notice.ended_ms {
-        Some(ended_ms) => page_text::resolution(&notice, ended_ms, page_text::removal(&notice, node)),
+        Some(ended_ms) => page_text::resolved_text(&notice, ended_ms, page_text::removal_reason(&notice, node)),
         None if notice.is_bare_update() => page_text::headline(&notice).as_str().into(),
-        None => page_text::complete(&node.paths, &notice, super::ask::PATIENCE).await,
+        None => page_text::complete_page(&node.paths, &notice, super::ask::PATIENCE).await,
     };
     send_text(node, &notice.worded(node.node.as_str(), text)).await
 }
 
 async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), Undelivered> {
-    let digest = Digest::collect(node, notice.started_ms, super::ask::PATIENCE).await;
-    let text = digest.text(|text| send::fits(notice.destination, text));
+    let digest = DailyDigest::collect(node, notice.started_ms, super::ask::PATIENCE).await;
+    let text = digest.render(|text| send::fits(notice.destination, text));
     send_text(node, &Notice { text, ..notice }).await
 }
 

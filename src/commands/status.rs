@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
-use zeta_bft_report::{Listed, Reader, Report};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{Overview, off_personas};
@@ -123,8 +123,8 @@ async fn status_from_overview(
     if let Some(subject) = view.subjects.iter().find(|subject| Some(subject.name.as_str()) == wanted)
         && health::assess(view, subject).health == Health::Ok
     {
-        let listed = Listed { view, problems: &overview.problems, subject };
-        let response = Report::collect(Reader::Operator, paths, listed, PATIENCE).await.response;
+        let listed = ListedSubject { view, problems: &overview.problems, subject };
+        let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, PATIENCE).await.response;
         let ticks = response.evidence.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
         notes.push(response.summary + &ticks);
     }

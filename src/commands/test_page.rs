@@ -11,7 +11,7 @@ use zeta_bft_net::grpc::client::connect_with;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
 use zeta_bft_paging::digest::DAY_MS;
-use zeta_bft_report::digest::Digest;
+use zeta_bft_report::digest::DailyDigest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
@@ -104,7 +104,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
 fn digest_text(settings: &Settings) -> Result<String, Failure> {
     let from_ms = clock::unix_ms().saturating_sub(DAY_MS);
-    block_on(async { Ok(Digest::collect(settings, from_ms, PATIENCE).await.text(|_| true)) })
+    block_on(async { Ok(DailyDigest::collect(settings, from_ms, PATIENCE).await.render(|_| true)) })
 }
 
 async fn request_test_page(paths: &Paths, is_digest: bool) -> Result<Vec<PageResult>, Silence> {

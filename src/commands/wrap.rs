@@ -16,7 +16,7 @@ use zeta_bft_harness::relay::Relay;
 use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
-use zeta_bft_report::{Listed, Reader, Report, client};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
 use zeta_bft_rollback::{Keeper, Members};
 use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::{self as wrapper, Ending, WrapperConfig, WrapperError};
@@ -27,9 +27,9 @@ pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 /// Collects the lines about one subject for the brief on the node that a persona's tick receives.
 pub(super) const BRIEF_EVIDENCE: Evidence = |paths, view, subject, limit| {
     Box::pin(async move {
-        let problems = client::within(limit, client::overview(&paths)).await.unwrap_or_default().problems;
-        let listed = Listed { view: &view, problems: &problems, subject: &subject };
-        let response = Report::collect(Reader::Brief, &paths, listed, limit).await.response;
+        let problems = client::with_timeout(limit, client::fetch_overview(&paths)).await.unwrap_or_default().problems;
+        let listed = ListedSubject { view: &view, problems: &problems, subject: &subject };
+        let response = SubjectReport::collect(ReportAudience::Brief, &paths, listed, limit).await.response;
         response.lines(zeta_bft_host::clock::unix_ms()).map(|(label, text)| format!("{label}: {text}")).collect()
     })
 };

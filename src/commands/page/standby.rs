@@ -65,8 +65,8 @@ pub(super) async fn run(
 
 /// Whether the warden answers, and no unit's error lines need to be read.
 async fn can_stay_on_standby(paths: &Paths) -> bool {
-    match tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await {
-        Ok(Some(view)) => !error_watch::is_due(&view),
+    match tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(paths)).await {
+        Ok(Some(view)) => !error_watch::has_subject_to_read(&view),
         Ok(None) | Err(_) => false,
     }
 }

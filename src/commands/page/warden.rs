@@ -95,7 +95,7 @@ async fn check_for_one_period(settings: &Settings, watch: &mut Watch, courier: &
 }
 
 async fn check_warden(paths: &Paths) -> Seen {
-    let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(paths)).await;
+    let answer = tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(paths)).await;
 
     // If systemd does not answer, the properties are empty, so a silent warden does not count as stopped on purpose.
     let shown = systemctl::show(&[WARDEN_UNIT, TARGET_UNIT], PROPERTIES, SYSTEMD_LIMIT).await;

@@ -11,7 +11,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::ConnectError;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_posts as posts;
-use zeta_bft_report::{Listed, Reader, Report, unit_down_since};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, unit_down_since};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::warden::Absence;
@@ -42,7 +42,13 @@ async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) ->
 
     match (problem.kind, subject) {
         (_, Some(subject)) if problem.takes_details() => {
-            let report = Report::collect(Reader::Operator, &paths, Listed { view, problems, subject }, PATIENCE).await;
+            let report = SubjectReport::collect(
+                ReportAudience::Operator,
+                &paths,
+                ListedSubject { view, problems, subject },
+                PATIENCE,
+            )
+            .await;
             let text = match &report.changes {
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
                 None => problem.text.clone(),

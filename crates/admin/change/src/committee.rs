@@ -30,7 +30,7 @@ const TICK_MARGIN: Duration = Duration::from_secs(2);
 
 /// Asks the warden for its view of the committee. Returns `None` if it does not answer in time.
 pub fn query_view(paths: &Paths) -> Option<QuorumView> {
-    block_on_with_timeout(extend_if_slow(paths, ANSWER_LIMIT), client::quorum(paths)).flatten()
+    block_on_with_timeout(extend_if_slow(paths, ANSWER_LIMIT), client::fetch_quorum(paths)).flatten()
 }
 
 pub(super) fn persona_view<'a>(view: &'a QuorumView, name: &PersonaId) -> Option<&'a PersonaView> {
@@ -236,7 +236,7 @@ impl RunningCommittee<'_> {
         };
 
         let limit = extend_if_slow(self.paths, ANSWER_LIMIT);
-        let Some(ticks) = block_on_with_timeout(limit, client::ticks(self.paths, persona)).flatten() else {
+        let Some(ticks) = block_on_with_timeout(limit, client::fetch_ticks(self.paths, persona)).flatten() else {
             return false;
         };
         if ticks.running_since_ns.is_some() {

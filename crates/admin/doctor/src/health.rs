@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_report::{Listed, Reader, Report};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::health;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
@@ -31,8 +31,8 @@ pub(super) async fn check(
             continue;
         }
 
-        let listed = Listed { view, problems: listed_problems, subject };
-        let response = Report::collect(Reader::Operator, paths, listed, ANSWER_LIMIT).await.response;
+        let listed = ListedSubject { view, problems: listed_problems, subject };
+        let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, ANSWER_LIMIT).await.response;
         if let Some(problem) = problems.iter_mut().find(|problem| is_health_problem_of(problem, subject)) {
             *problem = response.in_problem(problem.clone());
         } else if response.evidence.has_last_tick_failed() {

@@ -200,7 +200,7 @@ async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
     let mut last = None;
     let watch = async {
         loop {
-            if let Some(view) = zeta_bft_report::client::quorum(&directory.paths).await {
+            if let Some(view) = zeta_bft_report::client::fetch_quorum(&directory.paths).await {
                 let healthy = view.status == Status::Healthy;
                 last = Some(view);
                 let count = posts::layout::count(&directory.settings.policy);

@@ -157,8 +157,10 @@ async fn handle_connection(
         Request::Page(page) => {
             let notice = Notice::of_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
             let paths = with_fallback(Paths::below(&served.dir));
-            let page =
-                Page { text: zeta_bft_report::page::whole_line(&paths, &notice, PAGE_DETAILS_LIMIT).await, ..page };
+            let page = Page {
+                text: zeta_bft_report::page::complete_page_line(&paths, &notice, PAGE_DETAILS_LIMIT).await,
+                ..page
+            };
             if let Some(settings) = &served.page
                 && let Err(error) = act::start_page_command(&served.pid1, settings, &page)
             {

@@ -34,7 +34,7 @@ pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &
                 watch.set_routes(current.page.routes());
             }
 
-            let answer = tokio::time::timeout(ANSWER_LIMIT, client::quorum(&paths)).await;
+            let answer = tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(&paths)).await;
             if let Some(state) = supervisor.state(&UnitName::Warden) {
                 watch.update(&warden_observation(matches!(answer, Ok(Some(_))), &state), &courier).await;
             }

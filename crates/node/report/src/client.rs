@@ -11,20 +11,22 @@ use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
 use zeta_bft_status::overview::Overview;
 
-pub async fn within<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
+pub async fn with_timeout<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
     tokio::time::timeout(limit, request).await.ok().flatten()
 }
 
-pub async fn quorum(paths: &Paths) -> Option<QuorumView> {
-    inspector(&paths.inspect_socket()).await?.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
+pub async fn fetch_quorum(paths: &Paths) -> Option<QuorumView> {
+    let mut warden = inspector(&paths.inspect_socket()).await?;
+    warden.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
 }
 
-pub async fn overview(paths: &Paths) -> Option<Overview> {
+pub async fn fetch_overview(paths: &Paths) -> Option<Overview> {
     let request = Overview::request(QuorumRequest::default());
-    inspector(&paths.inspect_socket()).await?.quorum(request).await.ok().map(Overview::of_response)
+    let mut warden = inspector(&paths.inspect_socket()).await?;
+    warden.quorum(request).await.ok().map(Overview::of_response)
 }
 
-pub async fn ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
+pub async fn fetch_ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {
     let channel = connect_quietly(&paths.wrapper_socket(persona)).await.ok()?.channel;
     let mut client = WrapperServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     client.ticks(TicksRequest {}).await.ok().map(older_peers::read_response)

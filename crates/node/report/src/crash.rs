@@ -19,22 +19,22 @@ use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 /// How many of a run's last log entries are searched for its error line.
 const LOG_ENTRIES: usize = 200;
-/// As many as `systemctl status` shows.
+/// How many of a run's last lines are kept. `systemctl status` shows as many.
 const LAST_LINES: usize = 10;
 /// In a run that printed at most this many lines, the first may be the error, whatever its words.
 const FEW_LINES: usize = 6;
 /// How far a run's own lines may lie outside systemd's entries about it. The default `RestartSec=` is twice that.
 const SLACK_US: u64 = 50_000;
-/// In the line with which systemd gives up before it runs a program. The line before it has the cause.
+/// Marks the line that systemd logs when it cannot start a program. The line before that one has the cause.
 const FAILED_STEP: &str = "Failed at step ";
 const SHOW_LIMIT: Duration = Duration::from_secs(1);
-const LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
+const JOURNAL_LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
 
 /// Selects a run of a subject.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Run {
+pub(crate) struct RunQuery {
     pub(crate) subject: String,
     /// systemd's invocation id. `None` selects the last run that failed.
     pub(crate) invocation: Option<String>,
@@ -45,10 +45,10 @@ pub(crate) struct Run {
     pub(crate) is_running: bool,
 }
 
-/// All text is masked.
+/// How a run ended, and what it logged. All text is masked.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Crash {
+pub(crate) struct CrashDetails {
     pub(crate) exit_code: Option<i32>,
     pub(crate) signal: Option<i32>,
     /// When the process failed, in Unix milliseconds.
@@ -62,51 +62,54 @@ pub(crate) struct Crash {
     pub(crate) last_lines: Vec<String>,
 }
 
-impl Crash {
-    /// The error line, if another one would mean another fault. A killed process may have any last line.
+impl CrashDetails {
+    /// The error line, if it identifies the fault, so that a different line would mean a different fault. The last line
+    /// of a killed process does not, because it can be anything.
     pub(crate) fn cause_line(&self) -> Option<&str> {
-        self.error_line.as_deref().filter(|_| match self.quoted {
+        let identifies_fault = match self.quoted {
             Quoted::Error => true,
             Quoted::LastLine => self.exit_code.is_some(),
             Quoted::UsualLine => false,
-        })
+        };
+        if identifies_fault { self.error_line.as_deref() } else { None }
     }
 }
 
-/// `None` if the subject is not configured, or this user finds no such run.
-pub(crate) async fn read(settings: &Settings, run: &Run) -> Option<Crash> {
+/// Reads from the journal how `run` ended and what it logged. `None` if the subject is not configured, or this user
+/// finds no such run.
+pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<CrashDetails> {
     let name = settings.policy.named(&run.subject).ok()?;
     let policy = settings.policy.subject(&name)?;
     // The journal has only a unit's primary name, and the configuration may have an alias.
     let shown = systemctl::show(&[&policy.unit], "Id", SHOW_LIMIT).await.unwrap_or_default();
     let unit = shown.get("Id").unwrap_or(&policy.unit);
 
-    let (failed, crash) = last_failure(unit, run.invocation.as_deref()).await.unzip();
-    let invocation = run.invocation.clone().or(failed)?;
-    let mut log = log(unit, &invocation).await;
+    let (failed_invocation, crash) = last_failure(unit, run.invocation.as_deref()).await.unzip();
+    let invocation = run.invocation.clone().or(failed_invocation)?;
+    let mut log = read_run_log(unit, &invocation).await;
     if policy.kind == SubjectKind::Unit && !log.text.is_empty() {
-        log.usual = usual::lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
+        log.usual = usual::read_usual_lines(unit, run.since_ms.unwrap_or_else(clock::unix_ms)).await;
     }
 
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     let (error_line, quoted) = if run.is_running {
-        (quote::errors(&usual::without(&log.text, &log.usual), Always::Nothing, MAX_LINE), None)
+        (quote::errors(&usual::remove_usual_lines(&log.text, &log.usual), Always::Nothing, MAX_LINE), None)
     } else {
-        error_line(&log, &policy.kind).unzip()
+        pick_error_line(&log, &policy.kind).unzip()
     };
 
-    Some(Crash {
+    Some(CrashDetails {
         error_line,
         quoted: quoted.unwrap_or_default(),
-        port_holder: port::holder(unit, &log.text, &probe).await,
-        last_lines: last_lines(&log.text),
+        port_holder: port::find_holder(unit, &log.text, &probe).await,
+        last_lines: masked_last_lines(&log.text),
         ..crash
     })
 }
 
 /// The invocation id and exit status of the unit's last process that failed.
-async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, Crash)> {
+async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, CrashDetails)> {
     let fields = "--output-fields=EXIT_CODE,EXIT_STATUS,INVOCATION_ID";
     let options = ["--output=export", "--lines=1", fields, "_PID=1", PROCESS_EXIT];
     let commands = ["COMMAND=ExecStart", "COMMAND=ExecStartPre"];
@@ -114,34 +117,35 @@ async fn last_failure(unit: &str, invocation: Option<&str>) -> Option<(String, C
     let mut arguments: Vec<_> = options.into_iter().chain(commands).map(str::to_owned).collect();
     arguments.push(format!("UNIT={unit}"));
     arguments.extend(invocation.map(|id| format!("INVOCATION_ID={id}")));
-    parse_failure(&journalctl::query(&arguments, LIMITS).await.ok()?)
+    parse_failure(&journalctl::query(&arguments, JOURNAL_LIMITS).await.ok()?)
 }
 
-fn parse_failure(entry: &[String]) -> Option<(String, Crash)> {
-    let status = field(entry, "EXIT_STATUS")?.parse().ok()?;
-    let has_exited = field(entry, "EXIT_CODE")? == "exited";
+/// Parses systemd's journal entry about a failed process into its invocation id and exit status.
+fn parse_failure(entry: &[String]) -> Option<(String, CrashDetails)> {
+    let status = export_field(entry, "EXIT_STATUS")?.parse().ok()?;
+    let has_exited = export_field(entry, "EXIT_CODE")? == "exited";
 
-    let crash = Crash {
+    let crash = CrashDetails {
         exit_code: has_exited.then_some(status),
         signal: (!has_exited).then_some(status),
-        at_ms: Some(time_us(entry)? / 1000),
-        ..Crash::default()
+        at_ms: Some(entry_time_us(entry)? / 1000),
+        ..CrashDetails::default()
     };
-    Some((field(entry, "INVOCATION_ID")?.to_owned(), crash))
+    Some((export_field(entry, "INVOCATION_ID")?.to_owned(), crash))
 }
 
 /// A field of an entry in the journal's export format.
-fn field<'a>(entry: &'a [String], name: &str) -> Option<&'a str> {
+fn export_field<'a>(entry: &'a [String], name: &str) -> Option<&'a str> {
     entry.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
-fn time_us(entry: &[String]) -> Option<u64> {
-    field(entry, "__REALTIME_TIMESTAMP")?.parse().ok()
+fn entry_time_us(entry: &[String]) -> Option<u64> {
+    export_field(entry, "__REALTIME_TIMESTAMP")?.parse().ok()
 }
 
 /// What was logged during one run.
 #[derive(Debug, Default)]
-struct Log {
+struct InvocationLog {
     /// The last lines of the unit's own processes.
     text: String,
     /// systemd's warnings about the run, without those that it logs for every failure.
@@ -150,37 +154,42 @@ struct Log {
     usual: String,
 }
 
-/// Matching the unit too keeps a caller from reading any other unit's log.
-async fn log(unit: &str, invocation: &str) -> Log {
+/// Reads what the unit and systemd logged during one invocation. The queries match the unit as well as the invocation,
+/// so that a caller cannot read any other unit's log.
+async fn read_run_log(unit: &str, invocation: &str) -> InvocationLog {
     let options = ["--output=export", "--output-fields=MESSAGE,MESSAGE_ID,PRIORITY", "_PID=1"].map(str::to_owned);
-    let of_run = [format!("--lines={LOG_ENTRIES}"), format!("UNIT={unit}"), format!("INVOCATION_ID={invocation}")];
-    let exported = journalctl::query(&[&options[..], &of_run].concat(), LIMITS).await.unwrap_or_default();
+    let run_filters = [format!("--lines={LOG_ENTRIES}"), format!("UNIT={unit}"), format!("INVOCATION_ID={invocation}")];
+    let exported = journalctl::query(&[&options[..], &run_filters].concat(), JOURNAL_LIMITS).await.unwrap_or_default();
     let entries = || exported.split(String::is_empty);
 
-    let is_warning = |entry: &&[String]| field(entry, "PRIORITY") <= Some("4") && field(entry, "MESSAGE_ID").is_none();
+    let is_warning =
+        |entry: &&[String]| export_field(entry, "PRIORITY") <= Some("4") && export_field(entry, "MESSAGE_ID").is_none();
     let warnings =
-        entries().filter(is_warning).filter_map(|entry| field(entry, "MESSAGE")).map(str::to_owned).collect();
+        entries().filter(is_warning).filter_map(|entry| export_field(entry, "MESSAGE")).map(str::to_owned).collect();
 
-    let mut text = own_lines(unit, &[format!("_SYSTEMD_INVOCATION_ID={invocation}")]).await;
+    let mut text = read_unit_lines(unit, &[format!("_SYSTEMD_INVOCATION_ID={invocation}")]).await;
     // With `RestartMode=direct`, journald gives the lines of every run the first run's id.
-    let times = || entries().filter_map(time_us);
-    if let Some((began, ended)) = times().min().zip(times().max()).filter(|_| text.is_empty()) {
+    let times = || entries().filter_map(entry_time_us);
+    if text.is_empty()
+        && let Some(began) = times().min()
+        && let Some(ended) = times().max()
+    {
         let at = |us: u64| format!("@{}.{:06}", us / 1_000_000, us % 1_000_000);
         let span =
             [format!("--since={}", at(began.saturating_sub(SLACK_US))), format!("--until={}", at(ended + SLACK_US))];
-        text = own_lines(unit, &span).await;
+        text = read_unit_lines(unit, &span).await;
     }
-    Log { text, warnings, ..Log::default() }
+    InvocationLog { text, warnings, ..InvocationLog::default() }
 }
 
-async fn own_lines(unit: &str, filters: &[String]) -> String {
+async fn read_unit_lines(unit: &str, filters: &[String]) -> String {
     let options = ["--output=cat".to_owned(), format!("--lines={LOG_ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")];
-    journalctl::query(&[&options[..], filters].concat(), LIMITS).await.unwrap_or_default().join("\n")
+    journalctl::query(&[&options[..], filters].concat(), JOURNAL_LIMITS).await.unwrap_or_default().join("\n")
 }
 
 /// The errors of a run that has ended, or else systemd's reason, or else its last line.
-fn error_line(log: &Log, kind: &SubjectKind) -> Option<(String, Quoted)> {
-    let text = usual::without(&log.text, &log.usual);
+fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, Quoted)> {
+    let text = usual::remove_usual_lines(&log.text, &log.usual);
     let lines = quote::lines(&text);
     let always = if lines.len() <= FEW_LINES { Always::FirstAndLastLine } else { Always::LastLine };
 
@@ -191,7 +200,7 @@ fn error_line(log: &Log, kind: &SubjectKind) -> Option<(String, Quoted)> {
         }
         return Some((quote::errors(&text, always, MAX_LINE)?, Quoted::Error));
     }
-    if let Some(reason) = reason_of_systemd(&log.warnings) {
+    if let Some(reason) = systemd_failure_reason(&log.warnings) {
         return Some((untrusted::line(reason), Quoted::Error));
     }
 
@@ -202,7 +211,7 @@ fn error_line(log: &Log, kind: &SubjectKind) -> Option<(String, Quoted)> {
 }
 
 /// The first of systemd's `warnings` about a run that says why the run failed.
-fn reason_of_systemd(warnings: &[String]) -> Option<&String> {
+fn systemd_failure_reason(warnings: &[String]) -> Option<&String> {
     warnings.iter().find(|warning| {
         let line = warning.to_ascii_lowercase();
         let is_time_out = line.contains("timed out") || line.contains("timeout");
@@ -210,7 +219,7 @@ fn reason_of_systemd(warnings: &[String]) -> Option<&String> {
     })
 }
 
-fn last_lines(log: &str) -> Vec<String> {
+fn masked_last_lines(log: &str) -> Vec<String> {
     // Mask the whole log, because a line of a private key is recognised only beside the others.
     let log = untrusted::mask::mask_lines(log);
     let mut lines: Vec<_> = log.lines().map(untrusted::line).filter(|line| !line.is_empty()).collect();
@@ -232,21 +241,24 @@ mod tests {
             ("cannot find my name\n", "cannot find my name", Some(("cannot find my name", Quoted::UsualLine))),
             ("", "", None),
         ] {
-            let log = Log { text: text.to_owned(), usual: usual.to_owned(), ..Log::default() };
+            let log = InvocationLog { text: text.to_owned(), usual: usual.to_owned(), ..InvocationLog::default() };
             let expected = expected.map(|(line, quoted)| (line.to_owned(), quoted));
-            assert_eq!(error_line(&log, &SubjectKind::Unit), expected, "{text}");
+            assert_eq!(pick_error_line(&log, &SubjectKind::Unit), expected, "{text}");
         }
     }
 
     #[test]
     fn the_last_line_of_a_killed_run_does_not_tell_its_faults_apart() {
-        let killed = Crash { error_line: Some("GET /".into()), quoted: Quoted::LastLine, ..Crash::default() };
+        let killed =
+            CrashDetails { error_line: Some("GET /".into()), quoted: Quoted::LastLine, ..CrashDetails::default() };
         assert_eq!(killed.cause_line(), None);
-        assert_eq!(Crash { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
+        assert_eq!(CrashDetails { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
     }
 
     fn error_line_of_failed_service(text: &str) -> String {
-        error_line(&Log { text: text.to_owned(), ..Log::default() }, &SubjectKind::Unit).unwrap().0
+        pick_error_line(&InvocationLog { text: text.to_owned(), ..InvocationLog::default() }, &SubjectKind::Unit)
+            .unwrap()
+            .0
     }
 
     /// Recorded from MariaDB 10.11.18, except for the notes.
@@ -281,14 +293,14 @@ mod tests {
             "a.service: Failed to load environment files: No such file or directory",
         ]
         .map(str::to_owned);
-        assert_eq!(reason_of_systemd(&warnings), Some(&warnings[2]));
-        assert_eq!(reason_of_systemd(&warnings[..2]), None);
+        assert_eq!(systemd_failure_reason(&warnings), Some(&warnings[2]));
+        assert_eq!(systemd_failure_reason(&warnings[..2]), None);
     }
 
     #[tokio::test]
     async fn the_last_ten_lines_are_masked_and_never_leave_the_process() {
         let log = "early\n".repeat(5) + "password: |\n" + &"  swordfish\n".repeat(9) + "\n\x1b[2Jbye\n";
-        let crash = Crash { last_lines: last_lines(&log), ..Crash::default() };
+        let crash = CrashDetails { last_lines: masked_last_lines(&log), ..CrashDetails::default() };
         assert_eq!(crash.last_lines, [["[masked]"; 9].as_slice(), &["bye"]].concat());
 
         let mut sent = Vec::new();

@@ -18,20 +18,21 @@ use zeta_bft_status::attention::Attention;
 use zeta_bft_status::problems::{Kind, Problem, Severity};
 
 #[derive(Debug)]
-pub struct Digest {
+pub struct DailyDigest {
     node: String,
     zone: TimeZone,
     /// Unix milliseconds.
     from_ms: u64,
-    /// `None` if the warden does not answer.
+    /// The problems that are still open. `None` if the warden does not answer.
     open: Option<Vec<Problem>>,
     /// `None` if the record of outages cannot be read.
-    past: Option<Past>,
+    past: Option<DayHistory>,
     personas: Vec<PersonaDay>,
 }
 
+/// What the record of outages says about the time that a digest covers.
 #[derive(Debug)]
-struct Past {
+struct DayHistory {
     /// When the record begins, if that is within the day.
     begins_ms: Option<u64>,
     /// The subjects that had an outage or a repair, with the longest downtime first.
@@ -55,44 +56,50 @@ struct SubjectDay {
 #[derive(Debug)]
 struct PersonaDay {
     name: String,
-    /// `None` if no running wrapper could know of its ticks.
+    /// The totals of its ticks. `None` if no running wrapper could know of them.
     counts: Option<Counts>,
     report: Option<Report>,
 }
 
-impl Digest {
-    /// Covers the time from `from_ms` until now. The warden gets `limit` to answer.
+impl DailyDigest {
+    /// Collects the digest of the time from `from_ms` until now. The warden gets `limit` to answer.
     pub async fn collect(settings: &Settings, from_ms: u64, limit: Duration) -> Self {
-        let overview = client::within(limit, client::overview(&settings.paths)).await;
+        let overview = client::with_timeout(limit, client::fetch_overview(&settings.paths)).await;
         let problems = overview.map(|overview| overview.problems);
         let now_ms = clock::unix_ms();
 
-        let mut personas = personas(settings, from_ms);
-        let is_off =
-            |name: &str| problems.iter().flatten().any(|it| it.is_off() && it.subject.as_deref() == Some(name));
-        personas.retain(|persona| persona.counts.is_some_and(|it| it != Counts::default()) || !is_off(&persona.name));
+        let mut personas = read_persona_days(settings, from_ms);
+        let is_off = |name: &str| {
+            problems.iter().flatten().any(|problem| problem.is_off() && problem.subject.as_deref() == Some(name))
+        };
+        personas.retain(|persona| {
+            let has_ticked = persona.counts.is_some_and(|counts| counts != Counts::default());
+            has_ticked || !is_off(&persona.name)
+        });
 
         Self {
             node: settings.node.to_string(),
             zone: TimeZone::system(),
             from_ms,
-            open: problems.map(|problems| problems.into_iter().filter(is_open).collect()),
-            past: Record::read(&settings.paths).ok().map(|record| Past::of(&record, from_ms, now_ms)),
+            open: problems.map(|problems| problems.into_iter().filter(is_open_problem).collect()),
+            past: Record::read(&settings.paths).ok().map(|record| DayHistory::from_record(&record, from_ms, now_ms)),
             personas,
         }
     }
 }
 
-/// Leaves out what needs no action or is configured, and reboots, which have lines of their own.
-fn is_open(problem: &Problem) -> bool {
+/// Whether the digest lists `problem` as open. It does not list notices that need no action, subjects that are turned
+/// off or starting, or reboots, which have lines of their own.
+fn is_open_problem(problem: &Problem) -> bool {
     let is_news = problem.severity == Severity::Notice && problem.attention() == Attention::NotNeeded;
     !(is_news || problem.is_off() || matches!(problem.kind, Kind::Starting | Kind::UncleanBoot))
 }
 
-impl Past {
-    fn of(record: &Record, from_ms: u64, now_ms: u64) -> Self {
+impl DayHistory {
+    fn from_record(record: &Record, from_ms: u64, now_ms: u64) -> Self {
         let until_ms = if record.is_current(now_ms) { now_ms } else { record.alive_ms };
-        let days = record.subjects.iter().map(|(name, subject)| SubjectDay::of(name, subject, from_ms, until_ms));
+        let days =
+            record.subjects.iter().map(|(name, subject)| SubjectDay::summarise(name, subject, from_ms, until_ms));
         let mut subjects: Vec<_> = days.filter(|day| day.outages > 0 || day.repairs > 0).collect();
         subjects.sort_by_key(|day| std::cmp::Reverse(day.down_ms));
 
@@ -100,7 +107,7 @@ impl Past {
         let begins_ms = record.subjects.values().map(first_ms).min().filter(|begins_ms| *begins_ms > from_ms);
         let length_ms = now_ms.saturating_sub(begins_ms.unwrap_or(from_ms));
 
-        let recorded = record.subjects.values().map(|subject| time_ms(subject, from_ms, until_ms, |_| true));
+        let recorded = record.subjects.values().map(|subject| time_in_states_ms(subject, from_ms, until_ms, |_| true));
         Self {
             begins_ms,
             subjects,
@@ -110,13 +117,15 @@ impl Past {
     }
 }
 
-fn time_ms(subject: &Subject, from_ms: u64, until_ms: u64, counts: fn(State) -> bool) -> u64 {
+/// How long the subject spent, between `from_ms` and `until_ms`, in the states for which `counts` is true.
+fn time_in_states_ms(subject: &Subject, from_ms: u64, until_ms: u64, counts: fn(State) -> bool) -> u64 {
     let periods = subject.periods(from_ms, until_ms).into_iter().filter(|period| counts(period.state));
     periods.map(|period| period.end_ms - period.start_ms).fold(0, u64::saturating_add)
 }
 
 impl SubjectDay {
-    fn of(name: &str, subject: &Subject, from_ms: u64, until_ms: u64) -> Self {
+    /// Adds up the subject's outages, downtime and repairs between `from_ms` and `until_ms`.
+    fn summarise(name: &str, subject: &Subject, from_ms: u64, until_ms: u64) -> Self {
         let outages: Vec<_> = subject.outages_since(from_ms, until_ms).collect();
         let longest = outages.iter().filter(|outage| outage.cause.is_some()).max_by_key(|outage| outage.down_ms);
 
@@ -127,7 +136,7 @@ impl SubjectDay {
         Self {
             name: name.to_owned(),
             outages: outages.iter().map(Outage::count).sum(),
-            down_ms: time_ms(subject, from_ms, until_ms, |state| state == State::Down),
+            down_ms: time_in_states_ms(subject, from_ms, until_ms, |state| state == State::Down),
             cause: longest.and_then(|outage| Reason::from_word(&outage.cause.as_ref()?.reason)),
             repairs: u64::from(day.repair_count).max(subject.repairs_of(&day).count() as u64),
             repair_summary: subject.repair_summary(&day),
@@ -135,23 +144,24 @@ impl SubjectDay {
     }
 }
 
-fn personas(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
+fn read_persona_days(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
     let members = settings.personas.keys();
     let read = |member| Some((member, persona_days::file(&settings.paths, member).read().ok()?));
     let published: Vec<_> = members.clone().filter_map(read).collect();
 
-    let of_posts = settings.posts.iter().flat_map(|posts| posts.profiles.keys().map(String::as_str));
-    let names: BTreeSet<_> = members.map(|member| member.as_str()).chain(of_posts).collect();
+    let post_personas = settings.posts.iter().flat_map(|posts| posts.profiles.keys().map(String::as_str));
+    let names: BTreeSet<_> = members.map(|member| member.as_str()).chain(post_personas).collect();
     let day = |name| {
         // Only guard posts run a persona on another's wrapper.
         let hosts = published.iter().filter(|(member, _)| settings.posts.is_some() || member.as_str() == name);
-        PersonaDay::of(name, &hosts.map(|(_, days)| days).collect::<Vec<_>>(), from_ms)
+        PersonaDay::summarise(name, &hosts.map(|(_, days)| days).collect::<Vec<_>>(), from_ms)
     };
     names.into_iter().map(day).collect()
 }
 
 impl PersonaDay {
-    fn of(name: &str, hosts: &[&Days], from_ms: u64) -> Self {
+    /// Adds up the persona's ticks since `from_ms` on each wrapper in `hosts`, and picks its latest report.
+    fn summarise(name: &str, hosts: &[&Days], from_ms: u64) -> Self {
         let reports = hosts.iter().filter_map(|days| days.report(name)).filter(|report| report.at_ms >= from_ms);
         Self {
             name: name.to_owned(),

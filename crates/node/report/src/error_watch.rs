@@ -1,7 +1,7 @@
 //! Reads the error lines of crashed plain units and failing personas between their pages, so that the pager notices a
 //! change of cause.
 
-use crate::{Reader, client, sources};
+use crate::{ReportAudience, client, sources};
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -13,8 +13,8 @@ use zeta_bft_status::health::{self, Health};
 const READ_INTERVAL: Duration = Duration::from_secs(15);
 const TICKS_LIMIT: Duration = Duration::from_secs(2);
 
-/// Reads at intervals for at most `period`, and returns as soon as no such subject has an error line. Each read leaves
-/// its digest for the warden. Only the page unit and `up` may call this.
+/// Reads the subjects' error lines at intervals for at most `period`, and returns as soon as none has an error line.
+/// Each read saves the line's digest for the warden. Only the page unit and `up` may call this.
 pub async fn run(settings: &Settings, period: Duration) {
     if settings.page.destinations().is_empty() {
         return;
@@ -24,7 +24,7 @@ pub async fn run(settings: &Settings, period: Duration) {
     let rounds = async {
         loop {
             let next = clock::now() + READ_INTERVAL;
-            if !read_all(settings).await || next >= end {
+            if !read_error_lines(settings).await || next >= end {
                 return;
             }
             tokio::time::sleep(next.saturating_since(clock::now())).await;
@@ -34,22 +34,23 @@ pub async fn run(settings: &Settings, period: Duration) {
 }
 
 /// Whether [`run`] would have a subject to read.
-pub fn is_due(view: &QuorumView) -> bool {
+pub fn has_subject_to_read(view: &QuorumView) -> bool {
     view.subjects.iter().any(|subject| may_have_crashed(view, subject) || has_unnamed_fault(view, subject))
 }
 
-/// Returns whether any error line was found.
-async fn read_all(settings: &Settings) -> bool {
-    let Some(overview) = client::overview(&settings.paths).await else { return false };
+/// Reads the error line of each crashed plain unit and each failing persona once. Returns whether any was found.
+async fn read_error_lines(settings: &Settings) -> bool {
+    let Some(overview) = client::fetch_overview(&settings.paths).await else { return false };
 
     let mut has_found = false;
     for subject in &overview.view.subjects {
-        let reader = Reader::Page { since_ms: overview.of_subject(&subject.name).and_then(|problem| problem.since_ms) };
+        let reader =
+            ReportAudience::Page { since_ms: overview.of_subject(&subject.name).and_then(|problem| problem.since_ms) };
         if may_have_crashed(&overview.view, subject) {
-            let crash = sources::crash(reader, settings, subject, READ_INTERVAL).await;
+            let crash = sources::read_crash(reader, settings, subject, READ_INTERVAL).await;
             has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());
         } else if has_unnamed_fault(&overview.view, subject) {
-            let ticks = sources::ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
+            let ticks = sources::read_ticks(reader, &settings.paths, subject, TICKS_LIMIT).await;
             has_found |= ticks.and_then(|ticks| ticks.failure?.error_line).is_some();
         }
     }

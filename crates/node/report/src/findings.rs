@@ -16,13 +16,13 @@ use zeta_bft_status::response::details::Finding;
 use zeta_bft_untrusted as untrusted;
 
 /// The k3s rule for a certificate that is not yet valid. It shares its reason with faults that a change can cause.
-const CLOCK_BEHIND: &str = "clock-behind";
+const CLOCK_BEHIND_RULE: &str = "clock-behind";
 
 /// The k3s rule that matches when every probe passes.
-const WELL: &str = "well";
+const HEALTHY_RULE: &str = "well";
 
 /// The k3s rules that only say what systemd is doing.
-const TRANSITIONS: [&str; 3] = ["starting", "ending", "systemd-restarts-it"];
+const TRANSITION_RULES: [&str; 3] = ["starting", "ending", "systemd-restarts-it"];
 
 /// The result of a probe that cannot run. It has a warning of its own.
 const CANNOT_RUN: &str = "cannot-run";
@@ -30,10 +30,10 @@ const CANNOT_RUN: &str = "cannot-run";
 /// Maximum sentences of advice that are shown.
 const MAX_SENTENCES: usize = 8;
 
-/// What a quorum finds, made safe to show. By the convention of the k3s rules, the first sentence is the observation. Each
-/// sentence has its own length limit, so that a command with a long path stays whole.
-pub(super) fn finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding> {
-    let sample = agreed(view, samples, |one, other| one.says == other.says)?;
+/// The finding that a quorum agrees on, made safe to show. By the convention of the k3s rules, the first sentence is
+/// the observation. Each sentence has its own length limit, so that a command with a long path stays whole.
+pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding> {
+    let sample = agreed_sample(view, samples, |one, other| one.says == other.says)?;
     let says = with_manual_path(&sample.says);
     let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
 
@@ -46,53 +46,55 @@ pub(super) fn finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding
     })
 }
 
-/// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
+/// Whether a quorum reports a damaged datastore. The agents keep reporting it after k3s was stopped for that reason.
 pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| rules::is_damage(&sample.row))
+    agreed_sample(view, samples, |one, other| one.row == other.row).is_some_and(|sample| rules::is_damage(&sample.row))
 }
 
-/// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
-pub(super) fn is_k3s_well(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed(view, samples, |one, other| one.row == other.row)
-        .is_some_and(|sample| [WELL, clock::RULE].contains(&&*sample.row))
+/// Whether a quorum finds that every probe of k3s passes. That can be so while k3s still counts as crash-looping, which
+/// it does for some minutes after its last crash.
+pub(super) fn is_k3s_healthy(view: &QuorumView, samples: &[LookView]) -> bool {
+    agreed_sample(view, samples, |one, other| one.row == other.row)
+        .is_some_and(|sample| [HEALTHY_RULE, clock::RULE].contains(&&*sample.row))
 }
 
 /// Whether a quorum finds only that k3s is starting or stopping.
 pub(super) fn is_in_transition(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed(view, samples, |one, other| one.row == other.row).is_some_and(|sample| TRANSITIONS.contains(&&*sample.row))
+    agreed_sample(view, samples, |one, other| one.row == other.row)
+        .is_some_and(|sample| TRANSITION_RULES.contains(&&*sample.row))
 }
 
-/// One of the reports that are `alike` and come from a quorum. It is the one whose evidence most vendors share.
-pub(super) fn agreed<'a>(
+/// Finds a quorum of samples that are `alike`, and returns the one among them whose evidence most vendors share.
+pub(super) fn agreed_sample<'a>(
     view: &QuorumView,
     samples: &'a [LookView],
     alike: impl Fn(&LookView, &LookView) -> bool,
 ) -> Option<&'a LookView> {
-    let reports: Vec<_> = samples.iter().filter_map(|sample| Some((vendor_of(view, sample)?, sample))).collect();
+    let reports: Vec<_> = samples.iter().filter_map(|sample| Some((author_vendor(view, sample)?, sample))).collect();
 
     let group = agreement::agreed(&reports, view.threshold as usize, alike)?;
     agreement::largest_group(&group, |one, other| one.seen == other.seen).last().map(|(_, sample)| *sample)
 }
 
 /// The vendor of a finding's author. `None` if that agent is unknown or quarantined.
-fn vendor_of<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str> {
+fn author_vendor<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str> {
     let author = view.personas.iter().find(|agent| agent.persona == finding.persona && !agent.quarantined)?;
     Some(&author.vendor)
 }
 
 /// Whether undoing a change could help. It cannot if k3s answers, or if the host's clock, network or disk is at fault.
-pub(super) fn may_go_back(view: &QuorumView, found: Assessment, samples: &[LookView]) -> bool {
-    let sample = agreed(view, samples, |one, other| one.row == other.row);
+pub(super) fn could_undo_help(view: &QuorumView, found: Assessment, samples: &[LookView]) -> bool {
+    let sample = agreed_sample(view, samples, |one, other| one.row == other.row);
     found.health != Health::Ok
         && !matches!(found.reason, Some(Reason::HostInDoubt | Reason::DiskFull))
-        && sample.is_none_or(|sample| sample.row != CLOCK_BEHIND && sample.fault_class.is_some())
+        && sample.is_none_or(|sample| sample.row != CLOCK_BEHIND_RULE && sample.fault_class.is_some())
 }
 
 /// What changed in k3s since it was last stable, and how to undo it.
-pub(super) fn changes(view: &QuorumView, observations: &[Observation]) -> Option<Changes> {
+pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) -> Option<Changes> {
     let reports: Vec<_> = observations
         .iter()
-        .filter_map(|seen| Some((vendor_of(view, &seen.finding)?, seen.changes.as_ref()?)))
+        .filter_map(|seen| Some((author_vendor(view, &seen.finding)?, seen.changes.as_ref()?)))
         .collect();
 
     let (_, agreed) = *agreement::agreed(&reports, view.threshold as usize, Changes::eq)?.first()?;
@@ -111,9 +113,9 @@ mod tests {
             |name: &str, rule: &str| LookView { persona: name.into(), row: rule.into(), ..LookView::default() };
         let view = QuorumView { threshold: 2, personas: vec![agent("a"), agent("b")], ..QuorumView::default() };
 
-        assert!(is_k3s_well(&view, &[sample("a", WELL), sample("b", WELL)]));
-        assert!(!is_k3s_well(&view, &[sample("a", WELL), sample("b", CLOCK_BEHIND)]));
-        assert!(!is_k3s_well(&view, &[sample("a", CLOCK_BEHIND), sample("b", CLOCK_BEHIND)]));
+        assert!(is_k3s_healthy(&view, &[sample("a", HEALTHY_RULE), sample("b", HEALTHY_RULE)]));
+        assert!(!is_k3s_healthy(&view, &[sample("a", HEALTHY_RULE), sample("b", CLOCK_BEHIND_RULE)]));
+        assert!(!is_k3s_healthy(&view, &[sample("a", CLOCK_BEHIND_RULE), sample("b", CLOCK_BEHIND_RULE)]));
     }
 
     #[test]
@@ -132,7 +134,7 @@ mod tests {
         });
         let view = QuorumView { threshold: 2, personas: personas.into(), ..QuorumView::default() };
 
-        assert_eq!(changes(&view, &entries[..3]), None);
-        assert_eq!(changes(&view, &entries).unwrap().way_back, "undo");
+        assert_eq!(agreed_changes(&view, &entries[..3]), None);
+        assert_eq!(agreed_changes(&view, &entries).unwrap().way_back, "undo");
     }
 }

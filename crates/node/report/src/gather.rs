@@ -1,7 +1,7 @@
 //! Asks the sources that could say something about a subject's state, and changes none of their answers.
 
-use crate::crash::Crash;
-use crate::{Listed, Reader, findings, login, sources};
+use crate::crash::CrashDetails;
+use crate::{ListedSubject, ReportAudience, findings, login, sources};
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_config::probe::Target;
@@ -21,7 +21,7 @@ use zeta_bft_status::problems::{Kind, wrappers};
 use zeta_bft_status::response::details::{Change, Details, Run};
 use zeta_bft_status::site::Site;
 
-pub(crate) struct Gathered {
+pub(crate) struct GatheredDetails {
     pub(crate) site: Site,
     pub(crate) details: Details,
     pub(crate) changes: Option<Changes>,
@@ -29,8 +29,15 @@ pub(crate) struct Gathered {
     pub(crate) node_facts: Vec<String>,
 }
 
-pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, limit: Duration) -> Gathered {
-    let Listed { view, subject, .. } = listed;
+/// Asks the wrapper, the agents, the warden and systemd about a subject, concurrently. Skips the sources that have
+/// nothing to add in the subject's state. Each source gets `limit` to answer.
+pub(crate) async fn query_sources(
+    reader: ReportAudience,
+    paths: &Paths,
+    listed: ListedSubject<'_>,
+    limit: Duration,
+) -> GatheredDetails {
+    let ListedSubject { view, subject, .. } = listed;
     let found = health::assess(view, subject);
     let settings = zeta_bft_config::load(paths).ok();
     let policy = settings.as_ref().map(|settings| &*settings.policy);
@@ -38,8 +45,10 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
 
     let has_exited = found.has_exited(subject);
     let last_exit = async {
+        if !has_exited {
+            return None;
+        }
         match found.reason {
-            _ if !has_exited => None,
             // The unit's own properties do not show that another unit took it down.
             Some(Reason::Dependency) => Some(LastExit::Dependency),
             _ => sources::last_exit(paths, policy?, subject, limit).await,
@@ -51,30 +60,38 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     let may_be_looping = is_paged && (subject.kind == KindName::K3s || found.health == Health::Unknown);
     let is_absent_agent = subject.kind == KindName::Agent && found.health == Health::Unknown;
     let has_failed_run = has_exited || is_looping || may_be_looping || is_absent_agent;
-    let crash = async { sources::crash(reader, settings.as_ref().filter(|_| has_failed_run)?, subject, limit).await };
+    let crash = async {
+        if !has_failed_run {
+            return None;
+        }
+        sources::read_crash(reader, settings.as_ref()?, subject, limit).await
+    };
 
-    // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a hold.
+    // The warden may not know of a freeze, because it does not reread the unit's state in observe mode or during a
+    // hold.
     let is_frozen = async {
-        let Some(policy) = policy.filter(|_| found.health == Health::Failing) else { return false };
-        sources::is_frozen(paths, policy, subject, limit).await
+        let Some(policy) = policy else { return false };
+        found.health == Health::Failing && sources::is_frozen(paths, policy, subject, limit).await
     };
 
     let is_under_repair = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
     let has_steps = found.has_fault() || is_paged || is_under_repair;
-    let receipts = async { if has_steps { sources::receipts(paths, subject, limit).await } else { None } };
+    let receipts = async { if has_steps { sources::fetch_receipts(paths, subject, limit).await } else { None } };
 
     // The unit may have gone down while no warden ran.
     let down_since = async {
-        let policy = policy.filter(|_| reader == Reader::Operator && found.health != Health::Ok)?;
-        sources::down_since(paths, policy, subject, limit).await
+        if reader != ReportAudience::Operator || found.health == Health::Ok {
+            return None;
+        }
+        sources::down_since(paths, policy?, subject, limit).await
     };
 
     let (receipts, ticks, observations, last_exit, crash, is_frozen, down_since_ms) = tokio::join!(
         receipts,
-        timed(limit, sources::ticks(reader, paths, subject, limit)),
-        timed(limit, sources::observations(paths, subject, limit)),
+        with_lateness(limit, sources::read_ticks(reader, paths, subject, limit)),
+        with_lateness(limit, sources::fetch_observations(paths, subject, limit)),
         last_exit,
-        timed(limit, crash),
+        with_lateness(limit, crash),
         is_frozen,
         down_since
     );
@@ -83,48 +100,53 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     let (crash, is_crash_late) = crash;
 
     let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
-    let finding = findings::finding(view, &samples);
-    let changes = findings::changes(view, &observations).filter(|_| findings::may_go_back(view, found, &samples));
+    let finding = findings::agreed_finding(view, &samples);
+    let changes =
+        findings::agreed_changes(view, &observations).filter(|_| findings::could_undo_help(view, found, &samples));
     let node_facts = observations.iter().take(1).flat_map(|seen| &seen.facts);
 
     let fails_probe = subject.kind == KindName::Unit && finding.as_ref().is_some_and(|finding| finding.is_fault);
-    let probed_settings = settings.as_ref().filter(|_| fails_probe && !has_exited && !is_looping);
+    let runs_but_fails_probe = fails_probe && !has_exited && !is_looping;
+    let probed_settings = if runs_but_fails_probe { settings.as_ref() } else { None };
     let probed_run = match probed_settings {
-        Some(settings) => sources::running(reader, settings, subject, limit).await,
+        Some(settings) => sources::read_running_errors(reader, settings, subject, limit).await,
         None => None,
     };
 
-    // A wrapper that hangs is silent for that reason.
+    // A wrapper that is known to hang does not count as late, because its silence is the fault itself.
     let is_wrapper_late = are_ticks_late && found.reason != Some(Reason::PingSilent);
     let is_late = is_crash_late || is_wrapper_late || (is_an_agent_late && finding.is_none());
 
     let site = Site::read(paths, policy);
-    let persona =
-        PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona && subject.pid.is_some());
+    let is_running_persona = subject.kind == KindName::Persona && subject.pid.is_some();
+    let persona = if is_running_persona { PersonaId::new(&subject.name).ok() } else { None };
+    let systemd_policy = if site.on_systemd { policy } else { None };
     let notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
 
     let details = Details {
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
-        login_command: persona.as_ref().and_then(|id| login::command(settings.as_ref()?, &site, id)),
-        settings_advice: persona.and_then(|id| settings_advice(&id, &notes, policy.filter(|_| site.on_systemd))),
+        login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &site, id)),
+        settings_advice: persona.and_then(|id| settings_advice(&id, &notes, systemd_policy)),
         ticks,
         notes,
         last_exit,
-        failed_run: crash.map(run),
-        probed_run: probed_run.map(run),
-        probe_command: probed_settings
-            .and_then(|settings| probe_command(&settings.probes.get(&SubjectName::new(&subject.name).ok()?)?.target)),
-        is_error_late: is_late && reader == Reader::Operator && found.has_fault(),
+        failed_run: crash.map(run_details),
+        probed_run: probed_run.map(run_details),
+        probe_command: probed_settings.and_then(|settings| {
+            let name = SubjectName::new(&subject.name).ok()?;
+            probe_command(&settings.probes.get(&name)?.target)
+        }),
+        is_error_late: is_late && reader == ReportAudience::Operator && found.has_fault(),
         is_root: rustix::process::geteuid().is_root(),
         is_frozen,
         down_since_ms,
         finding,
-        is_k3s_well: findings::is_k3s_well(view, &samples),
+        is_k3s_well: findings::is_k3s_healthy(view, &samples),
         is_datastore_damaged: findings::is_datastore_damaged(view, &samples),
         change: changes.clone().map(|Changes { what, way_back, .. }| Change { what, way_back }),
         receipts,
     };
-    Gathered {
+    GatheredDetails {
         site,
         details,
         changes,
@@ -133,7 +155,8 @@ pub(crate) async fn details(reader: Reader, paths: &Paths, listed: Listed<'_>, l
     }
 }
 
-/// A page quotes no body of an answer, because others could read it. The URL's query is left out for the same reason.
+/// The `curl` command with which the operator can see an HTTP probe's answer. A page does not quote the answer's body,
+/// because others could read it. The URL's query is left out for the same reason.
 fn probe_command(target: &Target) -> Option<String> {
     let Target::Http { host, path, .. } = target else { return None };
     let (path, _query) = path.split_once('?').unwrap_or((path, ""));
@@ -141,21 +164,24 @@ fn probe_command(target: &Target) -> Option<String> {
 }
 
 /// The result of `read`, and whether it has taken all of `limit`.
-async fn timed<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
+async fn with_lateness<T>(limit: Duration, read: impl Future<Output = T>) -> (T, bool) {
     let deadline = clock::deadline(limit);
     let result = read.await;
     (result, clock::is_past(deadline))
 }
 
-fn run(Crash { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: Crash) -> Run {
+fn run_details(
+    CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: CrashDetails,
+) -> Run {
     Run { exit_code, signal, ended_ms: at_ms, error_line, quoted, port_holder, last_lines }
 }
 
-/// `policy` is `None` under `up`, where a persona has no user of its own.
+/// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no
+/// user of its own.
 fn settings_advice(persona: &PersonaId, notes: &Notes, policy: Option<&Policy>) -> Option<String> {
     let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
     let problem = wrappers::of_settings(persona, notes.settings.first()?, uid);
-    problem.next_step.filter(|_| problem.kind == Kind::SettingsDamaged)
+    if problem.kind == Kind::SettingsDamaged { problem.next_step } else { None }
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Renders a report as fields of `explain --json`. Fields may be added, but never renamed.
 
-use crate::Report;
+use crate::SubjectReport;
 use serde::{Serialize, Serializer};
 use zeta_bft_k3s::advice::changes::Changes;
 
 #[derive(Serialize)]
-struct Json<'a> {
+struct ReportJson<'a> {
     node: &'a str,
     health: &'static str,
     error_line: Option<&'a str>,
@@ -24,13 +24,13 @@ struct Json<'a> {
     node_facts: &'a [String],
 }
 
-impl Serialize for Report {
+impl Serialize for SubjectReport {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let response = &self.response;
         let evidence = &response.evidence;
         let ticks = evidence.ticks.as_ref();
 
-        let json = Json {
+        let json = ReportJson {
             node: &self.node,
             health: response.found.health.as_str(),
             error_line: evidence.error_line.as_deref(),

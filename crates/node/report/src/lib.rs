@@ -1,4 +1,5 @@
-//! Gathers a subject's details for `explain`, `status`, `doctor` and pages, and has the status crate decide the response.
+//! Gathers a subject's details for `explain`, `status`, `doctor` and pages, and has the status crate decide the
+//! response.
 //!
 //! The details come from the wrapper, the agents and systemd, and are gathered by the process that shows them. They
 //! never pass through the warden and cannot influence a vote. A source that does not answer in time is left out.
@@ -17,7 +18,7 @@ mod sources;
 
 pub use sources::unit_down_since;
 
-use gather::Gathered;
+use gather::GatheredDetails;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::clock;
@@ -30,9 +31,9 @@ use zeta_bft_status::response::{Paged, Response, Situation, respond};
 use zeta_bft_status::site::Site;
 use zeta_bft_status::span::Span;
 
-/// The reader of a report, which decides what it may hold.
+/// Who a report is for. This decides what the report may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reader {
+pub enum ReportAudience {
     Operator,
     /// A page. `since_ms` is the start of the outage that it is about.
     Page {
@@ -42,7 +43,7 @@ pub enum Reader {
     Brief,
 }
 
-impl Reader {
+impl ReportAudience {
     const fn since_ms(self) -> Option<u64> {
         if let Self::Page { since_ms } = self { since_ms } else { None }
     }
@@ -50,7 +51,7 @@ impl Reader {
 
 /// The response to a subject's state, with what single agents report. It is serialised as part of `explain --json`.
 #[derive(Debug)]
-pub struct Report {
+pub struct SubjectReport {
     pub node: String,
     pub response: Response,
     /// For k3s: the changes since it was last stable, and how to undo them.
@@ -58,37 +59,42 @@ pub struct Report {
     /// Each agent's latest k3s finding or unit probe result.
     pub samples: Vec<LookView>,
     /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
-    /// first agent in `looks`.
+    /// first agent in `samples`.
     pub node_facts: Vec<String>,
 }
 
 /// One subject in the warden's answer. `view` and `problems` must be of the same moment.
 #[derive(Clone, Copy)]
-pub struct Listed<'a> {
+pub struct ListedSubject<'a> {
     pub view: &'a QuorumView,
     pub problems: &'a [Problem],
     pub subject: &'a SubjectView,
 }
 
-impl Listed<'_> {
+impl ListedSubject<'_> {
     /// The problem of the subject's health or repair. None is listed while the node starts.
-    fn problem(&self) -> Option<&Problem> {
+    fn state_problem(&self) -> Option<&Problem> {
         let is_own = |problem: &&Problem| problem.subject.as_ref() == Some(&self.subject.name);
         self.problems.iter().filter(is_own).find(|problem| problem.kind.is_of_state())
     }
 }
 
-impl Report {
+impl SubjectReport {
     /// Queries the wrapper, the agents and systemd concurrently, waiting at most `limit` for each.
-    pub async fn collect(reader: Reader, paths: &Paths, listed: Listed<'_>, limit: Duration) -> Self {
-        let gathered = gather::details(reader, paths, listed, limit).await;
-        Self::of(listed, gathered, listed.problem().and_then(Problem::span), None)
+    pub async fn collect(reader: ReportAudience, paths: &Paths, listed: ListedSubject<'_>, limit: Duration) -> Self {
+        let gathered = gather::query_sources(reader, paths, listed, limit).await;
+        Self::from_gathered(listed, gathered, listed.state_problem().and_then(Problem::span), None)
     }
 
-    fn of(listed: Listed<'_>, gathered: Gathered, span: Option<Span>, page: Option<Paged<'_>>) -> Self {
-        let Listed { view, problems, subject } = listed;
-        let Gathered { site, details, changes, samples, node_facts } = gathered;
-        let prospect = &prospect(listed, &site);
+    fn from_gathered(
+        listed: ListedSubject<'_>,
+        gathered: GatheredDetails,
+        span: Option<Span>,
+        page: Option<Paged<'_>>,
+    ) -> Self {
+        let ListedSubject { view, problems, subject } = listed;
+        let GatheredDetails { site, details, changes, samples, node_facts } = gathered;
+        let prospect = &repair_prospect(listed, &site);
 
         let situation =
             Situation { view, subject, prospect, problems, site: &site, span, page, now_ms: clock::unix_ms() };
@@ -96,22 +102,23 @@ impl Report {
     }
 }
 
-fn prospect(listed: Listed<'_>, site: &Site) -> Prospect {
-    let of_warden = listed.problem().and_then(|problem| problem.prospect.clone());
-    of_warden.unwrap_or_else(|| Prospect::of_view(listed.view, listed.subject, site))
+/// What will happen to the subject next, as the warden has listed it, or else as the view suggests.
+fn repair_prospect(listed: ListedSubject<'_>, site: &Site) -> Prospect {
+    let from_warden = listed.state_problem().and_then(|problem| problem.prospect.clone());
+    from_warden.unwrap_or_else(|| Prospect::of_view(listed.view, listed.subject, site))
 }
 
 /// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
 /// message that says why this cannot be determined.
 pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
-    let view = client::within(limit, client::quorum(paths)).await.ok_or("the warden does not answer")?;
+    let view = client::with_timeout(limit, client::fetch_quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == KindName::K3s).ok_or("it guards no k3s")?;
-    let observations = sources::observations(paths, k3s, limit).await;
+    let observations = sources::fetch_observations(paths, k3s, limit).await;
     let samples: Vec<_> = observations.iter().map(|seen| seen.finding.clone()).collect();
 
-    if findings::agreed(&view, &samples, |_, _| true).is_none() {
+    if findings::agreed_sample(&view, &samples, |_, _| true).is_none() {
         Err("too few agents answer")
     } else {
-        Ok(findings::changes(&view, &observations))
+        Ok(findings::agreed_changes(&view, &observations))
     }
 }

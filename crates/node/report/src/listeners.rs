@@ -16,17 +16,17 @@ pub struct Listener {
     pub protocol: &'static str,
     pub address: SocketAddr,
     /// `None` for the kernel, and for a process that this user may not inspect.
-    pub holder: Option<Process>,
+    pub holder: Option<HolderProcess>,
 }
 
-pub struct Process {
+pub struct HolderProcess {
     pub pid: u32,
     /// Untrusted text.
     pub name: String,
     pub unit: Option<String>,
 }
 
-impl fmt::Display for Process {
+impl fmt::Display for HolderProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unit = self.unit.as_ref().map(|unit| format!(", {unit}")).unwrap_or_default();
         write!(f, "{} (pid {}{unit})", self.name, self.pid)
@@ -35,16 +35,16 @@ impl fmt::Display for Process {
 
 /// Reads the listeners below `proc`, which is normally `/proc`. It opens every process's directory, so it may block.
 pub fn read(proc: &Path) -> Result<Vec<Listener>, String> {
-    let mut listeners = sockets(proc)?;
-    let processes = list(proc).filter_map(|path| path.file_name()?.to_str()?.parse().ok());
+    let mut listeners = read_listening_sockets(proc)?;
+    let processes = list_directory(proc).filter_map(|path| path.file_name()?.to_str()?.parse().ok());
     let mut pids: Vec<u32> = processes.collect();
     pids.sort_unstable();
 
     for pid in pids {
         let directory = proc.join(pid.to_string());
-        for target in list(&directory.join("fd")).filter_map(|fd| fd.read_link().ok()) {
+        for target in list_directory(&directory.join("fd")).filter_map(|fd| fd.read_link().ok()) {
             if let Some(listener) = listeners.get_mut(&*target.to_string_lossy()) {
-                listener.holder.get_or_insert_with(|| process(&directory, pid));
+                listener.holder.get_or_insert_with(|| read_process(&directory, pid));
             }
         }
     }
@@ -52,11 +52,11 @@ pub fn read(proc: &Path) -> Result<Vec<Listener>, String> {
 }
 
 /// The listening sockets, by the target of their links in `/proc/PID/fd`.
-fn sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
+fn read_listening_sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
     let mut listeners = BTreeMap::new();
     for (protocol, listening) in PROTOCOLS {
-        let version_4 = text(&proc.join(format!("net/{protocol}")))?;
-        let version_6 = text(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
+        let version_4 = read_trimmed(&proc.join(format!("net/{protocol}")))?;
+        let version_6 = read_trimmed(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
         let sockets = version_4.lines().chain(version_6.lines()).filter_map(socket_table::parse);
         for socket in sockets.filter(|socket| socket.state == listening) {
             let listener = Listener { protocol, address: socket.local_address, holder: None };
@@ -66,19 +66,19 @@ fn sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, String> {
     Ok(listeners)
 }
 
-fn process(directory: &Path, pid: u32) -> Process {
-    let name = text(&directory.join("comm")).unwrap_or_default();
-    let cgroup = text(&directory.join("cgroup")).unwrap_or_default();
+fn read_process(directory: &Path, pid: u32) -> HolderProcess {
+    let name = read_trimmed(&directory.join("comm")).unwrap_or_default();
+    let cgroup = read_trimmed(&directory.join("cgroup")).unwrap_or_default();
     let unit = cgroup.rsplit(['/', '\n']).find(|part| part.ends_with(".service"));
-    Process { pid, name, unit: unit.map(str::to_owned) }
+    HolderProcess { pid, name, unit: unit.map(str::to_owned) }
 }
 
-fn text(path: &Path) -> Result<String, String> {
+fn read_trimmed(path: &Path) -> Result<String, String> {
     let bytes = files::read_regular(path, MAX_FILE).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
 }
 
-fn list(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn list_directory(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
@@ -90,8 +90,11 @@ pub fn other_holder<'a>(listeners: &'a [Listener], address: SocketAddr, own: &[&
         listener.protocol == "tcp" && listener.address.port() == address.port() && (ip == address.ip() || is_wildcard)
     };
     let holders: Vec<_> =
-        listeners.iter().filter(accepts).filter_map(|it| it.holder.as_ref()?.unit.as_deref()).collect();
-    holders.first().copied().filter(|_| !holders.iter().any(|unit| own.contains(unit)))
+        listeners.iter().filter(accepts).filter_map(|listener| listener.holder.as_ref()?.unit.as_deref()).collect();
+    if holders.iter().any(|unit| own.contains(unit)) {
+        return None;
+    }
+    holders.first().copied()
 }
 
 #[cfg(test)]
@@ -110,7 +113,7 @@ mod tests {
         .map(|(address, unit)| Listener {
             protocol: "tcp",
             address: address.parse().unwrap(),
-            holder: Some(Process { pid: 1, name: String::new(), unit: unit.map(str::to_owned) }),
+            holder: Some(HolderProcess { pid: 1, name: String::new(), unit: unit.map(str::to_owned) }),
         });
 
         let holder = |port| other_holder(&listeners, ([127, 0, 0, 1], port).into(), &["php.service"]);

@@ -15,51 +15,54 @@ use zeta_bft_settings::platform::{Platform, platform};
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 use zeta_bft_status::site::Site;
 
-/// The command for root's shell, or for the operator's under `up`. The persona can choose no part of it.
-pub(crate) fn command(settings: &Settings, site: &Site, persona: &PersonaId) -> Option<String> {
+/// The command that logs the persona's CLI in. It is meant for root's shell, or for the operator's under `up`. The
+/// persona can choose no part of it.
+pub(crate) fn login_command(settings: &Settings, site: &Site, persona: &PersonaId) -> Option<String> {
     let words = zeta_bft_harness::login::command(settings.personas.get(persona)?)?;
-    let login = words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
+    let login = words.iter().map(|word| shell_quoted(word)).collect::<Vec<_>>().join(" ");
     if !site.on_systemd {
         return Some(login);
     }
 
-    Some(as_user(&login, site.user(persona.as_str())?, site.unit(persona.as_str())?, platform()))
+    Some(runuser_command(&login, site.user(persona.as_str())?, site.unit(persona.as_str())?, platform()))
 }
 
-/// The persona controls its `.profile`, so it gets a terminal of its own, and cannot type into root's.
-fn as_user(login: &str, user: &str, unit: &str, platform: Platform) -> String {
+/// Wraps `login` in a command that runs it as `user`. The persona controls its `.profile`, so the command gives it a
+/// terminal of its own, from which it cannot type into root's.
+fn runuser_command(login: &str, user: &str, unit: &str, platform: Platform) -> String {
     let script = if platform.is_nixos() {
         // A CLI from the Nix store is only in the unit's `PATH`.
-        format!("\"env $(systemctl show -P Environment {unit}) \"{}", quoted(login))
+        format!("\"env $(systemctl show -P Environment {unit}) \"{}", shell_quoted(login))
     } else {
         // The persona's own Node.js must come before the system's.
-        quoted(&format!("PATH=~/.local/bin:~/.bun/bin:$PATH {login}"))
+        shell_quoted(&format!("PATH=~/.local/bin:~/.bun/bin:$PATH {login}"))
     };
     format!("runuser --pty -l {user} -c {script}")
 }
 
-fn quoted(word: &str) -> String {
+fn shell_quoted(word: &str) -> String {
     shell_word(Path::new(word))
 }
 
-/// The logins that end soon.
-pub fn problems(node: &Node) -> Vec<Problem> {
+/// A warning for each persona whose login ends soon.
+pub fn expiring_login_problems(node: &Node) -> Vec<Problem> {
     let problem = |kind: &SubjectKind| match kind {
-        SubjectKind::Wrapper(persona) => of_persona(node, persona),
+        SubjectKind::Wrapper(persona) => expiring_login_problem(node, persona),
         _ => None,
     };
     node.policy.subjects.values().filter_map(|subject| problem(&subject.kind)).collect()
 }
 
-/// Warns three days ahead. The last access token can outlast the login by hours, but a persona that still works a day
-/// later has another credential.
-fn of_persona(node: &Node, persona: &PersonaId) -> Option<Problem> {
+/// Warns from three days before the persona's login ends until one day after. The last access token can outlast the
+/// login by hours, but a persona that still works a day later has another credential.
+fn expiring_login_problem(node: &Node, persona: &PersonaId) -> Option<Problem> {
     let ends_ms = Notes::read(&node.paths, persona)?.login_ends_ms?;
-    if !(ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS)).contains(&clock::unix_ms()) {
+    let warning_period = ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS);
+    if !warning_period.contains(&clock::unix_ms()) {
         return None;
     }
 
-    let Configured { cli, command } = recently_configured(node, persona);
+    let LoginSettings { cli, command } = cached_login_settings(node, persona);
     let how = command.map_or_else(|| "as the persona's user".to_owned(), |command| format!("with `{command}`"));
 
     let login = cli.map_or_else(|| "login".to_owned(), |cli| format!("{} login", cli.name()));
@@ -73,22 +76,22 @@ fn of_persona(node: &Node, persona: &PersonaId) -> Option<Problem> {
 
 /// A persona's CLI and its login command. Neither is known if the configuration cannot be loaded.
 #[derive(Clone, Default)]
-struct Configured {
+struct LoginSettings {
     cli: Option<Harness>,
     command: Option<String>,
 }
 
-/// The warden asks every second for days, so the configuration is loaded only once a minute.
-fn recently_configured(node: &Node, persona: &PersonaId) -> Configured {
-    static LOADED: Mutex<BTreeMap<(u64, PersonaId), Configured>> = Mutex::new(BTreeMap::new());
+/// The persona's CLI and login command. They are loaded only once a minute, because the warden asks every second.
+fn cached_login_settings(node: &Node, persona: &PersonaId) -> LoginSettings {
+    static LOADED: Mutex<BTreeMap<(u64, PersonaId), LoginSettings>> = Mutex::new(BTreeMap::new());
     let minute = clock::unix().as_secs() / 60;
     let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
     loaded.retain(|(loaded_in, _), _| *loaded_in == minute);
 
     let load = || {
-        let Ok(settings) = zeta_bft_config::load(&node.paths) else { return Configured::default() };
+        let Ok(settings) = zeta_bft_config::load(&node.paths) else { return LoginSettings::default() };
         let cli = settings.personas.get(persona).and_then(|persona| persona.likely_cli());
-        Configured { cli, command: command(&settings, &Site::read(&node.paths, Some(&node.policy)), persona) }
+        LoginSettings { cli, command: login_command(&settings, &Site::read(&node.paths, Some(&node.policy)), persona) }
     };
     loaded.entry((minute, persona.clone())).or_insert_with(load).clone()
 }
@@ -100,10 +103,11 @@ mod tests {
     #[test]
     fn the_cli_gets_its_arguments_and_the_personas_path() {
         let stand_ins = r#"runuser() { HOME=/otto /bin/sh -c "$5"; }; systemctl() { echo '"A=b c" PATH=/nix/bin'; }"#;
-        let login = format!("/bin/sh -c {}", quoted("echo ${PATH%%:*}"));
+        let login = format!("/bin/sh -c {}", shell_quoted("echo ${PATH%%:*}"));
 
         for (platform, expected) in [(Platform::Plain, "/otto/.local/bin\n"), (Platform::NixOs, "/nix/bin\n")] {
-            let script = format!("{stand_ins}; {}", as_user(&login, "zeta-otto", "zeta-otto.service", platform));
+            let script =
+                format!("{stand_ins}; {}", runuser_command(&login, "zeta-otto", "zeta-otto.service", platform));
             let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{script}");
         }

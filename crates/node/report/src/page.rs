@@ -1,8 +1,8 @@
-//! Completes a notice when it is delivered. A page about a subject is decided again, now with its details.
+//! Completes a notice when it is delivered. The text of a page about a subject is built again, now with its details.
 
 mod related;
 
-use super::{Listed, Reader, Report, findings, gather, sources};
+use super::{ListedSubject, ReportAudience, SubjectReport, findings, gather, sources};
 use crate::client;
 use std::time::Duration;
 use zeta_bft_config::Settings;
@@ -32,7 +32,7 @@ const FINDING_WAIT: Duration = Duration::from_secs(15);
 const FINDING_POLL: Duration = Duration::from_millis(500);
 
 /// Masks each field of a line that is already joined: a diagnosis, or a page that an earlier release has queued.
-pub fn masked(line: &str) -> String {
+pub fn mask_joined_fields(line: &str) -> String {
     line.split(SEPARATOR).map(mask_lines).collect::<Vec<_>>().join(SEPARATOR)
 }
 
@@ -42,16 +42,17 @@ pub fn headline(notice: &Notice) -> String {
     mask_lines(notice.text.split(SEPARATOR).next().unwrap_or_default())
 }
 
-/// What a resolved notice says. For an outage it names no cause, because the page got its own only at delivery.
-/// `removal` is the result of [`removal`].
-pub fn resolution(notice: &Notice, ended_ms: u64, removal: Option<String>) -> PageText {
-    let headline = removal.unwrap_or_else(|| what_ended(notice, ended_ms));
-    let fields = notice.still_open.iter().map(|open| Field::new("Still open", masked(open))).collect();
+/// The text of a resolved notice. For an outage it names no cause, because the page's cause was found only at delivery
+/// and is not stored. `removal` is the result of [`removal_reason`].
+pub fn resolved_text(notice: &Notice, ended_ms: u64, removal: Option<String>) -> PageText {
+    let headline = removal.unwrap_or_else(|| ended_headline(notice, ended_ms));
+    let fields = notice.still_open.iter().map(|open| Field::new("Still open", mask_joined_fields(open))).collect();
     PageText { headline, fields, ..PageText::default() }
 }
 
-/// Says that what a page is about is no longer configured, if so. That resolves the page, although its problem may last.
-pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
+/// A sentence that says that the page's topic is turned off or no longer configured. `None` if it is still watched.
+/// Such a change resolves the page, although its problem may last.
+pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
     use PageCause::{FewVendors, FleetProcess, PostsUnstaffed};
 
     let topic = &notice.topic;
@@ -59,7 +60,8 @@ pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
         if notice.is_turned_off {
             return Some(format!("{name} is turned off"));
         }
-        return settings.policy.named(name).is_err().then(|| format!("{name} is no longer guarded"));
+        let is_removed = settings.policy.named(name).is_err();
+        return is_removed.then(|| format!("{name} is no longer guarded"));
     }
 
     let cause = topic.known_cause()?;
@@ -82,9 +84,10 @@ pub fn removal(notice: &Notice, settings: &Settings) -> Option<String> {
     is_removed.then(|| text.to_owned())
 }
 
-fn what_ended(notice: &Notice, ended_ms: u64) -> String {
+/// The headline of a resolved notice whose problem has ended: what works again, and after how long.
+fn ended_headline(notice: &Notice, ended_ms: u64) -> String {
     let rounded = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
-    let lasted = rounded(ended_ms.saturating_sub(span_of(notice).start_ms()));
+    let lasted = rounded(ended_ms.saturating_sub(notice_span(notice).start_ms()));
     let after = if notice.is_only_noticed { String::new() } else { format!(" after {lasted}") };
 
     // A unit also leaves the list when it is reset, stopped, ignored or guarded.
@@ -95,67 +98,78 @@ fn what_ended(notice: &Notice, ended_ms: u64) -> String {
         return format!("ended{after}. Was: {}", headline(notice));
     };
 
-    match (outage.since_ms, outage.spells.filter(|_| !notice.is_only_noticed)) {
-        (None, _) => format!("{name} no longer needs attention"),
-        (_, None) => format!("{name} works again{after}"),
-        (_, Some(spells)) => format!("{name} works again{after}, of which it was down for {}", rounded(spells.down_ms)),
+    if outage.since_ms.is_none() {
+        return format!("{name} no longer needs attention");
+    }
+    match outage.spells {
+        Some(spells) if !notice.is_only_noticed => {
+            format!("{name} works again{after}, of which it was down for {}", rounded(spells.down_ms))
+        }
+        _ => format!("{name} works again{after}"),
     }
 }
 
-/// The whole page. Each source of details gets `limit` to answer.
-pub async fn complete(paths: &Paths, notice: &Notice, limit: Duration) -> PageText {
+/// Builds the whole page for `notice`, with its details. Each source of details gets `limit` to answer.
+pub async fn complete_page(paths: &Paths, notice: &Notice, limit: Duration) -> PageText {
     let settings = zeta_bft_config::load(paths).ok();
     match notice.over_ms {
-        Some(over_ms) => of_ended(paths, settings.as_ref(), notice, over_ms, limit).await,
-        None => of_lasting(paths, settings.as_ref(), notice, limit).await,
+        Some(over_ms) => page_for_ended_fault(paths, settings.as_ref(), notice, over_ms, limit).await,
+        None => page_for_open_fault(paths, settings.as_ref(), notice, limit).await,
     }
 }
 
-/// [`complete`] as one line, after the node's name.
-pub async fn whole_line(paths: &Paths, notice: &Notice, limit: Duration) -> String {
+/// [`complete_page`] as one line, after the node's name.
+pub async fn complete_page_line(paths: &Paths, notice: &Notice, limit: Duration) -> String {
     let node = zeta_bft_config::load(paths).map(|settings| format!("{}: ", settings.node)).unwrap_or_default();
-    format!("{node}{}", complete(paths, notice, limit).await)
+    format!("{node}{}", complete_page(paths, notice, limit).await)
 }
 
-fn span_of(notice: &Notice) -> Span {
-    let of_outage = notice.outage.as_ref().and_then(|outage| outage.span());
-    of_outage.unwrap_or(Span::unbroken(notice.since_ms.unwrap_or(notice.started_ms)))
+fn notice_span(notice: &Notice) -> Span {
+    let outage_span = notice.outage.as_ref().and_then(|outage| outage.span());
+    outage_span.unwrap_or(Span::unbroken(notice.since_ms.unwrap_or(notice.started_ms)))
 }
 
 /// The page about a fault that ended while the page was waiting.
-async fn of_ended(
+async fn page_for_ended_fault(
     paths: &Paths,
     settings: Option<&Settings>,
     notice: &Notice,
     over_ms: u64,
     limit: Duration,
 ) -> PageText {
-    let start_ms = span_of(notice).start_ms();
+    let start_ms = notice_span(notice).start_ms();
     let mut fields = vec![
         Field::start(notice.is_only_noticed, Span::unbroken(start_ms).text(clock::unix_ms())),
         Field::new("Ended", rfc3339_s(over_ms / 1000)),
     ];
 
-    if let Some(name) = notice.topic.subject.clone().filter(|_| notice.outage.is_some()) {
+    if notice.outage.is_some()
+        && let Some(name) = notice.topic.subject.clone()
+    {
         let subject = SubjectView { name, ..SubjectView::default() };
         let site = Site::read(paths, settings.map(|settings| &*settings.policy));
-        let receipts = sources::receipts(paths, &subject, limit).await;
+        let receipts = sources::fetch_receipts(paths, &subject, limit).await;
         let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &site));
         fields.extend(tried.map(|tried| Field::new(Label::Tried.as_str(), tried)));
     }
 
     fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
-    let end = settings.and_then(|settings| removal(notice, settings));
-    let end = end.map_or("ended before this page was delivered:".to_owned(), |removal| format!("{removal}. Was:"));
+
+    let end = match settings.and_then(|settings| removal_reason(notice, settings)) {
+        Some(removal) => format!("{removal}. Was:"),
+        None => "ended before this page was delivered:".to_owned(),
+    };
     let headline = format!("{end} {}", headline(notice));
     PageText { headline, fields, ..PageText::default() }
 }
 
-async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
+/// The page about a fault that still lasts: the queued text, completed with the subject's report, quotes from logs, a
+/// runbook hint and related problems.
+async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
     // The queued text can quote an invalid configuration.
     let fields = notice.fields.iter().map(|field| Field::new(&field.label, mask_lines(&field.text))).collect();
     let queued = PageText {
-        headline: masked(&notice.text),
+        headline: mask_joined_fields(&notice.text),
         fields,
         outage: notice.outage.clone(),
         is_only_noticed: notice.is_only_noticed,
@@ -171,25 +185,30 @@ async fn of_lasting(paths: &Paths, settings: Option<&Settings>, notice: &Notice,
     };
 
     let quotes_logs = settings.is_some_and(|settings| settings.pods.values().any(|pods| pods.quotes_logs));
-    if let Some(key) = notice.topic.reason.as_deref().filter(|_| cause == PageCause::Workload && quotes_logs) {
-        // They come first, because some destinations cut a long page.
+    if cause == PageCause::Workload
+        && quotes_logs
+        && let Some(key) = notice.topic.reason.as_deref()
+    {
+        // The quotes come first, because some destinations cut a long page.
         text.fields = [log_fields(paths, key).await, text.fields].concat();
     }
 
-    if let Some(settings) = settings.filter(|_| cause == PageCause::CrashesOften) {
+    if cause == PageCause::CrashesOften
+        && let Some(settings) = settings
+    {
         text.fields.splice(..0, last_crash_field(settings, &overview, notice, limit).await);
     }
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
     text.fields.extend(hint.map(|hint| Field::new(Field::RUNBOOK, hint)));
-    text.fields.extend(related::problems(&overview, &notice.topic));
+    text.fields.extend(related::problem_fields(&overview, &notice.topic));
     text
 }
 
-/// Quotes the last run that failed, of a subject that works now.
+/// Quotes the error line of the subject's last failed run, for a subject that crashes often but works now.
 async fn last_crash_field(settings: &Settings, overview: &Overview, notice: &Notice, limit: Duration) -> Option<Field> {
-    let subject = overview.view.subjects.iter().find(|it| Some(&it.name) == notice.topic.subject.as_ref())?;
-    let crash = sources::crash(Reader::Page { since_ms: None }, settings, subject, limit).await?;
+    let subject = overview.view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref())?;
+    let crash = sources::read_crash(ReportAudience::Page { since_ms: None }, settings, subject, limit).await?;
 
     let label = Label::for_quote(crash.quoted != Quoted::Error);
     Some(Field::new(label.as_str(), untrusted::quoted(&crash.error_line?)))
@@ -215,31 +234,32 @@ async fn await_finding(
     notice: &Notice,
     cause: PageCause,
     limit: Duration,
-) -> (Overview, Option<Report>) {
+) -> (Overview, Option<SubjectReport>) {
     let is_from_rule = matches!(cause, PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside);
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
-    let reader = Reader::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
+    let reader = ReportAudience::Page { since_ms: notice.outage.as_ref().and_then(|outage| outage.since_ms) };
 
     loop {
-        let overview = client::within(limit, client::overview(paths)).await.unwrap_or_default();
+        let overview = client::with_timeout(limit, client::fetch_overview(paths)).await.unwrap_or_default();
         let is_paged = |subject: &&SubjectView| notice.topic.outage_of() == Some(&subject.name);
         let Some(subject) = overview.view.subjects.iter().find(is_paged) else { return (overview, None) };
 
-        let listed = Listed { view: &overview.view, problems: &overview.problems, subject };
-        let gathered = gather::details(reader, paths, listed, limit).await;
+        let listed = ListedSubject { view: &overview.view, problems: &overview.problems, subject };
+        let gathered = gather::query_sources(reader, paths, listed, limit).await;
         let is_fault = gathered.details.finding.as_ref().is_some_and(|finding| finding.is_fault);
 
         // The subject may have come and gone again while the page waited.
-        let span = listed.problem().and_then(Problem::span).filter(|span| span.earlier.is_some());
+        let span = listed.state_problem().and_then(Problem::span).filter(|span| span.earlier.is_some());
         let page = Paged { cause, outage: notice.outage.as_ref() };
-        let report = Report::of(listed, gathered, span.or(Some(span_of(notice))), Some(page));
+        let report = SubjectReport::from_gathered(listed, gathered, span.or(Some(notice_span(notice))), Some(page));
 
         let names_cause = report.response.next_step.finding.is_some()
             && (is_fault || cause != PageCause::Environment)
             && !findings::is_in_transition(&overview.view, &report.samples);
-        let is_final =
-            !is_from_rule || subject.kind != KindName::K3s || listed.problem().is_some_and(|it| it.is_explained);
+        let is_final = !is_from_rule
+            || subject.kind != KindName::K3s
+            || listed.state_problem().is_some_and(|problem| problem.is_explained);
         if is_final || names_cause || clock::now() >= deadline {
             return (overview, Some(report));
         }
@@ -272,12 +292,12 @@ mod tests {
         ] {
             let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
             notice.topic.subject = subject.map(str::to_owned);
-            assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)).headline, expected);
+            assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, expected);
         }
 
         let mut notice = Notice { is_turned_off: true, ..Notice::once(Destination::Webhook, "environment", "text", 0) };
         notice.topic.subject = Some("otto".to_owned());
-        assert_eq!(resolution(&notice, 9000, removal(&notice, &settings)).headline, "otto is turned off");
+        assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, "otto is turned off");
     }
 
     #[test]
@@ -285,27 +305,27 @@ mod tests {
         let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
-            resolution(&notice, 181_000, None).headline,
+            resolved_text(&notice, 181_000, None).headline,
             format!("ended after 3 min. Was: {}", notice.text),
             "a page that is not about an outage"
         );
 
         notice.outage = Some(Outage::default());
-        assert_eq!(resolution(&notice, 181_000, None).headline, "k3s no longer needs attention");
+        assert_eq!(resolved_text(&notice, 181_000, None).headline, "k3s no longer needs attention");
 
         notice.outage = Some(Outage { since_ms: Some(1000), ..Outage::default() });
-        assert_eq!(resolution(&notice, 181_000, None).headline, "k3s works again after 3 min");
+        assert_eq!(resolved_text(&notice, 181_000, None).headline, "k3s works again after 3 min");
 
         let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
         notice.outage = Some(Outage { since_ms: Some(601_000), spells, ..Outage::default() });
         assert_eq!(
-            resolution(&notice, 1_021_000, None).headline,
+            resolved_text(&notice, 1_021_000, None).headline,
             "k3s works again after 17 min, of which it was down for 9 min"
         );
 
         notice.is_only_noticed = true;
-        assert_eq!(resolution(&notice, 1_021_000, None).headline, "k3s works again");
+        assert_eq!(resolved_text(&notice, 1_021_000, None).headline, "k3s works again");
         notice.outage = None;
-        assert_eq!(resolution(&notice, 1_021_000, None).headline, format!("ended. Was: {}", notice.text));
+        assert_eq!(resolved_text(&notice, 1_021_000, None).headline, format!("ended. Was: {}", notice.text));
     }
 }

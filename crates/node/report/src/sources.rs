@@ -1,9 +1,9 @@
 //! Asks the warden, a wrapper, the agents and systemd for the details of a report. Every request has a time limit.
 
-use crate::Reader;
-use crate::client::{self, within};
-use crate::crash::workloads::Paged;
-use crate::crash::{self, Crash, Run};
+use crate::ReportAudience;
+use crate::client::{self, with_timeout};
+use crate::crash::workloads::WorkloadQuery;
+use crate::crash::{self, CrashDetails, RunQuery};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_backend::Backend as _;
@@ -28,21 +28,35 @@ use zeta_bft_untrusted as untrusted;
 const CRASH_READER_LIMIT: Duration = Duration::from_secs(8);
 
 /// The subject's recent receipts, oldest first.
-pub(super) async fn receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
+pub(super) async fn fetch_receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
     let request = ExplainRequest { about: subject.name.clone() };
-    let answer = within(limit, async { inspector(&paths.inspect_socket()).await?.explain(request).await.ok() }).await?;
+    let explain = async { inspector(&paths.inspect_socket()).await?.explain(request).await.ok() };
+    let answer = with_timeout(limit, explain).await?;
     Some(answer.into_inner().receipts)
 }
 
-pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Ticks> {
-    let persona = PersonaId::new(&subject.name).ok().filter(|_| subject.kind == KindName::Persona)?;
+/// Asks a persona's wrapper about its ticks. `None` for any other subject, or if the wrapper does not answer. For a
+/// page, also saves a digest of the error line for the warden.
+pub(super) async fn read_ticks(
+    reader: ReportAudience,
+    paths: &Paths,
+    subject: &SubjectView,
+    limit: Duration,
+) -> Option<Ticks> {
+    if subject.kind != KindName::Persona {
+        return None;
+    }
+
+    let persona = PersonaId::new(&subject.name).ok()?;
     let read_ns = clock::now().as_nanos();
-    let response = within(limit, client::ticks(paths, &persona)).await?;
+    let response = with_timeout(limit, client::fetch_ticks(paths, &persona)).await?;
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
     let error_line = response.error_line.as_deref().map(untrusted::line);
-    if let Some(line) = error_line.as_deref().filter(|_| matches!(reader, Reader::Page { .. })) {
-        leave_digest(paths, subject, line, read_ns);
+    if matches!(reader, ReportAudience::Page { .. })
+        && let Some(line) = error_line.as_deref()
+    {
+        save_error_digest(paths, subject, line, read_ns);
     }
 
     let failing_since_ms = response.failing_since_ms;
@@ -63,19 +77,22 @@ pub(super) async fn ticks(reader: Reader, paths: &Paths, subject: &SubjectView, 
     })
 }
 
-fn leave_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
+fn save_error_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
     // A page must go out even if this fails. The next read tries again.
     let _ = error_digests::save(paths, &subject.name, ErrorDigest { digest: fingerprint::of(line), read_ns });
 }
 
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.
-pub(super) async fn observations(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Observation> {
+pub(super) async fn fetch_observations(paths: &Paths, subject: &SubjectView, limit: Duration) -> Vec<Observation> {
+    if !subject.is_probed() {
+        return Vec::new();
+    }
+
     let mut requests = tokio::task::JoinSet::new();
-    let verdicts = subject.verdicts.iter().filter(|_| subject.is_probed());
-    for persona in verdicts.filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
+    for persona in subject.verdicts.iter().filter_map(|verdict| PersonaId::new(&verdict.persona).ok()) {
         let socket = paths.agent_socket(&persona);
         let request = ExplainRequest { about: subject.name.clone() };
-        requests.spawn(within(limit, async move {
+        requests.spawn(with_timeout(limit, async move {
             let entries = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
             let mut observation = Observation::decode(entries)?;
             // Trust the socket for the author, not the reply.
@@ -98,57 +115,59 @@ pub(super) async fn last_exit(
 ) -> Option<LastExit> {
     let name = policy.named(&subject.name).ok()?;
     if Manager::of(paths) == Manager::Up {
-        let pid1 = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
-        return within(limit, async { Some(pid1.read(&name).await.ok()?.last_exit) }).await;
+        let supervisor = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
+        return with_timeout(limit, async { Some(supervisor.read(&name).await.ok()?.last_exit) }).await;
     }
-    Some(within(limit, sample_unit(&policy.subject(&name)?.unit)).await?.last_exit)
+    Some(with_timeout(limit, sample_unit(&policy.subject(&name)?.unit)).await?.last_exit)
 }
 
 /// How the subject's run ended. If it runs again, that is its last run that failed. The page unit also leaves a digest
 /// of a plain unit's error line for the warden.
-pub(super) async fn crash(
-    reader: Reader,
+pub(super) async fn read_crash(
+    reader: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
     limit: Duration,
-) -> Option<Crash> {
+) -> Option<CrashDetails> {
     if Manager::of(&settings.paths) == Manager::Up {
         return None;
     }
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: false };
+    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: false };
 
     match reader {
-        Reader::Operator => within(limit, crash::read(settings, &run)).await,
-        Reader::Page { .. } => {
+        ReportAudience::Operator => with_timeout(limit, crash::read_details(settings, &run)).await,
+        ReportAudience::Page { .. } => {
             let read_ns = clock::now().as_nanos();
-            let crash = within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await?;
+            let crash = with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_run(&settings.paths, &run)).await?;
 
-            if let Some(line) = crash.cause_line().filter(|_| subject.kind == KindName::Unit) {
-                leave_digest(&settings.paths, subject, line, read_ns);
+            if subject.kind == KindName::Unit
+                && let Some(line) = crash.cause_line()
+            {
+                save_error_digest(&settings.paths, subject, line, read_ns);
             }
             Some(crash)
         }
-        Reader::Brief => None,
+        ReportAudience::Brief => None,
     }
 }
 
-/// What a service has logged that runs, and fails its probe.
-pub(super) async fn running(
-    reader: Reader,
+/// Reads the errors that a service has logged in its current run. This is for a service that runs but fails its probe.
+pub(super) async fn read_running_errors(
+    reader: ReportAudience,
     settings: &Settings,
     subject: &SubjectView,
     limit: Duration,
-) -> Option<Crash> {
+) -> Option<CrashDetails> {
     let invocation = Some(subject.incarnation.clone());
-    let run = Run { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: true };
+    let run = RunQuery { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: true };
 
     match reader {
-        Reader::Operator if Manager::of(&settings.paths) != Manager::Up => {
-            within(limit, crash::read(settings, &run)).await
+        ReportAudience::Operator if Manager::of(&settings.paths) != Manager::Up => {
+            with_timeout(limit, crash::read_details(settings, &run)).await
         }
-        Reader::Page { since_ms: Some(_) } => {
-            within(CRASH_READER_LIMIT, crash::service::ask(&settings.paths, &run)).await
+        ReportAudience::Page { since_ms: Some(_) } => {
+            with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_run(&settings.paths, &run)).await
         }
         _ => None,
     }
@@ -156,13 +175,16 @@ pub(super) async fn running(
 
 /// For a page: the last errors of the workloads that a warning is about.
 pub(super) async fn workload_errors(paths: &Paths, warning_key: &str) -> BTreeMap<String, String> {
-    let paged = Paged { warning_key: warning_key.to_owned() };
-    within(CRASH_READER_LIMIT, crash::service::ask_about_workloads(paths, &paged)).await.unwrap_or_default()
+    let paged = WorkloadQuery { warning_key: warning_key.to_owned() };
+    with_timeout(CRASH_READER_LIMIT, crash::service::ask_about_workloads(paths, &paged)).await.unwrap_or_default()
 }
 
 /// When the unit of a subject without a process went down, in Unix milliseconds.
 pub(super) async fn down_since(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> Option<u64> {
-    let name = policy.named(&subject.name).ok().filter(|_| subject.pid.is_none())?;
+    if subject.pid.is_some() {
+        return None;
+    }
+    let name = policy.named(&subject.name).ok()?;
     unit_down_since(paths, &policy.subject(&name)?.unit, limit).await
 }
 
@@ -172,11 +194,19 @@ pub async fn unit_down_since(paths: &Paths, unit: &str, limit: Duration) -> Opti
         return None;
     }
     let shown = systemctl::show(&[unit], "ActiveState,ActiveExitTimestamp", limit).await.ok()?;
-    shown.unix_ms("ActiveExitTimestamp").filter(|_| shown.get("ActiveState") != Some("active"))
+    if shown.get("ActiveState") == Some("active") {
+        return None;
+    }
+    shown.unix_ms("ActiveExitTimestamp")
 }
 
+/// Whether systemd reports the unit of a running subject as frozen. False if that cannot be read in time.
 pub(super) async fn is_frozen(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> bool {
-    let name =
-        policy.named(&subject.name).ok().filter(|_| Manager::of(paths) == Manager::Systemd && subject.pid.is_some());
-    within(limit, async { sample_unit(&policy.subject(&name?)?.unit).await }).await.is_some_and(|unit| unit.frozen)
+    if Manager::of(paths) != Manager::Systemd || subject.pid.is_none() {
+        return false;
+    }
+
+    let Ok(name) = policy.named(&subject.name) else { return false };
+    let Some(configured) = policy.subject(&name) else { return false };
+    with_timeout(limit, sample_unit(&configured.unit)).await.is_some_and(|unit| unit.frozen)
 }

@@ -8,13 +8,13 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickLog;
-use zeta_bft_report::{Listed, Reader, Report, client};
+use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
 use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::response::Label;
 
 /// What the warden and the agents report about one subject, and about the rest of the node.
 pub(crate) struct CommitteeFindings {
-    pub(crate) report: Report,
+    pub(crate) report: SubjectReport,
     /// The subject's problems, with those of the workload first.
     own: Vec<Problem>,
     others: Vec<Problem>,
@@ -25,12 +25,12 @@ pub(crate) struct CommitteeFindings {
 
 impl CommitteeFindings {
     pub(crate) async fn read(paths: &Paths, name: &str, workload: Option<&str>) -> Result<Self, String> {
-        let overview = limit::with_timeout(async { Ok(client::overview(paths).await) }).await;
+        let overview = limit::with_timeout(async { Ok(client::fetch_overview(paths).await) }).await;
         let overview = overview.ok().flatten().ok_or("the warden does not answer")?;
         let subject = overview.view.subjects.iter().find(|subject| subject.name == name);
         let subject = subject.ok_or("the running warden does not know this subject")?;
-        let listed = Listed { view: &overview.view, problems: &overview.problems, subject };
-        let report = Report::collect(Reader::Operator, paths, listed, SOURCE_LIMIT).await;
+        let listed = ListedSubject { view: &overview.view, problems: &overview.problems, subject };
+        let report = SubjectReport::collect(ReportAudience::Operator, paths, listed, SOURCE_LIMIT).await;
 
         let (mut own, others): (Vec<_>, Vec<_>) =
             overview.problems.into_iter().partition(|problem| problem.subject.as_deref() == Some(name));

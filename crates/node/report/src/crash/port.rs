@@ -10,9 +10,9 @@ use zeta_bft_untrusted as untrusted;
 /// How programs report `EADDRINUSE`, in lower case.
 const CLASH_WORDS: [&str; 3] = ["already in use", "already allocated", "eaddrinuse"];
 
-/// Describes the holder of a port that the run's `log` reports as taken. If the report has no port, that of the unit's
-/// `probe` is tried, and then any that a leftover of the unit holds.
-pub(super) async fn holder(unit: &str, log: &str, probe: &str) -> Option<String> {
+/// Describes the process that holds a port which the run's `log` reports as taken. If the log names no port, the port
+/// of the unit's `probe` is tried, and then any port that a leftover process of the unit holds.
+pub(super) async fn find_holder(unit: &str, log: &str, probe: &str) -> Option<String> {
     let wanted = wanted_ports(log, probe)?;
 
     let shown = systemctl::show(&[unit], "MainPID", SHOW_LIMIT).await.unwrap_or_default();
@@ -20,7 +20,7 @@ pub(super) async fn holder(unit: &str, log: &str, probe: &str) -> Option<String>
 
     let mut listeners = tokio::task::spawn_blocking(|| listeners::read(Path::new("/proc"))).await.ok()?.ok()?;
     listeners.retain(|listener| listener.holder.as_ref().is_some_and(|holder| Some(holder.pid) != main_pid));
-    describe(&listeners, unit, &wanted)
+    describe_holder(&listeners, unit, &wanted)
 }
 
 /// The ports that the run could not get, latest first. `None` if its log reports no taken address.
@@ -35,8 +35,10 @@ fn wanted_ports(log: &str, probe: &str) -> Option<Vec<u16>> {
     Some(if named.is_empty() { ports_in(probe) } else { named })
 }
 
-fn describe(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option<String> {
-    let is_own = |listener: &&Listener| listener.holder.as_ref().is_some_and(|it| it.unit.as_deref() == Some(unit));
+/// Describes the holder of the first `wanted` port that is taken, or else of a TCP port that a process of `unit` holds.
+fn describe_holder(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option<String> {
+    let is_own =
+        |listener: &&Listener| listener.holder.as_ref().is_some_and(|holder| holder.unit.as_deref() == Some(unit));
     let named = wanted.iter().find_map(|port| listeners.iter().find(|listener| listener.address.port() == *port));
     let listener = named.or_else(|| listeners.iter().filter(is_own).find(|listener| listener.protocol == "tcp"))?;
 
@@ -55,8 +57,9 @@ fn ports_in(line: &str) -> Vec<u16> {
         matches!(host, "" | "*" | "localhost" | "port") || host.parse::<IpAddr>().is_ok()
     };
     let port = |(at, word): (usize, &&str)| match word.rsplit_once(':') {
-        Some((host, port)) => port.parse().ok().filter(|_| is_address(host)),
-        None => word.parse().ok().filter(|_| at > 0 && is_address(words[at - 1])),
+        Some((host, port)) if is_address(host) => port.parse().ok(),
+        None if at > 0 && is_address(words[at - 1]) => word.parse().ok(),
+        _ => None,
     };
     words.iter().enumerate().filter_map(port).collect()
 }
@@ -64,7 +67,7 @@ fn ports_in(line: &str) -> Vec<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listeners::Process;
+    use crate::listeners::HolderProcess;
 
     #[test]
     fn only_addresses_and_the_word_port_name_a_port() {
@@ -101,12 +104,15 @@ mod tests {
         let listeners = [(22, "sshd"), (8080, "web")].map(|(port, name): (u16, &str)| Listener {
             protocol: "tcp",
             address: ([0, 0, 0, 0], port).into(),
-            holder: Some(Process { pid: 7, name: name.into(), unit: Some(format!("{name}.service")) }),
+            holder: Some(HolderProcess { pid: 7, name: name.into(), unit: Some(format!("{name}.service")) }),
         });
         let leftover = "8080 is held by web (pid 7, web.service), left over from an earlier run";
 
-        assert_eq!(describe(&listeners, "db.service", &[]), None);
-        assert_eq!(describe(&listeners, "db.service", &[22]).unwrap(), "22 is held by sshd (pid 7, sshd.service)");
-        assert_eq!(describe(&listeners, "web.service", &[]).unwrap(), leftover);
+        assert_eq!(describe_holder(&listeners, "db.service", &[]), None);
+        assert_eq!(
+            describe_holder(&listeners, "db.service", &[22]).unwrap(),
+            "22 is held by sshd (pid 7, sshd.service)"
+        );
+        assert_eq!(describe_holder(&listeners, "web.service", &[]).unwrap(), leftover);
     }
 }

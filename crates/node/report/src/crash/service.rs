@@ -3,8 +3,8 @@
 //! The page unit talks to the internet and runs the operator's command, so it may not read the journal. systemd starts
 //! the reader as root for each connection to `zeta-bft-crash.socket`, which only the page unit's user may open.
 
-use super::workloads::{self, Paged};
-use super::{Crash, Run};
+use super::workloads::{self, WorkloadQuery};
+use super::{CrashDetails, RunQuery};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,33 +16,35 @@ use zeta_bft_host::socket::{LineError, read_line, send_to, write_line};
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Request {
-    Unit(Run),
-    Workloads(Paged),
+enum CrashRequest {
+    Unit(RunQuery),
+    Workloads(WorkloadQuery),
 }
 
-fn socket(paths: &Paths) -> PathBuf {
+fn socket_path(paths: &Paths) -> PathBuf {
     paths.run().join("crash.sock")
 }
 
 /// Answers one request.
-pub async fn answer(settings: &Settings, stream: UnixStream) -> Result<(), LineError> {
+pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(), LineError> {
     let mut stream = BufReader::new(stream);
-    match read_line::<Request, _>(&mut stream).await? {
-        Some(Request::Unit(run)) => write_line(&mut stream, &super::read(settings, &run).await).await,
-        Some(Request::Workloads(paged)) => write_line(&mut stream, &workloads::of_page(settings, &paged)).await,
+    match read_line::<CrashRequest, _>(&mut stream).await? {
+        Some(CrashRequest::Unit(run)) => write_line(&mut stream, &super::read_details(settings, &run).await).await,
+        Some(CrashRequest::Workloads(paged)) => {
+            write_line(&mut stream, &workloads::last_errors_for_page(settings, &paged)).await
+        }
         None => Ok(()),
     }
 }
 
-/// `None` if the reader does not answer, or finds no such run.
-pub(crate) async fn ask(paths: &Paths, run: &Run) -> Option<Crash> {
-    let mut stream = send_to(&socket(paths), run).await.ok()?;
-    read_line::<Option<Crash>, _>(&mut stream).await.ok()??
+/// Asks the crash reader how `run` ended. `None` if the reader does not answer, or finds no such run.
+pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<CrashDetails> {
+    let mut stream = send_to(&socket_path(paths), run).await.ok()?;
+    read_line::<Option<CrashDetails>, _>(&mut stream).await.ok()??
 }
 
 /// The last error of each workload. `None` if the reader does not answer.
-pub(crate) async fn ask_about_workloads(paths: &Paths, paged: &Paged) -> Option<BTreeMap<String, String>> {
-    let mut stream = send_to(&socket(paths), paged).await.ok()?;
+pub(crate) async fn ask_about_workloads(paths: &Paths, paged: &WorkloadQuery) -> Option<BTreeMap<String, String>> {
+    let mut stream = send_to(&socket_path(paths), paged).await.ok()?;
     read_line(&mut stream).await.ok()?
 }

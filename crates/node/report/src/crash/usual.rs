@@ -1,6 +1,7 @@
-//! Finds the lines that a service also logged while it last worked. However they sound, they are not why it fails.
+//! Finds the lines that a service also logged while it last worked. Even if they look like errors, they are not the
+//! cause of its failure.
 
-use super::{LIMITS, field, time_us};
+use super::{JOURNAL_LIMITS, entry_time_us, export_field};
 use std::collections::BTreeSet;
 use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::tools::journalctl;
@@ -8,14 +9,15 @@ use zeta_bft_untrusted::mask::mask_lines;
 
 /// Times are Unix microseconds, as in the journal.
 const SECOND: u64 = 1_000_000;
-/// How long a run must have lasted to count as having worked, and how long if it then failed.
+/// How long a run must have lasted to count as having worked.
 const MIN_RUN: u64 = 10 * SECOND;
+/// How long a run that ended in failure must have lasted to count as having worked.
 const MIN_FAILED_RUN: u64 = 150 * SECOND;
 /// A line from this long before the end of a good run may be the cause of that end.
-const LEAD: u64 = 60 * SECOND;
+const FAULT_LEAD: u64 = 60 * SECOND;
 /// How much later than its event an entry may be dated.
-const LAG: u64 = SECOND;
-const ENTRIES: &str = "--lines=400";
+const ENTRY_LAG: u64 = SECOND;
+const LINES_OPTION: &str = "--lines=400";
 
 #[derive(Debug, PartialEq, Eq)]
 struct GoodRun<'a> {
@@ -25,41 +27,46 @@ struct GoodRun<'a> {
 }
 
 /// The first and the last lines of the unit's last good run before `since_ms`.
-pub(super) async fn lines(unit: &str, since_ms: u64) -> String {
+pub(super) async fn read_usual_lines(unit: &str, since_ms: u64) -> String {
     let since_us = since_ms.saturating_mul(1000);
     let fields = "--output-fields=INVOCATION_ID,JOB_TYPE,JOB_RESULT,UNIT_RESULT";
-    let events = last_until(since_us, &["--output=export", fields, "_PID=1", &format!("UNIT={unit}")]).await;
+    let events = read_entries_until(since_us, &["--output=export", fields, "_PID=1", &format!("UNIT={unit}")]).await;
     let Some(run) = last_good_run(&events, since_us) else { return String::new() };
 
-    let of_run =
+    let run_filters =
         ["--output=cat", &format!("_SYSTEMD_UNIT={unit}"), &format!("_SYSTEMD_INVOCATION_ID={}", run.invocation)];
-    let (first, last) =
-        tokio::join!(last_until(run.started_us, &of_run), last_until(run.ended_us.saturating_sub(LEAD), &of_run));
+    let (first, last) = tokio::join!(
+        read_entries_until(run.started_us, &run_filters),
+        read_entries_until(run.ended_us.saturating_sub(FAULT_LEAD), &run_filters)
+    );
     Vec::from_iter(last.into_iter().chain(first).rev()).join("\n")
 }
 
-/// The last entries until that time, newest first. Without `--reverse`, `--lines` counts from the journal's end.
-async fn last_until(us: u64, filters: &[&str]) -> Vec<String> {
-    let us = us.saturating_add(LAG);
+/// Reads the last entries up to the time `us`, newest first. It needs `--reverse`, because without that option
+/// `--lines` counts from the end of the whole journal.
+async fn read_entries_until(us: u64, filters: &[&str]) -> Vec<String> {
+    let us = us.saturating_add(ENTRY_LAG);
     let until = format!("--until=@{}.{:06}", us / SECOND, us % SECOND);
-    let arguments: Vec<_> = ["--reverse", ENTRIES, &until].iter().chain(filters).map(|it| (*it).to_owned()).collect();
-    journalctl::query(&arguments, LIMITS).await.unwrap_or_default()
+    let arguments: Vec<_> =
+        ["--reverse", LINES_OPTION, &until].iter().chain(filters).map(|word| (*word).to_owned()).collect();
+    journalctl::query(&arguments, JOURNAL_LIMITS).await.unwrap_or_default()
 }
 
-/// `events` are systemd's entries about the unit in the export format, newest first.
+/// Finds the last run before `since_us` that lasted long enough to count as having worked. `events` are systemd's
+/// entries about the unit in the export format, newest first.
 fn last_good_run(events: &[String], since_us: u64) -> Option<GoodRun<'_>> {
     let mut ended_us = since_us;
     let mut needed = MIN_RUN;
 
     for entry in events.split(String::is_empty) {
-        let Some(at) = time_us(entry) else { continue };
-        match (field(entry, "JOB_TYPE"), field(entry, "JOB_RESULT")) {
+        let Some(at) = entry_time_us(entry) else { continue };
+        match (export_field(entry, "JOB_TYPE"), export_field(entry, "JOB_RESULT")) {
             (Some("start"), Some("done")) if ended_us.saturating_sub(at) >= needed => {
-                return Some(GoodRun { invocation: field(entry, "INVOCATION_ID")?, started_us: at, ended_us });
+                return Some(GoodRun { invocation: export_field(entry, "INVOCATION_ID")?, started_us: at, ended_us });
             }
             (Some("start"), _) => needed = MIN_RUN,
             (Some("stop" | "restart"), _) => {}
-            _ if field(entry, "UNIT_RESULT").is_some() => needed = MIN_FAILED_RUN,
+            _ if export_field(entry, "UNIT_RESULT").is_some() => needed = MIN_FAILED_RUN,
             _ => continue,
         }
         ended_us = ended_us.min(at);
@@ -68,7 +75,7 @@ fn last_good_run(events: &[String], since_us: u64) -> Option<GoodRun<'_>> {
 }
 
 /// The masked lines of `log` that are not in `usual`, whatever their times and ids.
-pub(super) fn without(log: &str, usual: &str) -> String {
+pub(super) fn remove_usual_lines(log: &str, usual: &str) -> String {
     let usual: BTreeSet<_> = mask_lines(usual).lines().map(fingerprint::of).collect();
     // Mask the whole log, because a line of a private key is recognised only beside the others.
     Vec::from_iter(mask_lines(log).lines().filter(|line| !usual.contains(&fingerprint::of(line)))).join("\n")
@@ -101,6 +108,6 @@ mod tests {
     #[test]
     fn a_warning_of_every_good_start_is_left_out() {
         let warning = |pid| format!("web[{pid}]: Could not determine the server's name\n");
-        assert_eq!(without(&(warning(9) + "fatal: no such file"), &warning(7)), "fatal: no such file");
+        assert_eq!(remove_usual_lines(&(warning(9) + "fatal: no such file"), &warning(7)), "fatal: no such file");
     }
 }

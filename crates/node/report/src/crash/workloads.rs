@@ -15,20 +15,32 @@ const MAX_QUOTES: usize = 3;
 
 /// Selects the workloads of one page.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Paged {
+pub(crate) struct WorkloadQuery {
     pub(crate) warning_key: String,
 }
 
 /// The masked last error of each failing workload, by its warning's key. Only root finds any.
 pub fn last_errors(settings: &Settings) -> BTreeMap<String, String> {
-    read(settings, |_| true, usize::MAX)
+    read_last_errors(settings, |_| true, usize::MAX)
 }
 
-pub(super) fn of_page(settings: &Settings, Paged { warning_key }: &Paged) -> BTreeMap<String, String> {
-    read(settings, |it| if warning_key == BURST_KEY { !it.page } else { it.key == *warning_key }, MAX_QUOTES)
+/// The masked last errors of the workloads that one page is about. The page about a burst covers all workloads that
+/// get no page of their own.
+pub(super) fn last_errors_for_page(
+    settings: &Settings,
+    WorkloadQuery { warning_key }: &WorkloadQuery,
+) -> BTreeMap<String, String> {
+    let is_in_page =
+        |warning: &Warning| if warning_key == BURST_KEY { !warning.page } else { warning.key == *warning_key };
+    read_last_errors(settings, is_in_page, MAX_QUOTES)
 }
 
-fn read(settings: &Settings, is_wanted: impl Fn(&Warning) -> bool, limit: usize) -> BTreeMap<String, String> {
+/// Reads the last error of each agreed warning that `is_wanted`, for at most `limit` workloads of each k3s subject.
+fn read_last_errors(
+    settings: &Settings,
+    is_wanted: impl Fn(&Warning) -> bool,
+    limit: usize,
+) -> BTreeMap<String, String> {
     let mut errors = BTreeMap::new();
     let Ok(roster) = zeta_bft_config::roster::load(&settings.paths.roster(), &Proto) else { return errors };
 

@@ -43,16 +43,16 @@ fn persona(name: &str, answer: &str) -> PersonaDay {
     for at_ms in (0..24).map(|hour| FROM + hour * HOUR) {
         days.add(name, at_ms, tick, Report::new(at_ms, answer));
     }
-    PersonaDay::of(name, &[&days], FROM)
+    PersonaDay::summarise(name, &[&days], FROM)
 }
 
-fn digest(record: &Record, open: Vec<Problem>, personas: Vec<PersonaDay>) -> Digest {
-    let past = Some(Past::of(record, FROM, NOW));
-    Digest { node: "a".to_owned(), zone: TimeZone::UTC, from_ms: FROM, open: Some(open), past, personas }
+fn digest(record: &Record, open: Vec<Problem>, personas: Vec<PersonaDay>) -> DailyDigest {
+    let past = Some(DayHistory::from_record(record, FROM, NOW));
+    DailyDigest { node: "a".to_owned(), zone: TimeZone::UTC, from_ms: FROM, open: Some(open), past, personas }
 }
 
-fn whole(digest: &Digest) -> Vec<String> {
-    digest.text(|_| true).lines().map(str::to_owned).collect()
+fn whole(digest: &DailyDigest) -> Vec<String> {
+    digest.render(|_| true).lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
     record.boots = [FROM - HOUR, FROM + 2 * HOUR].map(|at_ms| Boot { at_ms, ..Boot::default() }).to_vec();
 
     let hold = Problem::new(Kind::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").since(Some(HOUR));
-    let lines = whole(&digest(&record, vec![hold], vec![PersonaDay::of("otto", &[], FROM)]));
+    let lines = whole(&digest(&record, vec![hold], vec![PersonaDay::summarise("otto", &[], FROM)]));
 
     let exited = zeta_bft_status::wording::cause(Reason::from_word("exited").unwrap());
     assert_eq!(lines[0], "a: digest since Jan 2 08:00 UTC: 3 outages, 3 repairs, 1 reboot; 1 open problem");
@@ -95,10 +95,10 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
 fn what_is_not_known_is_not_called_quiet() {
     let mut record = record([("shop".to_owned(), subject(&[], ""))]);
     record.alive_ms = NOW - 3 * HOUR;
-    let stale = Digest { open: None, ..digest(&record, Vec::new(), Vec::new()) };
+    let stale = DailyDigest { open: None, ..digest(&record, Vec::new(), Vec::new()) };
     assert!(whole(&stale)[0].ends_with("; the warden does not answer; not watched for 3 h 0 min"), "{stale:?}");
 
-    assert!(whole(&Digest { past: None, ..stale })[0].contains(": the record of outages cannot be read; "));
+    assert!(whole(&DailyDigest { past: None, ..stale })[0].contains(": the record of outages cannot be read; "));
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn a_personas_ticks_on_all_wrappers_are_added_and_only_a_report_of_the_day_is_sh
     };
     let hosts = [host(FROM + HOUR, "new"), host(FROM, "earlier"), host(FROM - HOUR, "old")];
 
-    let day = PersonaDay::of("otto", &hosts.each_ref(), FROM);
+    let day = PersonaDay::summarise("otto", &hosts.each_ref(), FROM);
     assert_eq!((day.counts.unwrap().good, day.report.unwrap().text()), (2, "new"));
-    assert_eq!(PersonaDay::of("otto", &[&hosts[2]], FROM).report, None);
+    assert_eq!(PersonaDay::summarise("otto", &[&hosts[2]], FROM).report, None);
 }
 
 #[test]
@@ -134,12 +134,12 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
 
-    let short = busy(0).text(|text| fits(Destination::Discord, text));
+    let short = busy(0).render(|text| fits(Destination::Discord, text));
     assert_eq!(short.matches("Its model wrote").count(), 2);
     assert!(short.contains("vera: 24 good ticks") && short.contains("\nLeft out: 1 report. See "), "{short}");
 
     for destination in [Destination::Ntfy, Destination::Slack, Destination::Discord, Destination::Telegram] {
-        let text = busy(100).text(|text| fits(destination, text));
+        let text = busy(100).render(|text| fits(destination, text));
         let missing = 100 - text.matches("\nunit-").count();
         assert!(fits(destination, &text) && missing < 90, "{text}");
         assert!(text.contains(&format!("\nLeft out: {missing} subjects, 3 personas, 3 reports. ")), "{text}");
@@ -158,7 +158,7 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
     ];
 
     assert_eq!(
-        whole(&digest(&record([]), open, vec![PersonaDay::of("otto", &[], FROM)]))[1..],
+        whole(&digest(&record([]), open, vec![PersonaDay::summarise("otto", &[], FROM)]))[1..],
         [
             "Open since Jan 2 08:00 UTC: otto is failing",
             "Open since Jan 3 08:00 UTC: otto works now, but its page is still open",
@@ -172,9 +172,9 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
 #[test]
 fn a_notice_that_needs_no_action_is_not_open() {
     for (kind, expected) in [(Kind::CliChanged, false), (Kind::Idle, false), (Kind::Unapplied, true)] {
-        assert_eq!(is_open(&Problem::new(kind, Severity::Notice, "", "")), expected, "{kind:?}");
+        assert_eq!(is_open_problem(&Problem::new(kind, Severity::Notice, "", "")), expected, "{kind:?}");
     }
-    assert!(is_open(&zeta_bft_status::problems::wrappers::at_cost_limit("otto", None, "")));
+    assert!(is_open_problem(&zeta_bft_status::problems::wrappers::at_cost_limit("otto", None, "")));
 }
 
 #[test]

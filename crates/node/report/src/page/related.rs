@@ -1,6 +1,6 @@
 //! What else belongs in a page: a runbook that may help, and other problems with the same cause.
 
-use crate::{Report, findings};
+use crate::{SubjectReport, findings};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
@@ -18,21 +18,23 @@ pub(super) fn runbook_hint(
     settings: Option<&Settings>,
     overview: &Overview,
     notice: &Notice,
-    report: Option<&Report>,
+    report: Option<&SubjectReport>,
 ) -> Option<String> {
     let view = &overview.view;
     let runbooks = settings.map(|settings| &settings.runbooks[..]).unwrap_or_default();
 
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref());
-    let has_k3s_finding = subject.is_some_and(|it| it.kind == KindName::K3s && health::assess(view, it).has_fault());
-    if let Some(report) = report.filter(|_| has_k3s_finding) {
-        let sample = findings::agreed(view, &report.samples, |one, other| one.row == other.row)?;
+    let has_k3s_finding =
+        subject.is_some_and(|subject| subject.kind == KindName::K3s && health::assess(view, subject).has_fault());
+    if has_k3s_finding && let Some(report) = report {
+        let sample = findings::agreed_sample(view, &report.samples, |one, other| one.row == other.row)?;
         let has_new_binary = report.changes.as_ref().is_some_and(|changes| changes.has_new_binary);
         return hints::hint_for_fault(&sample.row, has_new_binary, runbooks);
     }
 
     let key = notice.topic.reason.as_deref()?;
-    let is_crash_loop = overview.problems.iter().any(|it| it.is_crash_loop && it.key.as_deref() == Some(key));
+    let is_crash_loop =
+        overview.problems.iter().any(|problem| problem.is_crash_loop && problem.key.as_deref() == Some(key));
     match notice.topic.known_cause()? {
         PageCause::Workload if is_crash_loop => hints::hint_for_crash_loop(key, runbooks),
         cause => hints::hint_for_warning(cause, key, runbooks),
@@ -40,12 +42,13 @@ pub(super) fn runbook_hint(
 }
 
 /// The other listed problems that belong in a page on `topic`.
-pub(super) fn problems(overview: &Overview, topic: &Topic) -> impl Iterator<Item = Field> {
+pub(super) fn problem_fields(overview: &Overview, topic: &Topic) -> impl Iterator<Item = Field> {
     let related = overview.problems.iter().filter(|problem| is_related(overview, problem, topic));
     related.map(|problem| Field::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
 }
 
-/// A full disk can cause any fault, and its one page names all that it stops. The same goes for k3s and its warnings.
+/// Whether `problem` belongs in a page on `topic`. A full disk can cause any fault, so other pages mention it, and its
+/// own page lists everything that it stops. Likewise, a page about k3s lists k3s's warnings.
 fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
     let view = &overview.view;
     let cause = topic.known_cause();
@@ -54,7 +57,7 @@ fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
         || topic.reason.as_deref() == Some(Reason::DiskFull.as_str());
 
     match problem.kind {
-        // The persona's own page quotes the same as its error.
+        // The persona's own page already quotes this as its error.
         Kind::Disk if problem.subject.is_some() && is_own => false,
         // These notices say whose files have grown, and whose tick was ended.
         Kind::Disk if problem.severity == Severity::Notice => {
