@@ -48,7 +48,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 _ => Failure::new(error),
             })?;
             findings = set_up::check(&Node::this(), &settings).findings;
-            (settings, config::sources(paths).unwrap_or_default())
+            (settings, config::read_sources(paths).unwrap_or_default())
         }
     };
 
@@ -68,7 +68,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             complain!("note: {id}: {message}");
         }
     }
-    for note in clis::setup_notes(&settings).into_iter().chain(config::limits::without_effect(&settings)) {
+    for note in clis::setup_notes(&settings).into_iter().chain(config::limits::ineffective_limit_notes(&settings)) {
         complain!("note: {note}");
     }
     for (family, text) in clis::shared_families(&settings) {

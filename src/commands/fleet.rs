@@ -257,7 +257,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             setup::init(&directory, &Changes { cluster, members, port, servers, workers, remove })
         }
         Join { bundle, no_start, delete } => {
-            let settings = zeta_bft_config::load_written(&paths.0).map_err(config_failure)?;
+            let settings = zeta_bft_config::load_without_fallback(&paths.0).map_err(config_failure)?;
             block_on(join::run(paths, &settings.cluster, &settings.node, &bundle, join::Options { no_start, delete }))
         }
         Authorize { directory } => block_on(setup::authorize(&directory)),

@@ -227,7 +227,8 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let fits = roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_fits(&roster, &settings));
+    let fits =
+        roster::load(&paths.roster(), &Proto).and_then(|roster| roster::check_matches_settings(&roster, &settings));
     fits.map_err(super::config_failure)?;
     let code = update_system(&settings, no_start, true);
     say!("\nnext: running daemons keep their old configuration until you run `zeta-bft apply`");

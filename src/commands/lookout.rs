@@ -23,7 +23,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     }
 
     let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
-    let watched = zeta_bft_config::k3s::watched(&settings);
+    let watched = zeta_bft_config::k3s::collector_settings(&settings);
     if watched.is_empty() {
         tracing::info!("no k3s is configured; exiting");
         // Report readiness before exiting, or systemd would mark the unit as failed. Do not add STOPPING=1, because

@@ -160,7 +160,7 @@ async fn status_without_warden(
     let mut problems = vec![problems::warden_outage(paths, settings.as_ref().err()).await];
     // Report invalid configuration files separately only if the last valid copy was loaded instead. If nothing could be
     // loaded, the `no_warden` problem above already includes the error.
-    if let Some(fault) = zeta_bft_config::problems::fault(paths)
+    if let Some(fault) = zeta_bft_config::problems::invalid_config_problem(paths)
         && settings.is_ok()
     {
         problems.push(fault);

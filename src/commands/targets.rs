@@ -5,7 +5,7 @@ use crate::commands::error::Failure;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use zeta_bft_config::ports::announced;
+use zeta_bft_config::ports::read_metrics_address;
 use zeta_bft_config::status_page::canonical_host;
 use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
 use zeta_bft_settings::manual;
@@ -30,7 +30,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
 
     // Under systemd the warden's address comes from its socket unit, not from the configuration.
-    let warden = match announced(paths, "warden") {
+    let warden = match read_metrics_address(paths, "warden") {
         Some(address) if Manager::of(paths) == Manager::Systemd => address,
         _ => settings.warden_metrics,
     };
@@ -39,7 +39,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });
         daemons.push((format!("agent-{name}"), persona.agent_metrics, labels("agent")));
         let wrapper = format!("wrap-{name}");
-        if !stopped_persona(paths, name.as_str()).exists() || announced(paths, &wrapper).is_some() {
+        if !stopped_persona(paths, name.as_str()).exists() || read_metrics_address(paths, &wrapper).is_some() {
             daemons.push((wrapper, persona.wrapper_metrics, labels("wrapper")));
         }
     }
@@ -66,7 +66,7 @@ fn scrape_address(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Op
     if address.port() == 0 {
         // With port 0, the real port comes from the address file that the daemon writes. Ignore the host in that file:
         // a persona can write its wrapper's file, and must not choose which host is scraped.
-        let bound = announced(paths, daemon).ok_or_else(|| {
+        let bound = read_metrics_address(paths, daemon).ok_or_else(|| {
             Failure::new(format!("{daemon} has port 0 and is not running, so its port is unknown"))
                 .hint("start the committee first, or set fixed ports under [metrics]")
         })?;

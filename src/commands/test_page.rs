@@ -39,7 +39,7 @@ pub struct Args {
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
-    if let Some(fault) = zeta_bft_config::fallback::fault(paths) {
+    if let Some(fault) = zeta_bft_config::fallback::find_fault(paths) {
         complain!("warning: {fault}. {}", fault.next_step());
     }
 

@@ -104,7 +104,7 @@ fn load_settings_and_roster(paths: &Paths) -> Result<(Settings, Arc<Roster>), Fa
 
     let settings = config::load(paths).map_err(super::config_failure)?;
     let roster = config::roster::load(&paths.roster(), &Proto)?;
-    config::roster::check_place(&roster, &settings).map_err(super::config_failure)?;
+    config::roster::check_cluster_and_node(&roster, &settings).map_err(super::config_failure)?;
     Ok((settings, roster))
 }
 
@@ -121,7 +121,7 @@ fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + us
 
     let has_changed = move |paths: &Paths| {
         if is_suspended {
-            fallback::fault(paths).is_none() && config::load(paths).is_ok_and(|now| now.policy.mode == Mode::Act)
+            fallback::find_fault(paths).is_none() && config::load(paths).is_ok_and(|now| now.policy.mode == Mode::Act)
         } else {
             fallback::forbids_repairs(paths)
         }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_config::loaded;
 use zeta_bft_config::problems::k3s_directories;
-use zeta_bft_config::wrapper::{WrapperSettings, footprints};
+use zeta_bft_config::wrapper::{WrapperSettings, persona_footprints};
 use zeta_bft_config::{Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -129,7 +129,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 fn load_wrapper_settings(paths: &Paths, persona: &PersonaId) -> Result<(WrapperSettings, Mode), Failure> {
     let node = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     let known: Vec<_> = node.personas.keys().map(PersonaId::as_str).collect();
-    let settings = WrapperSettings::of(&node, persona).ok_or_else(|| {
+    let settings = WrapperSettings::for_persona(&node, persona).ok_or_else(|| {
         Failure::new(format!("persona `{persona}` is not configured"))
             .hint(format!("configured personas: {}", known.join(", ")))
     })?;
@@ -145,7 +145,7 @@ fn read_mode(paths: &Paths) -> Option<Mode> {
 }
 
 pub(super) fn rollback_members(settings: &Settings) -> Members<'_> {
-    Members { paths: &settings.paths, personas: footprints(settings) }
+    Members { paths: &settings.paths, personas: persona_footprints(settings) }
 }
 
 fn with_hint(error: WrapperError) -> Failure {

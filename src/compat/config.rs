@@ -49,11 +49,11 @@ pub mod roster {
     use crate::protocol::types::Digest;
 
     pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
-        current::roster::check_place(roster, &settings.current())
+        current::roster::check_cluster_and_node(roster, &settings.current())
     }
 
     pub fn check_fits(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
-        current::roster::check_fits(roster, &settings.current())
+        current::roster::check_matches_settings(roster, &settings.current())
     }
 
     pub fn sign(

@@ -10,5 +10,5 @@ pub async fn run(watched: Vec<Watched>, shutdown: impl Future<Output = ()>) -> R
 }
 
 pub fn watched(settings: &super::config::Settings) -> Vec<Watched> {
-    zeta_bft_config::k3s::watched(&settings.current())
+    zeta_bft_config::k3s::collector_settings(&settings.current())
 }

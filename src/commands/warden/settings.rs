@@ -7,7 +7,7 @@ use zeta_bft_paging::courier::Courier;
 use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
 
 pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Settings {
-    let mut problems = config::problems::sources(&node);
+    let mut problems = config::problems::problem_sources(&node);
     problems.push(zeta_bft_report::login::expiring_login_problems);
 
     let k3s_directories = config::problems::k3s_directories(&node);

@@ -75,7 +75,10 @@ impl MissingAccounts {
             }
 
             let exists = |user: String| Users::OfThisMachine.find(&user).is_some();
-            if !(exists(users::of_wrapper(&name)) && exists(users::of_agent(&name)) && home_directory(&name).exists()) {
+            if !(exists(users::default_wrapper_user(&name))
+                && exists(users::default_agent_user(&name))
+                && home_directory(&name).exists())
+            {
                 missing.without_users.push(name.clone());
             }
             if !has_key("unit") && UnitStatus::read(&format!("zeta-{name}.service"))?.is_missing() {
@@ -93,7 +96,7 @@ impl MissingAccounts {
             return Users::OfThisMachine;
         }
 
-        let default_users = |name: &String| [users::of_wrapper(name), users::of_agent(name)];
+        let default_users = |name: &String| [users::default_wrapper_user(name), users::default_agent_user(name)];
         let mut names: BTreeSet<_> = persona_names(sources).iter().flat_map(default_users).collect();
         names.extend([WARDEN, PAGE, zeta_bft_posts::layout::USER].map(str::to_owned));
         parse_tables(sources).for_each(|file| collect_named_users(&Value::Table(file), &mut names));

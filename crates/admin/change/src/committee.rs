@@ -61,7 +61,7 @@ impl RunningCommittee<'_> {
             return self.services.executor_is_older_than_files();
         }
         let loaded = loaded::read(self.paths, daemon).filter(|loaded| loaded.pid == pid);
-        Ok(loaded.is_none_or(|loaded| draft.snapshot.outdates(&loaded, daemon, self.paths)))
+        Ok(loaded.is_none_or(|loaded| draft.snapshot.requires_restart(&loaded, daemon, self.paths)))
     }
 
     /// Refuses to restart daemons while an agent or the warden is missing, unless this change may fix the missing

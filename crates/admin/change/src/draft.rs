@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use toml::Value;
-use zeta_bft_config::loaded::Snapshot;
+use zeta_bft_config::loaded::ConfigSnapshot;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::{Roster, check_counts};
@@ -109,7 +109,7 @@ impl ChangeRequest {
 pub(super) struct ChangeDraft {
     pub(super) settings: Settings,
     pub(super) roster: Arc<Roster>,
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: ConfigSnapshot,
     pub(super) accounts: MissingAccounts,
     pub(super) writes: Vec<FileWrite>,
     pub(super) notes: Vec<String>,
@@ -129,7 +129,7 @@ impl ChangeDraft {
         options: &ChangeOptions,
     ) -> Result<Self, Failure> {
         let current = config::roster::load(&paths.roster(), &Proto)?;
-        let before = config::sources(paths)?;
+        let before = config::read_sources(paths)?;
         check_readable(paths, &before)?;
         config::check_syntax(&before)?;
 
@@ -174,7 +174,7 @@ impl ChangeDraft {
         writes.extend(next.writes);
         notes.extend(next.notes);
         if matches!(request, ChangeRequest::Apply { .. }) {
-            notes.extend(config::limits::without_effect(&settings));
+            notes.extend(config::limits::ineffective_limit_notes(&settings));
         }
 
         let vendors = next.roster.vendors().len();
@@ -187,7 +187,7 @@ impl ChangeDraft {
         }
 
         Ok(Self {
-            snapshot: Snapshot::new(&sources, &settings, next.roster.digest()),
+            snapshot: ConfigSnapshot::new(&sources, &settings, next.roster.digest()),
             current_epoch: current.epoch(),
             roster: next.roster,
             operator_key: next.operator_key,

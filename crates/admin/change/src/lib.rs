@@ -108,7 +108,7 @@ pub fn run(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions, say:
 /// Syncs the operator's edits to disk. Otherwise a power cut could lose an applied edit, or keep a new roster without
 /// the configuration that it was signed for, and then no daemon would start.
 fn sync_configuration(paths: &Paths) -> std::io::Result<()> {
-    let files = zeta_bft_config::sources(paths).into_iter().flatten().map(|source| PathBuf::from(source.name));
+    let files = zeta_bft_config::read_sources(paths).into_iter().flatten().map(|source| PathBuf::from(source.name));
     let directories = [paths.conf_d(), paths.config().to_owned()].into_iter().filter(|dir| dir.is_dir());
     files.chain(directories).try_for_each(|path| std::fs::File::open(path)?.sync_all())
 }

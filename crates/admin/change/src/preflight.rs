@@ -4,8 +4,8 @@ use super::committee::RunningCommittee;
 use super::services::DaemonState;
 use super::{Failure, refusal};
 use std::path::Path;
-use zeta_bft_config::loaded::{self, Daemon, Snapshot};
-use zeta_bft_config::probe::{Target, address_of};
+use zeta_bft_config::loaded::{self, ConfigSnapshot, Daemon};
+use zeta_bft_config::probe::{ProbeTarget, target_address};
 use zeta_bft_config::{self as config, Settings, roster};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_report::listeners;
@@ -16,10 +16,12 @@ use zeta_bft_setup::agent_sandbox::trial;
 /// table, and it takes effect at once.
 pub(super) fn refuse_pending_edit(committee: &RunningCommittee<'_>, settings: &Settings) -> Result<(), Failure> {
     let paths = committee.paths;
-    let on_disk = Snapshot::of_files(&config::sources(paths)?, roster::read(&paths.roster())?.digest());
+    let on_disk =
+        ConfigSnapshot::without_wrappers(&config::read_sources(paths)?, roster::read(&paths.roster())?.digest());
     let is_outdated = |agent: Daemon| {
         let Ok(DaemonState::Running { pid }) = committee.services.read_state(&agent) else { return false };
-        loaded::read(paths, &agent).is_some_and(|loaded| loaded.pid == pid && on_disk.outdates(&loaded, &agent, paths))
+        loaded::read(paths, &agent)
+            .is_some_and(|loaded| loaded.pid == pid && on_disk.requires_restart(&loaded, &agent, paths))
     };
 
     if settings.personas.keys().cloned().map(Daemon::Agent).any(is_outdated) {
@@ -38,7 +40,9 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
 
     let unit = &settings.policy.subjects[subject].unit;
     let listeners = listeners::read(Path::new("/proc")).unwrap_or_default();
-    if let Some(other) = address_of(target).and_then(|address| listeners::other_holder(&listeners, address, &[unit])) {
+    if let Some(other) =
+        target_address(target).and_then(|address| listeners::other_holder(&listeners, address, &[unit]))
+    {
         let other = zeta_bft_untrusted::line(other);
         return Err(refusal(
             format!(
@@ -51,10 +55,10 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
     }
 
     let hint = match target {
-        Target::Http { .. } | Target::Tcp { .. } => {
+        ProbeTarget::Http { .. } | ProbeTarget::Tcp { .. } => {
             "check the service and the probe's address, which must be on loopback"
         }
-        Target::Exec { .. } => {
+        ProbeTarget::Exec { .. } => {
             "check the service and the probe. An agent is not root, reaches only loopback, and cannot see /home, /root \
              or the node's /tmp"
         }

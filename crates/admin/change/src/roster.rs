@@ -83,7 +83,7 @@ pub(super) fn prepare_next(
     options: &ChangeOptions,
 ) -> Result<NextRoster, Failure> {
     let paths = &settings.paths;
-    roster::check_place(current, settings)?;
+    roster::check_cluster_and_node(current, settings)?;
     if let Some(KeyOwner::Persona(persona)) = rotated
         && !settings.personas.contains_key(persona)
     {
@@ -116,7 +116,7 @@ pub(super) fn prepare_next(
     }
 
     let statement = current.statement();
-    let is_same = roster::check_fits(current, settings).is_ok()
+    let is_same = roster::check_matches_settings(current, settings).is_ok()
         && (settings.f, settings.q, warden) == (statement.f, statement.q, statement.warden)
         && current.members().all(|member| personas.get(&member.persona) == Some(&member.key));
     if !is_same || rotated.is_some() {
@@ -198,12 +198,16 @@ impl NextRoster {
         let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
         self.roster = roster::open(&envelope, &Proto)?;
 
-        let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
-        let ports = ports::file(paths);
+        let offsets = ports::load_offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
+        let ports = ports::offsets_file(paths);
         let kept = paths.roster_of(current.epoch());
         let signed = format!("sign roster {}: {}", self.roster.epoch(), differences(current, &self.roster).join("; "));
         for (path, bytes, description) in [
-            (&ports, ports::text(&offsets)?.into_bytes(), format!("save the metrics ports in {}", ports.display())),
+            (
+                &ports,
+                ports::offsets_toml(&offsets)?.into_bytes(),
+                format!("save the metrics ports in {}", ports.display()),
+            ),
             (
                 &kept,
                 encode_envelope(&roster::read(&paths.roster())?),

@@ -140,7 +140,7 @@ impl DaemonControl {
         let started = UnitStatus::read(&self.unit_name(&Daemon::Executor))?.started_at();
         let started = clock::unix().saturating_sub(clock::monotonic().saturating_since(started));
 
-        let files = config::sources(&self.paths)?.into_iter().map(|source| source.name.into());
+        let files = config::read_sources(&self.paths)?.into_iter().map(|source| source.name.into());
         let changed = files.chain([self.paths.conf_d()]).filter_map(|path| {
             let meta = path.metadata().ok()?;
             Some(Duration::new(meta.ctime().try_into().ok()?, meta.ctime_nsec().try_into().ok()?))

@@ -76,7 +76,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
 /// Whether the fleet process answers a request on its metrics port. Connecting is not enough, because the kernel still
 /// accepts connections for a suspended process.
 async fn is_process_answering(paths: &FleetPaths) -> bool {
-    let Some(address) = ports::announced(&paths.0, "fleet") else { return false };
+    let Some(address) = ports::read_metrics_address(&paths.0, "fleet") else { return false };
     let Ok(stream) = tokio::net::TcpStream::connect(address).await else { return false };
     MetricsPage::fetch(stream, address, ANSWER_LIMIT).await.is_ok_and(|page| page.has_series("zeta_bft_fleet_"))
 }

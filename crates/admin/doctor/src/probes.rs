@@ -4,14 +4,14 @@ use super::finding::ReportSection;
 use super::tools;
 use std::path::Path;
 use zeta_bft_config::Settings;
-use zeta_bft_config::probe::address_of;
+use zeta_bft_config::probe::target_address;
 use zeta_bft_report::listeners::{self, other_holder};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
 /// Warns of each `http` or `tcp` probe that another unit answers. The holder of a port is visible only to root.
 pub(super) async fn check(settings: &Settings, section: &mut ReportSection) {
-    let probed = settings.probes.iter().filter_map(|(subject, probe)| Some((subject, address_of(&probe.target)?)));
+    let probed = settings.probes.iter().filter_map(|(subject, probe)| Some((subject, target_address(&probe.target)?)));
     let probed: Vec<_> = probed.collect();
     if probed.is_empty() {
         return;

@@ -88,10 +88,10 @@ pub fn check(node: &Node, settings: &Settings) -> ReportSection {
 
 /// Checks that the signed roster agrees with the configured personas, and with `f` and `q`.
 fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSection) {
-    if let Err(error) = roster::check_fits(roster, settings) {
+    if let Err(error) = roster::check_matches_settings(roster, settings) {
         let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
         let is_in_force =
-            roster::absent_voters(roster, settings).is_ok() && config::fallback::fault(&settings.paths).is_none();
+            roster::absent_voters(roster, settings).is_ok() && config::fallback::find_fault(&settings.paths).is_none();
         if is_in_force && Manager::of(&settings.paths) == Manager::Systemd {
             section.warning("roster-absent", "roster", format!("{error}. Until then it is an absent voter"), fix);
         } else {
@@ -136,7 +136,7 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut ReportSection) {
     let conf_d = paths.conf_d();
     let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
     let mut places = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
-    places.push(config::ports::file(paths));
+    places.push(config::ports::offsets_file(paths));
     places.extend(fragments.filter(|path| config::is_fragment(path)));
     for path in places {
         // Skip a missing or inaccessible file, because other checks report it.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 use zeta_bft_cli::error::Failure;
 use zeta_bft_config::Settings;
-use zeta_bft_config::probe::Target;
+use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Manager;
@@ -54,8 +54,8 @@ fn drop_in_text(settings: &Settings) -> Option<String> {
 fn exec_paths(settings: &Settings) -> Option<String> {
     let checks = settings.runbooks.iter().filter(|runbook| !runbook.check_as_root).map(|runbook| &runbook.check[0]);
     let probes = settings.probes.values().filter_map(|probe| match &probe.target {
-        Target::Exec { argv } => argv.first(),
-        Target::Http { .. } | Target::Tcp { .. } => None,
+        ProbeTarget::Exec { argv } => argv.first(),
+        ProbeTarget::Http { .. } | ProbeTarget::Tcp { .. } => None,
     });
     allow_list(&checks.chain(probes).flat_map(|program| paths_needed_by(program)).collect())
 }

@@ -83,8 +83,8 @@ pub fn save(paths: &Paths) -> io::Result<()> {
     // Save the policy only once the node has a roster and the saved copy of the last valid configuration is up to date.
     // The executor retries this function only until the policy is saved. Saving it sooner would leave that copy
     // outdated.
-    if !paths.roster().exists() || fallback::is_behind(paths) {
+    if !paths.roster().exists() || fallback::is_copy_outdated(paths) {
         return Ok(());
     }
-    fallback::write(&root_policy(paths), &serde_json::to_vec(&compiled)?, 0o600)
+    fallback::write_atomically(&root_policy(paths), &serde_json::to_vec(&compiled)?, 0o600)
 }

@@ -67,7 +67,7 @@ pub fn sign_next(
     if named != held && !operator_is_new {
         return Err(SuccessionError::NotTheOperator { named, held });
     }
-    roster::check_place(&before, settings)?;
+    roster::check_cluster_and_node(&before, settings)?;
 
     let personas = settings.personas.keys();
     let keys = RosterKeys {
@@ -87,8 +87,9 @@ pub fn sign_next(
     let io = |path: PathBuf| move |source| SuccessionError::Io { path, source };
     // Save the metrics port offsets before replacing the roster. Without the offsets file, ports are derived from the
     // roster in force, so a new roster could change them.
-    let offsets = ports::offsets(paths, settings.personas.keys().map(PersonaId::as_str)).map_err(std::io::Error::other);
-    offsets.and_then(|offsets| ports::save(paths, &offsets)).map_err(io(ports::file(paths)))?;
+    let offsets =
+        ports::load_offsets(paths, settings.personas.keys().map(PersonaId::as_str)).map_err(std::io::Error::other);
+    offsets.and_then(|offsets| ports::save_offsets(paths, &offsets)).map_err(io(ports::offsets_file(paths)))?;
 
     // Archive the current roster. It is safe to overwrite a copy that an interrupted attempt left.
     files::replace(&kept, &encode_envelope(&current), 0o644).map_err(io(kept.clone()))?;
@@ -161,7 +162,7 @@ mod tests {
         assert_eq!(made.differences(), ["alexa (alibaba-qwen) was added", "vera has a new key"]);
         let in_force = roster::load(&paths.roster(), &Proto).unwrap();
         assert_eq!((in_force.epoch(), in_force.statement().previous), (2, before.digest()));
-        roster::check_fits(&in_force, &settings).unwrap();
+        roster::check_matches_settings(&in_force, &settings).unwrap();
         assert_eq!(roster::load(&paths.roster_of(1), &Proto).unwrap().digest(), before.digest());
 
         let error = sign_next(&settings, &operator, false).unwrap_err();
@@ -204,7 +205,7 @@ mod tests {
         let personas = ["alexa", "lior", "otto", "vera"];
         ports_of(&paths, &personas);
         sign_next(&config::load(&paths).unwrap(), &operator, false).unwrap();
-        std::fs::remove_file(ports::file(&paths)).unwrap();
+        std::fs::remove_file(ports::offsets_file(&paths)).unwrap();
         assert_eq!(ports_of(&paths, &personas), [9465, 9466, 9467, 9468]);
     }
 

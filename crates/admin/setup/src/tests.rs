@@ -23,7 +23,7 @@ fn setup_creates_the_keys_the_roster_and_an_empty_journal() {
     assert_eq!(Journal::open(&paths.journal()).unwrap().records.len(), 0);
     let again = roster::load(&paths.roster(), &Proto).unwrap();
     assert_eq!(again.digest(), made.roster.digest());
-    roster::check_fits(&again, &made.settings).unwrap();
+    roster::check_matches_settings(&again, &made.settings).unwrap();
     for key in [paths.operator_key(), paths.warden_key()] {
         assert_eq!(std::fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
     }
@@ -106,14 +106,14 @@ fn a_tampered_or_mismatched_roster_is_refused() {
 
     let fewer = default_up_toml(false).replace("personas.vera", "personas.vara");
     let settings = config::parse(&fewer, "node.toml", &paths).unwrap();
-    let error = roster::check_fits(&made.roster, &settings).unwrap_err();
+    let error = roster::check_matches_settings(&made.roster, &settings).unwrap_err();
     assert_eq!(
         error.to_string(),
         "persona vara is in node.toml but not in the roster: sign a new roster (`zeta-bft apply`), or remove it from the configuration"
     );
     let other = default_up_toml(false).replace("\"openai\"", "\"mistral\"");
     let settings = config::parse(&other, "node.toml", &paths).unwrap();
-    let error = roster::check_fits(&made.roster, &settings).unwrap_err();
+    let error = roster::check_matches_settings(&made.roster, &settings).unwrap_err();
     assert_eq!(
         error.to_string(),
         "persona vera has vendor openai in the roster but mistral in node.toml: correct the vendor, or sign a new roster (`zeta-bft apply`)"
@@ -125,7 +125,8 @@ fn the_error_for_a_renamed_node_quotes_the_setting_that_restores_the_old_name() 
     let (_dir, paths) = place();
     let made = initialise(&paths, &default_up_toml(false)).unwrap();
     let renamed = default_up_toml(false).replace("node = \"local\"", "node = \"renamed\"");
-    let fits = |text: &str| roster::check_fits(&made.roster, &config::parse(text, "node.toml", &paths).unwrap());
+    let fits =
+        |text: &str| roster::check_matches_settings(&made.roster, &config::parse(text, "node.toml", &paths).unwrap());
     let advice = fits(&renamed).unwrap_err().to_string();
     assert!(advice.contains("(on NixOS: zeta.bft.node = \"local\";)"), "{advice}");
     let line = advice.split_once("restore ").unwrap().1.split_once(" (").unwrap().0;

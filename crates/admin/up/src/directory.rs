@@ -101,7 +101,7 @@ pub async fn lock_and_prepare(paths: &Paths, options: &UpOptions) -> Result<Lock
     }
 
     let settings = config::load(paths)?;
-    config::roster::check_fits(&*config::roster::load(&paths.roster(), &Proto)?, &settings)?;
+    config::roster::check_matches_settings(&*config::roster::load(&paths.roster(), &Proto)?, &settings)?;
 
     // Check the keys and journal now, rather than let the daemons fail on them.
     for key in settings.personas.keys().map(|persona| paths.persona_key(persona)).chain([paths.warden_key()]) {

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, warn};
 use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_config::Settings;
-use zeta_bft_config::node_watch::mount_unit;
+use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_evidence::local_disks;
@@ -83,7 +83,7 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
 }
 
 async fn watch_disks(settings: Arc<Settings>, board: Board, file: StoredFile<WritableDisks>) {
-    let is_wanted = |path: &str| !settings.node_watch.ignores(&mount_unit(path));
+    let is_wanted = |path: &str| !settings.node_watch.ignores(&mount_unit_name(path));
 
     let reader = file.clone();
     let mut saved = tokio::task::spawn_blocking(move || reader.read().ok()).await.unwrap_or_default();

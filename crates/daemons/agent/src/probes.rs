@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{Service, Starvation};
 use zeta_bft_backend::suspend::SuspendWatch;
-use zeta_bft_config::probe::{Probe, Target};
+use zeta_bft_config::probe::{Probe, ProbeTarget};
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{ExitZero, ServiceReading, UnitReading, classify_unit};
 use zeta_bft_core::protocol::policy::ClassTiming;
@@ -51,11 +51,11 @@ pub(super) fn max_result_age(probe: &Probe) -> Duration {
     (probe.interval + probe.timeout + STALL) * 2
 }
 
-async fn run_once(target: &Target, root_owned: bool, limit: Duration) -> ProbeOutcome {
+async fn run_once(target: &ProbeTarget, root_owned: bool, limit: Duration) -> ProbeOutcome {
     match target {
-        Target::Http { address, host, path } => network::probe_http(*address, host, path, limit).await,
-        Target::Tcp { address, send, expect } => network::probe_tcp(*address, send, expect, limit).await,
-        Target::Exec { argv } => exec::run(argv, root_owned, limit).await,
+        ProbeTarget::Http { address, host, path } => network::probe_http(*address, host, path, limit).await,
+        ProbeTarget::Tcp { address, send, expect } => network::probe_tcp(*address, send, expect, limit).await,
+        ProbeTarget::Exec { argv } => exec::run(argv, root_owned, limit).await,
     }
 }
 

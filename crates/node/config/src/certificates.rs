@@ -16,30 +16,31 @@ use zeta_bft_k3s::{Credential, Role};
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
-const CERTIFY: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
-const CERTIFY_INSPECTOR: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \
+const CERTIFY_STEP: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
+const CERTIFY_INSPECTOR_STEP: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \
                                  machine. If it no longer needs access, move the file out of its directory.";
 
 /// Certificates that are renewed together, and so make one problem.
-struct Group {
+struct CertificateGroup {
     name: &'static str,
     /// Certificate files, or directories of them.
     places: Vec<PathBuf>,
     /// Whether `zeta-bft-renew.timer` renews it, which it does halfway through its life.
     is_renewed: bool,
-    /// `None` if the agents report the expiry themselves.
+    /// The severity to report once a certificate has expired. `None` if the agents report the expiry themselves.
     once_expired: Option<Severity>,
     next_step: String,
 }
 
-/// The groups of one version of the configuration, which is too costly to parse for every survey.
-struct Cached {
+/// The groups of one version of the configuration. Parsing the configuration for every check would be too costly.
+struct CachedGroups {
     version: (PathBuf, Option<SystemTime>),
-    groups: Vec<Group>,
+    groups: Vec<CertificateGroup>,
 }
 
-pub(crate) fn problems(node: &Node) -> Vec<Problem> {
-    static CACHE: Mutex<Option<Cached>> = Mutex::new(None);
+/// One problem for each group of certificates that has expired or will soon expire.
+pub(crate) fn expiry_problems(node: &Node) -> Vec<Problem> {
+    static CACHE: Mutex<Option<CachedGroups>> = Mutex::new(None);
 
     let paths = &node.paths;
     let edited = last_valid_config(paths).metadata().and_then(|file| file.modified()).ok();
@@ -48,60 +49,66 @@ pub(crate) fn problems(node: &Node) -> Vec<Problem> {
     if cache.as_ref().is_none_or(|cached| cached.version != version)
         && let Ok(settings) = crate::load(paths)
     {
-        *cache = Some(Cached { version, groups: groups(&settings) });
+        *cache = Some(CachedGroups { version, groups: certificate_groups(&settings) });
     }
 
     let now = clock::unix().as_secs();
-    cache.iter().flat_map(|cached| &cached.groups).filter_map(|group| group.problem(now)).collect()
+    cache.iter().flat_map(|cached| &cached.groups).filter_map(|group| group.expiry_problem(now)).collect()
 }
 
-fn groups(settings: &Settings) -> Vec<Group> {
+fn certificate_groups(settings: &Settings) -> Vec<CertificateGroup> {
     let paths = &settings.paths;
-    let mut groups: Vec<_> = settings.k3s.values().filter_map(of_agents).collect();
+    let mut groups: Vec<_> = settings.k3s.values().filter_map(agents_k3s_group).collect();
     if Manager::of(paths) == Manager::Systemd {
-        groups.push(of_personas(settings.k3s.values().next()));
+        groups.push(personas_k3s_group(settings.k3s.values().next()));
     }
     if !settings.tcp.is_empty() {
         let agents = settings.personas.keys().map(|persona| paths.tls_certificate(persona.as_str()));
-        groups.extend(of_tcp(paths, agents.collect()));
+        groups.extend(tls_groups(paths, agents.collect()));
     }
     groups
 }
 
-fn of_agents(config: &K3sConfig) -> Option<Group> {
+/// The group of the agents' client certificate for k3s, or `None` if they use no certificate.
+fn agents_k3s_group(config: &K3sConfig) -> Option<CertificateGroup> {
     let Credential::Certificate { certificate, .. } = &config.credential else { return None };
     let is_minted = *certificate == Holder::Agents.certificate();
-    Some(Group {
+    Some(CertificateGroup {
         name: "the agents' k3s certificate",
         places: vec![certificate.clone()],
         is_renewed: is_minted && config.role == Role::Server,
         once_expired: None,
-        next_step: if is_minted { k3s_step(Holder::Agents, config) } else { renewal::replace_step(certificate) },
+        next_step: if is_minted {
+            k3s_renewal_step(Holder::Agents, config)
+        } else {
+            renewal::replace_step(certificate)
+        },
     })
 }
 
-fn of_personas(config: Option<&K3sConfig>) -> Group {
+fn personas_k3s_group(config: Option<&K3sConfig>) -> CertificateGroup {
     // If k3s is not a subject, its role is unknown. A worker's next step works on any node.
     let worker = K3sConfig::new(Role::Agent);
     let config = config.unwrap_or(&worker);
-    Group {
+    CertificateGroup {
         name: "the personas' k3s certificate",
         places: vec![Holder::Personas.certificate()],
         is_renewed: config.role == Role::Server,
         once_expired: Some(Severity::Error),
-        next_step: k3s_step(Holder::Personas, config),
+        next_step: k3s_renewal_step(Holder::Personas, config),
     }
 }
 
-fn k3s_step(holder: Holder, config: &K3sConfig) -> String {
+fn k3s_renewal_step(holder: Holder, config: &K3sConfig) -> String {
     match config.role {
         Role::Server => renewal::RENEW_STEP.to_owned(),
         Role::Agent => holder.mint_step(config, config.node.as_deref()),
     }
 }
 
-fn of_tcp(paths: &Paths, agents: Vec<PathBuf>) -> [Group; 3] {
-    let group = |name, places, severity, next_step: &str| Group {
+/// The groups of the certificates that TCP connections need: the agents', the CA's and the inspectors'.
+fn tls_groups(paths: &Paths, agents: Vec<PathBuf>) -> [CertificateGroup; 3] {
+    let group = |name, places, severity, next_step: &str| CertificateGroup {
         name,
         places,
         is_renewed: false,
@@ -109,15 +116,20 @@ fn of_tcp(paths: &Paths, agents: Vec<PathBuf>) -> [Group; 3] {
         next_step: next_step.to_owned(),
     };
     [
-        group("an agent's TLS certificate", agents, Severity::Error, CERTIFY),
+        group("an agent's TLS certificate", agents, Severity::Error, CERTIFY_STEP),
         // Agents accept an expired CA, and an inspector only reads, so the committee works on without these.
-        group("the TLS CA's certificate", vec![paths.tls_ca()], Severity::Warning, CERTIFY),
-        group("an inspector's TLS certificate", vec![paths.tls_inspectors()], Severity::Warning, CERTIFY_INSPECTOR),
+        group("the TLS CA's certificate", vec![paths.tls_ca()], Severity::Warning, CERTIFY_STEP),
+        group(
+            "an inspector's TLS certificate",
+            vec![paths.tls_inspectors()],
+            Severity::Warning,
+            CERTIFY_INSPECTOR_STEP,
+        ),
     ]
 }
 
-impl Group {
-    fn files(&self) -> Vec<PathBuf> {
+impl CertificateGroup {
+    fn list_files(&self) -> Vec<PathBuf> {
         let mut found = Vec::new();
         for place in &self.places {
             let Ok(entries) = place.read_dir() else {
@@ -130,18 +142,22 @@ impl Group {
         found
     }
 
-    /// Reports the certificate that expires first, if it is due. `now` is Unix time in seconds.
-    fn problem(&self, now: u64) -> Option<Problem> {
-        let read = |file: PathBuf| Some((validity_of(&files::read_regular(&file, files::SMALL_FILE).ok()?)?, file));
-        let (validity, file) = self.files().into_iter().filter_map(read).min_by_key(|(validity, _)| validity.end)?;
+    /// Reports the certificate that expires first, if it has expired or soon will. `now` is Unix time in seconds.
+    fn expiry_problem(&self, now: u64) -> Option<Problem> {
+        let read = |file: PathBuf| {
+            let pem = files::read_regular(&file, files::SMALL_FILE).ok()?;
+            Some((validity_of(&pem)?, file))
+        };
+        let (validity, file) =
+            self.list_files().into_iter().filter_map(read).min_by_key(|(validity, _)| validity.end)?;
 
-        let mut notice = RENEW_BEFORE.as_secs();
+        let mut warn_within = RENEW_BEFORE.as_secs();
         if self.is_renewed {
-            notice = notice.min(validity.end.saturating_sub(validity.start) / 4);
+            warn_within = warn_within.min(validity.end.saturating_sub(validity.start) / 4);
         }
         let (severity, state) = match validity.end.checked_sub(now) {
             None => (self.once_expired?, "expired"),
-            Some(left) if left >= notice => return None,
+            Some(left) if left >= warn_within => return None,
             Some(_) if self.is_renewed => (Severity::Warning, "was not renewed, and expires"),
             Some(_) => (Severity::Warning, "expires"),
         };

@@ -6,7 +6,7 @@ mod posts;
 mod probes;
 mod subjects;
 
-use self::personas::personas;
+use self::personas::read_members;
 use super::fragments::ModeWord;
 use super::node_watch::NodeWatch;
 use super::settings::Settings;
@@ -30,9 +30,10 @@ use zeta_bft_paging::settings::{PageSettings, digest_time};
 use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, duration};
 
-pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
-    let cluster = name(inputs, "cluster", inputs.last(|file| file.cluster.as_ref()), ClusterId::new)?;
-    let node = name(inputs, "node", inputs.last(|file| file.node.as_ref()), NodeId::new)?;
+/// Checks the merged configuration files and builds the settings from them. Stops at the first error.
+pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
+    let cluster = required_name(inputs, "cluster", inputs.last(|file| file.cluster.as_ref()), ClusterId::new)?;
+    let node = required_name(inputs, "node", inputs.last(|file| file.node.as_ref()), NodeId::new)?;
     let mode = match inputs.last(|file| file.mode.as_ref()).map(|at| *at.value) {
         Some(ModeWord::Act) => Mode::Act,
         Some(ModeWord::Observe) => Mode::Observe,
@@ -42,9 +43,9 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
 
-    limits::check(inputs)?;
-    let mut personas = personas(inputs, paths)?;
-    let (f, q) = counts(inputs, &personas)?;
+    limits::check_table_counts(inputs)?;
+    let mut personas = read_members(inputs, paths)?;
+    let (f, q) = read_f_and_q(inputs, &personas)?;
     let mut timing = timing::from_inputs(inputs)?;
     if let Some(longest) = personas.values().map(|persona| persona.tick_limit).max() {
         timing.tick_limit = longest;
@@ -52,8 +53,10 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
 
     let mut subjects = subjects::from_inputs(inputs, paths, users, &personas)?;
     let mut posts = posts::from_inputs(inputs, users, &node, &mut personas, &mut subjects)?;
-    if let Some(users) = users.filter(|_| !shared_allowed) {
-        users::each_its_own(inputs, &subjects, users)?;
+    if let Some(users) = users
+        && !shared_allowed
+    {
+        users::check_separate_users(inputs, &subjects, users)?;
     }
 
     let probes = probes::from_inputs(inputs, &subjects, &timing)?;
@@ -63,14 +66,14 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         Some(at) => *at.value,
         None => Policy::NODE_PER_DAY,
     };
-    let page = page(inputs)?;
-    let diagnosis = diagnosis(inputs, &personas)?;
+    let page = page_settings(inputs)?;
+    let diagnosis = diagnosis_settings(inputs, &personas)?;
     if let Some(posts) = &mut posts {
         posts.plan.ticks_diagnose = diagnosis.is_none();
     }
 
-    let k3s = each_k3s(inputs, &subjects)?;
-    let pods = k3s::pods(inputs, k3s.keys())?;
+    let k3s = k3s_configs(inputs, &subjects)?;
+    let pods = k3s::pod_settings(inputs, k3s.keys())?;
     let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3s {
         subject,
         unit: &subjects[subject].unit,
@@ -92,7 +95,7 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         default_limits: subjects::default_limits(inputs, subjects.keys()),
         has_fixed_repeats: inputs.get(|file| &file.policy.page_interval).is_some(),
         policy: Arc::new(Policy {
-            digest: super::digest::of(&subjects, node_per_day, &probes, &runbooks),
+            digest: super::digest::policy_digest(&subjects, node_per_day, &probes, &runbooks),
             mode,
             subjects,
             node_per_day,
@@ -110,14 +113,14 @@ pub(super) fn settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<
         warden_metrics: inputs.last(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
         isolation: on_a_node && !shared_allowed,
     };
-    addresses(inputs, &settings)?;
+    check_unique_addresses(inputs, &settings)?;
     settings.fleet = super::fleet::from_inputs(inputs, &settings)?;
 
     let drill = inputs.table(|file| Some(&file.policy.drill));
     if drill.get(|drill| &drill.enabled).is_some_and(|at| *at.value) {
-        let lifts = [drill.get(|drill| &drill.lift_budgets), drill.get(|drill| &drill.lift_cool_downs)];
-        let [budgets, cool_downs] = lifts.map(|written| written.is_none_or(|at| *at.value));
-        settings = settings.into_drill(budgets, cool_downs);
+        let lift_budgets = drill.get(|drill| &drill.lift_budgets).is_none_or(|at| *at.value);
+        let lift_cool_downs = drill.get(|drill| &drill.lift_cool_downs).is_none_or(|at| *at.value);
+        settings = settings.into_drill(lift_budgets, lift_cool_downs);
     }
 
     Ok(settings)
@@ -130,7 +133,7 @@ fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<D
     duration(written, default, Duration::from_millis(10)..=Duration::from_hours(1))
 }
 
-fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
+fn page_settings(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(digest_time).transpose()?;
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
 
@@ -143,7 +146,7 @@ fn page(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
     Ok(PageSettings { digest_time, ..page })
 }
 
-fn diagnosis(
+fn diagnosis_settings(
     inputs: &Inputs,
     personas: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<Option<DiagnosisSettings>, ConfigError> {
@@ -161,7 +164,8 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-fn name<T>(
+/// Validates the name in the required top-level key `option`, such as `cluster`, with the constructor `make`.
+fn required_name<T>(
     inputs: &Inputs,
     option: &str,
     written: Option<At<'_, String>>,
@@ -173,29 +177,32 @@ fn name<T>(
     make(value).map_err(|error| place.complain(error.to_string()).into())
 }
 
-fn counts(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>) -> Result<(u32, u32), ConfigError> {
-    let f = inputs.last(|file| file.f.as_ref());
-    let q = inputs.last(|file| file.q.as_ref());
-    let f_is = f.as_ref().map_or(1, |at| *at.value);
-    let q_is = q.as_ref().map_or(f_is.saturating_add(1), |at| *at.value);
+/// Reads `f` (faulty vendors to tolerate) and `q` (vendors that must agree), and checks them against the number of
+/// vendors.
+fn read_f_and_q(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>) -> Result<(u32, u32), ConfigError> {
+    let written_f = inputs.last(|file| file.f.as_ref());
+    let written_q = inputs.last(|file| file.q.as_ref());
+    let f = written_f.as_ref().map_or(1, |at| *at.value);
+    let q = written_q.as_ref().map_or(f.saturating_add(1), |at| *at.value);
+
     let vendors: BTreeSet<_> = personas.values().map(|persona| &persona.vendor).collect();
-    check_counts(u32::try_from(vendors.len()).unwrap_or(u32::MAX), f_is, q_is).map_err(|error| {
+    check_counts(u32::try_from(vendors.len()).unwrap_or(u32::MAX), f, q).map_err(|error| {
         use zeta_bft_core::protocol::roster::RosterError::BadThreshold;
-        let at = if matches!(error, BadThreshold { .. }) { q.or(f) } else { f };
+        let at = if matches!(error, BadThreshold { .. }) { written_q.or(written_f) } else { written_f };
         inputs.complain_at(at.map(|at| at.place).as_ref(), error.to_string())
     })?;
-    Ok((f_is, q_is))
+    Ok((f, q))
 }
 
 /// Reads the settings of each k3s subject, and rejects k3s-only keys on other subjects.
-fn each_k3s(
+fn k3s_configs(
     inputs: &Inputs,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
 ) -> Result<BTreeMap<SubjectName, K3sConfig>, ConfigError> {
     let mut all = BTreeMap::new();
     for (name, header) in inputs.names(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
-        let keys = k3s::keys(inputs, name);
+        let keys = k3s::subject_keys(inputs, name);
         if policy.kind == SubjectKind::K3s {
             let node = inputs.last(|file| file.node.as_ref()).map(|at| at.value.as_str());
             let config = zeta_bft_k3s::settings::keys::read(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
@@ -208,20 +215,21 @@ fn each_k3s(
 }
 
 /// Rejects two listeners on one address, since the second could not bind.
-fn addresses(inputs: &Inputs, settings: &Settings) -> Result<(), ConfigError> {
+fn check_unique_addresses(inputs: &Inputs, settings: &Settings) -> Result<(), ConfigError> {
     let mut taken: BTreeMap<SocketAddr, String> = BTreeMap::new();
     let personas = settings.personas.iter().flat_map(|(id, persona)| {
         [(format!("{id}'s agent"), persona.agent_metrics), (format!("{id}'s wrapper"), persona.wrapper_metrics)]
     });
-    for (whose, address) in [("the warden".to_owned(), settings.warden_metrics)].into_iter().chain(personas) {
+    for (listener, address) in [("the warden".to_owned(), settings.warden_metrics)].into_iter().chain(personas) {
         if address.port() != 0
-            && let Some(first) = taken.insert(address, whose.clone())
+            && let Some(first) = taken.insert(address, listener.clone())
         {
             return Err(inputs.complain(format!(
-                "{first} and {whose} both use metrics address {address}: change one of them in [metrics]"
+                "{first} and {listener} both use metrics address {address}: change one of them in [metrics]"
             )));
         }
     }
+
     for (id, tcp) in &settings.tcp {
         if let Some(first) = taken.get(&tcp.listen) {
             let listen = tcp.listen;

@@ -16,10 +16,10 @@ use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
 #[derive(Serialize)]
-struct Canonical<'a> {
+struct CanonicalPolicy<'a> {
     version: u32,
     node_per_day: u32,
-    subjects: BTreeMap<&'a str, Subject<'a>>,
+    subjects: BTreeMap<&'a str, CanonicalSubject<'a>>,
     /// Omitted when empty, so that a configuration without probes keeps the digest that earlier versions computed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     probes: BTreeMap<&'a str, &'a Probe>,
@@ -28,20 +28,20 @@ struct Canonical<'a> {
 }
 
 #[derive(Serialize)]
-struct Subject<'a> {
+struct CanonicalSubject<'a> {
     kind: &'static str,
     vendor: Option<&'a str>,
     unit: &'a str,
     uid: Option<u32>,
     exit0_is_a_fault: bool,
-    ladder: Vec<Rung>,
+    ladder: Vec<CanonicalStep>,
     capacity: u32,
     refill_ms: u128,
     per_day: u32,
 }
 
 #[derive(Serialize)]
-struct Rung {
+struct CanonicalStep {
     action: &'static str,
     argv: Vec<String>,
     limit_ms: u128,
@@ -50,19 +50,19 @@ struct Rung {
 }
 
 /// The policy digest: the SHA-256 hash of these settings as canonical JSON.
-pub(super) fn of(
+pub(super) fn policy_digest(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     node_per_day: u32,
     probes: &BTreeMap<SubjectName, Probe>,
     runbooks: &[RunbookSettings],
 ) -> Digest {
-    let subjects = subjects.iter().map(|(name, policy)| (name.as_str(), subject(policy))).collect();
+    let subjects = subjects.iter().map(|(name, policy)| (name.as_str(), canonical_subject(policy))).collect();
     let probes = probes.iter().map(|(name, probe)| (name.as_str(), probe)).collect();
-    let canonical = Canonical { version: 1, node_per_day, subjects, probes, runbooks };
+    let canonical = CanonicalPolicy { version: 1, node_per_day, subjects, probes, runbooks };
     Digest::of(&serde_json::to_vec(&canonical).expect("maps with text keys always serialise"))
 }
 
-fn subject(policy: &SubjectPolicy) -> Subject<'_> {
+fn canonical_subject(policy: &SubjectPolicy) -> CanonicalSubject<'_> {
     let rung = |action: &Action, consent| {
         let (argv, limit, path) = match action.clone().into() {
             EncodedAction::Run { argv, limit } => (argv, limit, String::new()),
@@ -72,9 +72,9 @@ fn subject(policy: &SubjectPolicy) -> Subject<'_> {
             }
         };
         let operator = consent == Consent::QuorumAndOperator;
-        Rung { action: action.kind().as_str(), argv, limit_ms: limit.as_millis(), path, operator }
+        CanonicalStep { action: action.kind().as_str(), argv, limit_ms: limit.as_millis(), path, operator }
     };
-    Subject {
+    CanonicalSubject {
         kind: policy.kind.as_str(),
         vendor: policy.vendor.as_ref().map(|vendor| vendor.as_str()),
         unit: &policy.unit,

@@ -2,8 +2,8 @@
 //!
 //! * The files are valid if they load, match the roster and, under systemd, are world-readable. Only valid files are
 //!   copied, so the copy exposes nothing private.
-//! * Files that only lack members of the roster are valid, unless a valid copy has more of them. On NixOS they always are,
-//!   because an earlier generation has neither the units nor the users of a persona that was added since.
+//! * Files that lack some members of the roster are still valid, unless a valid copy has more members. On NixOS they
+//!   are valid even then, because an earlier generation has neither the units nor the users of a persona added since.
 //! * The copy stands in for all the files, never for just the invalid one. It is used only through
 //!   [`zeta_bft_host::paths::with_fallback`], and only if it is valid itself.
 //! * Under systemd, only root can write the copy. It is kept outside `/var/lib/zeta-bft`, which most units cannot see.
@@ -12,7 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{ConfigError, check_sources, owned_by_root, roster, sources};
+use super::{ConfigError, check_sources, owned_by_root, read_sources, roster};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::fs::{self, Permissions};
@@ -26,12 +26,12 @@ use zeta_bft_host::users::Users;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
 
-const SETTLE: std::time::Duration = std::time::Duration::from_millis(200);
+const SETTLE_TIME: std::time::Duration = std::time::Duration::from_millis(200);
 const VERSION: u32 = 1;
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct SavedCopy {
     version: u32,
     /// Each file's path, relative to the configuration directory, and its text, in merge order.
     files: Vec<(PathBuf, String)>,
@@ -39,7 +39,7 @@ struct Saved {
 
 /// Why the configuration files are invalid. The message goes into pages, so it never quotes the files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidReason {
     #[error("{file}:{line} has an error")]
     Line { file: String, line: usize },
     #[error("{file} has an error")]
@@ -52,7 +52,7 @@ pub enum Invalid {
     Roster { file: String },
 }
 
-impl From<&ConfigError> for Invalid {
+impl From<&ConfigError> for InvalidReason {
     fn from(error: &ConfigError) -> Self {
         let unusable = |path: &Path, why: String| Self::Unusable { file: path.display().to_string(), why };
         match error {
@@ -66,42 +66,46 @@ impl From<&ConfigError> for Invalid {
 
 /// The configuration in use while the files are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Substitute {
+pub enum SubstituteConfig {
     Copy,
     /// The last valid configuration, with repairs turned off.
     ObservingCopy,
     None,
 }
 
+/// Why the configuration files are invalid, and what is used in their place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    pub invalid: Invalid,
-    pub substitute: Substitute,
+pub struct ConfigFault {
+    pub invalid: InvalidReason,
+    pub substitute: SubstituteConfig,
 }
 
-impl Fault {
+impl ConfigFault {
+    /// Tells the operator how to correct the files.
     pub fn next_step(&self) -> String {
         match &self.invalid {
-            Invalid::Private { file } => {
+            InvalidReason::Private { file } => {
                 format!("If it holds no secret, note its mode with `ls -ld`, then run `chmod a+rX {file}`.")
             }
-            Invalid::Roster { .. } => "Run `zeta-bft check-config`, then undo the edit or run `zeta-bft apply`.".into(),
+            InvalidReason::Roster { .. } => {
+                "Run `zeta-bft check-config`, then undo the edit or run `zeta-bft apply`.".into()
+            }
             _ => "Run `zeta-bft check-config` and correct the file.".into(),
         }
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for ConfigFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let consequence = match self.substitute {
-            Substitute::Copy => "the last valid configuration is in use",
-            Substitute::ObservingCopy => {
+            SubstituteConfig::Copy => "the last valid configuration is in use",
+            SubstituteConfig::ObservingCopy => {
                 "the last valid configuration is in use, without repairs because the files say mode = \"observe\""
             }
-            Substitute::None if matches!(self.invalid, Invalid::Roster { .. }) => {
+            SubstituteConfig::None if matches!(self.invalid, InvalidReason::Roster { .. }) => {
                 "there is no valid copy, so agents cannot start and repairs stop"
             }
-            Substitute::None => "there is no valid copy, so daemons cannot restart and pages may fail",
+            SubstituteConfig::None => "there is no valid copy, so daemons cannot restart and pages may fail",
         };
         write!(f, "{}; {consequence}", self.invalid)
     }
@@ -109,74 +113,89 @@ impl fmt::Display for Fault {
 
 /// Reads the configuration files and returns why they are invalid, and what is used instead. `None` if they are valid
 /// or the node is not set up.
-pub fn fault(paths: &Paths) -> Option<Fault> {
+pub fn find_fault(paths: &Paths) -> Option<ConfigFault> {
     if !paths.roster().exists() {
         return None;
     }
-    let copy = read(paths);
-    let invalid = check(paths, &sources(paths), copy.as_deref()).err()?;
-    let substitute = match copy.filter(|copy| validate(paths, copy).is_ok()) {
-        Some(copy) if says_observe(paths, &copy) => Substitute::ObservingCopy,
-        Some(_) => Substitute::Copy,
+
+    let copy = read_copy(paths);
+    let invalid = check_files(paths, &read_sources(paths), copy.as_deref()).err()?;
+    let substitute = match copy.filter(|copy| validate_sources(paths, copy).is_ok()) {
+        Some(copy) if files_ask_for_observe(paths, &copy) => SubstituteConfig::ObservingCopy,
+        Some(_) => SubstituteConfig::Copy,
         // The only problem found is a file that is not world-readable, and there is no valid saved copy to use instead.
         // Report no fault, because the daemons may still be able to read the file through a group.
-        None if matches!(invalid, Invalid::Private { .. }) => return None,
-        None => Substitute::None,
+        None if matches!(invalid, InvalidReason::Private { .. }) => return None,
+        None => SubstituteConfig::None,
     };
-    Some(Fault { invalid, substitute })
+    Some(ConfigFault { invalid, substitute })
 }
 
 /// Whether the configuration files are invalid but say `mode = "observe"`. The last valid configuration is then used
 /// with repairs turned off.
 pub fn forbids_repairs(paths: &Paths) -> bool {
-    fault(paths).is_some_and(|fault| fault.substitute == Substitute::ObservingCopy)
+    find_fault(paths).is_some_and(|fault| fault.substitute == SubstituteConfig::ObservingCopy)
 }
 
 /// The configuration files as written. If they are invalid and `paths` allows a fallback, the last valid copy instead.
 pub fn sources_in_force(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
-    let written = sources(paths);
-    let copy = (has_fallback(paths) && paths.roster().exists()).then(|| read(paths)).flatten();
-    match copy {
-        Some(copy) if check(paths, &written, Some(&copy)).is_err() && validate(paths, &copy).is_ok() => Ok(copy),
+    let written = read_sources(paths);
+    if !has_fallback(paths) || !paths.roster().exists() {
+        return written;
+    }
+
+    match read_copy(paths) {
+        Some(copy) if check_files(paths, &written, Some(&copy)).is_err() && validate_sources(paths, &copy).is_ok() => {
+            Ok(copy)
+        }
         _ => written,
     }
 }
 
 /// The configuration files as written, if they are valid and differ from the saved copy.
-fn unsaved(paths: &Paths) -> Option<Vec<Source>> {
-    let copy = read(paths);
-    let written = sources(paths).ok().filter(|written| paths.roster().exists() && copy.as_ref() != Some(written))?;
-    check_edit(paths, &written, copy.as_deref()).is_ok().then_some(written)
+fn unsaved_sources(paths: &Paths) -> Option<Vec<Source>> {
+    let copy = read_copy(paths);
+    let written = read_sources(paths).ok()?;
+    if !paths.roster().exists() || copy.as_ref() == Some(&written) {
+        return None;
+    }
+
+    check_edit(paths, &written, copy.as_deref()).ok()?;
+    Some(written)
 }
 
 /// Whether the configuration files have a valid edit that is not in the saved copy yet.
-pub fn is_behind(paths: &Paths) -> bool {
-    unsaved(paths).is_some()
+pub fn is_copy_outdated(paths: &Paths) -> bool {
+    unsaved_sources(paths).is_some()
 }
 
 /// Saves the configuration files as the last valid copy, if they are valid and have changed. On an error, the previous
 /// copy is kept.
 pub fn save(paths: &Paths) -> io::Result<()> {
-    unsaved(paths).map_or(Ok(()), |written| save_sources(paths, written))
+    let Some(written) = unsaved_sources(paths) else { return Ok(()) };
+    save_sources(paths, written)
 }
 
-/// As [`save`], but only if the files are unchanged after [`SETTLE`]. This avoids saving a half-written file that
+/// As [`save`], but only if the files are unchanged after [`SETTLE_TIME`]. This avoids saving a half-written file that
 /// happens to be valid.
 pub fn save_when_settled(paths: &Paths) -> io::Result<()> {
-    let Some(written) = unsaved(paths) else { return Ok(()) };
-    std::thread::sleep(SETTLE);
-    if sources(paths).is_ok_and(|now| now == written) { save_sources(paths, written) } else { Ok(()) }
+    let Some(written) = unsaved_sources(paths) else { return Ok(()) };
+    std::thread::sleep(SETTLE_TIME);
+    let is_unchanged = read_sources(paths).is_ok_and(|current| current == written);
+    if is_unchanged { save_sources(paths, written) } else { Ok(()) }
 }
 
 fn save_sources(paths: &Paths, written: Vec<Source>) -> io::Result<()> {
     let relative = |name: &str| Path::new(name).strip_prefix(paths.config()).unwrap_or(name.as_ref()).to_owned();
     let files = written.into_iter().map(|source| (relative(&source.name), source.text)).collect();
-    let bytes = serde_json::to_vec(&Saved { version: VERSION, files })?;
-    write(&last_valid_config(paths), &bytes, if Manager::of(paths) == Manager::Up { 0o600 } else { 0o644 })
+    let bytes = serde_json::to_vec(&SavedCopy { version: VERSION, files })?;
+
+    let mode = if Manager::of(paths) == Manager::Up { 0o600 } else { 0o644 };
+    write_atomically(&last_valid_config(paths), &bytes, mode)
 }
 
 /// Replaces a file atomically. Unlike [`files::replace`], it ignores the umask and is safe with concurrent writers.
-pub fn write(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let new = file.with_extension(std::process::id().to_string());
     let replace = || {
         if bytes.len() as u64 > MAX_BYTES {
@@ -195,43 +214,56 @@ pub fn write(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     })
 }
 
-fn read(paths: &Paths) -> Option<Vec<Source>> {
+/// Reads the saved copy of the last valid configuration. `None` if it is missing, damaged or of another version, or if
+/// under systemd anyone but root can write it.
+fn read_copy(paths: &Paths) -> Option<Vec<Source>> {
     let file = last_valid_config(paths);
     if Manager::of(paths) == Manager::Systemd {
-        owned_by_root(file.parent()?).and_then(|()| owned_by_root(&file)).ok()?;
+        owned_by_root(file.parent()?).ok()?;
+        owned_by_root(&file).ok()?;
     }
-    let saved: Saved = serde_json::from_slice(&files::read_regular(&file, MAX_BYTES).ok()?).ok()?;
+
+    let bytes = files::read_regular(&file, MAX_BYTES).ok()?;
+    let saved: SavedCopy = serde_json::from_slice(&bytes).ok()?;
+    if saved.version != VERSION || saved.files.is_empty() {
+        return None;
+    }
+
     let source =
         |(name, text): (PathBuf, String)| Source { name: paths.config().join(name).display().to_string(), text };
-    (saved.version == VERSION && !saved.files.is_empty()).then(|| saved.files.into_iter().map(source).collect())
+    Some(saved.files.into_iter().map(source).collect())
 }
 
 /// Validates the configuration files. If they equal the saved copy, only their permissions are checked, to save time at
 /// every start and poll.
-fn check(paths: &Paths, written: &Result<Vec<Source>, ConfigError>, copy: Option<&[Source]>) -> Result<(), Invalid> {
+fn check_files(
+    paths: &Paths,
+    written: &Result<Vec<Source>, ConfigError>,
+    copy: Option<&[Source]>,
+) -> Result<(), InvalidReason> {
     let written = written.as_ref()?;
-    if copy == Some(written) { check_public(paths, written) } else { check_edit(paths, written, copy) }
+    if copy == Some(written) { check_world_readable(paths, written) } else { check_edit(paths, written, copy) }
 }
 
 /// Validates configuration files that differ from the saved copy.
-fn check_edit(paths: &Paths, written: &[Source], copy: Option<&[Source]>) -> Result<(), Invalid> {
-    check_public(paths, written)?;
-    let absent = validate(paths, written)?;
+fn check_edit(paths: &Paths, written: &[Source], copy: Option<&[Source]>) -> Result<(), InvalidReason> {
+    check_world_readable(paths, written)?;
+    let absent = validate_sources(paths, written)?;
 
-    let has_more_voters = |copy| validate(paths, copy).is_ok_and(|absent_in_copy| absent_in_copy < absent);
+    let has_more_voters = |copy| validate_sources(paths, copy).is_ok_and(|absent_in_copy| absent_in_copy < absent);
     if absent > 0 && !platform().is_nixos() && copy.is_some_and(has_more_voters) {
         return Err(roster_mismatch(paths));
     }
     Ok(())
 }
 
-fn roster_mismatch(paths: &Paths) -> Invalid {
-    Invalid::Roster { file: paths.node_toml().display().to_string() }
+fn roster_mismatch(paths: &Paths) -> InvalidReason {
+    InvalidReason::Roster { file: paths.node_toml().display().to_string() }
 }
 
 /// Checks that the committee can run on `sources`, and returns the number of absent voters.
-fn validate(paths: &Paths, sources: &[Source]) -> Result<usize, Invalid> {
-    let settings = check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| Invalid::from(&error))?;
+fn validate_sources(paths: &Paths, sources: &[Source]) -> Result<usize, InvalidReason> {
+    let settings = check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| InvalidReason::from(&error))?;
     // Ignore a damaged roster, because it does not make the configuration invalid.
     let Ok(signed) = roster::load(&paths.roster(), &Proto) else { return Ok(0) };
     roster::absent_voters(&signed, &settings).map(|absent| absent.len()).map_err(|_| roster_mismatch(paths))
@@ -239,20 +271,20 @@ fn validate(paths: &Paths, sources: &[Source]) -> Result<usize, Invalid> {
 
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
 /// and would fall back to the saved copy, so their configuration would differ from root's.
-fn check_public(paths: &Paths, sources: &[Source]) -> Result<(), Invalid> {
+fn check_world_readable(paths: &Paths, sources: &[Source]) -> Result<(), InvalidReason> {
     if Manager::of(paths) == Manager::Up {
         return Ok(());
     }
     let mut files = sources.iter().map(|source| PathBuf::from(&source.name)).chain([paths.conf_d()]);
-    match files.find_map(|file| first_private(&file)) {
-        Some(private) => Err(Invalid::Private { file: private.display().to_string() }),
+    match files.find_map(|file| find_private_path(&file)) {
+        Some(private) => Err(InvalidReason::Private { file: private.display().to_string() }),
         None => Ok(()),
     }
 }
 
 /// Finds what stops other users from reading `path`: the file itself, or an ancestor directory of the file or of its
 /// symlink target. `None` if nothing does.
-fn first_private(path: &Path) -> Option<PathBuf> {
+fn find_private_path(path: &Path) -> Option<PathBuf> {
     let lacks = |path: &Path, bits: u32| path.metadata().is_ok_and(|meta| meta.mode() & bits != bits);
     let target = path.canonicalize().ok()?;
     if lacks(path, if target.is_dir() { 0o005 } else { 0o004 }) {
@@ -264,24 +296,30 @@ fn first_private(path: &Path) -> Option<PathBuf> {
 
 /// Whether the configuration files, which may be invalid, ask for `mode = "observe"`. The last file that sets a mode
 /// decides. An unreadable file is taken from `copy`, the last valid configuration.
-fn says_observe(paths: &Paths, copy: &[Source]) -> bool {
+fn files_ask_for_observe(paths: &Paths, copy: &[Source]) -> bool {
     let saved_names = || copy.iter().skip(1).map(|source| PathBuf::from(&source.name)).collect();
-    let fragments = super::files::fragments_in(&paths.conf_d()).unwrap_or_else(|_| saved_names());
-    let observes = |file: PathBuf| {
+    let fragments = super::files::list_fragments(&paths.conf_d()).unwrap_or_else(|_| saved_names());
+
+    let file_asks_for_observe = |file: PathBuf| {
         let saved = copy.iter().find(|source| Path::new(&source.name) == file).map(|source| source.text.as_str());
         let bytes = files::read_regular(&file, super::files::MAX_BYTES).ok();
         let text = bytes.as_deref().map(String::from_utf8_lossy);
-        match text.as_deref().map(|text| text.trim_start_matches('\u{feff}')).filter(|text| Some(*text) != saved) {
-            Some(edited) => edited.lines().filter_map(line_observes).max(),
-            None => Some(saved?.parse::<toml::Table>().ok()?.get("mode")?.as_str()? == "observe"),
+        let current = text.as_deref().map(|text| text.trim_start_matches('\u{feff}'));
+        if let Some(edited) = current
+            && current != saved
+        {
+            return edited.lines().filter_map(line_asks_for_observe).max();
         }
+
+        let table = saved?.parse::<toml::Table>().ok()?;
+        Some(table.get("mode")?.as_str()? == "observe")
     };
-    fragments.into_iter().rev().chain([paths.node_toml()]).find_map(observes).unwrap_or(false)
+    fragments.into_iter().rev().chain([paths.node_toml()]).find_map(file_asks_for_observe).unwrap_or(false)
 }
 
 /// Whether a `mode = ...` line selects observe mode. Parsing is lenient, because the file may be invalid TOML: any
 /// value that contains `obs` counts. Returns `Some(false)` for `act`, and `None` for any other value or line.
-fn line_observes(line: &str) -> Option<bool> {
+fn line_asks_for_observe(line: &str) -> Option<bool> {
     let bare = |text: &str| text.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
     let (key, value) = line.split('#').next()?.split_once('=')?;
     match (bare(key).as_str(), bare(value).as_str()) {

@@ -5,6 +5,7 @@ use zeta_bft_fleet::settings::{FleetSettings, Node, check};
 use zeta_bft_fleet::slot::Group;
 use zeta_bft_k3s::Role;
 
+/// Reads and checks `[fleet]`. `None` if the configuration has no such table.
 pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option<FleetSettings>, ConfigError> {
     let Some(header) = inputs.last(|file| file.fleet.as_ref()) else { return Ok(None) };
     let group = |role| if role == Role::Server { Group::Server } else { Group::Worker };
@@ -30,7 +31,7 @@ mod tests {
     fn read(more: &str) -> Result<(Settings, Option<FleetSettings>), String> {
         let source = Source { name: "node.toml".into(), text: default_up_toml(false) + more };
         let inputs = Inputs::new(vec![source]).map_err(|error| error.to_string())?;
-        let read = checks::settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
+        let read = checks::build_settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
         read.map(|settings| (settings.clone(), settings.fleet)).map_err(|error| error.to_string())
     }
 

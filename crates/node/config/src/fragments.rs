@@ -27,7 +27,8 @@ pub(super) struct Fragment {
     pub f: Written<u32>,
     pub q: Written<u32>,
     pub allow_shared_uid: Written<bool>,
-    /// This key and the next are outside `[page]`, so that a `[page]` table can still be appended to the file that `init` writes.
+    /// This key and the next are outside `[page]`, so that a `[page]` table can still be appended to the file that
+    /// `init` writes.
     pub page_severities: Written<bool>,
     pub page_digest: Written<String>,
     pub ignored_units: Written<Vec<String>>,

@@ -10,7 +10,8 @@ use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{At, Merged};
 
-pub(super) fn keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<Keys<'a>> {
+/// Selects the k3s-only keys of `[subjects.NAME]` from every file.
+pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<Keys<'a>> {
     macro_rules! select {
         ($($key:ident),*) => { inputs.table(|file| file.subjects.get(name).map(|table| Keys { $($key: &table.$key),* })) };
     }
@@ -20,13 +21,16 @@ pub(super) fn keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<Keys<'a>> {
     }
 }
 
-pub(super) fn pods<'a>(
+pub(super) fn pod_settings<'a>(
     inputs: &Inputs,
     subjects: impl Iterator<Item = &'a SubjectName>,
 ) -> Result<BTreeMap<SubjectName, PodSettings>, ConfigError> {
-    subjects.map(|name| Ok((name.clone(), zeta_bft_k3s::settings::keys::pods(&keys(inputs, name.as_str()))?))).collect()
+    subjects
+        .map(|name| Ok((name.clone(), zeta_bft_k3s::settings::keys::pods(&subject_keys(inputs, name.as_str()))?)))
+        .collect()
 }
 
+/// The validated `data_dir` of the subject `name`, or `None` if the key is not set.
 pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, ConfigError> {
     let Some(At { value, place }) = inputs.last(|file| file.subjects.get(name)?.data_dir.as_ref()) else {
         return Ok(None);
@@ -36,7 +40,7 @@ pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, C
 }
 
 /// The collector's settings for every configured k3s.
-pub fn watched(settings: &Settings) -> Vec<Watched> {
+pub fn collector_settings(settings: &Settings) -> Vec<Watched> {
     let watched = settings.k3s.iter().filter_map(|(subject, k3s)| {
         let unit = settings.policy.subjects.get(subject)?.unit.clone();
         let place = settings.paths.lookout(subject);

@@ -5,7 +5,8 @@
 //! lists (a command, a ladder, patterns) are replaced whole. An unknown key is an error, so that a typo is not silently
 //! ignored.
 //!
-//! A configuration may be older than the signed roster, which stays in force. The *copy* is the last valid configuration.
+//! A configuration may be older than the signed roster, which stays in force. The *copy* is the last valid
+//! configuration.
 //!
 //! * **If the configuration lacks a member of the roster,** that member is an absent voter, and `no_vote` pages after 5
 //!   minutes. The others repair if they still reach the roster's quorum. Outside NixOS, a valid copy that has the
@@ -68,13 +69,13 @@ pub fn load(paths: &Paths) -> Result<Settings, ConfigError> {
 }
 
 /// As [`load`], but fails on invalid files instead of using the last valid copy ([`fallback`]).
-pub fn load_written(paths: &Paths) -> Result<Settings, ConfigError> {
-    check_sources(&sources(paths)?, paths, &Users::OfThisMachine)
+pub fn load_without_fallback(paths: &Paths) -> Result<Settings, ConfigError> {
+    check_sources(&read_sources(paths)?, paths, &Users::OfThisMachine)
 }
 
-/// Merges and validates the texts of configuration files (see [`sources`]), which need not be on disk yet.
+/// Merges and validates the texts of configuration files (see [`read_sources`]), which need not be on disk yet.
 pub fn check_sources(sources: &[Source], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
-    checks::settings(&Inputs::new(sources.to_vec())?, paths, users)
+    checks::build_settings(&Inputs::new(sources.to_vec())?, paths, users)
 }
 
 /// Checks only that each file is valid TOML with known keys.
@@ -84,9 +85,9 @@ pub fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
 
 /// Reads `node.toml` and each file in `conf.d`. Never uses the saved copy of the last valid configuration
 /// ([`fallback`]).
-pub fn sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
+pub fn read_sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let mut files = vec![paths.node_toml()];
-    files.extend(files::fragments_in(&paths.conf_d())?);
+    files.extend(files::list_fragments(&paths.conf_d())?);
     if Manager::of(paths) == Manager::Systemd {
         owned_by_root(paths.config())?;
         if paths.conf_d().exists() {
@@ -105,7 +106,7 @@ pub fn parse(text: &str, name: &str, paths: &Paths) -> Result<Settings, ConfigEr
 /// Parses `(name, text)` pairs: `node.toml` first, then the fragments.
 pub fn parse_files(files: &[(&str, &str)], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
     let sources = files.iter().map(|(name, text)| Source { name: (*name).into(), text: (*text).into() });
-    checks::settings(&Inputs::new(sources.collect())?, paths, users)
+    checks::build_settings(&Inputs::new(sources.collect())?, paths, users)
 }
 
 /// Whether a file in `conf.d` counts as configuration, judging by its name.

@@ -6,48 +6,59 @@ use zeta_bft_harness::settings::Limits;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_posts::plan::Placement;
 
-/// One note for each such limit of a persona or vendor.
-pub fn without_effect(settings: &Settings) -> Vec<String> {
+/// One note for each daily limit of a persona or vendor that has no effect.
+pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
     let plan = settings.posts.as_ref().map(|posts| &posts.plan);
     let mut notes = Vec::new();
 
     for (id, persona) in &settings.personas {
         let Some(cli) = persona.cli() else { continue };
-        let limits = plan.and_then(|plan| plan.persona(id.as_str())).map_or(persona.work.limits, |it| it.limits);
-        // A script may select any format.
+        let planned = plan.and_then(|plan| plan.persona(id.as_str()));
+        let limits = planned.map_or(persona.work.limits, |planned| planned.limits);
+        // The output format is known only if the command runs the CLI directly. A script may select any format.
         let is_direct = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
         let is_plain = is_direct && !preset::adapter(cli).selects_json(&persona.command);
-        notes.extend(describe(id.as_str(), limits, cli, is_plain));
+        notes.extend(note_for_cli(id.as_str(), limits, cli, is_plain));
     }
 
     let Some(plan) = plan else { return notes };
     let placements = || plan.personas.iter().flat_map(|persona| &persona.placements);
     for guest in plan.personas.iter().filter(|persona| persona.vendor.is_none()) {
-        notes.extend(describe_at(&guest.name, guest.limits, guest.placements.iter()));
+        notes.extend(notes_for_placements(&guest.name, guest.limits, guest.placements.iter()));
     }
     for (line, limits) in &plan.line_limits {
-        notes.extend(describe_at(line, *limits, placements().filter(|place| place.model_line == *line)));
+        notes.extend(notes_for_placements(line, *limits, placements().filter(|place| place.model_line == *line)));
     }
     notes
 }
 
-fn describe_at<'a>(name: &str, limits: Limits, places: impl Iterator<Item = &'a Placement>) -> BTreeSet<String> {
+fn notes_for_placements<'a>(
+    name: &str,
+    limits: Limits,
+    places: impl Iterator<Item = &'a Placement>,
+) -> BTreeSet<String> {
     let clis = places.filter_map(|place| Harness::from_name(&place.harness));
-    clis.filter_map(|cli| describe(name, limits, cli, false)).collect()
+    clis.filter_map(|cli| note_for_cli(name, limits, cli, false)).collect()
 }
 
-fn describe(name: &str, limits: Limits, cli: Harness, is_plain: bool) -> Option<String> {
+/// A note if `cli` does not report what one of `limits` counts. `is_plain` says that it is run with plain text output.
+fn note_for_cli(name: &str, limits: Limits, cli: Harness, is_plain: bool) -> Option<String> {
     let reports = preset::adapter(cli).reports;
     let cli = cli.name();
 
     if is_plain || reports.tokens.is_none() {
         let keys = [limits.cost_usd.map(|_| "`cost_usd_per_day`"), limits.tokens.map(|_| "`tokens_per_day`")];
         let keys = Vec::from_iter(keys.into_iter().flatten()).join(" and ");
-        let text =
-            format!("{name}: {keys} cannot limit {cli}, whose plain text has no usage. Use `limits.ticks_per_day`");
-        return (!keys.is_empty()).then_some(text);
+        if keys.is_empty() {
+            return None;
+        }
+        return Some(format!(
+            "{name}: {keys} cannot limit {cli}, whose plain text has no usage. Use `limits.ticks_per_day`"
+        ));
     }
-    (limits.cost_usd.is_some() && reports.cost.is_none()).then(|| {
-        format!("{name}: `cost_usd_per_day` cannot limit {cli}, which reports no cost. Use `limits.tokens_per_day`")
-    })
+
+    if limits.cost_usd.is_none() || reports.cost.is_some() {
+        return None;
+    }
+    Some(format!("{name}: `cost_usd_per_day` cannot limit {cli}, which reports no cost. Use `limits.tokens_per_day`"))
 }

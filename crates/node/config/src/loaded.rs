@@ -6,7 +6,7 @@
 //!
 //! A wrapper instead records the digest of the [`WrapperSettings`] that it has loaded.
 
-use super::program::Program;
+use super::program::ProgramBuild;
 use super::wrapper::WrapperSettings;
 use super::{Settings, fallback, released_digest, roster};
 use serde::{Deserialize, Serialize};
@@ -53,53 +53,56 @@ impl fmt::Display for Daemon {
 
 /// The content of `loaded.json`.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Loaded {
+pub struct LoadedConfig {
     pub pid: u32,
     digest: String,
     personas: BTreeSet<String>,
     /// `None` in the files of releases before 0.3.0.
-    program: Option<Program>,
+    program: Option<ProgramBuild>,
     /// The digest of a wrapper's settings. `None` for other daemons, and in the files of releases up to 0.7.0.
     wrapper: Option<String>,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// Whether another build of zeta-bft was installed after the daemon started.
     pub fn is_old_version(&self, paths: &Paths) -> bool {
         let Some(running) = &self.program else { return true };
-        Program::installed(paths).is_some_and(|installed| installed.replaces(running))
+        ProgramBuild::installed(paths).is_some_and(|installed| installed.replaces(running))
     }
 
     /// Whether the daemon runs the same build as this process, and so computes the same digests.
     pub(crate) fn is_this_build(&self) -> bool {
-        self.program == Program::running()
+        self.program == ProgramBuild::running()
     }
 }
 
 /// The values in the configuration files, and the digests of the roster and of each wrapper's settings.
 #[derive(Debug)]
-pub struct Snapshot {
+pub struct ConfigSnapshot {
     files: Vec<Table>,
     roster: Digest,
     wrappers: BTreeMap<PersonaId, String>,
 }
 
-impl Snapshot {
+impl ConfigSnapshot {
     /// Takes a snapshot of `sources`, from which `settings` were loaded.
     pub fn new(sources: &[Source], settings: &Settings, roster: Digest) -> Self {
-        let digest = |id: &PersonaId| Some((id.clone(), WrapperSettings::of(settings, id)?.digest()));
-        Self { wrappers: settings.personas.keys().filter_map(digest).collect(), ..Self::of_files(sources, roster) }
+        let digest = |id: &PersonaId| Some((id.clone(), WrapperSettings::for_persona(settings, id)?.digest()));
+        Self {
+            wrappers: settings.personas.keys().filter_map(digest).collect(),
+            ..Self::without_wrappers(sources, roster)
+        }
     }
 
     /// A snapshot for all daemons but the wrappers. A file with invalid TOML counts as empty; loading the configuration
     /// reports the error.
-    pub fn of_files(sources: &[Source], roster: Digest) -> Self {
+    pub fn without_wrappers(sources: &[Source], roster: Digest) -> Self {
         let files = sources.iter().map(|source| source.text.parse().unwrap_or_default()).collect();
         Self { files, roster, wrappers: BTreeMap::new() }
     }
 
     /// Whether the daemon that wrote `loaded` must restart to use this snapshot's configuration.
-    pub fn outdates(&self, loaded: &Loaded, daemon: &Daemon, paths: &Paths) -> bool {
+    pub fn requires_restart(&self, loaded: &LoadedConfig, daemon: &Daemon, paths: &Paths) -> bool {
         if let (Daemon::Wrapper(persona), Some(digest)) = (daemon, &loaded.wrapper)
             && !loaded.is_old_version(paths)
         {
@@ -108,20 +111,23 @@ impl Snapshot {
 
         // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
         // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
-        let reserves = matches!(daemon, Daemon::Wrapper(_)) && Manager::of(paths) == Manager::Systemd;
-        loaded.digest != self.digest(daemon) || (reserves && !self.personas().is_subset(&loaded.personas))
+        let reserves_connections = matches!(daemon, Daemon::Wrapper(_)) && Manager::of(paths) == Manager::Systemd;
+        let lacks_a_user = reserves_connections && !self.persona_names().is_subset(&loaded.personas);
+        loaded.digest != self.digest_for(daemon) || lacks_a_user
     }
 
-    fn personas(&self) -> BTreeSet<String> {
+    fn persona_names(&self) -> BTreeSet<String> {
         let tables = self.files.iter().filter_map(|file| file.get("personas")?.as_table());
         tables.flat_map(|personas| personas.keys().cloned()).collect()
     }
 
-    fn digest(&self, daemon: &Daemon) -> String {
+    /// Hashes what `daemon` reads only at its start: its part of the files and, if it uses one, the roster.
+    fn digest_for(&self, daemon: &Daemon) -> String {
         let has_posts = self.files.iter().any(|file| file.contains_key("posts"));
         let parts = self.files.iter().map(|file| part_read_by(daemon, file, has_posts));
         let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
-        let roster = (!matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_))).then_some(self.roster.0);
+        let uses_roster = !matches!(daemon, Daemon::Wrapper(_) | Daemon::Post(_));
+        let roster = uses_roster.then_some(self.roster.0);
         Digest::of(&serde_json::to_vec(&(parts, roster)).expect("tables with text keys always serialise")).to_string()
     }
 }
@@ -131,7 +137,7 @@ impl Snapshot {
 fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     let mut part = file.clone();
     match daemon {
-        Daemon::Wrapper(persona) => return released_digest::part_of_wrapper(persona, file, has_posts),
+        Daemon::Wrapper(persona) => return released_digest::part_read_by_wrapper(persona, file, has_posts),
         Daemon::Post(_) => part.retain(|key, _| !matches!(key, "mode" | "f" | "q" | "page" | "page_digest" | "tcp")),
         Daemon::Warden | Daemon::Executor | Daemon::Agent(_) | Daemon::Fleet => {
             part.retain(|key, _| !matches!(key, "page" | "page_digest"));
@@ -140,7 +146,7 @@ fn part_read_by(daemon: &Daemon, file: &Table, has_posts: bool) -> Table {
     part
 }
 
-fn directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
+fn runtime_directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
     paths.run().join(match daemon {
         Daemon::Warden => "warden".to_owned(),
         Daemon::Executor => "hand".to_owned(),
@@ -151,55 +157,59 @@ fn directory(paths: &Paths, daemon: &Daemon) -> PathBuf {
     })
 }
 
-fn file(paths: &Paths, daemon: &Daemon) -> PolledFile<Loaded> {
-    PolledFile::new(directory(paths, daemon).join("loaded.json"), MAX_BYTES)
+fn loaded_file(paths: &Paths, daemon: &Daemon) -> PolledFile<LoadedConfig> {
+    PolledFile::new(runtime_directory(paths, daemon).join("loaded.json"), MAX_BYTES)
 }
 
 /// Writes `loaded.json`, which tells `zeta-bft apply` which settings this daemon started with. Errors are ignored,
 /// because they cost only one needless restart at the next `apply`.
 pub fn publish(paths: &Paths, daemon: &Daemon) {
-    write(paths, daemon, None);
+    write_loaded_file(paths, daemon, None);
 }
 
 /// As [`publish`], for a wrapper that has loaded `settings`.
 pub fn publish_wrapper(paths: &Paths, persona: &PersonaId, settings: &WrapperSettings) {
-    write(paths, &Daemon::Wrapper(persona.clone()), Some(settings.digest()));
+    write_loaded_file(paths, &Daemon::Wrapper(persona.clone()), Some(settings.digest()));
 }
 
-fn write(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
-    let write = || -> io::Result<()> {
+fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
+    let try_write = || -> io::Result<()> {
         let roster = roster::read(&paths.roster()).map_err(io::Error::other)?.digest();
-        let snapshot = Snapshot::of_files(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
-        let loaded = Loaded {
+        let snapshot =
+            ConfigSnapshot::without_wrappers(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
+        let loaded = LoadedConfig {
             pid: std::process::id(),
-            digest: snapshot.digest(daemon),
-            personas: snapshot.personas(),
-            program: Program::running(),
+            digest: snapshot.digest_for(daemon),
+            personas: snapshot.persona_names(),
+            program: ProgramBuild::running(),
             wrapper,
         };
 
-        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory(paths, daemon))?;
-        let file = file(paths, daemon);
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(runtime_directory(paths, daemon))?;
+        let file = loaded_file(paths, daemon);
         // If the write fails, the file of an earlier process must not describe this one.
         file.remove()?;
         file.write(&loaded)
     };
-    let _ = write();
+    let _ = try_write();
 }
 
 /// Reads `loaded.json`, in which the daemon recorded the settings that it started with. A persona can forge its
 /// wrapper's file, but that only affects whether that wrapper counts as outdated.
-pub fn read(paths: &Paths, daemon: &Daemon) -> Option<Loaded> {
-    file(paths, daemon).read().ok()
+pub fn read(paths: &Paths, daemon: &Daemon) -> Option<LoadedConfig> {
+    loaded_file(paths, daemon).read().ok()
 }
 
 /// The daemons that run now, each with its `loaded.json`.
-pub(crate) fn running(node: &Node) -> Vec<(Daemon, Loaded)> {
-    let with_file = |daemon| read(&node.paths, &daemon).filter(|it| is_running(it.pid)).map(|it| (daemon, it));
-    daemons(node).into_iter().filter_map(with_file).collect()
+pub(crate) fn running_daemons(node: &Node) -> Vec<(Daemon, LoadedConfig)> {
+    let with_file = |daemon: Daemon| {
+        let loaded = read(&node.paths, &daemon)?;
+        is_running(loaded.pid).then_some((daemon, loaded))
+    };
+    possible_daemons(node).into_iter().filter_map(with_file).collect()
 }
 
-fn daemons(node: &Node) -> Vec<Daemon> {
+fn possible_daemons(node: &Node) -> Vec<Daemon> {
     let mut daemons = vec![Daemon::Warden, Daemon::Fleet];
     for subject in node.policy.subjects.values() {
         if let SubjectKind::Wrapper(persona) = &subject.kind {
@@ -211,7 +221,7 @@ fn daemons(node: &Node) -> Vec<Daemon> {
     daemons
 }
 
-/// A daemon's `loaded.json` can outlive it, and another program can then get its pid.
+/// Whether `pid` is a zeta-bft process. A daemon's `loaded.json` can outlive it, and its pid can then be reused.
 fn is_running(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with("zeta-bft"))
 }

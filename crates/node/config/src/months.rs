@@ -8,10 +8,10 @@ use toml::de::{DeTable, DeValue};
 use zeta_bft_settings::duration::with_minutes_for_months;
 use zeta_bft_settings::toml_source::{Complaint, Place, Source};
 
-/// Each candidate costs a parse of its file.
+/// The most values that are examined in one file, because each costs a parse of the file.
 const MAX_CANDIDATES: usize = 64;
 
-/// A warning for each such duration in `source`, which must be valid.
+/// A warning for each duration in `source` that is written in months. `source` must be valid.
 pub fn warnings(source: &Source) -> Vec<Complaint> {
     let Ok(table) = DeTable::parse(&source.text) else { return Vec::new() };
     let mut candidates = Vec::new();
@@ -26,6 +26,7 @@ pub fn warnings(source: &Source) -> Vec<Complaint> {
     durations.map(warning).collect()
 }
 
+/// Adds to `found` each string in `value` that reads as a duration in months, with its spelling in minutes.
 fn find_candidates(value: &Spanned<DeValue<'_>>, found: &mut Vec<(Range<usize>, String)>) {
     match value.get_ref() {
         DeValue::String(text) => found.extend(with_minutes_for_months(text).map(|corrected| (value.span(), corrected))),

@@ -1,12 +1,14 @@
-//! The warnings about units that are no subjects and about disks, and `ignored_units`.
+//! Decides whether the node warns about its disks and about units that are not subjects, and reads `ignored_units`.
 
 use super::{ConfigError, full_unit_name};
 use crate::Inputs;
 use zeta_bft_host::paths::{Manager, Paths};
 
+/// The settings of the warnings about disks and about units that are not subjects.
 #[derive(Clone, Debug, Default)]
 pub struct NodeWatch {
-    /// Without `page_severities` a warning would wake someone, and under `up` the machine is not ours to watch.
+    /// Whether these warnings are on. They need `page_severities`, because otherwise a warning would wake someone.
+    /// They are off under `up`, which is not responsible for the machine.
     pub is_on: bool,
     ignored: Vec<String>,
 }
@@ -20,7 +22,7 @@ impl NodeWatch {
                     "invalid pattern {text:?}: write the name of a service, mount or socket unit, in which `*` stands for any \
                      text, such as \"certbot.service\", \"backup-*\" or \"mnt-data.mount\""
                 );
-                ignored.push(pattern(text).ok_or_else(|| written.place.complain(complaint))?);
+                ignored.push(complete_pattern(text).ok_or_else(|| written.place.complain(complaint))?);
             }
         }
 
@@ -30,32 +32,37 @@ impl NodeWatch {
     }
 
     pub fn ignores(&self, unit: &str) -> bool {
-        self.ignored.iter().any(|pattern| matches(pattern, unit))
+        self.ignored.iter().any(|pattern| matches_pattern(pattern, unit))
     }
 }
 
 /// The name that `systemd-escape --path --suffix=mount` gives a mount point.
-pub fn mount_unit(path: &str) -> String {
-    let escape = |(place, byte): (usize, u8)| match byte {
+pub fn mount_unit_name(path: &str) -> String {
+    let escape = |(index, byte): (usize, u8)| match byte {
         b'/' => "-".to_owned(),
-        b'.' if place > 0 => ".".to_owned(),
+        b'.' if index > 0 => ".".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
     };
 
-    let relative = path.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(path);
+    let relative = match path.strip_prefix('/') {
+        Some(rest) if !rest.is_empty() => rest,
+        _ => path,
+    };
     format!("{}.mount", relative.bytes().enumerate().map(escape).collect::<String>())
 }
 
 /// Completes a pattern, as `systemctl` does a name. `None` if it can match no service, mount or socket.
-fn pattern(text: &str) -> Option<String> {
+fn complete_pattern(text: &str) -> Option<String> {
     let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@*".contains(c));
     let pattern = if text.ends_with('*') { text.to_owned() } else { full_unit_name(text) };
 
-    (is_valid && ["*", ".service", ".mount", ".socket"].iter().any(|end| pattern.ends_with(end))).then_some(pattern)
+    let can_match = ["*", ".service", ".mount", ".socket"].iter().any(|end| pattern.ends_with(end));
+    (is_valid && can_match).then_some(pattern)
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
+/// Whether `name` matches `pattern`, in which `*` stands for any text.
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
 

@@ -1,11 +1,12 @@
 //! Reports the daemons that have not restarted since zeta-bft was upgraded.
 
-use crate::loaded::{Daemon, Loaded};
+use crate::loaded::{Daemon, LoadedConfig};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 use zeta_bft_status::rollout;
 
-pub(crate) fn problems(node: &Node, running: &[(Daemon, Loaded)]) -> Vec<Problem> {
+/// One notice that lists the `running` daemons that are still on the previous version, if there are any.
+pub(crate) fn problems(node: &Node, running: &[(Daemon, LoadedConfig)]) -> Vec<Problem> {
     let old = running.iter().filter(|(_, loaded)| loaded.is_old_version(&node.paths));
     let old: Vec<_> = old.map(|(daemon, _)| daemon.to_string()).collect();
     if old.is_empty() {

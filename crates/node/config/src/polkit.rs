@@ -10,6 +10,7 @@
 
 use zeta_bft_host::users::WARDEN;
 
+/// The JavaScript text of the polkit rule that lets the warden start page units.
 pub fn rule() -> String {
     format!(
         "// What the warden of zeta-bft may ask PID 1 for: that a page be sent. `zeta-bft polkit` prints this rule, and\n\

@@ -15,14 +15,15 @@ use zeta_bft_host::paths::Paths;
 
 const HEADER: &str = "# Each persona's offset from the first port in [metrics]. Written with each new roster.\n";
 
-pub type Offsets = BTreeMap<String, u16>;
+pub type PortOffsets = BTreeMap<String, u16>;
 
-pub fn file(paths: &Paths) -> PathBuf {
+pub fn offsets_file(paths: &Paths) -> PathBuf {
     paths.config().join("port-offsets.toml")
 }
 
-pub fn offsets<'a>(paths: &Paths, personas: impl Iterator<Item = &'a str>) -> Result<Offsets, ConfigError> {
-    let path = file(paths);
+/// Loads the saved offsets of `personas`, and assigns a free offset to each persona that has none.
+pub fn load_offsets<'a>(paths: &Paths, personas: impl Iterator<Item = &'a str>) -> Result<PortOffsets, ConfigError> {
+    let path = offsets_file(paths);
     let known = match super::files::read(&path) {
         Ok(source) => toml::from_str(&source.text).map_err(|error| ConfigError::Whole {
             file: path.display().to_string(),
@@ -35,14 +36,15 @@ pub fn offsets<'a>(paths: &Paths, personas: impl Iterator<Item = &'a str>) -> Re
             // because the commands that need it report the error.
             let roster = roster::load(&paths.roster(), &Proto).ok();
             let members = roster.iter().flat_map(|roster| roster.members()).map(|member| member.persona.as_str());
-            assign(Offsets::new(), members.collect())
+            assign_offsets(PortOffsets::new(), members.collect())
         }
         Err(error) => return Err(error),
     };
-    Ok(assign(known, personas.collect()))
+    Ok(assign_offsets(known, personas.collect()))
 }
 
-fn assign(mut offsets: Offsets, personas: BTreeSet<&str>) -> Offsets {
+/// Keeps only the offsets of `personas`, and gives the lowest free offset to each persona that has none.
+fn assign_offsets(mut offsets: PortOffsets, personas: BTreeSet<&str>) -> PortOffsets {
     offsets.retain(|name, _| personas.contains(name.as_str()));
     let taken: BTreeSet<_> = offsets.values().copied().collect();
     let mut free = (0..=u16::MAX).filter(|offset| !taken.contains(offset));
@@ -52,18 +54,19 @@ fn assign(mut offsets: Offsets, personas: BTreeSet<&str>) -> Offsets {
     offsets
 }
 
-pub fn save(paths: &Paths, offsets: &Offsets) -> io::Result<()> {
-    files::replace(&file(paths), text(offsets)?.as_bytes(), 0o644)
+pub fn save_offsets(paths: &Paths, offsets: &PortOffsets) -> io::Result<()> {
+    files::replace(&offsets_file(paths), offsets_toml(offsets)?.as_bytes(), 0o644)
 }
 
-pub fn text(offsets: &Offsets) -> io::Result<String> {
+pub fn offsets_toml(offsets: &PortOffsets) -> io::Result<String> {
     Ok(HEADER.to_owned() + &toml::to_string(offsets).map_err(io::Error::other)?)
 }
 
 /// The metrics address that a running `daemon` has published.
-pub fn announced(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
+pub fn read_metrics_address(paths: &Paths, daemon: &str) -> Option<SocketAddr> {
     const MAX_BYTES: u64 = 128;
 
     let file = files::open_plain(&paths.metrics_address(daemon)).ok()?;
-    String::from_utf8(files::read_limited(file, MAX_BYTES).ok()?).ok()?.trim().parse().ok()
+    let bytes = files::read_limited(file, MAX_BYTES).ok()?;
+    String::from_utf8(bytes).ok()?.trim().parse().ok()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A validated probe. Its serialised form is part of the policy digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    pub target: Target,
+    pub target: ProbeTarget,
     /// The time from the start of one probe to the start of the next. It can be shorter while the subject starts or
     /// fails.
     pub interval: Duration,
@@ -21,7 +21,7 @@ pub struct Probe {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Target {
+pub enum ProbeTarget {
     /// `host` is the value of the `Host` header, and `path` includes the query.
     Http { address: SocketAddr, host: String, path: String },
     /// Connects, writes the text in `send` and checks the reply against `expect`. If `expect` is empty, the probe
@@ -32,15 +32,15 @@ pub enum Target {
 }
 
 /// The address to which a probe connects.
-pub const fn address_of(target: &Target) -> Option<SocketAddr> {
+pub const fn target_address(target: &ProbeTarget) -> Option<SocketAddr> {
     match target {
-        Target::Http { address, .. } | Target::Tcp { address, .. } => Some(*address),
-        Target::Exec { .. } => None,
+        ProbeTarget::Http { address, .. } | ProbeTarget::Tcp { address, .. } => Some(*address),
+        ProbeTarget::Exec { .. } => None,
     }
 }
 
 /// Omits URL queries and command arguments, because they can hold secrets.
-impl fmt::Display for Target {
+impl fmt::Display for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Http { host, path, .. } => write!(f, "GET http://{host}{}", path.split('?').next().unwrap_or(path)),

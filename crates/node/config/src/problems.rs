@@ -1,7 +1,7 @@
 //! The sources of the warden's problem list that need the configuration, k3s or the guard posts.
 
-use crate::fallback::{self, Invalid, Substitute};
-use crate::program::Program;
+use crate::fallback::{self, InvalidReason, SubstituteConfig};
+use crate::program::ProgramBuild;
 use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -15,12 +15,12 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
 
 const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
-/// The sources that the warden polls on a node with these settings.
-pub fn sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
+/// The functions that the warden polls for problems, on a node with these settings.
+pub fn problem_sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
     let mut sources: Vec<fn(&Node) -> Vec<Problem>> = vec![
         installation_problems,
         zeta_bft_posts::problems::problems,
-        crate::certificates::problems,
+        crate::certificates::expiry_problems,
         k3s_collector_problems,
     ];
     if settings.needs_checks() {
@@ -46,39 +46,41 @@ fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
         return Vec::new();
     }
 
-    let all = node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
+    let k3s_subjects = node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
     let report = |name: &SubjectName| CollectedFile::new(node.paths.lookout(name), name.clone());
-    let unseen = all.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
+    let unseen = k3s_subjects.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
     unseen.map(|(name, _)| collectors::of_k3s(name)).collect()
 }
 
-/// The problems of the configuration and of the installed program. Files that were in order are read again only after a
-/// change.
+/// The problems of the configuration and of the installed program. After a check that found none, the files are not
+/// read again until one of them changes.
 fn installation_problems(node: &Node) -> Vec<Problem> {
-    static IN_ORDER: Mutex<Option<(Stamp, Option<Program>)>> = Mutex::new(None);
+    static IN_ORDER: Mutex<Option<(Stamp, Option<ProgramBuild>)>> = Mutex::new(None);
     let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
 
-    let installed = Some((Stamp::take(&node.paths), Program::installed(&node.paths)));
+    let installed = Some((Stamp::take(&node.paths), ProgramBuild::installed(&node.paths)));
     if *in_order == installed {
         return Vec::new();
     }
 
-    let fault = fault(&node.paths);
-    let running = crate::loaded::running(node);
+    let fault = invalid_config_problem(&node.paths);
+    let running = crate::loaded::running_daemons(node);
     let old_version = crate::old_version::problems(node, &running);
-    let edit = if fault.is_none() { unapplied::problem(node, &running) } else { None };
-    *in_order = installed.filter(|_| fault.is_none() && edit.is_none() && old_version.is_empty());
+    let edit = if fault.is_none() { unapplied::unapplied_edit_problem(node, &running) } else { None };
+    let has_no_problem = fault.is_none() && edit.is_none() && old_version.is_empty();
+    *in_order = if has_no_problem { installed } else { None };
 
-    let overdue = edit.and_then(|edit| unapplied::if_overdue(edit, &node.paths, zeta_bft_host::clock::unix()));
+    let overdue = edit.and_then(|edit| unapplied::overdue_problem(edit, &node.paths, zeta_bft_host::clock::unix()));
     fault.into_iter().chain(overdue).chain(old_version).collect()
 }
 
 /// Returns why the configuration files are invalid, or `None` if they are valid. Files that equal the last valid copy
 /// are not validated again.
-pub fn fault(paths: &Paths) -> Option<Problem> {
-    let fault = fallback::fault(paths)?;
-    let severity = if fault.substitute == Substitute::None { Severity::Error } else { Severity::Warning };
+pub fn invalid_config_problem(paths: &Paths) -> Option<Problem> {
+    let fault = fallback::find_fault(paths)?;
+    let severity = if fault.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
     let problem = Problem::new(Kind::Configuration, severity, fault.to_string(), fault.next_step());
-    let key = matches!(fault.invalid, Invalid::Roster { .. }).then(|| AWAITS_APPLY.to_owned());
+    let awaits_apply = matches!(fault.invalid, InvalidReason::Roster { .. });
+    let key = awaits_apply.then(|| AWAITS_APPLY.to_owned());
     Some(Problem { key, ..problem })
 }

@@ -10,18 +10,19 @@ use zeta_bft_host::paths::{Manager, Paths};
 const NIXOS_LINK: &str = "/run/current-system/sw/bin/zeta-bft";
 const NIX_STORE: &str = "/nix/store";
 
-/// Read once, when a daemon starts: the kernel reports another path after the file has been replaced.
+/// The path of this executable. It is read once, when a daemon starts, because the kernel reports another path after
+/// the file has been replaced.
 static OWN_PATH: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Program {
+pub(crate) struct ProgramBuild {
     path: String,
     bytes: u64,
     /// The modification time, in Unix seconds.
     modified: i64,
 }
 
-impl Program {
+impl ProgramBuild {
     /// The build that this process runs.
     pub(crate) fn running() -> Option<Self> {
         Self::read(OWN_PATH.as_ref()?, Path::new("/proc/self/exe"))
@@ -43,6 +44,7 @@ impl Program {
         self != other && (self.path == other.path || are_in_store)
     }
 
+    /// Identifies the build that is installed as `path`, by the size and modification time of `file`.
     fn read(path: &Path, file: &Path) -> Option<Self> {
         let metadata = file.metadata().ok()?;
         Some(Self { path: path.display().to_string(), bytes: metadata.len(), modified: metadata.mtime() })

@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::statement::{Codec, Envelope, Statement as _};
 use zeta_bft_core::protocol::types::{Digest, PersonaId, PublicKey};
 
 /// Checks that a roster is for the configured cluster and node.
-pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
+pub fn check_cluster_and_node(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
     for (what, in_roster, configured) in [
         ("cluster", roster.cluster().as_str(), settings.cluster.as_str()),
         ("node", roster.node().as_str(), settings.node.as_str()),
@@ -25,15 +25,18 @@ pub fn check_place(roster: &Roster, settings: &Settings) -> Result<(), RosterFil
 }
 
 /// Checks that a roster has the configured cluster, node, personas and vendors, and reports the first difference.
-pub fn check_fits(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
+pub fn check_matches_settings(roster: &Roster, settings: &Settings) -> Result<(), RosterFileError> {
     let absent = absent_voters(roster, settings)?;
-    absent.into_iter().next().map_or(Ok(()), |persona| Err(RosterFileError::MissingPersona(persona)))
+    match absent.into_iter().next() {
+        Some(persona) => Err(RosterFileError::MissingPersona(persona)),
+        None => Ok(()),
+    }
 }
 
 /// The roster's members that are not configured. The committee can run without them: they never vote, and the roster's
 /// quorum still applies. Any other difference is an error, because it could change whose vote counts.
 pub fn absent_voters(roster: &Roster, settings: &Settings) -> Result<Vec<PersonaId>, RosterFileError> {
-    check_place(roster, settings)?;
+    check_cluster_and_node(roster, settings)?;
     for (persona, configured) in &settings.personas {
         let member = roster.member(persona).ok_or_else(|| RosterFileError::MissingMember(persona.clone()))?;
         if member.vendor != configured.vendor {

@@ -43,7 +43,7 @@ pub struct Settings {
     /// Subjects, ladders, budgets and timeouts.
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
-    /// Whether `page_interval` is written, so that repeats do not slow down.
+    /// Whether `page_interval` is set. If so, a page repeats at that interval, instead of less and less often.
     pub has_fixed_repeats: bool,
     pub probes: BTreeMap<SubjectName, Probe>,
     /// The runbooks, in the order in which they are tried.
@@ -59,7 +59,8 @@ pub struct Settings {
     pub posts: Option<PostsConfig>,
     /// The warden's metrics address. Port 0 means any free port.
     pub warden_metrics: SocketAddr,
-    /// Whether every persona's wrapper and agent runs as a user of its own; false under `up` and with `allow_shared_uid`.
+    /// Whether every persona's wrapper and agent runs as a user of its own; false under `up` and with
+    /// `allow_shared_uid`.
     pub isolation: bool,
 }
 

@@ -27,12 +27,16 @@ pub fn canonical_host(host: &str) -> Option<String> {
     if let Ok(ip) = bare.parse::<IpAddr>() {
         return Some(ip.to_string());
     }
-    ServerName::try_from(host).ok().map(|_| host.trim_end_matches('.').to_ascii_lowercase())
+
+    ServerName::try_from(host).ok()?;
+    Some(host.trim_end_matches('.').to_ascii_lowercase())
 }
 
 /// The status page's URL, on the first agent that is listening. `None` if none is, or the page is turned off.
 pub fn url(settings: &Settings) -> Option<String> {
-    settings.status_page.enabled.then_some(())?;
+    if !settings.status_page.enabled {
+        return None;
+    }
 
     let announced = |persona| {
         let file = settings.paths.metrics_address(&format!("agent-{persona}"));
@@ -47,9 +51,10 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<StatusPageSettings, ConfigE
     let mut settings = StatusPageSettings { enabled, hosts: BTreeSet::new() };
     let Some(list) = inputs.last_list(|file| file.metrics.status_hosts.as_ref()) else { return Ok(settings) };
     for host in list.items.iter().map(|host| list.at(host)) {
-        settings.hosts.insert(canonical_host(host.value).ok_or_else(|| {
+        let canonical = canonical_host(host.value).ok_or_else(|| {
             host.place.complain("write a host name or IP address without scheme, port or wildcard, like \"node-1.lan\"")
-        })?);
+        })?;
+        settings.hosts.insert(canonical);
     }
     Ok(settings)
 }

@@ -10,6 +10,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_settings::merged::At;
 use zeta_bft_settings::toml_source::remark_on;
 
+/// Reads each `[tcp.NAME]`. Rejects an address that other agents could not connect to, or that two agents share.
 pub(super) fn from_inputs(
     inputs: &Inputs,
     personas: &BTreeMap<PersonaId, PersonaSettings>,
@@ -29,7 +30,9 @@ pub(super) fn from_inputs(
 
         let address = table.get(|agent| &agent.address);
         for (key, at) in [("listen", Some(&listen)), ("address", address.as_ref())] {
-            if let Some(at) = at.filter(|at| at.value.port() == 0) {
+            if let Some(at) = at
+                && at.value.port() == 0
+            {
                 return at.refuse(format!("`{key}` needs a fixed port, not 0"));
             }
         }
@@ -42,11 +45,14 @@ pub(super) fn from_inputs(
                 let message = format!("other agents cannot connect to the wildcard address {}", listen.value);
                 return listen.refuse(message + ": also set `address`");
             }
-            address => *address.map_or(listen.value, |at| at.value),
+            Some(at) => *at.value,
+            None => *listen.value,
         };
 
         for used in [*listen.value, address] {
-            if let Some(first) = taken.insert(used, persona.clone()).filter(|first| *first != persona) {
+            if let Some(first) = taken.insert(used, persona.clone())
+                && first != persona
+            {
                 let message = format!("{first} and {name} both use address {used}: give each its own");
                 return listen.refuse(message);
             }

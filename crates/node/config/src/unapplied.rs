@@ -3,7 +3,7 @@
 //! That is a notice, unless the repair policy was edited in act mode: the executor refuses to run a command or move a
 //! file unless the configuration on disk is the one that authorised the step.
 
-use crate::loaded::{Daemon, Loaded, Snapshot};
+use crate::loaded::{ConfigSnapshot, Daemon, LoadedConfig};
 use crate::{check_sources, fallback, roster};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -18,14 +18,14 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 /// applied.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// Compares the configuration on disk with that of the warden and the other `running` daemons.
-pub(crate) fn problem(node: &Node, running: &[(Daemon, Loaded)]) -> Option<Problem> {
-    let on_disk = OnDisk::cached(&node.paths)?;
+/// Returns a problem if the configuration on disk differs from that of the warden or of another `running` daemon.
+pub(crate) fn unapplied_edit_problem(node: &Node, running: &[(Daemon, LoadedConfig)]) -> Option<Problem> {
+    let on_disk = ConfigOnDisk::load_cached(&node.paths)?;
     let has_old_policy = on_disk.policy != node.policy.digest;
     // A daemon of another build is listed as an old version instead.
-    let outdated = running
-        .iter()
-        .filter(|(daemon, loaded)| loaded.is_this_build() && on_disk.snapshot.outdates(loaded, daemon, &node.paths));
+    let outdated = running.iter().filter(|(daemon, loaded)| {
+        loaded.is_this_build() && on_disk.snapshot.requires_restart(loaded, daemon, &node.paths)
+    });
     let outdated: Vec<_> = outdated.map(|(daemon, _)| daemon.to_string()).collect();
 
     let text = "the configuration was edited but not applied";
@@ -42,29 +42,31 @@ pub(crate) fn problem(node: &Node, running: &[(Daemon, Loaded)]) -> Option<Probl
 }
 
 /// Dates `problem` from the last edit, and returns it if that is at least [`GRACE`] ago. `now` is Unix time.
-pub(crate) fn if_overdue(problem: Problem, paths: &Paths, now: Duration) -> Option<Problem> {
+pub(crate) fn overdue_problem(problem: Problem, paths: &Paths, now: Duration) -> Option<Problem> {
     // Each valid edit rewrites the copy of the last valid configuration, within a few seconds.
     let modified = |file: &std::path::Path| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
     let edited = modified(&last_valid_config(paths))?.max(modified(&paths.roster())?);
 
-    let is_overdue = now.abs_diff(edited) >= GRACE && !fallback::is_behind(paths);
+    let is_overdue = now.abs_diff(edited) >= GRACE && !fallback::is_copy_outdated(paths);
     is_overdue.then(|| problem.since(edited.as_millis().try_into().ok()))
 }
 
-struct OnDisk {
+struct ConfigOnDisk {
     policy: Digest,
-    snapshot: Snapshot,
+    snapshot: ConfigSnapshot,
 }
 
-impl OnDisk {
+impl ConfigOnDisk {
     /// Loads the configuration only if a file has changed, because the warden asks repeatedly.
-    fn cached(paths: &Paths) -> Option<Arc<Self>> {
-        static LAST: Mutex<Option<(u64, Arc<OnDisk>)>> = Mutex::new(None);
+    fn load_cached(paths: &Paths) -> Option<Arc<Self>> {
+        static LAST: Mutex<Option<(u64, Arc<ConfigOnDisk>)>> = Mutex::new(None);
         let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
         let stamp = files::stamp(config_watch::inputs(paths));
 
-        let known = last.take().filter(|(at, _)| *at == stamp).map(|(_, known)| known);
-        let current = known.or_else(|| Self::load(paths).map(Arc::new))?;
+        let current = match last.take() {
+            Some((cached_stamp, cached)) if cached_stamp == stamp => cached,
+            _ => Arc::new(Self::load(paths)?),
+        };
         *last = Some((stamp, Arc::clone(&current)));
         Some(current)
     }
@@ -73,6 +75,6 @@ impl OnDisk {
         let sources = fallback::sources_in_force(paths).ok()?;
         let settings = check_sources(&sources, paths, &Users::OfThisMachine).ok()?;
         let roster = roster::read(&paths.roster()).ok()?.digest();
-        Some(Self { policy: settings.policy.digest, snapshot: Snapshot::new(&sources, &settings, roster) })
+        Some(Self { policy: settings.policy.digest, snapshot: ConfigSnapshot::new(&sources, &settings, roster) })
     }
 }

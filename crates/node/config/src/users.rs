@@ -18,17 +18,17 @@ use zeta_bft_settings::merged::At;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Place;
 
-pub fn of_wrapper(persona: &str) -> String {
+pub fn default_wrapper_user(persona: &str) -> String {
     format!("zeta-{persona}")
 }
 
-pub fn of_agent(persona: &str) -> String {
+pub fn default_agent_user(persona: &str) -> String {
     format!("zeta-bft-{persona}")
 }
 
 /// The uid that a unit's main process must have, or `None` if any uid is accepted. Always `None` if there is no user
 /// database (`users`), as with `--dir`.
-pub(super) fn resolve(
+pub(super) fn resolve_uid(
     users: Option<&Users>,
     user: Option<At<'_, String>>,
     uid: Option<At<'_, u32>>,
@@ -58,42 +58,46 @@ pub(super) fn resolve(
 }
 
 /// Checks that every wrapper and agent has a user to itself.
-pub(super) fn each_its_own(
+pub(super) fn check_separate_users(
     inputs: &Inputs,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     users: &Users,
 ) -> Result<(), ConfigError> {
-    let ours = [("the warden", WARDEN), ("the page unit", PAGE)];
+    let system_users = [("the warden", WARDEN), ("the page unit", PAGE)];
     let mut taken: BTreeMap<u32, String> =
-        ours.into_iter().filter_map(|(who, name)| Some((users.find(name)?.uid, who.to_owned()))).collect();
+        system_users.into_iter().filter_map(|(owner, name)| Some((users.find(name)?.uid, owner.to_owned()))).collect();
     taken.insert(0, "root".to_owned());
 
     // Units that are not wrappers or agents may share a uid with each other.
-    let (guarded, foreign): (Vec<_>, Vec<_>) = subjects.iter().partition(|(_, policy)| policy.kind.persona().is_some());
-    for (subject, policy) in foreign {
+    let (isolated, others): (Vec<_>, Vec<_>) = subjects.iter().partition(|(_, policy)| policy.kind.persona().is_some());
+    for (subject, policy) in others {
         if let Some(uid) = policy.uid {
             taken.entry(uid).or_insert_with(|| subject.to_string());
         }
     }
 
-    for (subject, policy) in guarded {
+    for (subject, policy) in isolated {
         let Some(uid) = policy.uid else { continue };
         let Some(other) = taken.insert(uid, subject.to_string()) else { continue };
         let message = format!(
             "{other} and {subject} both run as uid {uid}: either could kill or impersonate the other. Give each \
              its own user, or set allow_shared_uid = true above the first [table] to turn isolation off"
         );
-        return Err(inputs.complain_at(place_of(inputs, subject).as_ref(), message));
+        return Err(inputs.complain_at(user_key_place(inputs, subject).as_ref(), message));
     }
 
     Ok(())
 }
 
 /// The place in the configuration that sets the user of a wrapper or an agent.
-fn place_of(inputs: &Inputs, subject: &SubjectName) -> Option<Place> {
+fn user_key_place(inputs: &Inputs, subject: &SubjectName) -> Option<Place> {
     let name = subject.as_str();
     let wrapper = inputs.table(|file| file.personas.get(name));
     let other = inputs.table(|file| file.subjects.get(name));
-    let user = wrapper.get(|p| &p.user).or_else(|| other.get(|s| &s.user));
-    user.map(|at| at.place).or_else(|| Some(wrapper.get(|p| &p.uid).or_else(|| other.get(|s| &s.uid))?.place))
+    if let Some(user) = wrapper.get(|p| &p.user).or_else(|| other.get(|s| &s.user)) {
+        return Some(user.place);
+    }
+
+    let uid = wrapper.get(|p| &p.uid).or_else(|| other.get(|s| &s.uid))?;
+    Some(uid.place)
 }

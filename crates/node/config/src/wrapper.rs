@@ -9,7 +9,8 @@ use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 use zeta_bft_harness::settings::{Footprint, PersonaSettings};
 use zeta_bft_posts::settings::PostsConfig;
 
-/// A restart must wait for the running tick, so nothing here depends on the mode or on the guarded services.
+/// The settings that a wrapper starts with. None depends on the mode or on the guarded services, because a change
+/// restarts the wrapper, and a restart must wait for the running tick.
 #[derive(Debug)]
 pub struct WrapperSettings {
     pub persona: PersonaSettings,
@@ -22,18 +23,18 @@ pub struct WrapperSettings {
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// `None` if the persona's ladder has no `rollback` step.
-    pub rollback: Option<Rollback>,
+    pub rollback: Option<RollbackSettings>,
 }
 
 #[derive(Debug)]
-pub struct Rollback {
+pub struct RollbackSettings {
     pub consent: Consent,
     pub personas: BTreeMap<PersonaId, Footprint>,
 }
 
 impl WrapperSettings {
     /// Selects the settings of `persona`'s wrapper. `None` if the node has no such persona.
-    pub fn of(node: &Settings, persona: &PersonaId) -> Option<Self> {
+    pub fn for_persona(node: &Settings, persona: &PersonaId) -> Option<Self> {
         let own = node.personas.get(persona)?.clone();
         let subject = SubjectName::wrapper(persona);
         let ladder = &node.policy.subject(&subject)?.ladder;
@@ -49,25 +50,27 @@ impl WrapperSettings {
         Some(Self {
             // The agent's address and the notes for `check-config` are no reason to restart.
             persona: PersonaSettings { agent_metrics: SocketAddr::from(([0; 4], 0)), overridden: Vec::new(), ..own },
-            users: members.map(|member| uid_of(node, &member)).chain(post_users).collect(),
-            agent_uid: uid_of(node, &SubjectName::agent(persona)),
+            users: members.map(|member| subject_uid(node, &member)).chain(post_users).collect(),
+            agent_uid: subject_uid(node, &SubjectName::agent(persona)),
             posts: node.posts.clone().map(|posts| PostsConfig { notes: Vec::new(), ..posts }),
             ping: node.policy.timing.ping,
             broken_ticks: node.policy.timing.broken_ticks,
             has_custom_repair: has_runbook || ladder.iter().any(is_custom),
-            rollback: rollback.map(|step| Rollback { consent: step.consent, personas: footprints(node) }),
+            rollback: rollback
+                .map(|step| RollbackSettings { consent: step.consent, personas: persona_footprints(node) }),
         })
     }
 
-    /// Hashes the `Debug` form, which covers a new field by itself. Another build may get another digest.
+    /// Hashes the `Debug` form, so that a new field is covered automatically. Another build may get another digest.
     pub(crate) fn digest(&self) -> String {
         Digest::of(format!("{self:?}").as_bytes()).to_string()
     }
 }
 
-pub fn footprints(node: &Settings) -> BTreeMap<PersonaId, Footprint> {
+/// The user, program and files of each persona's CLI.
+pub fn persona_footprints(node: &Settings) -> BTreeMap<PersonaId, Footprint> {
     let footprint = |id, persona: &PersonaSettings| Footprint {
-        uid: uid_of(node, &SubjectName::wrapper(id)),
+        uid: subject_uid(node, &SubjectName::wrapper(id)),
         program: persona.command[0].clone(),
         likely_cli: persona.likely_cli(),
         working_dir: persona.working_dir.clone(),
@@ -77,6 +80,6 @@ pub fn footprints(node: &Settings) -> BTreeMap<PersonaId, Footprint> {
     node.personas.iter().map(|(id, persona)| (id.clone(), footprint(id, persona))).collect()
 }
 
-fn uid_of(node: &Settings, subject: &SubjectName) -> Option<u32> {
+fn subject_uid(node: &Settings, subject: &SubjectName) -> Option<u32> {
     node.policy.subject(subject)?.uid
 }

@@ -4,7 +4,7 @@ use crate::crash::CrashDetails;
 use crate::{ListedSubject, ReportAudience, findings, login, sources};
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_config::probe::Target;
+use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::statement::StateName;
@@ -157,8 +157,8 @@ pub(crate) async fn query_sources(
 
 /// The `curl` command with which the operator can see an HTTP probe's answer. A page does not quote the answer's body,
 /// because others could read it. The URL's query is left out for the same reason.
-fn probe_command(target: &Target) -> Option<String> {
-    let Target::Http { host, path, .. } = target else { return None };
+fn probe_command(target: &ProbeTarget) -> Option<String> {
+    let ProbeTarget::Http { host, path, .. } = target else { return None };
     let (path, _query) = path.split_once('?').unwrap_or((path, ""));
     Some(format!("curl -i {}", shell_word(Path::new(&format!("http://{host}{path}")))))
 }
@@ -191,7 +191,11 @@ mod tests {
     #[test]
     fn the_command_of_a_probe_has_no_query_and_is_quoted_for_a_shell() {
         let command = |host: &str, path: &str| {
-            probe_command(&Target::Http { address: ([127, 0, 0, 1], 80).into(), host: host.into(), path: path.into() })
+            probe_command(&ProbeTarget::Http {
+                address: ([127, 0, 0, 1], 80).into(),
+                host: host.into(),
+                path: path.into(),
+            })
         };
         assert_eq!(command("localhost", "/up?key=x").unwrap(), "curl -i http://localhost/up");
         assert_eq!(command("[::1]:81", "/a;b").unwrap(), "curl -i 'http://[::1]:81/a;b'");

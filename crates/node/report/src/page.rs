@@ -6,7 +6,7 @@ use super::{ListedSubject, ReportAudience, SubjectReport, findings, gather, sour
 use crate::client;
 use std::time::Duration;
 use zeta_bft_config::Settings;
-use zeta_bft_config::node_watch::mount_unit;
+use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
@@ -70,7 +70,7 @@ pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
         PageCause::UnitFailed => (!settings.node_watch.is_on, "failed units are no longer reported"),
         PageCause::DiskLow | PageCause::DiskReadOnly => {
             let path = topic.reason.as_deref()?;
-            let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores(&mount_unit(path));
+            let is_ignored = !settings.node_watch.is_on || settings.node_watch.ignores(&mount_unit_name(path));
             return is_ignored.then(|| format!("the disk at {path} is no longer watched"));
         }
         _ if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) => {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_config::node_watch::mount_unit;
+use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
 use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, HISTORY, Level, Trends};
@@ -130,7 +130,10 @@ fn low_disk_warning(level: &Level, disk: &LocalDisk) -> Warning {
     Warning {
         key: path.clone(),
         text: sentence![format!("the disk at {path} "), state, forecast.unwrap_or_default()],
-        next_step: format!("{step} If it is meant to be this full, add '{}' to `ignored_units`.", mount_unit(path)),
+        next_step: format!(
+            "{step} If it is meant to be this full, add '{}' to `ignored_units`.",
+            mount_unit_name(path)
+        ),
         page: true,
         related: other_paths.clone(),
         ..Warning::default()

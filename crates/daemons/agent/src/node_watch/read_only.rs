@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use zeta_bft_config::node_watch::mount_unit;
+use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_evidence::local_disks::LocalDisk;
 use zeta_bft_published::warnings::Warning;
 
@@ -46,7 +46,7 @@ fn read_only_warning(path: &str) -> Warning {
         next_step: format!(
             "See why with `dmesg -T | grep -iE 'error|read-?only|re-?mount'`. If it is meant to be read-only, add '{}' to \
              `ignored_units`.",
-            mount_unit(path)
+            mount_unit_name(path)
         ),
         page: true,
         ..Warning::default()

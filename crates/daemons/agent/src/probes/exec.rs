@@ -2,7 +2,7 @@
 
 use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
-use zeta_bft_config::probe::Target;
+use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_host::clock;
 use zeta_bft_runbooks::command::{self, Error, Exit};
 use zeta_bft_untrusted::MAX_LINE;
@@ -30,7 +30,7 @@ pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> P
 /// The exit status and a quote of the output. They are shown after the probe's target, and must fit in that line.
 fn describe_exit(argv: &[String], exit: &Exit) -> String {
     let status = format!("exit status {}", exit.code);
-    let taken = format!("{}: {status}: ", Target::Exec { argv: argv.to_vec() }).chars().count();
+    let taken = format!("{}: {status}: ", ProbeTarget::Exec { argv: argv.to_vec() }).chars().count();
 
     match quote::errors(&exit.output, Always::FirstAndLastLine, MAX_LINE.saturating_sub(taken)) {
         Some(quote) => format!("{status}: {quote}"),

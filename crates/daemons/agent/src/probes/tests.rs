@@ -179,7 +179,7 @@ fn status_after(events: &[Event], ladder: bool) -> ProbeStatus {
 
 /// The events are 10 s apart.
 fn status_with(written: WrittenKeys, events: &[Event]) -> ProbeStatus {
-    let target = Target::Exec { argv: vec!["/bin/true".into()] };
+    let target = ProbeTarget::Exec { argv: vec!["/bin/true".into()] };
     let probe = Probe { target, interval: SHORT, timeout: SHORT, failures: 3, grace: SHORT };
     let mut streak = FailureStreak::new(false, RestartTolerance::new(written, &Timing::default()));
     let mut status = ProbeStatus::Starting;

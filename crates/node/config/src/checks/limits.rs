@@ -6,11 +6,12 @@ use zeta_bft_core::protocol::runbook::MAX_RUNBOOKS;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
 use zeta_bft_posts::layout::{MAX_POSTS, MIN_POSTS};
 
-pub(super) fn check(inputs: &Inputs) -> Result<(), ConfigError> {
+/// Rejects a configuration that has too many personas, subjects or runbooks.
+pub(super) fn check_table_counts(inputs: &Inputs) -> Result<(), ConfigError> {
     let members = inputs.names(|file| &file.personas).keys().filter(|name| !has_no_member(inputs, name)).count();
     // `[subjects."NAME/agent"]` adds no subject. Each member has two: its wrapper and its agent.
     let named = inputs.names(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
-    let subjects = 2 * members + named + posts(inputs);
+    let subjects = 2 * members + named + post_count(inputs);
     // One table can define several runbooks, so their reader counts them again.
     let runbooks = inputs.names(|file| &file.runbooks).len();
 
@@ -27,7 +28,7 @@ pub(super) fn check(inputs: &Inputs) -> Result<(), ConfigError> {
 }
 
 /// The number of guard posts, each of which is a subject. A `count` that is out of range is refused later.
-fn posts(inputs: &Inputs) -> usize {
+fn post_count(inputs: &Inputs) -> usize {
     if !inputs.any(|file| file.posts.is_some()) {
         return 0;
     }

@@ -11,11 +11,14 @@ use zeta_bft_policy::types::PersonaId;
 use zeta_bft_settings::merged::At;
 
 /// Names that would collide with a key file or a command-line keyword.
-pub(super) const RESERVED: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
+pub(super) const RESERVED_NAMES: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
 
 /// Reads every persona that is a committee member (has a wrapper and an agent). [`ports`] assigns the metrics addresses
 /// that are not configured.
-pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<PersonaId, PersonaSettings>, ConfigError> {
+pub(super) fn read_members(
+    inputs: &Inputs,
+    paths: &Paths,
+) -> Result<BTreeMap<PersonaId, PersonaSettings>, ConfigError> {
     let address = |written: Option<At<'_, SocketAddr>>, default| written.map_or(default, |at| *at.value);
     let agents = address(inputs.get(|file| &file.metrics.agents), loopback(9465));
     let wrappers = address(inputs.get(|file| &file.metrics.wrappers), loopback(9475));
@@ -26,16 +29,16 @@ pub(super) fn personas(inputs: &Inputs, paths: &Paths) -> Result<BTreeMap<Person
     }
 
     let mut personas = BTreeMap::new();
-    let offsets = ports::offsets(paths, names.keys().copied())?;
+    let offsets = ports::load_offsets(paths, names.keys().copied())?;
     for (name, header) in names {
         let id = PersonaId::new(name).map_err(|error| header.complain(error.to_string()))?;
-        if RESERVED.contains(&name) {
+        if RESERVED_NAMES.contains(&name) {
             return header.refuse(format!("`{name}` is a reserved name: choose another name for this persona"));
         }
 
         let table = inputs.table(|file| file.personas.get(name));
-        let agent = address(table.get(|p| &p.agent_metrics), nth(agents, offsets[name]));
-        let wrapper = address(table.get(|p| &p.wrapper_metrics), nth(wrappers, offsets[name]));
+        let agent = address(table.get(|p| &p.agent_metrics), offset_address(agents, offsets[name]));
+        let wrapper = address(table.get(|p| &p.wrapper_metrics), offset_address(wrappers, offsets[name]));
         let mut persona = checks::persona(&table, name, &header, agent, wrapper)?;
         if inputs.any(|file| file.posts.is_some()) {
             // With `[posts]`, the guard posts schedule the ticks and enforce the limits, so clear the wrapper's limits.
@@ -55,8 +58,8 @@ pub(super) fn has_no_member(inputs: &Inputs, name: &str) -> bool {
         && inputs.last(|file| file.personas.get(name)?.vendor.as_ref()).is_none()
 }
 
-/// Adds `index` to the port. Port 0 (any free port) stays 0.
-fn nth(mut first: SocketAddr, index: u16) -> SocketAddr {
+/// Adds `index` to the port of the address `first`. Port 0 (any free port) stays 0.
+fn offset_address(mut first: SocketAddr, index: u16) -> SocketAddr {
     if first.port() != 0 {
         first.set_port(first.port().saturating_add(index));
     }

@@ -1,7 +1,7 @@
 //! Validates the configuration of guard posts. Personas that have no wrapper or agent of their own are checked here.
 //! The posts crate checks `[posts]` and its related tables.
 
-use super::personas::{RESERVED, has_no_member};
+use super::personas::{RESERVED_NAMES, has_no_member};
 use crate::{ConfigError, Inputs};
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::policy::SubjectPolicy;
@@ -13,6 +13,7 @@ use zeta_bft_posts::settings::fragments::Tables;
 use zeta_bft_posts::settings::{PostsConfig, checks::check};
 use zeta_bft_settings::toml_source::Place;
 
+/// Reads the guard posts' configuration, and updates `members` and `subjects` for it. `None` without `[posts]`.
 pub(super) fn from_inputs(
     inputs: &Inputs,
     users: Option<&Users>,
@@ -26,17 +27,20 @@ pub(super) fn from_inputs(
         }
         check_without_member(inputs, name, header)?;
     }
+
     let tables = inputs.table(|file| {
         Some(Tables { posts: file.posts.as_ref(), model_lines: &file.model_lines, personas: &file.personas })
     });
-    check(&tables, users, node, members, subjects, &super::subjects::plain_unit())
+    check(&tables, users, node, members, subjects, &super::subjects::default_unit_policy())
 }
 
+/// Checks a persona that has no wrapper or agent: its name must be valid, and it must set no key that needs them.
 fn check_without_member(inputs: &Inputs, name: &str, header: &Place) -> Result<(), ConfigError> {
     PersonaId::new(name).map_err(|error| header.complain(error.to_string()))?;
-    if RESERVED.contains(&name) {
+    if RESERVED_NAMES.contains(&name) {
         return header.refuse(format!("`{name}` is a reserved name: choose another"));
     }
+
     let table = inputs.table(|file| file.personas.get(name));
     let Some(key) = PersonaFragment::first_member_key(&table) else { return Ok(()) };
     let message = format!("persona {name} has no `vendor`, so it has no member for `{key}` to configure");

@@ -4,7 +4,7 @@ use super::subjects::GRACE_RANGE;
 use crate::ConfigError;
 use crate::Inputs;
 use crate::fragments::ProbeFragment;
-use crate::probe::{Probe, Target};
+use crate::probe::{Probe, ProbeTarget};
 use hyper::Uri;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,8 +15,9 @@ use zeta_bft_settings::merged::{At, Merged, count, duration};
 use zeta_bft_settings::toml_source::Place;
 
 /// The maximum length of a TCP probe's `send` or `expect` text, in bytes.
-const MAX_TEXT: usize = 1024;
+const MAX_TEXT_BYTES: usize = 1024;
 
+/// Reads the probe of each subject that has one.
 pub(super) fn from_inputs(
     inputs: &Inputs,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
@@ -26,21 +27,27 @@ pub(super) fn from_inputs(
     for (name, header) in inputs.names(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
         let keys = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
-        if !keys.any(|_| true) {
+        let has_probe = keys.any(|_| true);
+        if !has_probe {
             continue;
         }
         if policy.kind != SubjectKind::Unit {
             let message = format!("{name} cannot have a `probe`: only subjects with kind = \"unit\" can");
             return header.refuse(message);
         }
-        probes.insert(subject.clone(), probe(&keys, name, &header, timing)?);
+        probes.insert(subject.clone(), read_probe(&keys, name, &header, timing)?);
     }
     Ok(probes)
 }
 
 /// Validates `[subjects.NAME.probe]` for subject `name`. Errors that concern no single key point to `header`, the
 /// subject's table header.
-fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Timing) -> Result<Probe, ConfigError> {
+fn read_probe(
+    keys: &Merged<&ProbeFragment>,
+    name: &str,
+    header: &Place,
+    timing: &Timing,
+) -> Result<Probe, ConfigError> {
     let seconds = Duration::from_secs;
     let shortest = Duration::from_millis(100);
     let timeout = duration(keys.get(|p| &p.timeout), seconds(5), shortest..=seconds(10))?;
@@ -51,9 +58,10 @@ fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Tim
             format!("the probe's timeout ({timeout}) must be shorter than policy.broken_k3s.vote_ttl ({vote_ttl})");
         return header.refuse(message);
     }
+
     let failures = count("failures", keys.get(|p| &p.failures), 3, 100)?;
     Ok(Probe {
-        target: target(keys, name, header)?,
+        target: read_target(keys, name, header)?,
         interval: duration(keys.get(|p| &p.interval), seconds(10), shortest..=seconds(3600))?,
         timeout,
         failures,
@@ -62,39 +70,40 @@ fn probe(keys: &Merged<&ProbeFragment>, name: &str, header: &Place, timing: &Tim
 }
 
 /// The probe's target (`http`, `tcp` or `exec`), from the last configuration file that sets any of the three.
-fn target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<Target, ConfigError> {
+fn read_target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<ProbeTarget, ConfigError> {
     let http = keys.get(|p| &p.http);
     let tcp = keys.get(|p| &p.tcp);
     let exec = keys.get(|p| &p.exec);
 
-    let file = |place: &Place| keys.file_index(place);
+    let file_index = |place: &Place| keys.file_index(place);
     let places =
         [http.as_ref().map(|at| &at.place), tcp.as_ref().map(|at| &at.place), exec.as_ref().map(|at| &at.place)];
-    let last = places.into_iter().flatten().filter_map(file).max();
+    let last_file = places.into_iter().flatten().filter_map(file_index).max();
 
     let send = keys.get(|p| &p.send);
     let expect = keys.get(|p| &p.expect);
     let target = match (
-        http.filter(|at| file(&at.place) == last),
-        tcp.filter(|at| file(&at.place) == last),
-        exec.filter(|at| file(&at.place) == last),
+        http.filter(|at| file_index(&at.place) == last_file),
+        tcp.filter(|at| file_index(&at.place) == last_file),
+        exec.filter(|at| file_index(&at.place) == last_file),
     ) {
         (None, Some(at), None) => return tcp_target(&at, send, expect),
         (Some(at), None, None) => http_target(&at)?,
-        (None, None, Some(at)) => Target::Exec { argv: at.absolute_command()? },
+        (None, None, Some(at)) => ProbeTarget::Exec { argv: at.absolute_command()? },
         _ => {
             let message = format!("the probe of {name} needs exactly one of `http`, `tcp` and `exec`");
             return header.refuse(message);
         }
     };
 
-    match send.into_iter().chain(expect).find(|at| file(&at.place) >= last) {
+    match send.into_iter().chain(expect).find(|at| file_index(&at.place) >= last_file) {
         Some(at) => at.refuse("`send` and `expect` only apply to a `tcp` probe"),
         None => Ok(target),
     }
 }
 
-fn http_target(at: &At<'_, String>) -> Result<Target, ConfigError> {
+/// Parses the URL of an `http` probe.
+fn http_target(at: &At<'_, String>) -> Result<ProbeTarget, ConfigError> {
     let refuse = |message: &str| ConfigError::from(at.place.complain(message));
     let malformed = || refuse("expected a URL such as http://127.0.0.1:8080/healthz");
     let url: Uri = at.value.parse().map_err(|_| malformed())?;
@@ -107,32 +116,47 @@ fn http_target(at: &At<'_, String>) -> Result<Target, ConfigError> {
     if host.contains('@') {
         return Err(refuse("a probe's URL cannot hold a user name or password"));
     }
+
     let with_port = if host == authority.host() { format!("{host}:80") } else { host.to_owned() };
-    let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-    Ok(Target::Http { address: loopback(&with_port, &at.place)?, host: host.to_owned(), path })
+    let path = match url.query() {
+        Some(query) => format!("{}?{query}", url.path()),
+        None => url.path().to_owned(),
+    };
+    Ok(ProbeTarget::Http { address: parse_loopback_address(&with_port, &at.place)?, host: host.to_owned(), path })
 }
 
+/// Parses the address of a `tcp` probe, and checks its `send` and `expect` texts.
 fn tcp_target(
     at: &At<'_, String>,
     send: Option<At<'_, String>>,
     expect: Option<At<'_, String>>,
-) -> Result<Target, ConfigError> {
+) -> Result<ProbeTarget, ConfigError> {
     if let (Some(send), None) = (&send, &expect) {
         return send.refuse("`send` needs `expect`, the text that the reply must contain");
     }
+
     let text = |written: Option<At<'_, String>>| match written {
-        Some(at) if !(1..=MAX_TEXT).contains(&at.value.len()) => {
-            at.refuse(format!("the text must be 1 to {MAX_TEXT} bytes long"))
+        Some(at) if !(1..=MAX_TEXT_BYTES).contains(&at.value.len()) => {
+            at.refuse(format!("the text must be 1 to {MAX_TEXT_BYTES} bytes long"))
         }
-        at => Ok(at.map(|at| at.value.clone()).unwrap_or_default()),
+        Some(at) => Ok(at.value.clone()),
+        None => Ok(String::new()),
     };
-    Ok(Target::Tcp { address: loopback(at.value, &at.place)?, send: text(send)?, expect: text(expect)? })
+    Ok(ProbeTarget::Tcp {
+        address: parse_loopback_address(at.value, &at.place)?,
+        send: text(send)?,
+        expect: text(expect)?,
+    })
 }
 
 /// Parses a probe's address, which must be on loopback. The agent's systemd unit blocks all other traffic, so a service
 /// at any other address would look dead.
-fn loopback(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
-    let numeric = text.strip_prefix("localhost:").map_or_else(|| text.to_owned(), |port| format!("127.0.0.1:{port}"));
+fn parse_loopback_address(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
+    let numeric = match text.strip_prefix("localhost:") {
+        Some(port) => format!("127.0.0.1:{port}"),
+        None => text.to_owned(),
+    };
+
     let message = match numeric.parse::<SocketAddr>() {
         Ok(address) if !address.ip().is_loopback() => {
             format!("{} is not a loopback address, and agents can reach no other", address.ip())

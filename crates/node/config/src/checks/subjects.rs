@@ -38,23 +38,23 @@ pub(super) fn from_inputs(
     users: Option<&Users>,
     personas: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<BTreeMap<SubjectName, SubjectPolicy>, ConfigError> {
-    let mut builder = Builder { inputs, paths, users, units: BTreeMap::new() };
+    let mut builder = SubjectBuilder { inputs, paths, users, units: BTreeMap::new() };
     let mut subjects = BTreeMap::new();
     let persona_places = inputs.names(|file| &file.personas);
 
     for (id, persona) in personas {
         let header = &persona_places[id.as_str()];
-        let wrapper = builder.wrapper(id, &persona.vendor, header)?;
+        let wrapper = builder.wrapper_policy(id, &persona.vendor, header)?;
         subjects.insert(SubjectName::wrapper(id), wrapper);
 
         let default = SubjectPolicy {
             kind: SubjectKind::Agent(id.clone()),
             vendor: Some(persona.vendor.clone()),
             unit: format!("zeta-bft-agent@{id}.service"),
-            ladder: by_quorum([Action::Restart, Action::Page]),
-            ..plain_unit()
+            ladder: quorum_ladder([Action::Restart, Action::Page]),
+            ..default_unit_policy()
         };
-        subjects.insert(SubjectName::agent(id), builder.written(&SubjectName::agent(id), header, default)?);
+        subjects.insert(SubjectName::agent(id), builder.apply_subject_table(&SubjectName::agent(id), header, default)?);
     }
 
     for (name, place) in inputs.names(|file| &file.subjects) {
@@ -68,7 +68,7 @@ pub(super) fn from_inputs(
             return place.refuse(format!("`{name}` is a persona: configure it in [personas.{name}]"));
         }
 
-        let policy = builder.named(&subject, name, &place)?;
+        let policy = builder.named_subject_policy(&subject, name, &place)?;
         subjects.insert(subject, policy);
     }
 
@@ -76,28 +76,42 @@ pub(super) fn from_inputs(
 }
 
 /// Builds the subjects one by one, and checks that no two share a unit.
-struct Builder<'a> {
+struct SubjectBuilder<'a> {
     inputs: &'a Inputs,
     paths: &'a Paths,
     users: Option<&'a Users>,
     units: BTreeMap<String, SubjectName>,
 }
 
-impl Builder<'_> {
-    fn wrapper(&mut self, id: &PersonaId, vendor: &VendorId, header: &Place) -> Result<SubjectPolicy, ConfigError> {
+impl SubjectBuilder<'_> {
+    /// Builds the policy of a persona's wrapper from `[personas.NAME]`.
+    fn wrapper_policy(
+        &mut self,
+        id: &PersonaId,
+        vendor: &VendorId,
+        header: &Place,
+    ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
         let name = id.as_str();
         let table = inputs.table(|file| file.personas.get(name));
         let unit = table.get(|p| &p.unit);
         let user = table.get(|p| &p.user);
         let uid = table.get(|p| &p.uid);
-        let ladder = table.last_list(|p| p.ladder.as_ref());
-        let is_ladder_written = ladder.is_some();
-        let ladder = ladder.map_or(Ok(Policy::persona_ladder()), |list| self.ladder(&list, header, None, Some(id)))?;
+
+        let written_ladder = table.last_list(|p| p.ladder.as_ref());
+        let is_ladder_written = written_ladder.is_some();
+        let ladder = match written_ladder {
+            Some(list) => self.read_ladder(&list, header, None, Some(id))?,
+            None => Policy::persona_ladder(),
+        };
+
         let install_paths = table.get(|p| &p.install_paths);
         let settings_files = table.get(|p| &p.settings_files);
         for (key, paths) in [("install_paths", install_paths), ("settings_files", settings_files)] {
-            if let Some(at) = paths.filter(|at| !at.value.is_empty() && !has_rollback(&ladder)) {
+            if let Some(at) = paths
+                && !at.value.is_empty()
+                && !has_rollback(&ladder)
+            {
                 return at.refuse(format!("`{key}` has no effect: the ladder of {id} has no `rollback` step"));
             }
         }
@@ -105,33 +119,46 @@ impl Builder<'_> {
         Ok(SubjectPolicy {
             kind: SubjectKind::Wrapper(id.clone()),
             vendor: Some(vendor.clone()),
-            unit: self.unit(&SubjectName::wrapper(id), unit, format!("zeta-{id}.service"), header, true)?,
-            uid: users::resolve(self.users, user, uid, Some(users::of_wrapper(name)), header)?,
+            unit: self.reserve_unit_name(
+                &SubjectName::wrapper(id),
+                unit,
+                format!("zeta-{id}.service"),
+                header,
+                true,
+            )?,
+            uid: users::resolve_uid(self.users, user, uid, Some(users::default_wrapper_user(name)), header)?,
             exit_zero: ExitZero::Operator,
             ladder,
-            budget: budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
+            budget: read_budget(inputs, Policy::PERSONA_BUDGET, |file| file.personas.get(name).map(|p| &p.budget))?,
             written: WrittenKeys { ladder: is_ladder_written, ..WrittenKeys::default() },
         })
     }
 
-    fn named(&mut self, subject: &SubjectName, name: &str, place: &Place) -> Result<SubjectPolicy, ConfigError> {
+    /// Builds the policy of a `[subjects.NAME]` that is not an agent, starting from the defaults for its `kind`.
+    fn named_subject_policy(
+        &mut self,
+        subject: &SubjectName,
+        name: &str,
+        place: &Place,
+    ) -> Result<SubjectPolicy, ConfigError> {
         let Some(kind) = self.inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) else {
             return place.refuse(format!("subject {name} has no `kind`: write kind = \"unit\" or kind = \"k3s\""));
         };
-        let mut default = plain_unit();
+
+        let mut default = default_unit_policy();
         if *kind.value == KindWord::K3s {
-            let role = zeta_bft_k3s::settings::keys::role(&k3s::keys(self.inputs, name));
+            let role = zeta_bft_k3s::settings::keys::role(&k3s::subject_keys(self.inputs, name));
             let data = k3s::data_dir(self.inputs, name)?;
             let grounds = self.grounds(data.as_deref());
             let ladder = zeta_bft_k3s::settings::keys::ladder(role, &grounds.agent(), &grounds.datastore());
             let unit = zeta_bft_k3s::settings::keys::unit(role).to_owned();
             default = SubjectPolicy { kind: SubjectKind::K3s, unit, ladder, budget: Policy::K3S_BUDGET, ..default };
         }
-        self.written(subject, place, default)
+        self.apply_subject_table(subject, place, default)
     }
 
     /// Applies `[subjects.NAME]` on top of `default`.
-    fn written(
+    fn apply_subject_table(
         &mut self,
         subject: &SubjectName,
         header: &Place,
@@ -139,8 +166,8 @@ impl Builder<'_> {
     ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
         let name = subject.as_str();
-        let of_persona = default.kind.persona().is_some();
-        if of_persona && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
+        let is_agent = default.kind.persona().is_some();
+        if is_agent && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
             return at.refuse(format!("{subject} is a persona's agent: remove `kind`"));
         }
 
@@ -162,46 +189,54 @@ impl Builder<'_> {
             grace,
         };
 
-        let default_user = default.kind.persona().map(|persona| users::of_agent(persona.as_str()));
+        let default_user = default.kind.persona().map(|persona| users::default_agent_user(persona.as_str()));
         let data = k3s::data_dir(inputs, name)?;
         Ok(SubjectPolicy {
-            unit: self.unit(subject, unit, default.unit, header, of_persona)?,
-            uid: users::resolve(self.users, user, uid, default_user, header)?,
+            unit: self.reserve_unit_name(subject, unit, default.unit, header, is_agent)?,
+            uid: users::resolve_uid(self.users, user, uid, default_user, header)?,
             exit_zero: match exit0.map(|at| *at.value) {
                 Some(ExitWord::Fault) => ExitZero::Fault,
                 Some(ExitWord::Operator) => ExitZero::Operator,
                 None => default.exit_zero,
             },
-            ladder: ladder.map_or(Ok(default.ladder), |list| self.ladder(&list, header, data.as_deref(), None))?,
-            budget: budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
+            ladder: match ladder {
+                Some(list) => self.read_ladder(&list, header, data.as_deref(), None)?,
+                None => default.ladder,
+            },
+            budget: read_budget(inputs, default.budget, |file| file.subjects.get(name).map(|s| &s.budget))?,
             written,
             ..default
         })
     }
 
-    fn unit(
+    /// Validates the subject's unit name, which is `written` or else `default`, and reserves it for this subject.
+    fn reserve_unit_name(
         &mut self,
         subject: &SubjectName,
         written: Option<At<'_, String>>,
         default: String,
         header: &Place,
-        ours: bool,
+        is_wrapper_or_agent: bool,
     ) -> Result<String, ConfigError> {
-        let (unit, place) = written.as_ref().map_or((default, header), |at| (full_unit_name(at.value), &at.place));
+        let (unit, place) = match &written {
+            Some(at) => (full_unit_name(at.value), &at.place),
+            None => (default, header),
+        };
         if unit.is_empty() {
             return place.refuse(format!("subject {subject} has no `unit`: add unit = \"NAME.service\""));
         }
 
-        let plain = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-".contains(c);
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-".contains(c);
         let stem = unit.strip_suffix(".service").unwrap_or_default();
         // Reject a template name such as `foo@.service`, because only its instances have a state to watch.
-        let template = stem.starts_with('@') || stem.ends_with('@');
-        if stem.is_empty() || template || unit.len() > 255 || !stem.chars().all(plain) || stem.starts_with(['-', '.']) {
+        let is_template = stem.starts_with('@') || stem.ends_with('@');
+        let is_valid_stem = !stem.is_empty() && stem.chars().all(is_allowed) && !stem.starts_with(['-', '.']);
+        if is_template || !is_valid_stem || unit.len() > 255 {
             let message = format!("`{unit}` is not a valid service name: expected a name such as `zeta-otto.service`");
             return place.refuse(message);
         }
 
-        if ours && unit.starts_with("k3s") {
+        if is_wrapper_or_agent && unit.starts_with("k3s") {
             return place
                 .refuse(format!("`{unit}` starts with `k3s`, so k3s-killall.sh would stop it: rename the unit"));
         }
@@ -216,7 +251,7 @@ impl Builder<'_> {
         Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data(data) }
     }
 
-    fn ladder(
+    fn read_ladder(
         &self,
         list: &List<'_, Spanned<RungFragment>>,
         header: &Place,
@@ -227,10 +262,11 @@ impl Builder<'_> {
             return header
                 .refuse(format!("a ladder must have 1 to {MAX_STEPS} steps; this one has {}", list.items.len()));
         }
-        list.items.iter().map(|rung| self.rung(list, rung, self.grounds(data), persona)).collect()
+        list.items.iter().map(|rung| self.read_step(list, rung, self.grounds(data), persona)).collect()
     }
 
-    fn rung(
+    /// Reads one step of a ladder, and rejects it if it is forbidden. `persona` is set if the ladder is a wrapper's.
+    fn read_step(
         &self,
         list: &List<'_, Spanned<RungFragment>>,
         rung: &Spanned<RungFragment>,
@@ -258,20 +294,24 @@ impl Builder<'_> {
             ("limit", limit.as_ref().map(|at| &at.place), is_run || *word == Word::Rollback, "`run` and `rollback`"),
             ("path", path.as_ref().map(|at| &at.place), is_aside, "`move-aside` and `copy-aside`"),
         ] {
-            if let Some(place) = written.filter(|_| !is_allowed) {
+            if let Some(place) = written
+                && !is_allowed
+            {
                 return place.refuse(format!("`{key}` belongs to {owners}, not to this action"));
             }
         }
 
-        let aside =
-            || path.as_ref().map_or_else(|| place.refuse("this action needs a `path`"), |at| Ok(at.value.clone()));
+        let required_path = || match &path {
+            None => place.refuse("this action needs a `path`"),
+            Some(at) => Ok(at.value.clone()),
+        };
         let action = match word {
             Word::Restart => Action::Restart,
             Word::ResetFailed => Action::ResetFailed,
             Word::Stop => Action::Stop,
             Word::Page => Action::Page,
-            Word::MoveAside => Action::MoveAside { path: aside()? },
-            Word::CopyAside => Action::CopyAside { path: aside()? },
+            Word::MoveAside => Action::MoveAside { path: required_path()? },
+            Word::CopyAside => Action::CopyAside { path: required_path()? },
             Word::Run => {
                 let Some(at) = &argv else { return place.refuse("this action needs an `argv`") };
                 let argv = at.absolute_command()?;
@@ -289,7 +329,11 @@ impl Builder<'_> {
         };
 
         let rung = RungPolicy { action, consent };
-        let place = argv.map(|at| at.place).or(path.map(|at| at.place)).unwrap_or(place);
+        let place = match (argv, path) {
+            (Some(argv), _) => argv.place,
+            (None, Some(path)) => path.place,
+            (None, None) => place,
+        };
         never::check(&rung, grounds).map_err(|error| place.complain(error.to_string()))?;
         Ok(rung)
     }
@@ -311,7 +355,7 @@ fn runs_as_persona(user: Option<At<'_, String>>, persona: Option<&PersonaId>) ->
 /// The default policy of a `kind = "unit"` subject, with an empty unit name. The ladder has several attempts, because a
 /// dependency may be down for a minute. It uses `reset-failed`, because systemd refuses to start a unit that has hit
 /// its start limit.
-pub(super) fn plain_unit() -> SubjectPolicy {
+pub(super) fn default_unit_policy() -> SubjectPolicy {
     use Action::{Page, ResetFailed, Restart};
     SubjectPolicy {
         kind: SubjectKind::Unit,
@@ -319,17 +363,18 @@ pub(super) fn plain_unit() -> SubjectPolicy {
         unit: String::new(),
         uid: None,
         exit_zero: ExitZero::Operator,
-        ladder: by_quorum([Restart, ResetFailed, ResetFailed, ResetFailed, Page]),
+        ladder: quorum_ladder([Restart, ResetFailed, ResetFailed, ResetFailed, Page]),
         budget: Policy::PERSONA_BUDGET,
         written: WrittenKeys::default(),
     }
 }
 
-fn by_quorum<const N: usize>(actions: [Action; N]) -> Vec<RungPolicy> {
+/// A ladder whose steps each need only the quorum's consent.
+fn quorum_ladder<const N: usize>(actions: [Action; N]) -> Vec<RungPolicy> {
     actions.map(|action| RungPolicy { action, consent: Consent::Quorum }).into()
 }
 
-fn budget<'a>(
+fn read_budget<'a>(
     inputs: &'a Inputs,
     default: BudgetPolicy,
     table: impl Fn(&'a Fragment) -> Option<&'a BudgetFragment>,
@@ -343,14 +388,15 @@ fn budget<'a>(
     })
 }
 
+/// Finds the repair limits that the configuration leaves at their defaults.
 pub(super) fn default_limits<'a>(inputs: &Inputs, subjects: impl Iterator<Item = &'a SubjectName>) -> DefaultLimits {
     let node_per_day = inputs.last(|file| file.policy.node_per_day.as_ref()).is_none();
     let mut defaults = DefaultLimits { node_per_day, ..DefaultLimits::default() };
     for subject in subjects {
         let name = subject.as_str();
         let table = inputs.table(|file| {
-            let of_persona = file.personas.get(name).map(|persona| &persona.budget);
-            of_persona.or(file.subjects.get(name).map(|subject| &subject.budget))
+            let persona_budget = file.personas.get(name).map(|persona| &persona.budget);
+            persona_budget.or(file.subjects.get(name).map(|subject| &subject.budget))
         });
         if table.get(|budget| &budget.per_day).is_some() {
             continue;

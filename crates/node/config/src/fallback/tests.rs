@@ -53,18 +53,18 @@ fn per_day(count: u32) -> String {
 fn the_last_valid_configuration_replaces_all_config_files_while_one_is_invalid() {
     let node = Node::new();
     node.write("conf.d/a.toml", &per_day(7));
-    assert_eq!((node.per_day(), fault(&node.paths)), (7, None));
+    assert_eq!((node.per_day(), find_fault(&node.paths)), (7, None));
 
     node.write("conf.d/b.toml", "\n[page]\nwebhok = 'https://example.org/hunter2'\n");
     node.write("conf.d/a.toml", &per_day(8));
     assert_eq!(node.per_day(), 7, "a valid file beside an invalid one has no effect");
     let file = node.paths.conf_d().join("b.toml");
     let expected = format!("{}:3 has an error; the last valid configuration is in use", file.display());
-    assert_eq!(fault(&node.paths).unwrap().to_string(), expected);
+    assert_eq!(find_fault(&node.paths).unwrap().to_string(), expected);
     assert!(load(&Paths::below(node.paths.dir().unwrap())).is_err(), "only some commands fall back");
 
     fs::remove_file(file).unwrap();
-    assert_eq!((node.per_day(), fault(&node.paths)), (8, None), "a valid edit needs no copy");
+    assert_eq!((node.per_day(), find_fault(&node.paths)), (8, None), "a valid edit needs no copy");
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn files_that_are_missing_empty_or_do_not_match_the_roster_are_invalid() {
     let renamed = node.text.replace("personas.otto", "personas.oto");
     for text in ["", "\0", &renamed] {
         node.write("node.toml", text);
-        assert_eq!(fault(&node.paths).unwrap().substitute, Substitute::Copy, "{text}");
+        assert_eq!(find_fault(&node.paths).unwrap().substitute, SubstituteConfig::Copy, "{text}");
         assert!(load(&node.paths).unwrap().personas.keys().any(|name| name.as_str() == "otto"));
     }
     fs::remove_file(node.paths.node_toml()).unwrap();
     assert!(load(&node.paths).is_ok());
     fs::remove_file(node.paths.roster()).unwrap();
     assert!(
-        load(&node.paths).is_err() && fault(&node.paths).is_none(),
+        load(&node.paths).is_err() && find_fault(&node.paths).is_none(),
         "a node without a roster does not use the copy"
     );
 }
@@ -94,7 +94,7 @@ fn a_config_error_is_reported_if_the_last_valid_copy_is_unusable_too() {
     for damaged in [&copy[..100], &newer, &copy.replace("personas.otto", "personas.oto")] {
         fs::write(last_valid_config(&node.paths), damaged).unwrap();
         assert!(load(&node.paths).unwrap_err().to_string().contains("typo.toml:1"));
-        assert_eq!(fault(&node.paths).unwrap().substitute, Substitute::None);
+        assert_eq!(find_fault(&node.paths).unwrap().substitute, SubstituteConfig::None);
     }
 }
 
@@ -127,7 +127,7 @@ fn in_an_invalid_config_the_last_file_that_sets_a_mode_decides_whether_repairs_r
     node.write("conf.d/mode.toml", "mode = 'act'");
     node.write("node.toml", &observing);
     node.write("node.toml", &format!("{observing}\ntypo"));
-    assert!(fault(&node.paths).is_some() && !forbids_repairs(&node.paths));
+    assert!(find_fault(&node.paths).is_some() && !forbids_repairs(&node.paths));
     node.write("conf.d/z.toml", "mode = 'observe'");
     assert!(forbids_repairs(&node.paths));
 }
@@ -146,7 +146,7 @@ fn the_world_readable_check_covers_symlink_targets_and_their_parent_directories(
     {
         chmod(&inner, directory_mode);
         chmod(&file, file_mode);
-        assert_eq!(first_private(&link).as_ref(), private);
+        assert_eq!(find_private_path(&link).as_ref(), private);
     }
 }
 
@@ -160,7 +160,7 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     };
     let after = |seconds, warden: &_| {
         let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
-        let problem = unapplied::if_overdue(unapplied::problem(warden, &[])?, &node.paths, now)?;
+        let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(warden, &[])?, &node.paths, now)?;
         Some((problem.kind.as_str(), problem.severity.as_str()))
     };
     let started = warden(&node.paths);
@@ -178,11 +178,12 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
     let warden = zeta_bft_status::problems::Node { paths: paths.clone(), policy, undelivered: Default::default() };
     let otto = PersonaId::new("otto").unwrap();
     let wrapper = Daemon::Wrapper(otto.clone());
-    let start = || loaded::publish_wrapper(paths, &otto, &WrapperSettings::of(&load(paths).unwrap(), &otto).unwrap());
+    let start =
+        || loaded::publish_wrapper(paths, &otto, &WrapperSettings::for_persona(&load(paths).unwrap(), &otto).unwrap());
     let after = |seconds| {
         let running = [(wrapper.clone(), loaded::read(paths, &wrapper).unwrap())];
         let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
-        let problem = unapplied::if_overdue(unapplied::problem(&warden, &running)?, paths, now)?;
+        let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(&warden, &running)?, paths, now)?;
         Some(format!("{}: {}", problem.severity.as_str(), problem.text))
     };
     let notice = Some("notice: the configuration was edited but not applied to otto's wrapper".to_owned());

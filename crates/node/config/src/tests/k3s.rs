@@ -238,8 +238,9 @@ fn configured_fault_rules_keep_their_order() {
 #[test]
 fn only_configured_k3s_subjects_are_watched() {
     let paths = Paths::below(Path::new("/tmp/x"));
-    let of =
-        |more: &str| super::super::k3s::watched(&parse(&(default_up_toml(false) + more), "node.toml", &paths).unwrap());
+    let of = |more: &str| {
+        super::super::k3s::collector_settings(&parse(&(default_up_toml(false) + more), "node.toml", &paths).unwrap())
+    };
     assert!(of("").is_empty());
     let found = of("[subjects.k3s]\nkind = \"k3s\"\nrole = \"agent\"\nmounts = [\"/srv\"]\n");
     let [one] = &found[..] else { panic!("{found:?}") };

@@ -14,7 +14,7 @@ fn read(fragments: &[&str]) -> Result<(Settings, PageSettings), String> {
     let texts = [default_up_toml(false)].into_iter().chain(fragments.iter().map(ToString::to_string));
     let sources = texts.map(|text| Source { name: "page.toml".into(), text }).collect();
     let inputs = Inputs::new(sources).map_err(|error| error.to_string())?;
-    let read = checks::settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
+    let read = checks::build_settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
     read.map(|settings| (settings.clone(), settings.page)).map_err(|error| error.to_string())
 }
 

@@ -30,7 +30,7 @@ high = { model = "..." }
 fn load(files: &[&str]) -> Result<Settings, String> {
     let sources = files.iter().map(|text| Source { name: "node.toml".into(), text: (*text).to_owned() });
     let inputs = Inputs::new(sources.collect()).map_err(|error| error.to_string())?;
-    checks::settings(&inputs, &Paths::below(Path::new("/tmp/x")), &Users::OfThisMachine)
+    checks::build_settings(&inputs, &Paths::below(Path::new("/tmp/x")), &Users::OfThisMachine)
         .map_err(|error| error.to_string())
 }
 
@@ -139,7 +139,7 @@ fn a_limit_that_a_cli_cannot_enforce_gets_a_note_with_and_without_posts() {
         format!("{name}: `cost_usd_per_day` cannot limit codex, which reports no cost. Use `limits.tokens_per_day`")
     };
     let plain = "otto: `tokens_per_day` cannot limit claude, whose plain text has no usage. Use `limits.ticks_per_day`";
-    let notes = |files: &[&str]| crate::limits::without_effect(&load(files).unwrap());
+    let notes = |files: &[&str]| crate::limits::ineffective_limit_notes(&load(files).unwrap());
     let base = default_up_toml(true);
     let cost = "[personas]\notto.limits.cost_usd_per_day = 2\nvera.limits.cost_usd_per_day = 2\n";
 

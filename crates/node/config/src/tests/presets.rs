@@ -13,7 +13,7 @@ fn otto(tables: &[&str]) -> Result<PersonaSettings, String> {
     let texts = [GOOD.replace("command = [\"claude\"]\n", "")].into_iter().chain(texts);
     let sources = texts.enumerate().map(|(index, text)| Source { name: format!("{index}.toml"), text });
     let settings = Inputs::new(sources.collect())
-        .and_then(|inputs| checks::settings(&inputs, &paths(), &Users::OfThisMachine))
+        .and_then(|inputs| checks::build_settings(&inputs, &paths(), &Users::OfThisMachine))
         .map_err(|error| error.to_string())?;
     let id = PersonaId::new("otto").unwrap();
     Ok(settings.personas[&id].clone())

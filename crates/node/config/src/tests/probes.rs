@@ -2,7 +2,7 @@
 
 use super::{complaint, paths, with};
 use crate::Inputs;
-use crate::probe::{Probe, Target};
+use crate::probe::{Probe, ProbeTarget};
 use crate::{ConfigError, checks, parse};
 use proptest::prelude::*;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn file(keys: &str) -> String {
 fn merged(keys: &str, later: &str) -> Result<Probe, ConfigError> {
     let texts = [file(keys), format!("[subjects.web.probe]\n{later}\n")];
     let inputs = Inputs::new(texts.map(|text| Source { name: "node.toml".into(), text }).into())?;
-    let mut settings = checks::settings(&inputs, &paths(), &Users::OfThisMachine)?;
+    let mut settings = checks::build_settings(&inputs, &paths(), &Users::OfThisMachine)?;
     Ok(settings.probes.pop_first().expect("a probe").1)
 }
 
@@ -29,7 +29,7 @@ fn an_http_probe_needs_only_a_url() {
         ("http://127.0.0.1", "127.0.0.1:80", "127.0.0.1", "/"),
         ("http://[::1]?a", "[::1]:80", "[::1]", "/?a"),
     ] {
-        let target = Target::Http { address: address.parse().unwrap(), host: host.into(), path: path.into() };
+        let target = ProbeTarget::Http { address: address.parse().unwrap(), host: host.into(), path: path.into() };
         assert!(!target.to_string().contains('?'), "{target}");
         let [interval, timeout, grace] = [10, 5, 60].map(Duration::from_secs);
         let expected = Probe { target, interval, timeout, failures: 3, grace };
@@ -96,7 +96,7 @@ proptest! {
     fn only_loopback_probe_urls_are_accepted(
         url in "http://(localhost|127\\.0\\.0\\.1|\\[::1\\]|[0-9.]{0,9})[a-z0-9:@/?#%. \\[\\]-]{0,12}"
     ) {
-        if let Ok(Probe { target: Target::Http { address, path, .. }, .. }) = merged(&format!("http = {url:?}"), "") {
+        if let Ok(Probe { target: ProbeTarget::Http { address, path, .. }, .. }) = merged(&format!("http = {url:?}"), "") {
             prop_assert!(address.ip().is_loopback() && path.starts_with('/'), "{address} {path}");
         }
     }

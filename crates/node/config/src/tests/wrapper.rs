@@ -17,7 +17,7 @@ fn settings(base: &str, edit: &str) -> Settings {
 fn restarted(base: &str, edit: &str) -> Vec<String> {
     let before = settings(base, "");
     let after = settings(base, edit);
-    let digest = |node, persona| WrapperSettings::of(node, persona).unwrap().digest();
+    let digest = |node, persona| WrapperSettings::for_persona(node, persona).unwrap().digest();
 
     let changed = before.personas.keys().filter(|persona| digest(&before, persona) != digest(&after, persona));
     changed.map(ToString::to_string).collect()
@@ -66,7 +66,7 @@ fn an_edit_restarts_the_wrappers_that_use_it() {
 #[test]
 fn using_the_built_in_patterns_does_not_change_the_digest() {
     let node = settings("", "");
-    let wrapper = WrapperSettings::of(&node, node.personas.keys().next().unwrap()).unwrap();
+    let wrapper = WrapperSettings::for_persona(&node, node.personas.keys().next().unwrap()).unwrap();
     let before = wrapper.digest();
 
     assert!(!wrapper.persona.patterns.is_empty());

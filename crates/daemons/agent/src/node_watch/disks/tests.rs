@@ -105,6 +105,6 @@ fn a_disk_is_not_ruled_out_without_a_measurement_or_the_readings_for_a_forecast(
 
 #[test]
 fn a_mount_unit_is_named_as_systemd_does() {
-    let units = ["/", "/var/lib", "/mnt/my-disk 1.0", "/.snapshots"].map(mount_unit);
+    let units = ["/", "/var/lib", "/mnt/my-disk 1.0", "/.snapshots"].map(mount_unit_name);
     assert_eq!(units, ["-.mount", "var-lib.mount", r"mnt-my\x2ddisk\x201.0.mount", r"\x2esnapshots.mount"]);
 }
