@@ -19,7 +19,7 @@ use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
 use zeta_bft_rollback::{Keeper, Members};
 use zeta_bft_up::parent::leave_terminal;
-use zeta_bft_wrapper::{self as wrapper, Ending, WrapperConfig, WrapperError};
+use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError, WrapperExit};
 
 /// How long to wait at exit for the remaining output to be written.
 pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
@@ -114,8 +114,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         relay.close().await;
         written.wait(FLUSH_LIMIT).await;
         match result.map_err(with_hint)? {
-            Ending::Stopped => Ok(()),
-            Ending::NeedsRestart(directory) => {
+            WrapperExit::Stopped => Ok(()),
+            WrapperExit::NeedsRestart(directory) => {
                 let reason = format!("systemd could not create a private {directory} when this wrapper started");
                 Err(Failure::new(format!("{reason}; exiting to be restarted")).code(RESTART_STATUS))
             }

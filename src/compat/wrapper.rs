@@ -73,7 +73,9 @@ pub async fn run(
         brief_evidence: None,
     };
     match wrapper::run(config, Default::default(), relay.0, shutdown).await? {
-        wrapper::Ending::Stopped => Ok(()),
-        wrapper::Ending::NeedsRestart(_) => Err(WrapperError::Ended("the run without a private temporary directory")),
+        wrapper::WrapperExit::Stopped => Ok(()),
+        wrapper::WrapperExit::NeedsRestart(_) => {
+            Err(WrapperError::Ended("the run without a private temporary directory"))
+        }
     }
 }

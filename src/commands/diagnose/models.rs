@@ -8,7 +8,7 @@ use zeta_bft_harness::Harness;
 use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_host::{files, runtime};
 use zeta_bft_published::opinion::{Opinion, Reply};
-use zeta_bft_wrapper::Model;
+use zeta_bft_wrapper::ModelClient;
 
 /// How many models should answer if the user names none.
 const DEFAULT_OPINIONS: usize = 2;
@@ -47,7 +47,7 @@ impl ModelSelection {
     }
 
     /// The models that the user has named, if any.
-    pub(super) fn named_models(&self) -> Result<Vec<Model>, Failure> {
+    pub(super) fn named_models(&self) -> Result<Vec<ModelClient>, Failure> {
         if !self.command.is_empty() {
             return Ok(vec![installed_model(self.command.clone())?]);
         }
@@ -68,7 +68,7 @@ impl ModelSelection {
         let mut models = candidates.into_iter();
 
         let limit = self.time_limit();
-        let start = |model: Model| {
+        let start = |model: ModelClient| {
             complain!("Sending {} bytes of masked evidence to {}.", evidence.len(), model.name());
             let evidence = evidence.to_owned();
             tokio::spawn(async move { model.diagnose(subject, &evidence, limit).await })
@@ -91,7 +91,7 @@ impl ModelSelection {
 }
 
 /// Returns the model that `command` runs. Fails if its program is not installed.
-fn installed_model(mut command: Vec<String>) -> Result<Model, Failure> {
+fn installed_model(mut command: Vec<String>) -> Result<ModelClient, Failure> {
     if let Some(program) = command.first_mut() {
         // Make a relative path absolute, because a vendor's CLI is started in another directory.
         if program.contains('/') {
@@ -101,11 +101,11 @@ fn installed_model(mut command: Vec<String>) -> Result<Model, Failure> {
             return Err(Failure::new(format!("cannot run {program}: not found, or not executable")));
         }
     }
-    Ok(Model::local(command))
+    Ok(ModelClient::from_command(command))
 }
 
 /// Finds the vendors' CLIs on `PATH` that can run without tools. Fails if there is none.
-fn models_on_path() -> Result<Vec<Model>, Failure> {
+fn models_on_path() -> Result<Vec<ModelClient>, Failure> {
     let programs: Vec<_> =
         Harness::ALL.iter().filter(|cli| runs_without_tools(**cli)).map(|cli| cli.program()).collect();
     let found: Vec<_> =

@@ -10,6 +10,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_rollback::home::own_home;
 
+/// The path of the file that holds the persona's daily counts.
 pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
     if Manager::of(paths) == Manager::Up {
         return paths.state().join(format!("wrap-{persona}/work.json"));
@@ -17,12 +18,14 @@ pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
     own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))
 }
 
+/// Stores the counts, and creates the file's directory if it is missing.
 pub(super) fn write<T: Serialize + DeserializeOwned>(file: &Path, counts: &T) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
     StoredFile::new(file).write(counts)
 }
 
-pub(super) fn read<T: Serialize + DeserializeOwned + Default>(file: &Path) -> T {
+/// Reads the stored counts. They start from zero if the file is missing or unreadable.
+pub(super) fn read_or_default<T: Serialize + DeserializeOwned + Default>(file: &Path) -> T {
     match StoredFile::new(file).read() {
         Ok(state) => state,
         Err(error) if error.kind() == io::ErrorKind::NotFound => T::default(),

@@ -1,28 +1,29 @@
-//! Looks on the node for what a tick's output does not show. It decides nothing.
+//! Checks the node for faults that a tick's output does not show. It only reports them: the judge gives the verdict.
 
 pub mod obstacle;
 mod rules_check;
 mod shell_test;
 mod stale_lock;
 
-use crate::job::{Job, Role};
-use crate::process::{Runner, cgroup};
+use crate::job::{TickJob, TickRole};
+use crate::process::{CommandRunner, cgroup};
 use crate::repair_query;
-use crate::run::Finished;
+use crate::run::FinishedTick;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_judge::PersonaHistory;
 use zeta_bft_published::wrapper_notes::Obstacle;
 use zeta_bft_rollback::{CliKeeper, SettingsKeeper};
 
+/// What the checks after a run have found on the node.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct InspectionFindings {
     pub obstacle: Option<Obstacle>,
     /// How the test of the persona's shell failed.
     pub shell_error: Option<String>,
 }
 
 #[derive(Default)]
-pub(crate) struct Inspector {
+pub(crate) struct TickInspector {
     pub rules: rules_check::RulesCheck,
     shell_test: shell_test::ShellTest,
     stale_lock: Option<stale_lock::StaleLock>,
@@ -30,42 +31,43 @@ pub(crate) struct Inspector {
     refused_tasks: u64,
 }
 
-impl Inspector {
-    /// Reads the settings with which the next run would begin. Returns whether only that run can show if they load.
-    pub async fn check_settings(&mut self, job: &Job, keeper: &mut SettingsKeeper) -> bool {
+impl TickInspector {
+    /// Checks the settings with which the next run would begin. Returns true if a run of the model is needed to show
+    /// whether the CLI loads them.
+    pub async fn check_settings(&mut self, job: &TickJob, keeper: &mut SettingsKeeper) -> bool {
         keeper.before_tick().await;
-        let runner = Runner { under_repair: repair_query::NONE, ..job.runner() };
+        let runner = CommandRunner { under_repair: repair_query::NO_SUBJECT, ..job.runner() };
         let needs_tick = self.rules.check(&job.wrapper.settings, &runner, keeper).await;
 
         if keeper.is_exposed() {
-            keeper.halts = job.wrapper.mode().await != Some(Mode::Observe);
+            keeper.halts = job.wrapper.current_mode().await != Some(Mode::Observe);
         }
         needs_tick
     }
 
-    /// If a file is in the tick's way, this names it in the tick's error line.
-    pub async fn after_run(
+    /// Looks for an obstacle and tests the persona's shell after a run. An obstacle is named in the tick's error line.
+    pub async fn inspect_run(
         &mut self,
-        job: &Job,
-        finished: &mut Finished,
+        job: &TickJob,
+        finished: &mut FinishedTick,
         history: &PersonaHistory,
         cli: &CliKeeper,
-    ) -> Findings {
+    ) -> InspectionFindings {
         let is_good = finished.report.reading.fault.is_none();
         let tools = finished.run.capture.tool_use();
-        self.rules.record(&finished.run.capture.rule_errors(), is_good, &job.runner());
+        self.rules.record_tick_errors(&finished.run.capture.rule_errors(), is_good, &job.runner());
 
         let refused_before = self.refused_tasks;
         self.refused_tasks = cgroup::refused_tasks().unwrap_or(0);
         let lacked_tasks = self.refused_tasks > refused_before;
 
-        let mut findings = Findings::default();
-        if job.role != Role::Guest {
-            findings.obstacle = obstacle::find(job, finished, cli, &mut self.stale_lock, lacked_tasks).await;
+        let mut findings = InspectionFindings::default();
+        if job.role != TickRole::Guest {
+            findings.obstacle = obstacle::find_obstacle(job, finished, cli, &mut self.stale_lock, lacked_tasks).await;
         }
         if is_good && (tools.shell.total > 0 || history.shell_has_worked()) {
             let harness = job.harness.or(job.wrapper.settings.cli());
-            findings.shell_error = self.shell_test.after_tick(harness, tools, &job.runner()).await;
+            findings.shell_error = self.shell_test.run_if_needed(harness, tools, &job.runner()).await;
         }
         findings
     }

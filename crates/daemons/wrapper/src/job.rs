@@ -1,7 +1,7 @@
 //! One tick that the wrapper is asked to run.
 
-use crate::process::Runner;
-use crate::{WrapperConfig, repair_query, until};
+use crate::process::CommandRunner;
+use crate::{WrapperConfig, repair_query, until_stopped};
 use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use zeta_bft_host::paths::Manager;
 
 /// Whose tick a job is, and on which CLI it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum TickRole {
     /// The wrapper's persona on its own CLI. Only such a tick tests the installation, counts towards the wrapper's
     /// schedule, and is shown to the agents.
     Own,
@@ -26,11 +26,12 @@ pub(crate) enum Role {
     Guest,
 }
 
+/// Everything that is needed to run one tick.
 #[derive(Clone, Debug)]
-pub(crate) struct Job {
+pub(crate) struct TickJob {
     pub wrapper: Arc<WrapperConfig>,
     pub persona: PersonaId,
-    pub role: Role,
+    pub role: TickRole,
     pub argv: Vec<String>,
     pub probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
@@ -53,12 +54,12 @@ pub(crate) struct Job {
     pub stopped: watch::Receiver<bool>,
 }
 
-impl Job {
+impl TickJob {
     /// A tick of the wrapper's own persona, as it is configured.
-    pub fn own(wrapper: Arc<WrapperConfig>, relay: Relay, stopped: watch::Receiver<bool>) -> Self {
+    pub fn for_own_persona(wrapper: Arc<WrapperConfig>, relay: Relay, stopped: watch::Receiver<bool>) -> Self {
         Self {
             persona: wrapper.persona.clone(),
-            role: Role::Own,
+            role: TickRole::Own,
             argv: wrapper.settings.command.clone(),
             probe: wrapper.settings.probe.clone(),
             harness: wrapper.settings.harness,
@@ -66,7 +67,7 @@ impl Job {
             is_preset: wrapper.settings.work.ends_with_prompt,
             cost_left_micros: None,
             env: Vec::new(),
-            under_repair: repair_query::NONE.to_owned(),
+            under_repair: repair_query::NO_SUBJECT.to_owned(),
             reporting: wrapper.settings.work.reporting,
             needs_result: false,
             posts_brief: None,
@@ -85,25 +86,28 @@ impl Job {
         self.wrapper.settings.working_dir.as_deref()
     }
 
-    pub fn runner(&self) -> Runner<'_> {
+    pub fn runner(&self) -> CommandRunner<'_> {
         let Self { persona, under_repair, env, stopped, .. } = self;
         let manager = Manager::of(&self.wrapper.paths);
-        Runner { persona, working_dir: self.working_dir(), under_repair, env, manager, stopped }
+        CommandRunner { persona, working_dir: self.working_dir(), under_repair, env, manager, stopped }
     }
 
-    /// Tells the model something in `variable`, and at the end of its prompt.
+    /// Passes `notice` to the model in the environment variable `variable`, and at the end of a preset's prompt.
     pub fn add_notice(&mut self, variable: &str, notice: Option<String>) {
         let Some(notice) = notice else { return };
-        if let Some(prompt) = self.argv.last_mut().filter(|_| self.wrapper.settings.work.ends_with_prompt) {
+        if self.wrapper.settings.work.ends_with_prompt
+            && let Some(prompt) = self.argv.last_mut()
+        {
             *prompt = format!("{prompt}\n\n{notice}");
         }
         self.env.push((variable.to_owned(), notice.into()));
     }
 
+    /// Awaits `work`. Returns `None` if the job is stopped first.
     pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = work => Some(done),
-            () = until(self.stopped.clone()) => None,
+            () = until_stopped(self.stopped.clone()) => None,
         }
     }
 }

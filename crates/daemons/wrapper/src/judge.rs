@@ -1,9 +1,9 @@
 //! Gathers what a tick showed, has [`zeta_bft_judge`] give its verdict, and stores the new history.
 
-use crate::inspect::{Findings, obstacle};
-use crate::job::{Job, Role};
-use crate::process::silence::Start;
-use crate::run::{Finished, failed_call};
+use crate::inspect::{InspectionFindings, obstacle};
+use crate::job::{TickJob, TickRole};
+use crate::process::silence::StartupState;
+use crate::run::{FinishedTick, failed_call};
 use crate::{WrapperConfig, counts_file};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -20,45 +20,47 @@ use zeta_bft_rollback::Keeper;
 /// How many lines at the end of stderr are searched for the name of a settings file.
 const STDERR_LINES: usize = 10;
 
-/// Keeps the history of the wrapper's own persona and of each guest, across restarts.
+/// Judges ticks, and keeps the history of the wrapper's own persona and of each guest across restarts.
 #[derive(Debug)]
-pub(super) struct Judge {
+pub(super) struct TickJudge {
     file: PathBuf,
     histories: BTreeMap<String, PersonaHistory>,
+    /// The histories as they were last read from `file` or written to it.
     saved: Value,
 }
 
-impl Judge {
+impl TickJudge {
     pub fn open(config: &WrapperConfig) -> Self {
         let file = counts_file::path(&config.paths, &config.persona).with_extension("tools.json");
-        let histories = counts_file::read(&file);
+        let histories = counts_file::read_or_default(&file);
         Self { file, saved: serde_json::to_value(&histories).unwrap_or_default(), histories }
     }
 
-    pub fn history(&mut self, persona: &PersonaId) -> &mut PersonaHistory {
+    pub fn history_mut(&mut self, persona: &PersonaId) -> &mut PersonaHistory {
         self.histories.entry(persona.to_string()).or_default()
     }
 
     /// Whether the job's model may be started with these settings.
-    pub fn allows_run(&mut self, job: &Job, settings: &SettingsFacts) -> bool {
+    pub fn allows_run(&mut self, job: &TickJob, settings: &SettingsFacts) -> bool {
         let is_allowed = match job.role {
-            Role::Own | Role::OwnOnOtherCli => may_run(self.history(&job.persona), settings),
-            Role::Guest => !settings.is_halted,
+            TickRole::Own | TickRole::OwnOnOtherCli => may_run(self.history_mut(&job.persona), settings),
+            TickRole::Guest => !settings.is_halted,
         };
-        // A CLI cannot start without its directory, and the attempt names that.
+        // Without its working directory the CLI cannot start, so the attempt is harmless and reports that cause.
         is_allowed || obstacle::lacks_working_dir(&job.wrapper.settings)
     }
 
     /// The verdict on a tick for which the settings allowed no run.
-    pub async fn refusal(&mut self, job: &Job, settings: SettingsFacts) -> Verdict {
+    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: SettingsFacts) -> Verdict {
         self.decide(job, &mut History::default(), &Observed { settings, ..Observed::default() }).await
     }
 
-    pub async fn verdict(
+    /// Gives the verdict on a tick that has run, and stores the new histories of the persona, its CLI and its settings.
+    pub async fn judge_run(
         &mut self,
-        job: &Job,
-        finished: &Finished,
-        findings: Findings,
+        job: &TickJob,
+        finished: &FinishedTick,
+        findings: InspectionFindings,
         keeper: &mut Keeper,
     ) -> Verdict {
         let capture = &finished.run.capture;
@@ -70,11 +72,11 @@ impl Judge {
             error_line: finished.report.error_line.as_deref(),
             obstacle: findings.obstacle,
             login_fault: finished.report.login_fault,
-            has_known_cause: matches_pattern(job, &finished.report),
+            has_known_cause: matches_configured_pattern(job, &finished.report),
             is_vendor_cli: job.wrapper.settings.cli().is_some(),
             ends_wrapper: finished.ends_wrapper,
             has_crashed_at_start: finished.report.has_crashed_at_start,
-            is_silent: finished.start == Start::Failed,
+            is_silent: finished.start == StartupState::Failed,
             has_room_again: finished.has_room_again,
             ends_at_cost_limit: finished.ends_at_cost_limit,
             tools: capture.tool_use(),
@@ -85,9 +87,9 @@ impl Judge {
 
         let mut history = History::default();
         let mut observed =
-            Observed { run: Some(run), task: task(job), now_ms: clock::unix_ms(), ..Observed::default() };
+            Observed { run: Some(run), task: identify_task(job), now_ms: clock::unix_ms(), ..Observed::default() };
         let Keeper { cli, settings } = keeper;
-        if job.role == Role::Guest {
+        if job.role == TickRole::Guest {
             observed.settings.changes = settings.after_tick(TickResult::Unrelated).await.changes;
             return self.decide(job, &mut history, &observed).await;
         }
@@ -99,7 +101,7 @@ impl Judge {
         observed.is_installing =
             cli.is_installing() || (result != TickResult::Good && cli.has_changed_since_scan().await);
         observed.settings = settings.after_tick(result).await;
-        history.cli = cli.history(self.history(&job.persona));
+        history.cli = cli.history(self.history_mut(&job.persona));
         history.restore = settings.history();
 
         let verdict = self.decide(job, &mut history, &observed).await;
@@ -108,19 +110,19 @@ impl Judge {
         verdict
     }
 
-    /// Brings `history` up to date. Its part about the persona is loaded and stored here.
-    async fn decide(&mut self, job: &Job, history: &mut History, observed: &Observed<'_>) -> Verdict {
-        history.persona.clone_from(self.history(&job.persona));
+    /// Gives the verdict on `observed`, and updates `history`. `history.persona` is loaded and stored here.
+    async fn decide(&mut self, job: &TickJob, history: &mut History, observed: &Observed<'_>) -> Verdict {
+        history.persona.clone_from(self.history_mut(&job.persona));
         let (verdict, next) = judge(history, observed);
         *history = next;
 
-        self.history(&job.persona).clone_from(&history.persona);
-        self.save().await;
+        self.history_mut(&job.persona).clone_from(&history.persona);
+        self.save_if_changed().await;
         verdict
     }
 
     /// Writes the file, if a stored field has changed.
-    async fn save(&mut self) {
+    async fn save_if_changed(&mut self) {
         let stored = serde_json::to_value(&self.histories).unwrap_or_default();
         if stored == self.saved {
             return;
@@ -134,22 +136,29 @@ impl Judge {
     }
 }
 
-fn task(job: &Job) -> Task {
-    let guest = job.wrapper.posts.as_ref().filter(|_| job.role == Role::Guest);
-    let text = match guest.and_then(|posts| posts.profiles.get(job.persona.as_str())) {
+/// Identifies what the job asks of the model: by a guest's permissions and prompt, or else by the configured command.
+fn identify_task(job: &TickJob) -> Task {
+    let guest_profile = match &job.wrapper.posts {
+        Some(posts) if job.role == TickRole::Guest => posts.profiles.get(job.persona.as_str()),
+        _ => None,
+    };
+    let text = match guest_profile {
         Some(profile) => format!("{}\0{}", profile.permissions.as_str(), profile.prompt.as_deref().unwrap_or("")),
         None => job.wrapper.settings.command.join("\0"),
     };
     Task { digest: Digest::of(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
 }
 
-fn matches_pattern(job: &Job, Report { reading, error_line, .. }: &Report) -> bool {
-    let mut configured = configured_patterns(&job.wrapper.settings.patterns).filter(|it| it.reason == reading.reason);
+/// Whether the tick's error line matches a configured pattern that has the tick's reason.
+fn matches_configured_pattern(job: &TickJob, Report { reading, error_line, .. }: &Report) -> bool {
+    let mut configured =
+        configured_patterns(&job.wrapper.settings.patterns).filter(|pattern| pattern.reason == reading.reason);
     error_line.as_ref().is_some_and(|line| configured.any(|pattern| pattern.regex.is_match(line)))
 }
 
+/// What the run shows about the settings with which it began.
 fn result_for_settings(run: &Run<'_>, capture: &Capture) -> TickResult {
     let has_started = capture.tool_calls().is_some() || !capture.answer().is_empty();
-    let stderr = run.reading.fault.map(|_| capture.stderr().lines()).unwrap_or_default();
+    let stderr = if run.reading.fault.is_some() { capture.stderr().lines() } else { Vec::new() };
     run.result_for_settings(has_started, &stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"))
 }

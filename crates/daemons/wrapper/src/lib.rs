@@ -8,11 +8,13 @@
 //! 4. [`judge`] learns from [`zeta_bft_rollback`] that the release is on trial. Its verdict asks for a rollback.
 //! 5. [`publish`] gives that to the agents, which vote after three such ticks.
 //!
-//! [`tick`] holds this sequence. Its [`job`] comes from [`tick_loop`], or from a guard post through [`serve`], which also
-//! answers the warden's challenges and the agent's questions. [`process`] runs every command, and leaves no process behind.
+//! [`tick`] holds this sequence. Its [`job`] comes from [`tick_loop`], or from a guard post through [`serve`], which
+//! also answers the warden's challenges and the agent's questions. [`process`] runs every command, and leaves no
+//! process behind.
 //!
-//! The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit. If a tick removes the wrapper's socket, the wrapper
-//! exits before the next tick so that it is restarted. So does one that lacks its [`private_tmp`], once there is room.
+//! The wrapper exits 0 only after SIGTERM, SIGINT or its parent's exit. If a tick removes the wrapper's socket, the
+//! wrapper exits before the next tick so that it is restarted. A wrapper that lacks its [`private_tmp`] also exits, as
+//! soon as the disk has free space again.
 
 mod counts_file;
 mod disks;
@@ -30,13 +32,13 @@ mod tick;
 mod tick_loop;
 
 pub use publish::metrics::WrapperMetrics;
-pub use serve::question::Model;
+pub use serve::question::ModelClient;
 
-use disks::Disks;
+use disks::DiskMonitor;
 use publish::disk_growth;
-use publish::progress::Progress;
+use publish::progress::TickProgress;
 use schedule::disk_blocks::DiskBlocks;
-use schedule::{Schedule, allowance, login, quiet, work};
+use schedule::{TickSchedule, allowance, login, quiet, work};
 use serve::{challenge, host, pulse, question};
 use std::future::Future;
 use std::path::PathBuf;
@@ -64,7 +66,7 @@ use zeta_bft_rollback::Keeper;
 const SOCKET_MODE: u32 = 0o666;
 /// How long a shutdown waits for the running tick and the metrics server. It is shorter than the stop timeout of
 /// systemd and of `zeta-bft up`.
-const DRAIN: Duration = Duration::from_secs(4);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Debug)]
 pub struct WrapperConfig {
@@ -93,8 +95,8 @@ pub struct WrapperConfig {
 
 impl WrapperConfig {
     /// The warden's mode, or else the configured one. `None` if neither can be read.
-    async fn mode(&self) -> Option<Mode> {
-        if let Some(mode) = repair_query::mode(&self.paths).await {
+    async fn current_mode(&self) -> Option<Mode> {
+        if let Some(mode) = repair_query::warden_mode(&self.paths).await {
             return Some(mode);
         }
 
@@ -121,9 +123,9 @@ pub enum WrapperError {
 
 /// Why a wrapper ended without a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum WrapperExit {
     Stopped,
-    /// It lacks its private copy of this directory, and there is now room for systemd to create one at a restart.
+    /// The wrapper lacks its private copy of this directory, and systemd now has the space to create one at a restart.
     NeedsRestart(&'static str),
 }
 
@@ -133,109 +135,121 @@ pub async fn run(
     keeper: Keeper,
     relay: Relay,
     shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<Ending, WrapperError> {
-    process::tree::adopt_orphans().map_err(WrapperError::Subreaper)?;
+) -> Result<WrapperExit, WrapperError> {
+    process::tree::become_subreaper().map_err(WrapperError::Subreaper)?;
 
     let (stop, stopped) = watch::channel(false);
-    let job = job::Job::own(Arc::new(config.clone()), relay, stopped.clone());
+    let job = job::TickJob::for_own_persona(Arc::new(config.clone()), relay, stopped.clone());
     let metrics = WrapperMetrics::new(&config.persona);
     let exposition = metrics.exposition();
     let health = Health::starting();
-    let progress = Progress::new(config.settings.tick_interval, metrics);
+    let progress = TickProgress::new(config.settings.tick_interval, metrics);
     if config.posts.is_none() {
         // The agents take a wrapper that has begun no tick for an idle host of guard posts, which is healthy.
-        progress.begin(clock::now());
+        progress.begin_tick(clock::now());
     }
 
     let socket = config.paths.wrapper_socket(&config.persona);
-    let service =
+    let wrapper_service =
         WrapperServiceServer::new(progress.clone()).max_decoding_message_size(zeta_bft_net::grpc::MAX_MESSAGE);
-    let allowance = allowance::Allowance::open(&config);
-    let quiet = quiet::Quiet::default();
-    let questions = QuestionServiceServer::new(question::Questions::new(question::Asker {
+    let allowance = allowance::DailyAllowance::open(&config);
+    let quiet = quiet::QuietState::default();
+    let questions = QuestionServiceServer::new(question::QuestionHandler::new(question::ModelAsker {
         wrapper: config.clone(),
         allowance: Arc::clone(&allowance),
         has_failed: Arc::clone(&quiet.question_has_failed),
         metrics: progress.metrics.clone(),
         stopped: stopped.clone(),
     }));
-    let mut routes = tonic::service::Routes::new(service).add_service(questions);
+
+    let mut routes = tonic::service::Routes::new(wrapper_service).add_service(questions);
     let mut services = vec![SERVICE_NAME, question_service_server::SERVICE_NAME];
-    let hosting = config.posts.clone().map(|posts| {
-        let host = Arc::new(host::Host::new(posts, job.clone()));
+    let mut hosting = None;
+    if let Some(posts) = config.posts.clone() {
+        let host = Arc::new(host::TickHost::new(posts, job.clone()));
         let (accepted, ticks) = mpsc::channel(1);
         let service = host::HostService { host: Arc::clone(&host), accepted };
         let service = HostServiceServer::new(service).max_decoding_message_size(zeta_bft_net::grpc::MAX_MESSAGE);
-        routes = std::mem::take(&mut routes).add_service(service);
+        routes = routes.add_service(service);
         services.push(host_service_server::SERVICE_NAME);
-        (host, ticks)
-    });
+        hosting = Some((host, ticks));
+    }
+
     // With guard posts, send keep-alive pings often. If a post stops responding, its connection then closes quickly,
     // and the wrapper stops the tick that the post started.
     let keep_alive = if hosting.is_some() { server::KEEP_ALIVE } else { server::QUIET_KEEP_ALIVE };
     let mut server = server::serve(&socket, SOCKET_MODE, config.users.iter().copied(), &services, routes, keep_alive)?;
-    let announce = config.paths.metrics_address(&format!("wrap-{}", config.persona));
-    let addr = config.settings.wrapper_metrics;
+
+    let address_file = config.paths.metrics_address(&format!("wrap-{}", config.persona));
     let scrape = http::serve(
-        addr,
+        config.settings.wrapper_metrics,
         Manager::of(&config.paths).into(),
-        announce,
+        address_file,
         http::routes(exposition, health.clone()),
-        until(stopped.clone()),
+        until_stopped(stopped.clone()),
     )
     .await?;
 
-    publish::days::restore(&config);
-    let answering = tokio::spawn(challenge::answer(config.paths.warden_socket()));
-    let work = work::Work::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
-    let schedule = Schedule { work, quiet, login: login::LoginWatch::default(), blocks: DiskBlocks::open(&config) };
-    let disks = Arc::new(Disks::new(&config.paths, config.settings.working_dir.as_deref()));
-    let parts = tick::Parts::new(schedule, keeper, judge::Judge::open(&config), progress.clone(), Arc::clone(&disks));
+    publish::days::publish_stored(&config);
+    let answering = tokio::spawn(challenge::keep_answering(config.paths.warden_socket()));
+    let work = work::WorkTracker::open(config.settings.work.clone(), &config.paths, &config.persona, allowance);
+    let schedule = TickSchedule { work, quiet, login: login::LoginWatch::default(), blocks: DiskBlocks::open(&config) };
+    let disks = Arc::new(DiskMonitor::new(&config.paths, config.settings.working_dir.as_deref()));
+    let parts = tick::TickPipeline::new(
+        schedule,
+        keeper,
+        judge::TickJudge::open(&config),
+        progress.clone(),
+        Arc::clone(&disks),
+    );
     let mut ticking = match hosting {
         Some((host, ticks)) => tokio::spawn(host::run(parts, host, ticks, server.file().clone())),
         None => tokio::spawn(tick_loop::run(parts, job, server.file().clone())),
     };
+
     tracing::info!(persona = %config.persona, socket = %socket.display(), metrics = %scrape.addr, "wrapper ready");
     set_status(|| "no tick of its own persona has finished yet".to_owned());
     health.ready();
     notify(&[sd_notify::NotifyState::Ready]);
 
-    // As a task of its own, its wake-ups do not poll the branches below.
+    // The pulse is a task of its own, so that its wake-ups do not poll the branches of the `select!` below.
     let mut pulse = tokio::task::JoinSet::new();
     pulse.spawn(pulse::keep_writing(socket.clone(), config.ping, progress.clone()));
 
     let end = tokio::select! {
-        () = shutdown => Ok(Ending::Stopped),
+        () = shutdown => Ok(WrapperExit::Stopped),
         () = server.ended() => Err(WrapperError::Ended("the server")),
         _ = &mut ticking => Err(if server.file().is_there() {
             WrapperError::Ended("the tick loop")
         } else {
             WrapperError::SocketGone(socket.clone())
         }),
-        directory = private_tmp::await_room(&config.paths, || progress.is_running()) => Ok(Ending::NeedsRestart(directory)),
+        directory = private_tmp::wait_for_free_space(&config.paths, || progress.is_running()) => Ok(WrapperExit::NeedsRestart(directory)),
         never = feed_watchdog() => match never {},
         never = disk_growth::keep_publishing(&config, disks) => match never {},
     };
+
     drop(pulse);
     tracing::info!(persona = %config.persona, "shutting down");
     health.not_ready("draining");
-    if matches!(end, Ok(Ending::Stopped)) {
+    if matches!(end, Ok(WrapperExit::Stopped)) {
         // Send STOPPING=1 only on a clean shutdown. After a failure, systemd would take it for a deliberate stop.
         notify(&[sd_notify::NotifyState::Stopping]);
     }
+
     let _ = stop.send(true);
     let ticks = async {
-        if !ticking.is_finished() && tokio::time::timeout(DRAIN, &mut ticking).await.is_err() {
+        if !ticking.is_finished() && tokio::time::timeout(DRAIN_TIMEOUT, &mut ticking).await.is_err() {
             tracing::error!(persona = %config.persona, "the running tick did not stop in time; exiting anyway");
         }
     };
     // Stop the ticks and the servers concurrently, because the service manager waits only 5 s.
-    let _ = tokio::join!(ticks, server.stop(), tokio::time::timeout(DRAIN, scrape.task));
+    let _ = tokio::join!(ticks, server.stop(), tokio::time::timeout(DRAIN_TIMEOUT, scrape.task));
     answering.abort();
     end
 }
 
-async fn until(mut stopped: watch::Receiver<bool>) {
+async fn until_stopped(mut stopped: watch::Receiver<bool>) {
     // A dropped sender also means stop.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }

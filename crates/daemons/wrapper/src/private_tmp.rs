@@ -1,7 +1,7 @@
 //! Handles a wrapper that has started while the node's `/tmp` or `/var/tmp` was full or read-only.
 //!
-//! systemd then mounts an empty, read-only directory in place of the private one, until the unit starts again. The wrapper
-//! cannot see the real directory, so it asks the warden whether there is room.
+//! systemd then mounts an empty, read-only directory in place of the private one, until the unit starts again. The
+//! wrapper cannot see the real directory, so it asks the warden whether that has free space.
 
 use procfs_core::process::MountInfo;
 use std::collections::BTreeSet;
@@ -14,43 +14,48 @@ use zeta_bft_status::problems::{Kind, Severity};
 
 /// systemd's `RUN_SYSTEMD_EMPTY`.
 const STAND_IN: &str = "/run/systemd/empty";
-/// No CLI works without this one.
+/// No CLI works without this directory.
 pub(crate) const TMP: &str = "/tmp";
 const VAR_TMP: &str = "/var/tmp";
 const NODE_MOUNTS: &str = "/proc/1/mountinfo";
-const POLL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether `directory` is systemd's stand-in. A directory that the operator's own sandbox makes read-only is not.
+/// Whether systemd has mounted its empty stand-in at `directory`. A directory that the operator's own sandbox makes
+/// read-only does not count as missing.
 pub(crate) fn is_missing(directory: &str) -> bool {
     let identity = |path: &str| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     identity(STAND_IN).is_some_and(|stand_in| identity(directory) == Some(stand_in))
 }
 
-/// The mount points of the full file systems that may hold the node's `directory`. `None` if the warden cannot tell yet.
-pub(crate) async fn full_disks(paths: &Paths, directory: &str) -> Option<BTreeSet<String>> {
-    let problems = node_brief::overview(paths, POLL).await?.problems;
+/// Asks the warden for the mount points of the full file systems that may hold the node's `directory`. Returns `None`
+/// if the warden cannot tell yet.
+pub(crate) async fn ask_for_full_mounts(paths: &Paths, directory: &str) -> Option<BTreeSet<String>> {
+    let problems = node_brief::overview(paths, POLL_INTERVAL).await?.problems;
     if problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none()) {
         return None;
     }
 
-    let full = problems.into_iter().filter(|it| it.kind == Kind::Disk && it.severity == Severity::Error);
+    let full = problems.into_iter().filter(|problem| problem.kind == Kind::Disk && problem.severity == Severity::Error);
     Some(full.filter_map(|problem| problem.key).filter(|mount| Path::new(directory).starts_with(mount)).collect())
 }
 
-/// Returns a missing directory once a restart would bring it back, and no tick runs. It never returns if none is missing.
-pub(crate) async fn await_room(paths: &Paths, is_ticking: impl Fn() -> bool) -> &'static str {
+/// Waits until a restart would bring a missing directory back and no tick is running, and returns that directory. It
+/// never returns if no directory is missing.
+pub(crate) async fn wait_for_free_space(paths: &Paths, is_ticking: impl Fn() -> bool) -> &'static str {
     let Some(directory) = [TMP, VAR_TMP].into_iter().find(|directory| is_missing(directory)) else {
         return std::future::pending().await;
     };
     tracing::warn!("systemd could not create a private {directory}; this wrapper restarts once there is room");
 
     loop {
-        tokio::time::sleep(POLL).await;
-        let has_room = full_disks(paths, directory).await.is_some_and(|full| full.is_empty());
-        if has_room
-            && !is_ticking()
-            && !is_read_only(&std::fs::read_to_string(NODE_MOUNTS).unwrap_or_default(), directory)
-        {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let has_free_space = ask_for_full_mounts(paths, directory).await.is_some_and(|full| full.is_empty());
+        if !has_free_space || is_ticking() {
+            continue;
+        }
+
+        let mount_table = std::fs::read_to_string(NODE_MOUNTS).unwrap_or_default();
+        if !is_read_only(&mount_table, directory) {
             return directory;
         }
     }
@@ -63,7 +68,7 @@ fn is_read_only(table: &str, directory: &str) -> bool {
     let Some(mount) = above.max_by_key(|mount| mount.mount_point.as_os_str().len()) else { return false };
 
     mount.mount_options.contains_key("ro")
-        || ["ro", "emergency_ro"].iter().any(|it| mount.super_options.contains_key(*it))
+        || ["ro", "emergency_ro"].iter().any(|option| mount.super_options.contains_key(*option))
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ pub mod tree;
 pub mod whole_output;
 mod writes;
 
-use crate::until;
-use output::{Log, read_all};
+use crate::until_stopped;
+use output::{OutputLog, capture_stream};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Stdio;
@@ -31,13 +31,14 @@ use zeta_bft_host::paths::Manager;
 
 /// How often orphans of a running tick are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
-/// How often a tick's retries are looked at.
-const RETRY_CHECK: Duration = Duration::from_secs(1);
+/// How often to check whether a tick's CLI has retried its request for too long.
+const RETRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for remaining output after all processes have exited.
 const OUTPUT_DRAIN: Duration = Duration::from_millis(500);
 
+/// How a command ended, and what it printed.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct CommandRun {
     pub began_at: Timestamp,
     pub duration: Duration,
     /// For how long it had printed nothing when it ended.
@@ -47,7 +48,7 @@ pub(super) struct Run {
     pub spawn_error: Option<String>,
 }
 
-impl Run {
+impl CommandRun {
     pub fn outcome(&self) -> Outcome<'_> {
         self.capture.outcome(self.ended, self.duration)
     }
@@ -59,83 +60,90 @@ impl Run {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct TimeLimits {
     pub total: Duration,
     /// A command that has reported success is killed if it keeps running without output for this long. Output is
     /// checked only once per such period, so the kill can take up to twice as long.
     pub after_success: Option<Duration>,
 }
 
-/// What follows a running tick, and may stop it before its time limit.
-pub(super) struct Watches {
+/// The watches that may stop a running tick before its time limit, and the channels that report on the tick.
+pub(super) struct TickWatches {
     pub retries: RetryWatch,
     /// `None` unless the command is a preset that streams events.
     pub silence: Option<silence::SilenceWatch>,
     pub runaway: runaway::RunawayWatch,
-    /// Gets what the run has spent, even if it is interrupted.
+    /// Receives what the run has spent, even if it is interrupted.
     pub spent: watch::Sender<Spent>,
-    /// Gets its output.
+    /// Receives the run's output.
     pub relay: Relay,
-    /// Gets the time of its latest output.
+    /// Receives the time of the run's latest output.
     pub last_output: watch::Sender<Timestamp>,
 }
 
 /// Why a command runs. Only a tick's output is logged.
-pub(super) enum Purpose<'a> {
+pub(super) enum RunPurpose<'a> {
     Check,
-    Tick(&'a Watches),
-    /// A question may run during a tick, so only its own descendants and process group are killed when it ends. After
-    /// the others, all of the wrapper's descendants are, including orphans.
+    Tick(&'a TickWatches),
+    /// A question may run during a tick, so only its own descendants and process group are killed when it ends. After a
+    /// check or a tick, all of the wrapper's descendants are killed, including orphans.
     Question {
         stdin: Stdio,
     },
 }
 
-/// The environment in which both a tick and the CLI's version probe run.
-pub(super) struct Runner<'a> {
+/// Runs commands in a persona's environment, which is the same for a tick and for the CLI's version probe.
+pub(super) struct CommandRunner<'a> {
     pub persona: &'a PersonaId,
     pub working_dir: Option<&'a Path>,
     /// The value of `ZETA_BFT_REPAIR`: the subject that is being repaired now, or `none`.
     pub under_repair: &'a str,
     /// Extra environment variables.
     pub env: &'a [(String, std::ffi::OsString)],
-    /// What has started the wrapper.
+    /// The service manager that has started the wrapper.
     pub manager: Manager,
     pub stopped: &'a watch::Receiver<bool>,
 }
 
-impl Runner<'_> {
+impl CommandRunner<'_> {
     /// Runs a check for at most `total`. `None` if the wrapper is stopped first.
-    pub async fn run(&self, argv: &[String], total: Duration) -> Option<Run> {
-        let limits = Limits { total, after_success: None };
-        self.run_as(Purpose::Check, argv, limits, Capture::default()).await
+    pub async fn run_check(&self, argv: &[String], total: Duration) -> Option<CommandRun> {
+        let limits = TimeLimits { total, after_success: None };
+        self.run_as(RunPurpose::Check, argv, limits, Capture::default()).await
     }
 
-    /// `None` if the wrapper is stopped first.
-    pub async fn run_as(&self, purpose: Purpose<'_>, argv: &[String], limits: Limits, capture: Capture) -> Option<Run> {
-        let watches = if let Purpose::Tick(watches) = purpose { Some(watches) } else { None };
+    /// Runs `argv` until it exits or a limit or a watch stops it, and then kills the processes that it has left behind.
+    /// Returns `None` if the wrapper is stopped first.
+    pub async fn run_as(
+        &self,
+        purpose: RunPurpose<'_>,
+        argv: &[String],
+        limits: TimeLimits,
+        capture: Capture,
+    ) -> Option<CommandRun> {
+        let watches = if let RunPurpose::Tick(watches) = purpose { Some(watches) } else { None };
         let relay = watches.map(|watches| &watches.relay);
-        let is_beside_tick = matches!(purpose, Purpose::Question { .. });
+        let is_beside_tick = matches!(purpose, RunPurpose::Question { .. });
 
-        let mut command = self.command(argv);
-        if let Purpose::Question { stdin } = purpose {
+        let mut command = self.build_command(argv);
+        if let RunPurpose::Question { stdin } = purpose {
             command.stdin(stdin);
         }
 
         let began_at = zeta_bft_host::clock::now();
         let elapsed = || zeta_bft_host::clock::now().saturating_since(began_at);
-        let killed_before = cgroup::killed();
+        let oom_kills_before = cgroup::oom_kills();
 
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => {
                 let program = command.as_std().get_program().display();
-                let spawn_error = Some(match self.working_dir.filter(|dir| !dir.is_dir()) {
-                    Some(dir) => format!("cannot enter working_dir {}: {error}", dir.display()),
-                    None => format!("cannot start {program}: {error}"),
+                let spawn_error = Some(match self.working_dir {
+                    Some(dir) if !dir.is_dir() => format!("cannot enter working_dir {}: {error}", dir.display()),
+                    _ => format!("cannot start {program}: {error}"),
                 });
                 let ended = Ended::NotStarted;
-                return Some(Run {
+                return Some(CommandRun {
                     began_at,
                     duration: elapsed(),
                     silence: Duration::ZERO,
@@ -145,42 +153,45 @@ impl Runner<'_> {
                 });
             }
         };
-        let spared = is_beside_tick.then(|| tree::Spared::new(&child));
+        let spared = is_beside_tick.then(|| tree::SparedChild::new(&child));
 
         let capture = Arc::new(Mutex::new(capture));
         let secrets = Arc::new(own_secrets::collect(self.env));
-        let log = relay.map(|relay| Log { relay: relay.clone(), secrets: Arc::clone(&secrets) });
-        let last_output = watches.map_or_else(|| watch::Sender::new(began_at), |it| it.last_output.clone());
+        let log = relay.map(|relay| OutputLog { relay: relay.clone(), secrets: Arc::clone(&secrets) });
+        let last_output = match watches {
+            Some(watches) => watches.last_output.clone(),
+            None => watch::Sender::new(began_at),
+        };
         let mut readers = tokio::task::JoinSet::new();
         if let Some(pipe) = child.stdout.take() {
-            readers.spawn(read_all(pipe, Sink::Stdout, Arc::clone(&capture), log.clone(), last_output.clone()));
+            readers.spawn(capture_stream(pipe, Sink::Stdout, Arc::clone(&capture), log.clone(), last_output.clone()));
         }
         if let Some(pipe) = child.stderr.take() {
-            readers.spawn(read_all(pipe, Sink::Stderr, Arc::clone(&capture), log.clone(), last_output.clone()));
+            readers.spawn(capture_stream(pipe, Sink::Stderr, Arc::clone(&capture), log.clone(), last_output.clone()));
         }
 
         let pid = child.id();
         let has_event = || capture.lock().unwrap_or_else(PoisonError::into_inner).has_event();
         let stays_silent = async {
-            watches?.silence.as_ref()?.expire(pid?, has_event).await;
+            watches?.silence.as_ref()?.until_silent_too_long(pid?, has_event).await;
             Some(Ended::TimedOut)
         };
         let fills_disk = async {
-            watches?.runaway.expire().await;
+            watches?.runaway.until_detected().await;
             Some(Ended::TimedOut)
         };
         let ended = tokio::select! {
             biased;
-            () = until(self.stopped.clone()) => None,
+            () = until_stopped(self.stopped.clone()) => None,
             ended = wait_for_exit(&mut child, is_beside_tick) => Some(ended),
             () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
             Some(ended) = stays_silent => Some(ended),
             Some(ended) = fills_disk => Some(ended),
-            () = only_retries(&capture, watches.map(|it| it.retries), elapsed) => {
+            () = until_retried_too_long(&capture, watches.map(|watches| watches.retries), elapsed) => {
                 tracing::warn!(persona = %self.persona, "the CLI only retries its request; stopping it");
                 Some(Ended::TimedOut)
             }
-            () = hang_after_success(&capture, limits.after_success) => {
+            () = until_hung_after_success(&capture, limits.after_success) => {
                 tracing::warn!(persona = %self.persona, "the CLI reported success but did not exit; stopping it");
                 Some(Ended::TimedOut)
             }
@@ -192,7 +203,7 @@ impl Runner<'_> {
         }
 
         drop(spared);
-        let survivors = if is_beside_tick { 0 } else { tree::end(Some(&mut child)).await };
+        let survivors = if is_beside_tick { 0 } else { tree::kill_descendants(Some(&mut child)).await };
         if survivors > 0 {
             tracing::error!(persona = %self.persona, processes = survivors, "processes of the tick survived SIGKILL");
         }
@@ -205,15 +216,21 @@ impl Runner<'_> {
             watches.spent.send_replace(Spent::of(&capture));
         }
 
-        let had_oom_kill = killed_before.is_some_and(|before| cgroup::killed().is_some_and(|now| now > before));
-        let ended = ended.map(|ended| if had_oom_kill { ended.without_memory(cgroup::is_taken()) } else { ended })?;
-        Some(Run { began_at, duration, silence, ended, capture, spawn_error: None })
+        let mut ended = ended?;
+        if let Some(before) = oom_kills_before
+            && cgroup::oom_kills().is_some_and(|now| now > before)
+        {
+            ended = ended.without_memory(cgroup::is_memory_half_used());
+        }
+        Some(CommandRun { began_at, duration, silence, ended, capture, spawn_error: None })
     }
 
-    fn command(&self, argv: &[String]) -> Command {
-        let (program, arguments) = argv.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
+    fn build_command(&self, argv: &[String]) -> Command {
+        let program = argv.first().map_or("", String::as_str);
+        let arguments = argv.iter().skip(1);
+
         let mut command = Command::new(program);
-        for name in environment::withheld(self.manager) {
+        for name in environment::withheld_variables(self.manager) {
             command.env_remove(name);
         }
         command
@@ -232,6 +249,7 @@ impl Runner<'_> {
     }
 }
 
+/// The error line for a command that has failed without printing one.
 pub(super) fn describe_silent_failure(ended: Ended, limit: Duration) -> String {
     match ended {
         Ended::TimedOut => format!("no result within tick_limit ({})", humantime::format_duration(limit)),
@@ -242,7 +260,7 @@ pub(super) fn describe_silent_failure(ended: Ended, limit: Duration) -> String {
 }
 
 /// Completes once the CLI has reported success and then printed nothing for `grace`.
-async fn hang_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
+async fn until_hung_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
     let Some(grace) = grace else { return std::future::pending().await };
     let mut printed_before = 0;
     loop {
@@ -257,10 +275,10 @@ async fn hang_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
 }
 
 /// Completes once the CLI has retried its request for too long.
-async fn only_retries(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elapsed: impl Fn() -> Duration) {
+async fn until_retried_too_long(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elapsed: impl Fn() -> Duration) {
     let Some(mut watch) = watch else { return std::future::pending().await };
     loop {
-        tokio::time::sleep(RETRY_CHECK).await;
+        tokio::time::sleep(RETRY_CHECK_INTERVAL).await;
         let mut capture = capture.lock().unwrap_or_else(PoisonError::into_inner);
         capture.note_time(elapsed());
         if capture.has_retried_too_long(&mut watch, elapsed()) {

@@ -1,5 +1,5 @@
-//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through [`tick_log`],
-//! and the daily digest through [`days`].
+//! Tells others about ticks: the agents through [`progress`], `status` through [`notes`], `explain` through
+//! [`tick_log`], and the daily digest through [`days`].
 
 pub mod days;
 pub mod disk_growth;

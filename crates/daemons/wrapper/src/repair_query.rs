@@ -1,5 +1,5 @@
-//! Asks the warden about repairs. Ticks get the name of the subject under repair in `ZETA_BFT_REPAIR`, so that a persona
-//! can check before making repairs of its own.
+//! Asks the warden about repairs. Ticks get the name of the subject under repair in `ZETA_BFT_REPAIR`, so that a
+//! persona can check before making repairs of its own.
 
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
@@ -14,49 +14,57 @@ use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::problems::slowness;
 
 /// How long a tick waits for the warden to say which subject is under repair.
-const LIMIT: Duration = Duration::from_millis(200);
-/// Replaces [`LIMIT`] on a slow node, and for the question whether a repair is allowed.
-const LONG_LIMIT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_millis(200);
+/// Replaces [`TIMEOUT`] on a slow node, and for the question whether a repair is allowed.
+const LONG_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a broken persona asks whether it has been repaired.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The value of `ZETA_BFT_REPAIR` when no other subject is under repair, or the warden does not answer.
-pub(super) const NONE: &str = "none";
+pub(super) const NO_SUBJECT: &str = "none";
 
 /// Asks the warden which subject is under repair. `own` is the caller's subject, which is never reported.
 pub(crate) async fn subject_under_repair(paths: &Paths, own: &str) -> String {
-    let limit = if slowness::is_reported(paths.run()) { LONG_LIMIT } else { LIMIT };
-    let view = ask(paths, None, limit).await;
-    view.as_ref().and_then(|view| most_relevant(view, own)).map_or(NONE, |subject| &subject.name).to_owned()
+    let limit = if slowness::is_reported(paths.run()) { LONG_TIMEOUT } else { TIMEOUT };
+    if let Some(view) = fetch_view(paths, None, limit).await
+        && let Some(subject) = most_relevant_repair(&view, own)
+    {
+        return subject.name.clone();
+    }
+    NO_SUBJECT.to_owned()
 }
 
 /// Whether the caller may repair its own subject, `own`: the warden must be in act mode, and no hold may cover that
 /// subject. False if the warden does not answer.
-pub(crate) async fn is_allowed(paths: &Paths, own: &str) -> bool {
-    let view = ask(paths, None, LONG_LIMIT).await;
-    view.is_some_and(|view| {
-        view.mode == Mode::Act && view.holds.iter().all(|hold| hold.subject.as_ref().is_some_and(|held| held != own))
-    })
+pub(crate) async fn is_repair_allowed(paths: &Paths, own: &str) -> bool {
+    let Some(view) = fetch_view(paths, None, LONG_TIMEOUT).await else { return false };
+
+    // A hold without a subject covers all subjects.
+    let is_held = view.holds.iter().any(|hold| hold.subject.as_ref().is_none_or(|held| held == own));
+    view.mode == Mode::Act && !is_held
 }
 
 /// The mode that the warden runs in. `None` if it does not answer.
-pub(crate) async fn mode(paths: &Paths) -> Option<Mode> {
-    let view = ask(paths, None, LONG_LIMIT).await?;
+pub(crate) async fn warden_mode(paths: &Paths) -> Option<Mode> {
+    let view = fetch_view(paths, None, LONG_TIMEOUT).await?;
     Some(if view.mode == Mode::Observe { Mode::Observe } else { Mode::Act })
 }
 
 /// Waits until a repair of the caller's subject, other than `tested`, needs a tick to show whether it helped.
-pub(crate) async fn await_untested(paths: &Paths, own: &str, tested: Option<String>) -> String {
+pub(crate) async fn wait_for_untested_repair(paths: &Paths, own: &str, tested: Option<String>) -> String {
     loop {
-        tokio::time::sleep(POLL).await;
-        let view = ask(paths, Some(own), LONG_LIMIT).await;
-        let repair = view.and_then(|view| untested_repair(view.subjects.iter().find(|subject| subject.name == own)?));
-        if let Some(repair) = repair.filter(|repair| tested.as_ref() != Some(repair)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(view) = fetch_view(paths, Some(own), LONG_TIMEOUT).await
+            && let Some(subject) = view.subjects.iter().find(|subject| subject.name == own)
+            && let Some(repair) = untested_repair(subject)
+            && tested.as_ref() != Some(&repair)
+        {
             return repair;
         }
     }
 }
 
-async fn ask(paths: &Paths, subject: Option<&str>, limit: Duration) -> Option<QuorumView> {
+/// Asks the warden for its view of `subject`, or of all subjects. `None` if it does not answer within `limit`.
+async fn fetch_view(paths: &Paths, subject: Option<&str>, limit: Duration) -> Option<QuorumView> {
     let asking = async {
         let connection = connect(&paths.inspect_socket()).await.ok()?;
         let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
@@ -68,11 +76,11 @@ async fn ask(paths: &Paths, subject: Option<&str>, limit: Duration) -> Option<Qu
 
 /// Picks one of the subjects under repair to name to a tick, so that the persona does not repair it too. Prefers k3s
 /// and plain units, because a persona is more likely to work on those than on another persona.
-fn most_relevant<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
+fn most_relevant_repair<'a>(view: &'a QuorumView, own: &str) -> Option<&'a SubjectView> {
     use StateName::{Acting, Reconciling, Settling};
-    let is_repaired = |subject: &SubjectView| matches!(subject.state, Known(Acting | Settling | Reconciling));
-    let mut subjects = view.subjects.iter().filter(|s| is_repaired(s) && s.name != own);
-    subjects.clone().find(|s| s.is_probed()).or_else(|| subjects.next())
+    let is_under_repair = |subject: &SubjectView| matches!(subject.state, Known(Acting | Settling | Reconciling));
+    let mut subjects = view.subjects.iter().filter(|subject| is_under_repair(subject) && subject.name != own);
+    subjects.clone().find(|subject| subject.is_probed()).or_else(|| subjects.next())
 }
 
 #[cfg(test)]
@@ -83,12 +91,12 @@ mod tests {
     async fn on_a_slow_node_a_tick_waits_longer_for_the_warden() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::below(dir.path());
-        slowness::simulate(&paths, Some(LIMIT)).unwrap();
+        slowness::simulate(&paths, Some(TIMEOUT)).unwrap();
         std::fs::create_dir_all(paths.inspect_socket().parent().unwrap()).unwrap();
         let _silent_warden = std::os::unix::net::UnixListener::bind(paths.inspect_socket()).unwrap();
         let began = zeta_bft_host::clock::now();
-        assert_eq!(subject_under_repair(&paths, "otto").await, NONE);
-        assert!(zeta_bft_host::clock::now() >= began + LIMIT * 5);
+        assert_eq!(subject_under_repair(&paths, "otto").await, NO_SUBJECT);
+        assert!(zeta_bft_host::clock::now() >= began + TIMEOUT * 5);
     }
 
     #[test]
@@ -107,7 +115,7 @@ mod tests {
             ],
             ..QuorumView::default()
         };
-        let name = |view: &QuorumView, own| most_relevant(view, own).map(|s| s.name.clone());
+        let name = |view: &QuorumView, own| most_relevant_repair(view, own).map(|s| s.name.clone());
         assert_eq!(name(&view("acting"), "otto").as_deref(), Some("k3s"));
         assert_eq!(name(&view("healthy"), "otto").as_deref(), Some("lior"));
         assert_eq!(name(&view("healthy"), "lior").as_deref(), Some("otto"));

@@ -5,9 +5,9 @@ pub mod failed_call;
 pub mod session;
 pub mod spending;
 
-use crate::job::Job;
-use crate::process::silence::{FAIL_AFTER, Room, Start};
-use crate::process::{Limits, Run, Watches, describe_silent_failure, own_secrets, probe, program};
+use crate::job::TickJob;
+use crate::process::silence::{DiskSpaceState, FAIL_AFTER, StartupState};
+use crate::process::{CommandRun, TickWatches, TimeLimits, describe_silent_failure, own_secrets, probe, program};
 use jiff::tz::TimeZone;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
@@ -18,10 +18,10 @@ use zeta_bft_published::runaway::Runaway;
 const EXIT_GRACE: Duration = Duration::from_secs(15);
 
 /// A tick that has ended, before it is judged.
-pub(crate) struct Finished {
-    pub run: Run,
+pub(crate) struct FinishedTick {
+    pub run: CommandRun,
     pub report: Report,
-    pub start: Start,
+    pub start: StartupState,
     /// Identifies the CLI with which a tick of the wrapper's own persona began.
     pub program: Option<String>,
     /// Whether this stands for several runs, each of which ended its wrapper.
@@ -31,16 +31,16 @@ pub(crate) struct Finished {
     pub ends_at_cost_limit: bool,
     /// Set if the tick was ended because it was filling a file system.
     pub runaway: Option<Runaway>,
-    /// Whether it stayed silent after a full disk, which has room again.
+    /// Whether the CLI stayed silent although its disk, which was full during the run, has free space again.
     pub has_room_again: bool,
 }
 
-impl Finished {
-    fn new(run: Run, report: Report) -> Self {
+impl FinishedTick {
+    fn new(run: CommandRun, report: Report) -> Self {
         Self {
             run,
             report,
-            start: Start::Pending,
+            start: StartupState::Pending,
             program: None,
             ends_wrapper: false,
             charge_micros: 0,
@@ -55,61 +55,77 @@ impl Finished {
         let began_at = zeta_bft_host::clock::now();
         let ended = Ended::NotStarted;
         let capture = Capture::default();
-        let run =
-            Run { began_at, duration: Duration::ZERO, silence: Duration::ZERO, ended, capture, spawn_error: None };
+        let run = CommandRun {
+            began_at,
+            duration: Duration::ZERO,
+            silence: Duration::ZERO,
+            ended,
+            capture,
+            spawn_error: None,
+        };
         Self::new(run, report)
     }
 
-    /// A run that was stopped because of a disk. It says nothing about the CLI, or how promptly that starts.
-    fn of_disk(run: Run, report: Report, error_line: String) -> Self {
-        let mut of_disk = full_disk(error_line);
-        of_disk.usage = report.usage;
-        Self::new(run, of_disk)
+    /// A run that was stopped because a disk is full or filling up. It says nothing about the CLI's health or start-up.
+    fn stopped_for_disk(run: CommandRun, report: Report, error_line: String) -> Self {
+        let mut disk_report = disk_full_report(error_line);
+        disk_report.usage = report.usage;
+        Self::new(run, disk_report)
     }
 
-    /// Stands for the `runs` that earlier wrappers did not survive. Another run would end this wrapper too, before the
-    /// agents could vote for a rollback.
-    pub fn of_fatal_runs(runs: u32) -> Self {
+    /// A failed tick that stands for the `runs` that earlier wrappers did not survive. The CLI is not run, because it
+    /// would end this wrapper too, before the agents could vote for a rollback.
+    pub fn for_fatal_runs(runs: u32) -> Self {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
         let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
         Self { ends_wrapper: true, ..Self::without_run(report) }
     }
 }
 
-pub(crate) fn full_disk(error_line: String) -> Report {
+pub(crate) fn disk_full_report(error_line: String) -> Report {
     Report::new(reading::environment(Reason::DiskFull), Some(error_line))
 }
 
-pub(crate) enum Outcome {
+pub(crate) enum TickOutcome {
     Skipped,
     /// The CLI's settings allow no run.
     Refused,
-    Finished(Box<Finished>),
+    Finished(Box<FinishedTick>),
 }
 
-/// Runs the job's command, and the CLI's version probe if that could change the result. `None` if the job is stopped first.
-pub(crate) async fn command(job: &Job, watches: Watches) -> Option<Finished> {
+/// Runs the job's command, and the CLI's version probe if that could change the result. Returns `None` if the job is
+/// stopped first.
+pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Option<FinishedTick> {
     let settings = &job.wrapper.settings;
     let runner = job.runner();
     let classifier = Classifier::new(job.harness, &job.argv, settings.vendor.as_str(), &settings.patterns);
     let total = job.limit;
-    let limits = Limits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
+    let limits = TimeLimits { total, after_success: classifier.runs_cli().then(|| EXIT_GRACE.min(total / 10)) };
     let mut run = session::run_tick(job, limits, &watches, &classifier).await?;
-    if let Some(silence) = watches.silence.as_ref().filter(|_| run.capture.has_event()) {
-        silence.record_event();
+
+    let mut start = StartupState::Pending;
+    let mut room = DiskSpaceState::Enough;
+    if let Some(silence) = watches.silence {
+        if run.capture.has_event() {
+            silence.record_event();
+        }
+        start = *silence.start.borrow();
+        room = *silence.room.borrow();
     }
-    let (start, room) = watches.silence.map(|it| (*it.start.borrow(), *it.room.borrow())).unwrap_or_default();
 
     let classify = |zone| classifier.classify(&run.capture, run.ended, run.duration, &wall_clock(zone));
     if let Some(runaway) = watches.runaway.found.into_inner() {
         let report = classify(TimeZone::UTC);
-        let finished = Finished::of_disk(run, report, format!("its {runaway}"));
-        return Some(Finished { runaway: Some(runaway), ..finished });
+        let finished = FinishedTick::stopped_for_disk(run, report, format!("its {runaway}"));
+        return Some(FinishedTick { runaway: Some(runaway), ..finished });
     }
-    if room != Room::Enough && run.ended == Ended::TimedOut && !run.capture.has_event() {
+
+    let has_hung_at_start = run.ended == Ended::TimedOut && !run.capture.has_event();
+    if room != DiskSpaceState::Enough && has_hung_at_start {
         let report = classify(TimeZone::UTC);
-        let finished = Finished::of_disk(run, report, "the CLI printed no event, and its disk was full".to_owned());
-        return Some(Finished { has_room_again: room == Room::Regained, ..finished });
+        let finished =
+            FinishedTick::stopped_for_disk(run, report, "the CLI printed no event, and its disk was full".to_owned());
+        return Some(FinishedTick { has_room_again: room == DiskSpaceState::Regained, ..finished });
     }
 
     // Look up the local time zone only after an ENVIRONMENT fault, whose output may state when a quota resets. The
@@ -123,37 +139,38 @@ pub(crate) async fn command(job: &Job, watches: Watches) -> Option<Finished> {
     if harness::wants_probe(run.outcome(), report.reading)
         && let Some(argv) = &job.probe
     {
-        let probed = probe::run(&runner, argv, probe::LIMIT).await?;
+        let probed = probe::run(&runner, argv, probe::TIME_LIMIT).await?;
         report.reading = harness::probed(report.reading, probed.result);
         report.error_line = probed.error_line.or(report.error_line);
     }
 
-    if report.reading.fault.is_some() {
-        report.error_line.get_or_insert_with(|| {
-            let failure = match start {
-                Start::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
-                _ => describe_silent_failure(run.ended, total),
-            };
-            match classifier.last_on_stderr(&run.capture).filter(|_| run.ended == Ended::TimedOut) {
-                Some(line) => format!("{failure}; last on stderr: {}", own_secrets::mask(&line, runner.env)),
-                None => failure,
+    if report.reading.fault.is_some() && report.error_line.is_none() {
+        let failure = match start {
+            StartupState::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
+            _ => describe_silent_failure(run.ended, total),
+        };
+        report.error_line = Some(match classifier.last_on_stderr(&run.capture) {
+            Some(line) if run.ended == Ended::TimedOut => {
+                format!("{failure}; last on stderr: {}", own_secrets::mask(&line, runner.env))
             }
+            _ => failure,
         });
     }
-    Some(Finished { start, ..Finished::new(run, report) })
+    Some(FinishedTick { start, ..FinishedTick::new(run, report) })
 }
 
-/// Runs the version probe in place of a skipped tick. Its failure is a failed tick.
-pub(crate) async fn probe_only(job: &Job) -> Option<Outcome> {
-    let Some(argv) = &job.probe else { return Some(Outcome::Skipped) };
-    let probed = probe::run(&job.runner(), argv, probe::LIMIT).await?;
+/// Runs the version probe in place of a skipped tick. A failed probe counts as a failed tick.
+pub(crate) async fn probe_only(job: &TickJob) -> Option<TickOutcome> {
+    let Some(argv) = &job.probe else { return Some(TickOutcome::Skipped) };
+    let probed = probe::run(&job.runner(), argv, probe::TIME_LIMIT).await?;
     if probed.result != Probe::Fails {
-        return Some(Outcome::Skipped);
+        return Some(TickOutcome::Skipped);
     }
 
-    let is_missing = program::identify(&job.argv, job.working_dir()).await.is_none();
+    let is_missing = program::fingerprint(&job.argv, job.working_dir()).await.is_none();
     let reason = if is_missing { Reason::TickNotStarted } else { Reason::CliBroken };
-    Some(Outcome::Finished(Finished::without_run(Report::new(reading::broken(reason), probed.error_line)).into()))
+    let report = Report::new(reading::broken(reason), probed.error_line);
+    Some(TickOutcome::Finished(FinishedTick::without_run(report).into()))
 }
 
 fn wall_clock(zone: TimeZone) -> jiff::Zoned {

@@ -7,12 +7,13 @@ pub mod login;
 pub mod quiet;
 pub mod work;
 
-use crate::job::{Job, Role};
+use crate::job::{TickJob, TickRole};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::Keeper;
 use zeta_bft_status::overview::Overview;
 
-pub(crate) enum Due {
+/// Whether a tick runs the model, or else why it is skipped.
+pub(crate) enum ScheduleDecision {
     Now,
     /// Nothing has changed within `quiet_interval`.
     Quiet,
@@ -20,42 +21,48 @@ pub(crate) enum Due {
     Idle,
 }
 
-pub(crate) struct Schedule {
-    pub work: work::Work,
-    pub quiet: quiet::Quiet,
+pub(crate) struct TickSchedule {
+    pub work: work::WorkTracker,
+    pub quiet: quiet::QuietState,
     pub login: login::LoginWatch,
     pub blocks: disk_blocks::DiskBlocks,
 }
 
-impl Schedule {
-    /// `None` if the job is stopped first.
-    pub async fn decide(&mut self, job: &Job, overview: Option<&Overview>, keeper: &mut Keeper) -> Option<Due> {
-        let is_due = self.quiet.is_due(job, overview);
-        if job.role != Role::Own {
-            return Some(if is_due { Due::Now } else { Due::Quiet });
+impl TickSchedule {
+    /// Decides whether the job's model runs now. Returns `None` if the job is stopped first.
+    pub async fn decide(
+        &mut self,
+        job: &TickJob,
+        overview: Option<&Overview>,
+        keeper: &mut Keeper,
+    ) -> Option<ScheduleDecision> {
+        let is_due = self.quiet.is_run_due(job, overview);
+        if job.role != TickRole::Own {
+            return Some(if is_due { ScheduleDecision::Now } else { ScheduleDecision::Quiet });
         }
 
-        if !is_due && !self.needs_test(job, keeper).await? {
-            self.work.rest(&job.runner()).await?;
-            return Some(Due::Quiet);
+        if !is_due && !self.needs_test_run(job, keeper).await? {
+            self.work.record_quiet_tick(&job.runner()).await?;
+            return Some(ScheduleDecision::Quiet);
         }
-        if self.work.begin(&job.runner()).await? {
-            return Some(Due::Now);
+        if self.work.admit_tick(&job.runner()).await? {
+            return Some(ScheduleDecision::Now);
         }
 
         job.unless_stopped(keeper.cli.before_tick(false)).await?;
-        Some(Due::Idle)
+        Some(ScheduleDecision::Idle)
     }
 
     /// Whether only a run of the model can show that a quiet persona still works.
-    async fn needs_test(&mut self, job: &Job, keeper: &mut Keeper) -> Option<bool> {
+    async fn needs_test_run(&mut self, job: &TickJob, keeper: &mut Keeper) -> Option<bool> {
         if self.quiet.has_failed_question() || keeper.cli.is_on_trial() {
             return Some(true);
         }
 
         job.unless_stopped(keeper.cli.before_tick(false)).await?;
-        let has_expired = self.quiet.expire_answers(clock::now());
-        self.login.files.take_if(|_| has_expired);
+        if self.quiet.expire_answers(clock::now()) {
+            self.login.files = None;
+        }
 
         if !self.quiet.cli_has_changed(job, keeper).await? {
             keeper.cli.maintain_copy();

@@ -8,9 +8,9 @@ mod interpreter;
 mod lock;
 
 use super::stale_lock::StaleLock;
-use crate::job::Job;
+use crate::job::TickJob;
 use crate::process::own_secrets;
-use crate::run::Finished;
+use crate::run::FinishedTick;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::Ended;
 use zeta_bft_harness::settings::PersonaSettings;
@@ -21,10 +21,11 @@ use zeta_bft_rollback::CliKeeper;
 /// Directories that systemd can empty when it restarts a wrapper (`PrivateTmp=`, `RuntimeDirectory=`).
 const EMPTIED_BY_RESTART: [&str; 3] = ["/tmp", "/var/tmp", "/run"];
 
-/// Returns what blocks the tick, and makes its error line name it. `lacked_tasks` says that its unit was refused a process.
-pub(super) async fn find(
-    job: &Job,
-    finished: &mut Finished,
+/// Finds the obstacle that blocks the tick, and names it in the tick's error line. If a repair may remove the obstacle,
+/// it is only named and not returned. `lacked_tasks` says that the wrapper's unit was refused a new process.
+pub(super) async fn find_obstacle(
+    job: &TickJob,
+    finished: &mut FinishedTick,
     cli: &CliKeeper,
     known_lock: &mut Option<StaleLock>,
     lacked_tasks: bool,
@@ -33,17 +34,22 @@ pub(super) async fn find(
     let repair_may_help = is_broken && job.wrapper.has_custom_repair;
     let settings = &job.wrapper.settings;
 
-    if let Some(dir) = settings.working_dir.as_ref().filter(|_| is_broken && lacks_working_dir(settings)) {
+    if is_broken
+        && lacks_working_dir(settings)
+        && let Some(dir) = &settings.working_dir
+    {
         finished.report.error_line = Some(format!("its working_dir {} is missing", dir.display()));
         return (!repair_may_help).then_some(Obstacle::WorkingDir);
     }
+
     let has_hung = finished.run.ended == Ended::TimedOut && finished.report.reading.fault.is_some();
     // Under `up`, the control group is not the persona's own.
     if lacked_tasks && (is_broken || has_hung) && Manager::of(&job.wrapper.paths) == Manager::Systemd {
-        let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
+        let error = take_error_suffix(finished);
         finished.report.error_line = Some(format!("its tick reached the unit's limit of processes (TasksMax){error}"));
         return (!repair_may_help && !cli.is_on_trial()).then_some(Obstacle::TaskLimit);
     }
+
     if is_broken && let Some(line) = interpreter::find_broken(job, &job.runner()).await {
         finished.report.error_line = Some(line);
         // An update may have brought its own interpreter, or may ask for another one.
@@ -51,13 +57,18 @@ pub(super) async fn find(
     }
 
     let lock = lock::find_stale(settings, finished, known_lock).await?;
-    let error = finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default();
+    let error = take_error_suffix(finished);
     finished.report.error_line = Some(own_secrets::collect(&job.env).mask_values(&format!("{lock}{error}")));
 
     let restart_helps = is_broken
         && Manager::of(&job.wrapper.paths) == Manager::Systemd
         && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
     (!repair_may_help && !restart_helps).then_some(Obstacle::StaleLock)
+}
+
+/// Removes the tick's error line and returns it after a colon, to be appended to a new one. Empty if there was none.
+fn take_error_suffix(finished: &mut FinishedTick) -> String {
+    finished.report.error_line.take().map(|line| format!(": {line}")).unwrap_or_default()
 }
 
 pub(crate) fn lacks_working_dir(settings: &PersonaSettings) -> bool {

@@ -1,7 +1,7 @@
 //! Finds rules that the CLI cannot load, and guard hooks that cannot start. This needs no saved copy, so it also covers
 //! root's files, the first tick and a ladder without `rollback`. It only warns.
 
-use crate::process::{Runner, own_secrets, probe};
+use crate::process::{CommandRunner, own_secrets, probe};
 use std::collections::BTreeMap;
 use zeta_bft_harness::Ended;
 use zeta_bft_harness::rule_errors::RuleErrors;
@@ -12,11 +12,12 @@ use zeta_bft_rollback::{Rules, SettingsKeeper};
 /// The most hooks whose error is remembered.
 const MAX_DEAD_HOOKS: usize = 32;
 
-/// The errors in it are masked.
+/// Tracks which of the CLI's rules and hooks are not in force. Secrets are masked in the errors that it keeps.
 #[derive(Debug, Default)]
 pub(crate) struct RulesCheck {
     files: Rules,
-    /// Identifies the CLI. `None` until a tick is about to start it, because it may be an update that ends the wrapper.
+    /// Identifies the CLI's release. It is `None` until a tick is about to start the CLI. No validation starts it
+    /// earlier, because it may be an update that kills the wrapper.
     program: Option<String>,
     /// The stamp of the files when the CLI last loaded them without a model.
     validated: Option<u64>,
@@ -27,7 +28,7 @@ pub(crate) struct RulesCheck {
 }
 
 impl RulesCheck {
-    /// Another release may load other settings, so it is asked again.
+    /// Records the CLI's release. A new one validates the settings again, because it may load them differently.
     pub fn set_program(&mut self, program: Option<String>) {
         if program != self.program {
             self.program = program;
@@ -35,17 +36,17 @@ impl RulesCheck {
         }
     }
 
-    /// Reads the files, and tells `keeper` which of them the CLI ignores. Returns whether only a run of the model can
-    /// show if they load.
+    /// Reads the settings files, and tells `keeper` which of them the CLI ignores. Returns true if a run of the model
+    /// is needed to show whether the CLI loads them.
     pub async fn check(
         &mut self,
         settings: &PersonaSettings,
-        runner: &Runner<'_>,
+        runner: &CommandRunner<'_>,
         keeper: &mut SettingsKeeper,
     ) -> bool {
         let persona = settings.clone();
         let read = tokio::task::spawn_blocking(move || Rules::read(&persona));
-        let Ok(Ok(files)) = tokio::time::timeout(probe::LIMIT, read).await else { return false };
+        let Ok(Ok(files)) = tokio::time::timeout(probe::TIME_LIMIT, read).await else { return false };
 
         let has_changed = files.stamp != self.files.stamp;
         let needs_tick = files.managed_stamp != self.files.managed_stamp || (has_changed && self.tick_error.is_some());
@@ -57,25 +58,29 @@ impl RulesCheck {
         self.files = files;
 
         keeper.lacks_validation = false;
-        if (self.program.is_some() && self.files.stamp != self.validated) || keeper.needs_validation() {
+        let is_unvalidated = self.program.is_some() && self.files.stamp != self.validated;
+        if is_unvalidated || keeper.needs_validation() {
             self.validate(settings, runner, keeper).await;
         }
         needs_tick
     }
 
     /// Has the CLI load its settings without a model, if it has such a check.
-    async fn validate(&mut self, settings: &PersonaSettings, runner: &Runner<'_>, keeper: &mut SettingsKeeper) {
-        let preset = settings.harness.filter(|_| settings.work.ends_with_prompt);
-        let Some(arguments) = preset.and_then(validation_arguments) else { return };
+    async fn validate(&mut self, settings: &PersonaSettings, runner: &CommandRunner<'_>, keeper: &mut SettingsKeeper) {
+        let is_preset = settings.work.ends_with_prompt;
+        if !is_preset {
+            return;
+        }
+        let Some(arguments) = settings.harness.and_then(validation_arguments) else { return };
         let argv: Vec<_> =
-            settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&it| it.into())).collect();
+            settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&word| word.into())).collect();
 
-        let run = runner.run(&argv, probe::LIMIT).await;
+        let run = runner.run_check(&argv, probe::TIME_LIMIT).await;
         let has_timed_out = run.as_ref().is_some_and(|run| run.ended == Ended::TimedOut);
         let Some(run) = run.filter(|run| matches!(run.ended, Ended::Exited(_))) else {
             keeper.lacks_validation = keeper.needs_validation();
             // A CLI that hangs must not delay every check.
-            self.validated = self.files.stamp.filter(|_| has_timed_out);
+            self.validated = if has_timed_out { self.files.stamp } else { None };
             return;
         };
 
@@ -86,8 +91,9 @@ impl RulesCheck {
         }
     }
 
-    /// Records what a tick showed. One that failed may not have got as far as the rules.
-    pub fn record(&mut self, errors: &RuleErrors, is_good: bool, runner: &Runner<'_>) {
+    /// Records the rule errors that a tick printed. A failed tick does not clear an earlier load error, because it may
+    /// have ended before it loaded the rules.
+    pub fn record_tick_errors(&mut self, errors: &RuleErrors, is_good: bool, runner: &CommandRunner<'_>) {
         let mask = |line: &String| own_secrets::mask(line, runner.env);
         if is_good || errors.unloaded.is_some() {
             self.tick_error = errors.unloaded.as_ref().map(mask);
@@ -95,7 +101,9 @@ impl RulesCheck {
 
         for (hook, error) in &errors.hooks {
             self.dead_hooks.remove(hook);
-            if let Some(error) = error.as_ref().filter(|_| self.dead_hooks.len() < MAX_DEAD_HOOKS) {
+            if let Some(error) = error
+                && self.dead_hooks.len() < MAX_DEAD_HOOKS
+            {
                 self.dead_hooks.insert(hook.clone(), mask(error));
             }
         }
@@ -107,7 +115,8 @@ impl RulesCheck {
         unloaded.chain(self.dead_hooks.values()).chain(&self.files.dead_hook)
     }
 
-    pub const fn are_only_own(&self) -> bool {
+    /// Whether the persona's files have deny rules, and root's have none.
+    pub const fn has_only_own_deny_rules(&self) -> bool {
         self.files.are_only_own
     }
 }

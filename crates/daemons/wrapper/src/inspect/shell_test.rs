@@ -1,6 +1,6 @@
 //! Tests the persona's shell as its CLI starts it. A shell that exits in a start-up file looks like a failing command.
 
-use crate::process::Runner;
+use crate::process::CommandRunner;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
@@ -9,9 +9,9 @@ use zeta_bft_host::files;
 use zeta_bft_judge::shorten;
 use zeta_bft_rollback::home::cli_home;
 
-const LIMIT: Duration = Duration::from_secs(20);
-const ANSWER: &str = "zeta-bft-shell-works";
-const ERROR_CHARS: usize = 110;
+const TIME_LIMIT: Duration = Duration::from_secs(20);
+const SUCCESS_MARKER: &str = "zeta-bft-shell-works";
+const MAX_ERROR_CHARS: usize = 110;
 
 #[derive(Debug, Default)]
 pub(crate) struct ShellTest {
@@ -22,29 +22,38 @@ pub(crate) struct ShellTest {
 impl ShellTest {
     /// Tests the shell after a tick in which a command failed or its start-up files changed, unless a command has shown
     /// that it works. Returns how the test failed.
-    pub async fn after_tick(&mut self, cli: Option<Harness>, tools: ToolUse, runner: &Runner<'_>) -> Option<String> {
+    pub async fn run_if_needed(
+        &mut self,
+        cli: Option<Harness>,
+        tools: ToolUse,
+        runner: &CommandRunner<'_>,
+    ) -> Option<String> {
         if tools.shell_has_answered {
             return None;
         }
-        let stamp = tokio::task::spawn_blocking(stamp_files).await.ok()?;
+        let stamp = tokio::task::spawn_blocking(stamp_startup_files).await.ok()?;
         if tools.shell.failed == 0 && self.passed == Some(stamp) {
             return None;
         }
 
-        let shell = shell(cli);
-        let argv = [shell.clone(), flags(cli).to_owned(), format!("echo {ANSWER}")];
-        let run = runner.run(&argv, LIMIT).await?;
-        let has_passed = run.capture.stdout().lines().iter().any(|line| line.ends_with(ANSWER));
+        let shell = shell_program(cli);
+        let argv = [shell.clone(), shell_flags(cli).to_owned(), format!("echo {SUCCESS_MARKER}")];
+        let run = runner.run_check(&argv, TIME_LIMIT).await?;
+        let has_passed = run.capture.stdout().lines().iter().any(|line| line.ends_with(SUCCESS_MARKER));
         self.passed = has_passed.then_some(stamp);
 
         // A time-out or a kill may be the host's load.
         let Ended::Exited(status) = run.ended else { return None };
-        let error = run.error_line().map(|line| format!(": {}", shorten(&line, ERROR_CHARS))).unwrap_or_default();
-        (!has_passed).then(|| format!("`{shell} {}` exits with {status} before it runs a command{error}", flags(cli)))
+        if has_passed {
+            return None;
+        }
+
+        let error = run.error_line().map(|line| format!(": {}", shorten(&line, MAX_ERROR_CHARS))).unwrap_or_default();
+        Some(format!("`{shell} {}` exits with {status} before it runs a command{error}", shell_flags(cli)))
     }
 }
 
-fn stamp_files() -> u64 {
+fn stamp_startup_files() -> u64 {
     let home = cli_home();
     let paths = SHELL_FILES.iter().map(|name| home.join(name)).chain(std::env::var_os("BASH_ENV").map(PathBuf::from));
     files::stamp(paths)
@@ -54,12 +63,18 @@ fn uses_login_shell(cli: Option<Harness>) -> bool {
     cli.is_none_or(|cli| preset::adapter(cli).uses_login_shell)
 }
 
-fn shell(cli: Option<Harness>) -> String {
-    let is_supported = |path: &String| path.ends_with("/bash") || path.ends_with("/zsh");
-    let own = std::env::var("SHELL").ok().filter(|path| uses_login_shell(cli) && is_supported(path));
-    own.unwrap_or_else(|| if files::is_installed("bash") { "bash" } else { "sh" }.to_owned())
+fn shell_program(cli: Option<Harness>) -> String {
+    if let Ok(path) = std::env::var("SHELL")
+        && uses_login_shell(cli)
+        && (path.ends_with("/bash") || path.ends_with("/zsh"))
+    {
+        return path;
+    }
+
+    let fallback = if files::is_installed("bash") { "bash" } else { "sh" };
+    fallback.to_owned()
 }
 
-fn flags(cli: Option<Harness>) -> &'static str {
+fn shell_flags(cli: Option<Harness>) -> &'static str {
     if uses_login_shell(cli) { "-lc" } else { "-c" }
 }

@@ -12,7 +12,7 @@ use zeta_bft_rollback::home::cli_home;
 pub(crate) const MIN_AGE: Duration = Duration::from_secs(60);
 /// How old any other lock must be. It may guard a long job that leaves no other trace.
 const MIN_AGE_OF_OTHERS: Duration = Duration::from_hours(1);
-const MAX_PID_FILE: u64 = 256;
+const MAX_PID_FILE_BYTES: u64 = 256;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct StaleLock {
@@ -27,43 +27,46 @@ impl fmt::Display for StaleLock {
     }
 }
 
-pub(crate) fn check(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock> {
+/// Returns the lock at `path` if it belongs to the persona, is old enough, and no process holds it.
+pub(crate) fn check_staleness(path: &Path, working_dir: &Path, min_age: Duration) -> Option<StaleLock> {
     let metadata = path.symlink_metadata().ok()?;
     let is_own = metadata.uid() == rustix::process::geteuid().as_raw()
         || path.starts_with(working_dir)
         || path.starts_with(cli_home());
 
-    let is_of_login = preset::adapters().filter_map(|adapter| adapter.login.lock).any(|lock| path.ends_with(lock));
-    let is_brief = path.ends_with("index.lock") || is_of_login || path.iter().any(|dir| dir == ".git");
-    let min_age = if is_brief { min_age } else { min_age.max(MIN_AGE_OF_OTHERS) };
+    let is_login_lock = preset::adapters().filter_map(|adapter| adapter.login.lock).any(|lock| path.ends_with(lock));
+    let is_short_lived = path.ends_with("index.lock") || is_login_lock || path.iter().any(|dir| dir == ".git");
+    let min_age = if is_short_lived { min_age } else { min_age.max(MIN_AGE_OF_OTHERS) };
 
     // A lock that is dated in the future is from before the clock was set back.
     let modified = metadata.modified().ok()?;
     let is_old = clock::unix().abs_diff(modified.duration_since(UNIX_EPOCH).ok()?) >= min_age;
 
-    (is_own && is_old && !is_held(path)).then(|| StaleLock { path: path.to_owned(), modified })
+    let is_stale = is_own && is_old && !is_held(path);
+    is_stale.then(|| StaleLock { path: path.to_owned(), modified })
 }
 
 /// Whether the lock names a running process, or a process of this user may hold it.
 fn is_held(lock: &Path) -> bool {
     let pid_file = if lock.is_dir() { &lock.join("pid") } else { lock };
-    let pid = files::read_text(pid_file, MAX_PID_FILE).ok().and_then(|text| text.trim().parse::<u32>().ok());
+    let pid = files::read_text(pid_file, MAX_PID_FILE_BYTES).ok().and_then(|text| text.trim().parse::<u32>().ok());
     if pid.is_some_and(|pid| Path::new("/proc").join(pid.to_string()).exists()) {
         return true;
     }
 
     let Ok(lock) = lock.canonicalize() else { return false };
     let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
-    processes.any(|process| has_open(&process, &lock) || is_git_at_work(&process, &lock))
+    processes.any(|process| has_file_open(&process, &lock) || is_git_in_repository(&process, &lock))
 }
 
-fn has_open(process: &Path, lock: &Path) -> bool {
+fn has_file_open(process: &Path, lock: &Path) -> bool {
     let mut descriptors = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
     descriptors.any(|descriptor| descriptor.path().read_link().is_ok_and(|file| file == lock))
 }
 
-/// git closes its lock file while it waits for an editor or a hook.
-fn is_git_at_work(process: &Path, lock: &Path) -> bool {
+/// Whether `process` is a git that runs in the lock's repository. git closes its lock file while it waits for an editor
+/// or a hook, so its open files do not show that it holds the lock.
+fn is_git_in_repository(process: &Path, lock: &Path) -> bool {
     process.join("exe").read_link().is_ok_and(|program| program.ends_with("git"))
         && process.join("cwd").read_link().is_ok_and(|dir| lock.starts_with(dir.join(".git")))
 }
@@ -78,7 +81,7 @@ mod tests {
         let path = dir.path().join("job.lock");
         let now = UNIX_EPOCH + clock::unix();
         let day = Duration::from_hours(24);
-        let is_stale = || check(&path, dir.path(), MIN_AGE).is_some();
+        let is_stale = || check_staleness(&path, dir.path(), MIN_AGE).is_some();
         let create = |content: &str, modified| {
             fs::write(&path, content).unwrap();
             fs::File::open(&path).unwrap().set_modified(modified).unwrap();

@@ -4,23 +4,26 @@ use zeta_bft_harness::preset;
 use zeta_bft_host::paths::Manager;
 
 /// Variables that would let a tick talk to the service manager as the wrapper.
-const SERVICE_MANAGER: &[&str] =
+const SERVICE_MANAGER_VARIABLES: &[&str] =
     &["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES"];
 
-/// A unit's environment is what the operator has set for that persona. Without a unit it is the launcher's, which may be
-/// a CLI. A tick must not take itself for that CLI's child.
-pub(super) fn withheld(manager: Manager) -> Vec<&'static str> {
-    let mut names = SERVICE_MANAGER.to_vec();
+/// The names of the variables that commands do not inherit.
+///
+/// Under systemd, the environment is what the operator has set for the persona. Under `up`, it comes from the program
+/// that started `up`, which may be an AI CLI. The variables by which a CLI marks its children are then withheld too.
+pub(super) fn withheld_variables(manager: Manager) -> Vec<&'static str> {
+    let mut names = SERVICE_MANAGER_VARIABLES.to_vec();
     if manager == Manager::Up {
-        names.extend(preset::adapters().flat_map(|adapter| adapter.child_markers).filter_map(|it| marker_name(it)));
+        names.extend(
+            preset::adapters().flat_map(|adapter| adapter.child_markers).filter_map(|marker| marker_name(marker)),
+        );
     }
     names
 }
 
-/// `None` if the variable has another value than the marker's.
+/// The variable that a marker `NAME` or `NAME=value` names. `None` if the variable lacks the marker's value.
 fn marker_name(marker: &str) -> Option<&str> {
-    match marker.split_once('=') {
-        Some((name, value)) => (std::env::var_os(name)? == value).then_some(name),
-        None => Some(marker),
-    }
+    let Some((name, value)) = marker.split_once('=') else { return Some(marker) };
+    let is_set_to_value = std::env::var_os(name)? == value;
+    is_set_to_value.then_some(name)
 }

@@ -10,30 +10,30 @@ use zeta_bft_host::clock;
 use zeta_bft_untrusted::mask::Secrets;
 
 /// The longest line that is logged in one piece, in bytes. Longer lines are split.
-const LINE: usize = 8 * 1024;
+const MAX_LINE_BYTES: usize = 8 * 1024;
 /// The maximum bytes logged from the start of each stream. The limit is needed because journald rate-limits lines, not
 /// bytes, so a flood could evict other units' logs.
-const FORWARDED: u64 = 512 * 1024;
+const MAX_FORWARDED_BYTES: u64 = 512 * 1024;
 
-/// Where a tick's output is forwarded, and the values that must not get there.
+/// The relay to which a tick's output is forwarded, and the secrets to mask in it.
 #[derive(Clone)]
-pub(crate) struct Log {
+pub(crate) struct OutputLog {
     pub relay: Relay,
     pub secrets: Arc<Secrets>,
 }
 
-/// Reads a stream into `capture`. With a `log`, also forwards the stream's first [`FORWARDED`] bytes and its last
+/// Reads a stream into `capture`. With a `log`, also forwards the stream's first [`MAX_FORWARDED_BYTES`] and its last
 /// bytes. `last_output` gets the time of each read.
-pub(crate) async fn read_all(
+pub(crate) async fn capture_stream(
     mut pipe: impl AsyncRead + Unpin,
     sink: Sink,
     capture: Arc<Mutex<Capture>>,
-    log: Option<Log>,
+    log: Option<OutputLog>,
     last_output: watch::Sender<Timestamp>,
 ) {
     let capture = || capture.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut lines = log.map(|log| Lines { log, sink, line: Vec::new(), after_return: false });
-    let mut chunk = vec![0; LINE];
+    let mut lines = log.map(|log| LineForwarder { log, sink, line: Vec::new(), after_return: false });
+    let mut chunk = vec![0; MAX_LINE_BYTES];
     let mut total = 0;
     let mut passed = 0;
 
@@ -46,8 +46,10 @@ pub(crate) async fn read_all(
             Sink::Stderr => capture().push_stderr(bytes),
         }
 
-        if let Some(lines) = lines.as_mut().filter(|_| total <= FORWARDED) {
-            lines.pass(bytes).await;
+        if total <= MAX_FORWARDED_BYTES
+            && let Some(lines) = &mut lines
+        {
+            lines.push(bytes).await;
             passed = total;
         }
         // Yield, so that parsing a flood of events does not delay the ping replies on this thread.
@@ -60,49 +62,51 @@ pub(crate) async fn read_all(
         Sink::Stderr => capture().stderr().after(passed),
     };
     if left_out > 0 {
-        lines.end().await;
-        lines.pass(format!("[zeta-bft: {left_out} bytes of this tick's output are left out]\n").as_bytes()).await;
+        lines.flush().await;
+        lines.push(format!("[zeta-bft: {left_out} bytes of this tick's output are left out]\n").as_bytes()).await;
     }
-    lines.pass(&rest).await;
-    lines.end().await;
+    lines.push(&rest).await;
+    lines.flush().await;
 }
 
 /// Forwards an output stream line by line, without terminal escape sequences and the persona's secrets.
-struct Lines {
-    log: Log,
+struct LineForwarder {
+    log: OutputLog,
     sink: Sink,
     line: Vec<u8>,
+    /// Whether the previous byte was a carriage return.
     after_return: bool,
 }
 
-impl Lines {
-    async fn pass(&mut self, bytes: &[u8]) {
+impl LineForwarder {
+    /// Adds `bytes` to the current line, and forwards each line that is complete or too long.
+    async fn push(&mut self, bytes: &[u8]) {
         for byte in bytes {
             match byte {
                 b'\n' if self.after_return && self.line.is_empty() => {}
                 b'\r' if self.line.is_empty() => {}
-                b'\n' | b'\r' => self.end_line().await,
+                b'\n' | b'\r' => self.forward_line().await,
                 byte => self.line.push(*byte),
             }
             self.after_return = *byte == b'\r';
-            if self.line.len() >= LINE {
+            if self.line.len() >= MAX_LINE_BYTES {
                 // A secret that is split would not be recognised.
-                let kept = self.log.secrets.unfinished_length(&self.line).min(LINE / 2);
+                let kept = self.log.secrets.unfinished_length(&self.line).min(MAX_LINE_BYTES / 2);
                 let rest = self.line.split_off(self.line.len() - kept);
-                self.end_line().await;
+                self.forward_line().await;
                 self.line = rest;
             }
         }
     }
 
     /// Flushes an unfinished line.
-    async fn end(&mut self) {
+    async fn flush(&mut self) {
         if !self.line.is_empty() {
-            self.end_line().await;
+            self.forward_line().await;
         }
     }
 
-    async fn end_line(&mut self) {
+    async fn forward_line(&mut self) {
         let mut text = self.log.secrets.mask_values(&plain(&String::from_utf8_lossy(&self.line)));
         text.push('\n');
         self.line.clear();

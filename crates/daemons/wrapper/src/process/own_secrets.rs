@@ -1,5 +1,5 @@
-//! The persona's own secrets. What it prints reaches pages, the digest and other vendors' models, and only the wrapper
-//! knows these values.
+//! Masks the persona's own secrets. Its output reaches pages, the digest and other vendors' models, and only the
+//! wrapper knows which values are secret.
 
 use std::ffi::OsString;
 use zeta_bft_untrusted::mask::Secrets;
@@ -15,7 +15,7 @@ pub(crate) fn collect(extra: &[(String, OsString)]) -> Secrets {
     secrets
 }
 
-/// Masks those values in `text`, and everything else that looks like a secret.
+/// Masks the values that [`collect`] finds in `text`, and everything else that looks like a secret.
 pub(crate) fn mask(text: &str, extra: &[(String, OsString)]) -> String {
     collect(extra).mask_lines(text)
 }

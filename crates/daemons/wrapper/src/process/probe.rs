@@ -1,15 +1,15 @@
 //! Runs the version probe, which checks that the CLI still starts. When a tick fails for no known reason and the probe
 //! runs after it, the tick is reported as still running until the probe ends.
 
-use super::{Runner, own_secrets};
+use super::{CommandRunner, own_secrets};
 use std::time::Duration;
 use zeta_bft_harness::Probe;
 
 /// The time limit for the CLI's version probe. The probe normally takes 0.1 to 4 s, but gemini's took 18 s on a machine
 /// overloaded eightfold.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-pub(crate) struct Probed {
+pub(crate) struct ProbeRun {
     pub result: Probe,
     pub output: String,
     duration: Duration,
@@ -17,8 +17,9 @@ pub(crate) struct Probed {
     pub error_line: Option<String>,
 }
 
-/// Runs the probe for at most `limit` or [`LIMIT`], whichever is shorter. `None` if the wrapper is stopped first.
-pub(crate) async fn run(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
+/// Runs the probe for at most `limit` or [`TIME_LIMIT`], whichever is shorter, and logs the result. Returns `None` if
+/// the wrapper is stopped first.
+pub(crate) async fn run(runner: &CommandRunner<'_>, argv: &[String], limit: Duration) -> Option<ProbeRun> {
     let probed = run_unlogged(runner, argv, limit).await?;
     let error = probed.error_line.as_deref().map(zeta_bft_untrusted::line);
     let millis = u64::try_from(probed.duration.as_millis()).unwrap_or(u64::MAX);
@@ -26,10 +27,10 @@ pub(crate) async fn run(runner: &Runner<'_>, argv: &[String], limit: Duration) -
     Some(probed)
 }
 
-pub(crate) async fn run_unlogged(runner: &Runner<'_>, argv: &[String], limit: Duration) -> Option<Probed> {
-    let run = runner.run(argv, limit.min(LIMIT)).await?;
+pub(crate) async fn run_unlogged(runner: &CommandRunner<'_>, argv: &[String], limit: Duration) -> Option<ProbeRun> {
+    let run = runner.run_check(argv, limit.min(TIME_LIMIT)).await?;
     let result = Probe::read(run.outcome());
-    let error_line = run.error_line().filter(|_| result == Probe::Fails);
+    let error_line = if result == Probe::Fails { run.error_line() } else { None };
     let output = own_secrets::collect(runner.env).mask_values(&run.capture.stdout().lines().join("\n"));
-    Some(Probed { result, output, duration: run.duration, error_line })
+    Some(ProbeRun { result, output, duration: run.duration, error_line })
 }

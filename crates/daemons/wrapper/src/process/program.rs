@@ -1,24 +1,29 @@
 //! Finds the file that a tick's command starts, and reads it if it is a script.
 
+use std::ffi::OsString;
 use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
 
-const MAX_READ: u64 = 16 * 1024;
+const MAX_READ_BYTES: u64 = 16 * 1024;
 const SHELLS: &[&str] = &["sh", "bash", "dash", "zsh"];
 
-pub(crate) struct Program {
+/// An executable file or a script that a command names.
+pub(crate) struct ProgramFile {
     pub path: PathBuf,
     /// The start of the file. Empty if it is unreadable.
     start: String,
 }
 
-impl Program {
-    /// Looks `name` up in `PATH`, unless it contains a slash.
+impl ProgramFile {
+    /// Finds the program `name` and reads its start. A name with a slash is a path, and any other is looked up in
+    /// `PATH`. An executable file is preferred.
     pub(crate) async fn find(name: &str, working_dir: Option<&Path>) -> Option<Self> {
-        let search_path = std::env::var_os("PATH").filter(|_| !name.contains('/')).unwrap_or_default();
+        // An empty search path has one entry, which stands for `base`.
+        let search_path =
+            if name.contains('/') { OsString::new() } else { std::env::var_os("PATH").unwrap_or_default() };
         let base = working_dir.unwrap_or(Path::new("."));
         let candidates: Vec<_> = std::env::split_paths(&search_path).map(|dir| base.join(dir).join(name)).collect();
 
@@ -28,7 +33,7 @@ impl Program {
 
             let mut bytes = Vec::new();
             let file = path.canonicalize().and_then(|real| files::open_plain(&real));
-            let _ = file.and_then(|file| file.take(MAX_READ).read_to_end(&mut bytes));
+            let _ = file.and_then(|file| file.take(MAX_READ_BYTES).read_to_end(&mut bytes));
             Some(Self { path, start: String::from_utf8_lossy(&bytes).into_owned() })
         });
         search.await.ok()?
@@ -40,7 +45,7 @@ impl Program {
     }
 
     /// The commands to which a shell script passes its arguments.
-    pub(crate) fn passing_commands(&self) -> impl Iterator<Item = Vec<String>> {
+    pub(crate) fn commands_given_arguments(&self) -> impl Iterator<Item = Vec<String>> {
         self.shell_commands().filter(|words| words.iter().any(|word| word == "$@")).map(|mut words| {
             // Here `--` can belong to `set` or `env`, and so does not end the CLI's options.
             words.retain(|word| word != "--");
@@ -58,12 +63,13 @@ impl Program {
 }
 
 /// A value that changes when the program of `argv` is replaced or edited. `None` if there is no such program.
-pub(crate) async fn identify(argv: &[String], working_dir: Option<&Path>) -> Option<String> {
+pub(crate) async fn fingerprint(argv: &[String], working_dir: Option<&Path>) -> Option<String> {
     let file = metadata(argv, working_dir).await?;
     Some(format!("{} {} {}.{}", file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
 }
 
+/// The metadata of the program that `argv` starts.
 pub(crate) async fn metadata(argv: &[String], working_dir: Option<&Path>) -> Option<std::fs::Metadata> {
-    let found = Program::find(argv.first()?, working_dir).await?;
+    let found = ProgramFile::find(argv.first()?, working_dir).await?;
     tokio::task::spawn_blocking(move || found.path.metadata()).await.ok()?.ok()
 }

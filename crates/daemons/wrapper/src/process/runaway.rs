@@ -1,17 +1,17 @@
 //! Notices a tick that is filling a file system. All of this must hold:
 //!
 //! 1. The file system is below its floor.
-//! 2. The files that the tick holds open for writing made most of its growth in the last minute. Their growth counts only
-//!    as far as the tick's processes wrote that much, because another process may write to the same file.
+//! 2. The files that the tick holds open for writing made most of its growth in the last minute. Their growth counts
+//!    only as far as the tick's processes wrote that much, because another process may write to the same file.
 //! 3. At that rate, the tick alone would use up what is left within ten minutes. On a disk that is low but quiet, any
 //!    tick's own log makes most of the growth.
 
 #[cfg(test)]
 mod tests;
 
-use super::writes::{FileId, OpenFile, Writes};
+use super::writes::{FileId, OpenFile, WriteSample};
 use crate::WrapperConfig;
-use crate::disks::{Disks, Space, WINDOW};
+use crate::disks::{DiskMonitor, DiskSample, SAMPLE_WINDOW};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::MetadataExt as _;
@@ -24,37 +24,42 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::runaway::Runaway;
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The least growth that ends a tick. It leaves room for a CLI's own logs.
 const MIN_GROWTH: u64 = 8 << 20;
-/// The growth must also be such that this many times as much would use up the rest.
-const TIMES_LEFT: u64 = 10;
+/// A tick is ended only if this many times its growth would use up the space that is left.
+const GROWTH_FACTOR: u64 = 10;
 /// See statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
-/// Shares of a file system that are free, in percent.
+/// Thresholds for the free space of a file system, in percent of its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Levels {
+struct FreeSpaceLevels {
     /// Below this, a tick may be ended.
     floor: u8,
     /// At this level, other programs fail.
     harm: u8,
 }
 
-impl Levels {
-    /// The bytes that a tick must be about to use up.
-    fn left(self, space: Space) -> u64 {
-        // The whole way from the floor counts. Just above the kubelet's threshold, any write would otherwise end a tick.
-        if self.harm > 0 && !space.is_below(self.harm) { space.percent(self.floor - self.harm) } else { space.free }
+impl FreeSpaceLevels {
+    /// How many bytes can still be written before other programs fail.
+    fn bytes_until_harm(self, space: DiskSample) -> u64 {
+        // Above the kubelet's threshold, this is the whole distance from the floor to that threshold. Otherwise, any
+        // write just above the threshold would end a tick.
+        if self.harm > 0 && !space.has_less_free_than(self.harm) {
+            space.percent_of_total(self.floor - self.harm)
+        } else {
+            space.free
+        }
     }
 }
 
-const PLAIN: Levels = Levels { floor: 2, harm: 0 };
+const DEFAULT_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor: 2, harm: 0 };
 /// For the file systems of k3s and its kubelet, which evicts pods at 5 %.
-const WITH_K3S: Levels = Levels { floor: 6, harm: 5 };
+const K3S_LEVELS: FreeSpaceLevels = FreeSpaceLevels { floor: 6, harm: 5 };
 
 pub(crate) struct RunawayWatch {
-    disks: Arc<Disks>,
+    disks: Arc<DiskMonitor>,
     paths: Paths,
     kubelet_directories: fn(&Paths) -> Vec<PathBuf>,
     /// Set if the tick was ended.
@@ -62,7 +67,7 @@ pub(crate) struct RunawayWatch {
 }
 
 impl RunawayWatch {
-    pub fn new(wrapper: &WrapperConfig, disks: Arc<Disks>) -> Self {
+    pub fn new(wrapper: &WrapperConfig, disks: Arc<DiskMonitor>) -> Self {
         Self {
             disks,
             paths: wrapper.paths.clone(),
@@ -71,8 +76,9 @@ impl RunawayWatch {
         }
     }
 
-    /// Completes if the running tick must be ended. It works on a detached thread, so that a hung mount blocks nothing else.
-    pub(super) async fn expire(&self) {
+    /// Completes when the running tick is filling a file system and must be ended. It measures on a detached thread, so
+    /// that a hung mount blocks nothing else.
+    pub(super) async fn until_detected(&self) {
         let (_running, dropped) = mpsc::channel::<()>();
         let (report, reported) = tokio::sync::oneshot::channel();
         let disks = Arc::clone(&self.disks);
@@ -81,12 +87,13 @@ impl RunawayWatch {
 
         let started = std::thread::Builder::new().name("writes".into()).spawn(move || {
             let directories = LazyCell::new(|| kubelet_directories(&paths));
-            let mut samples = Samples::new(clock::now());
-            while dropped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+            let mut samples = WriteHistory::new(clock::now());
+            while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 disks.sample();
-                samples.push(Writes::read());
-                if let Some(runaway) = find(&samples, &disks, |device| levels_for(device, &directories)) {
-                    return drop(report.send(runaway));
+                samples.push(WriteSample::read());
+                if let Some(runaway) = find_runaway(&samples, &disks, |device| levels_for(device, &directories)) {
+                    let _ = report.send(runaway);
+                    return;
                 }
             }
         });
@@ -99,33 +106,45 @@ impl RunawayWatch {
     }
 }
 
-/// Checks each file system on which the tick has a file open. `levels` is costly, and called only for one that is low.
-fn find(samples: &Samples, disks: &Disks, levels: impl Fn(u64) -> Levels) -> Option<Runaway> {
+/// Looks for a file system that the tick is filling, among those on which it has a file open. `levels` is costly, so it
+/// is called only for a file system that is low on space.
+fn find_runaway(
+    samples: &WriteHistory,
+    disks: &DiskMonitor,
+    levels: impl Fn(u64) -> FreeSpaceLevels,
+) -> Option<Runaway> {
     let links: BTreeMap<_, _> = samples.latest.files.iter().map(|(id, file)| (id.device, &file.link)).collect();
 
     links.into_iter().find_map(|(device, link)| {
         // The descriptor may have been reused since the sample.
-        let now = Space::of(link).filter(|space| space.device == device)?;
+        let now = DiskSample::read(link).filter(|space| space.device == device)?;
         disks.record(now);
-        if !now.is_below(WITH_K3S.floor) {
+        if !now.has_less_free_than(K3S_LEVELS.floor) {
             return None;
         }
         let levels = levels(device);
 
         let is_tmpfs = rustix::fs::statfs(link).is_ok_and(|stats| stats.f_type == TMPFS_MAGIC);
-        let file = samples.culprit(&Disk { before: disks.emptiest(device)?, now, is_tmpfs }, levels)?;
-        describe(file, device, levels)
+        let file =
+            samples.runaway_file(&DiskChange { before: disks.emptiest_sample(device)?, now, is_tmpfs }, levels)?;
+        describe_runaway(file, device, levels)
     })
 }
 
-/// A directory that the persona cannot reach counts for the nearest one above it.
-fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> Levels {
+/// The levels that apply to `device`, which are higher if it holds one of the kubelet's directories. A directory that
+/// the persona cannot reach is taken to be on the device of its nearest reachable ancestor.
+fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> FreeSpaceLevels {
     let device_of = |directory: &PathBuf| Some(directory.ancestors().find_map(|path| path.metadata().ok())?.dev());
-    if kubelet_directories.iter().any(|directory| device_of(directory) == Some(device)) { WITH_K3S } else { PLAIN }
+    if kubelet_directories.iter().any(|directory| device_of(directory) == Some(device)) {
+        K3S_LEVELS
+    } else {
+        DEFAULT_LEVELS
+    }
 }
 
-/// `None` if the file system is mounted only inside the tick's own sandbox, where it harms no other program.
-fn describe(file: &OpenFile, device: u64, levels: Levels) -> Option<Runaway> {
+/// Names the growing file and its mount point. Returns `None` if the file system is mounted only inside the tick's own
+/// sandbox, where it harms no other program.
+fn describe_runaway(file: &OpenFile, device: u64, levels: FreeSpaceLevels) -> Option<Runaway> {
     let path = file.link.read_link().ok()?;
     let is_on_device = |dir: &&Path| dir.metadata().is_ok_and(|dir| dir.dev() == device);
     let mount_point = path.ancestors().filter(is_on_device).last()?;
@@ -139,52 +158,57 @@ fn describe(file: &OpenFile, device: u64, levels: Levels) -> Option<Runaway> {
 }
 
 /// A file system at the start of its growth, and now.
-struct Disk {
-    before: Space,
-    now: Space,
+struct DiskChange {
+    before: DiskSample,
+    now: DiskSample,
     is_tmpfs: bool,
 }
 
-/// A tick's samples of the last minute, and one more.
-struct Samples {
+/// The samples of a tick's writes from the last minute, and the one just before those.
+struct WriteHistory {
     /// Oldest first.
-    earlier: VecDeque<Writes>,
-    latest: Writes,
+    earlier: VecDeque<WriteSample>,
+    latest: WriteSample,
 }
 
-impl Samples {
+impl WriteHistory {
     fn new(began: Timestamp) -> Self {
-        Self { earlier: VecDeque::new(), latest: Writes::none(began) }
+        Self { earlier: VecDeque::new(), latest: WriteSample::empty(began) }
     }
 
-    fn push(&mut self, sample: Writes) {
+    fn push(&mut self, sample: WriteSample) {
         self.earlier.push_back(std::mem::replace(&mut self.latest, sample));
-        while self.earlier.get(1).is_some_and(|next| self.latest.at.saturating_since(next.at) > WINDOW) {
+        while self.earlier.get(1).is_some_and(|next| self.latest.at.saturating_since(next.at) > SAMPLE_WINDOW) {
             self.earlier.pop_front();
         }
     }
 
     /// The tick's file that has grown most, if the tick is filling `disk`.
-    fn culprit(&self, disk: &Disk, levels: Levels) -> Option<&OpenFile> {
-        let Disk { before, now, is_tmpfs } = *disk;
+    fn runaway_file(&self, disk: &DiskChange, levels: FreeSpaceLevels) -> Option<&OpenFile> {
+        let DiskChange { before, now, is_tmpfs } = *disk;
         let first = self.earlier.iter().rposition(|sample| sample.at <= before.at).unwrap_or(0);
-        let counter = |sample: &Writes| if is_tmpfs { sample.written } else { sample.stored };
+        let counter = |sample: &WriteSample| if is_tmpfs { sample.written } else { sample.stored };
         let written = counter(&self.latest).saturating_sub(counter(self.earlier.get(first)?));
 
         let files = self.latest.files.iter().filter(|(id, _)| id.device == now.device);
-        let grown: Vec<_> = files.map(|(id, file)| (self.growth(*id, file, first), file)).collect();
+        let grown: Vec<_> = files.map(|(id, file)| (self.file_growth(*id, file, first), file)).collect();
         let growth = before.free.saturating_sub(now.free);
-        let own = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(growth);
+        let own_growth = grown.iter().map(|(bytes, _)| bytes).sum::<u64>().min(written).min(growth);
 
-        let left = levels.left(now);
-        let is_filling = now.is_below(levels.floor) && own > growth / 2 && own >= MIN_GROWTH.max(left / TIMES_LEFT);
-        grown.into_iter().filter(|_| is_filling).max_by_key(|(bytes, _)| *bytes).map(|(_, file)| file)
+        let least_growth = MIN_GROWTH.max(levels.bytes_until_harm(now) / GROWTH_FACTOR);
+        let is_filling = now.has_less_free_than(levels.floor) && own_growth > growth / 2 && own_growth >= least_growth;
+        if !is_filling {
+            return None;
+        }
+
+        grown.into_iter().max_by_key(|(bytes, _)| *bytes).map(|(_, file)| file)
     }
 
-    /// How much a file has grown since the sample `first`. What an older file held when it was first seen does not count.
-    fn growth(&self, id: FileId, file: &OpenFile, first: usize) -> u64 {
+    /// By how many bytes a file has grown since the sample at index `first`. If the file is older than that sample, the
+    /// size that it had when it was first seen does not count.
+    fn file_growth(&self, id: FileId, file: &OpenFile, first: usize) -> u64 {
         // File times come from a coarse clock, and a tick's first file may be older than its first sample.
-        let span = self.latest.at.saturating_since(self.earlier[first].at) + POLL;
+        let span = self.latest.at.saturating_since(self.earlier[first].at) + POLL_INTERVAL;
         if file.age.is_some_and(|age| age <= span) {
             return file.bytes;
         }

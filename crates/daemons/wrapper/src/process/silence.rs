@@ -1,9 +1,9 @@
 //! Times a CLI's first event. Most CLIs print one before they ask their vendor anything.
 //!
-//! An update on trial must be prompt if the saved version's last three ticks had output within [`PROMPT`]. Two ticks that
-//! stay silent for [`FAIL_AFTER`], on a host that is not starved, are then enough for a rollback.
+//! An update on trial must be prompt if the saved version's last three ticks had output within [`PROMPT_WITHIN`]. Two
+//! ticks that stay silent for [`FAIL_AFTER`], on a host that is not starved, are then enough for a rollback.
 
-use crate::disks::Disks;
+use crate::disks::DiskMonitor;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,58 +12,67 @@ use zeta_bft_backend::starvation::{Processes, Service, Starvation};
 use zeta_bft_host::clock;
 use zeta_bft_status::problems::slowness;
 
-const PROMPT: Duration = Duration::from_secs(30);
+const PROMPT_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) const FAIL_AFTER: Duration = Duration::from_mins(2);
 const WARN_AFTER: Duration = Duration::from_mins(5);
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a run has got towards its first event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum StartupState {
     #[default]
     Pending,
-    /// No event within [`PROMPT`].
+    /// No event within [`PROMPT_WITHIN`].
     Late,
-    /// None within [`WARN_AFTER`]. The run goes on.
+    /// No event within [`WARN_AFTER`]. The run goes on.
     Overdue,
-    /// None within [`FAIL_AFTER`], from a CLI that must be prompt. The run is stopped.
+    /// No event within [`FAIL_AFTER`], from a CLI that must be prompt. The run is stopped.
     Failed,
     Done {
         is_prompt: bool,
     },
 }
 
-impl Start {
+impl StartupState {
     /// The state after this much silence, during `unexcused` of which the CLI had to be prompt and was not starved.
-    fn after(silence: Duration, unexcused: Duration) -> Self {
-        match silence {
-            _ if unexcused >= FAIL_AFTER => Self::Failed,
-            _ if silence >= WARN_AFTER => Self::Overdue,
-            _ if silence > PROMPT => Self::Late,
-            _ => Self::Pending,
+    fn from_silence(silence: Duration, unexcused: Duration) -> Self {
+        if unexcused >= FAIL_AFTER {
+            Self::Failed
+        } else if silence >= WARN_AFTER {
+            Self::Overdue
+        } else if silence > PROMPT_WITHIN {
+            Self::Late
+        } else {
+            Self::Pending
         }
     }
 
-    /// `None` if the run ended too soon to tell.
+    /// Whether the first event came within [`PROMPT_WITHIN`]. `None` if the run ended too soon to tell.
     pub fn is_prompt(self) -> Option<bool> {
-        (self != Self::Pending).then_some(self == Self::Done { is_prompt: true })
+        match self {
+            Self::Pending => None,
+            Self::Late | Self::Overdue | Self::Failed => Some(false),
+            Self::Done { is_prompt } => Some(is_prompt),
+        }
     }
 }
 
 /// Whether a full disk may explain a run's silence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum DiskSpaceState {
     #[default]
     Enough,
     Lacking,
-    /// The disk was full during the run. A CLI may hang on after that.
+    /// The disk was full earlier in the run. A CLI may keep hanging after space has been freed.
     Regained,
 }
 
-impl Room {
-    fn next(self, is_full: bool) -> Self {
+impl DiskSpaceState {
+    fn after_sample(self, is_full: bool) -> Self {
+        if is_full {
+            return Self::Lacking;
+        }
         match self {
-            _ if is_full => Self::Lacking,
             Self::Enough => Self::Enough,
             Self::Lacking | Self::Regained => Self::Regained,
         }
@@ -74,47 +83,48 @@ pub(crate) struct SilenceWatch {
     pub must_be_prompt: bool,
     /// The parent of the agents' runtime directories.
     pub run_dir: PathBuf,
-    pub start: watch::Sender<Start>,
-    pub disks: Arc<Disks>,
-    pub room: watch::Sender<Room>,
+    pub start: watch::Sender<StartupState>,
+    pub disks: Arc<DiskMonitor>,
+    pub room: watch::Sender<DiskSpaceState>,
 }
 
 impl SilenceWatch {
-    /// Completes if the process `pid` must be stopped.
-    pub(super) async fn expire(&self, pid: u32, has_event: impl Fn() -> bool) {
+    /// Completes when the process `pid` has had no first event for so long that it must be stopped.
+    pub(super) async fn until_silent_too_long(&self, pid: u32, has_event: impl Fn() -> bool) {
         let began = clock::now();
         let mut starvation = Starvation::default();
         let mut unexcused = Duration::ZERO;
 
-        while *self.start.borrow() != Start::Failed {
-            tokio::time::sleep(POLL).await;
-            self.room.send_modify(|room| *room = room.next(self.disks.is_any_full()));
+        while *self.start.borrow() != StartupState::Failed {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.room.send_modify(|room| *room = room.after_sample(self.disks.is_any_full()));
             // Counting polls leaves out any time for which the wrapper itself did not run.
             if !self.is_excused(&mut starvation, pid).await {
-                unexcused += POLL;
+                unexcused += POLL_INTERVAL;
             }
             if has_event() {
                 self.record_event();
                 return std::future::pending().await;
             }
 
-            let start = Start::after(clock::now().saturating_since(began), unexcused);
-            if start == Start::Overdue && *self.room.borrow() == Room::Regained {
+            let start = StartupState::from_silence(clock::now().saturating_since(began), unexcused);
+            if start == StartupState::Overdue && *self.room.borrow() == DiskSpaceState::Regained {
                 return;
             }
             self.start.send_if_modified(|old| std::mem::replace(old, start) != start);
         }
     }
 
+    /// Whether the current silence does not count against the CLI.
     async fn is_excused(&self, starvation: &mut Starvation, pid: u32) -> bool {
         !self.must_be_prompt
-            || *self.room.borrow() != Room::Enough
+            || *self.room.borrow() != DiskSpaceState::Enough
             || slowness::is_reported(&self.run_dir)
             || matches!(starvation.observe(Service::Main(pid)).await, Processes::Stuck | Processes::Kept(_))
     }
 
     pub fn record_event(&self) {
-        self.start.send_modify(|start| *start = Start::Done { is_prompt: start.is_prompt().unwrap_or(true) });
+        self.start.send_modify(|start| *start = StartupState::Done { is_prompt: start.is_prompt().unwrap_or(true) });
     }
 }
 
@@ -132,12 +142,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let watch = watch(true, dir.path().to_owned());
 
-        for (is_full, room) in
-            [(false, Room::Enough), (true, Room::Lacking), (false, Room::Regained), (false, Room::Regained)]
-        {
-            watch.room.send_modify(|room| *room = room.next(is_full));
+        for (is_full, room) in [
+            (false, DiskSpaceState::Enough),
+            (true, DiskSpaceState::Lacking),
+            (false, DiskSpaceState::Regained),
+            (false, DiskSpaceState::Regained),
+        ] {
+            watch.room.send_modify(|room| *room = room.after_sample(is_full));
             assert_eq!(*watch.room.borrow(), room);
-            assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, room != Room::Enough);
+            assert_eq!(
+                watch.is_excused(&mut Starvation::default(), std::process::id()).await,
+                room != DiskSpaceState::Enough
+            );
         }
     }
 
@@ -146,7 +162,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let paths = zeta_bft_host::paths::Paths::below(dir.path());
 
-        for (must_be_prompt, delay, expected) in [(true, None, false), (false, None, true), (true, Some(POLL), true)] {
+        for (must_be_prompt, delay, expected) in
+            [(true, None, false), (false, None, true), (true, Some(POLL_INTERVAL), true)]
+        {
             slowness::simulate(&paths, delay).unwrap();
             let watch = watch(must_be_prompt, paths.run().to_owned());
             assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, expected, "{delay:?}");
@@ -155,10 +173,16 @@ mod tests {
 
     #[test]
     fn silence_fails_after_two_minutes_without_an_excuse_and_otherwise_warns_after_five() {
-        use Start::{Failed, Late, Overdue, Pending};
+        use StartupState::{Failed, Late, Overdue, Pending};
         let times = [30, 31, 119, 120, 299, 300].map(Duration::from_secs);
 
-        assert_eq!(times.map(|time| Start::after(time, time)), [Pending, Late, Late, Failed, Failed, Failed]);
-        assert_eq!(times.map(|time| Start::after(time, time / 4)), [Pending, Late, Late, Late, Late, Overdue]);
+        assert_eq!(
+            times.map(|time| StartupState::from_silence(time, time)),
+            [Pending, Late, Late, Failed, Failed, Failed]
+        );
+        assert_eq!(
+            times.map(|time| StartupState::from_silence(time, time / 4)),
+            [Pending, Late, Late, Late, Late, Overdue]
+        );
     }
 }

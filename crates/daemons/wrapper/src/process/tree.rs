@@ -2,7 +2,7 @@
 //!
 //! The wrapper is a subreaper: any process that a tick leaves behind becomes its child when that process's parent
 //! exits, whatever its session or process group. A tick's processes are therefore all gone when the wrapper has no
-//! child left. The one exception is a command that runs concurrently with ticks but belongs to none ([`Spared`]).
+//! child left. The one exception is a command that runs concurrently with ticks but belongs to none ([`SparedChild`]).
 
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, waitpid,
@@ -21,36 +21,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A guard that exempts a child process and its descendants from being killed at the end of each tick. Dropping the
 /// guard kills them.
-pub(crate) struct Spared(Pid);
+pub(crate) struct SparedChild(Pid);
 
-impl Spared {
+impl SparedChild {
     /// Exempts `child` from the clean-up after each tick. `child` must lead its own process group.
     pub(crate) fn new(child: &Child) -> Option<Self> {
         let pid = Pid::from_raw(child.id()?.try_into().ok()?)?;
-        spared().push(pid);
+        spared_pids().push(pid);
         Some(Self(pid))
     }
 }
 
-impl Drop for Spared {
+impl Drop for SparedChild {
     fn drop(&mut self) {
         for pid in with_descendants(children_of(self.0).unwrap_or_default()) {
             let _ = kill_process(pid, Signal::KILL);
         }
         // Killing the process group misses orphans that have left it. The clean-up after the next tick kills those.
         let _ = kill_process_group(self.0, Signal::KILL);
-        spared().retain(|pid| *pid != self.0);
+        spared_pids().retain(|pid| *pid != self.0);
     }
 }
 
-fn spared() -> MutexGuard<'static, Vec<Pid>> {
+fn spared_pids() -> MutexGuard<'static, Vec<Pid>> {
     static SPARED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
     SPARED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// This process's children, except those that a [`Spared`] guard exempts from the clean-up after each tick.
+/// This process's children, except those that a [`SparedChild`] guard exempts from the clean-up after each tick.
 fn tick_children() -> Vec<Pid> {
-    children_of(getpid()).unwrap_or_default().into_iter().filter(|pid| !spared().contains(pid)).collect()
+    children_of(getpid()).unwrap_or_default().into_iter().filter(|pid| !spared_pids().contains(pid)).collect()
 }
 
 /// All processes of the running tick.
@@ -59,28 +59,31 @@ pub(super) fn tick_processes() -> Vec<Pid> {
 }
 
 /// Makes this process a subreaper. Fails if the kernel refuses, or cannot list children (`CONFIG_PROC_CHILDREN`).
-pub(crate) fn adopt_orphans() -> std::io::Result<()> {
+pub(crate) fn become_subreaper() -> std::io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
     children_of(getpid()).map(drop)
 }
 
-/// Kills and reaps all descendants except [`Spared`] ones: SIGTERM first, then SIGKILL after [`GRACE`]. Returns the
-/// number of survivors.
+/// Kills and reaps all descendants except those of a [`SparedChild`]: SIGTERM first, then SIGKILL after [`GRACE`].
+/// Returns the number of survivors.
 ///
-/// `leader` is the tick's first process, unless it was already reaped. A thousand processes can take seconds to end, so this
-/// yields after each: the heartbeats share its thread.
-pub(crate) async fn end(mut leader: Option<&mut Child>) -> usize {
+/// `leader` is the tick's first process, unless it was already reaped. A thousand processes can take seconds to end,
+/// and the heartbeats run on the same thread, so this yields after each process.
+pub(crate) async fn kill_descendants(mut leader: Option<&mut Child>) -> usize {
     let began = zeta_bft_host::clock::now();
     let mut last_signal = None;
     loop {
-        if leader.as_mut().is_some_and(|child| child.try_wait().is_ok_and(|status| status.is_some())) {
+        if let Some(child) = &mut leader
+            && matches!(child.try_wait(), Ok(Some(_)))
+        {
             leader = None;
         }
         reap_orphans(leader.as_deref()).await;
 
         let remaining = tick_processes();
         let spent = zeta_bft_host::clock::now().saturating_since(began);
-        if remaining.is_empty() || (last_signal == Some(Signal::KILL) && spent > GRACE + KILL_LIMIT) {
+        let gives_up = last_signal == Some(Signal::KILL) && spent > GRACE + KILL_LIMIT;
+        if remaining.is_empty() || gives_up {
             return remaining.len();
         }
 
@@ -91,7 +94,7 @@ pub(crate) async fn end(mut leader: Option<&mut Child>) -> usize {
         };
         if let Some(signal) = signal {
             for pid in remaining {
-                // Ignore errors: the process may have exited or belong to another user. The next iteration checks again.
+                // Ignore errors: the process may have exited or belong to another user. The next round checks again.
                 let _ = kill_process(pid, signal);
                 tokio::task::yield_now().await;
             }

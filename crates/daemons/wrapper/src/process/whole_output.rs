@@ -1,6 +1,6 @@
-//! Reads all that a command prints. The runner of ticks keeps only the end of that, which is less than claude's help.
+//! Reads a command's whole stdout. The runner of ticks keeps only the end, which is too short for `claude --help`.
 
-use super::tree::Spared;
+use super::tree::SparedChild;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use zeta_bft_host::files;
 
-/// `None` if the command does not start, or takes longer than `limit`.
-pub(crate) async fn of(argv: &[String], dir: Option<&Path>, limit: Duration) -> Option<String> {
+/// Runs `argv` in `dir` and returns its stdout. Returns `None` if it does not start, or takes longer than `limit`.
+pub(crate) async fn read_stdout(argv: &[String], dir: Option<&Path>, limit: Duration) -> Option<String> {
     let (program, arguments) = argv.split_first()?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).process_group(0);
@@ -20,7 +20,7 @@ pub(crate) async fn of(argv: &[String], dir: Option<&Path>, limit: Duration) -> 
 
     let mut child = command.spawn().ok()?;
     // This kills the command's processes when it is dropped.
-    let _spared = Spared::new(&child);
+    let _spared = SparedChild::new(&child);
     let mut bytes = Vec::new();
     let mut stdout = child.stdout.take()?.take(files::SMALL_FILE);
 

@@ -29,30 +29,30 @@ pub(super) struct OpenFile {
     pub age: Option<Duration>,
 }
 
-/// One sample of a tick. Its counters include children that have been reaped.
+/// One sample of a tick's open files and written bytes. Its counters include children that have been reaped.
 #[derive(Clone, Debug)]
-pub(super) struct Writes {
+pub(super) struct WriteSample {
     pub at: Timestamp,
     pub files: BTreeMap<FileId, OpenFile>,
-    /// The bytes written to storage, which a tmpfs is not.
+    /// The bytes written to storage. Writes to a tmpfs do not count.
     pub stored: u64,
     /// The bytes written to anything, including pipes.
     pub written: u64,
 }
 
-impl Writes {
+impl WriteSample {
     /// The sample of a tick that has no process yet.
-    pub fn none(at: Timestamp) -> Self {
+    pub fn empty(at: Timestamp) -> Self {
         Self { at, files: BTreeMap::new(), stored: 0, written: 0 }
     }
 
     /// Samples the running tick. It blocks on a hung mount.
     pub fn read() -> Self {
-        let mut writes = Self::none(clock::now());
+        let mut writes = Self::empty(clock::now());
         for pid in tree::tick_processes() {
             let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
             let links = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-            writes.files.extend(links.filter_map(|link| open_for_writing(link.path())));
+            writes.files.extend(links.filter_map(|link| inspect_descriptor(link.path())));
 
             if let Ok(io) = Io::from_file(process.join("io")) {
                 writes.stored = writes.stored.saturating_add(io.write_bytes);
@@ -63,9 +63,13 @@ impl Writes {
     }
 }
 
-fn open_for_writing(link: PathBuf) -> Option<(FileId, OpenFile)> {
+/// Describes the file behind the descriptor `link`, if it is a regular file that is open for writing.
+fn inspect_descriptor(link: PathBuf) -> Option<(FileId, OpenFile)> {
     // The link's own mode shows how the file was opened: see proc_pid_fd(5).
-    link.symlink_metadata().ok().filter(|link| link.mode() & 0o200 != 0)?;
+    let is_open_for_writing = link.symlink_metadata().ok()?.mode() & 0o200 != 0;
+    if !is_open_for_writing {
+        return None;
+    }
     let file = link.metadata().ok().filter(fs::Metadata::is_file)?;
 
     let age = file.created().ok().and_then(|created| (UNIX_EPOCH + clock::unix()).duration_since(created).ok());

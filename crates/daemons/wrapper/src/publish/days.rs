@@ -1,6 +1,6 @@
 //! Publishes each persona's counts and last report for the daily digest, and keeps them across restarts.
 
-use crate::job::Job;
+use crate::job::TickJob;
 use crate::{WrapperConfig, counts_file};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -14,7 +14,7 @@ use zeta_bft_published::persona_days::{self, Counts, Days, Report};
 use zeta_bft_published::tick_log::LoggedTick;
 
 /// Publishes what an earlier run of this wrapper has stored.
-pub(crate) fn restore(wrapper: &WrapperConfig) {
+pub(crate) fn publish_stored(wrapper: &WrapperConfig) {
     let days = stored_file(wrapper).read().unwrap_or_default();
     if let Err(error) = published_file(wrapper).write(&days) {
         tracing::warn!(%error, "cannot write day.json; the daily digest will lack this wrapper's ticks");
@@ -22,16 +22,16 @@ pub(crate) fn restore(wrapper: &WrapperConfig) {
 }
 
 /// Counts a finished tick. This blocks on the disk.
-pub(super) fn add(job: &Job, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
+pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
     let counts = Counts {
         good: is_good.into(),
         failed: (!is_good).into(),
         tokens: tick.tokens.unwrap_or(0),
         cost_micros: tick.cost_usd.map_or(0, micros),
     };
-    let report = Report::new(tick.ended_ms, &tick.answer).filter(|_| is_good && is_report(job));
+    let report = if is_good && is_report(job) { Report::new(tick.ended_ms, &tick.answer) } else { None };
 
-    // The published copy is the newer one while the persona's home is full.
+    // Prefer the published copy. It is newer than the stored one while the persona's home is full.
     let wrapper = &job.wrapper;
     let published = published_file(wrapper);
     let mut days = published.read().or_else(|_| stored_file(wrapper).read()).unwrap_or_default();
@@ -43,15 +43,16 @@ pub(super) fn add(job: &Job, tick: &LoggedTick, is_good: bool) -> io::Result<()>
     stored_file(wrapper).write(&days)
 }
 
-/// Whether the job's answer only restates the brief. With permissions, it could hold anything that the persona has met.
-fn is_report(job: &Job) -> bool {
+/// Whether the job's answer is a report that only restates the brief. The answer of a persona with more permissions
+/// could contain anything that the persona has read.
+fn is_report(job: &TickJob) -> bool {
     let profile = job.wrapper.posts.as_ref().and_then(|posts| posts.profiles.get(job.persona.as_str()));
     let has_permissions = profile.is_some_and(|profile| profile.permissions != Permissions::Default);
 
     job.reporting.brief && !has_permissions && job.harness.is_some_and(|cli| cli.is_read_only(&job.argv))
 }
 
-/// Under `up`, the digest is sent by the wrapper's own user.
+/// The copy that the sender of the digest reads. Under `up`, that is the wrapper's own user, so it is not shared.
 fn published_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
     let reader = match Manager::of(&wrapper.paths) {
         Manager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
@@ -64,7 +65,7 @@ fn stored_path(wrapper: &WrapperConfig) -> PathBuf {
     counts_file::path(&wrapper.paths, &wrapper.persona).with_extension("day.json")
 }
 
-/// It is not synced, because it changes with every tick and no limit depends on it.
+/// The copy that outlasts a restart. It is not synced, because it changes with every tick and no limit depends on it.
 fn stored_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
     PolledFile::new(stored_path(wrapper), persona_days::MAX_BYTES).private()
 }

@@ -4,7 +4,7 @@
 //! Listing the files is costly, so it happens only when a file system's free space has changed by a large share.
 
 use crate::WrapperConfig;
-use crate::disks::Disks;
+use crate::disks::DiskMonitor;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::Metadata;
@@ -13,29 +13,33 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
+use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
 use zeta_bft_status::problems::disk::space;
 
 /// Short enough to have the result before a full disk pages.
-const POLL: Duration = Duration::from_secs(4);
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// The files are listed again once the free amount has changed by one part in this many.
-const CHANGE: u64 = 20;
+const CHANGE_DIVISOR: u64 = 20;
 /// After a listing, the next one waits this many times as long as it took.
-const REST: u32 = 10;
+const REST_FACTOR: u32 = 10;
 /// How often the files are listed while a file system is nearly full, or a result is published.
-const REFRESH: Duration = Duration::from_mins(10);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(10);
 const MAX_ENTRIES: u32 = 1_000_000;
 const MAX_DEPTH: u32 = 64;
 /// An empty file weighs this many bytes, because it takes an inode.
 const FILE_WEIGHT: u64 = 4096;
 
-/// Works on a detached thread, so that a long listing or a hung mount does not delay the wrapper's exit.
-pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<Disks>) -> Infallible {
+/// Publishes the free space and the growth of the persona's files until this future is dropped. It works on a detached
+/// thread, so that a long listing or a hung mount does not delay the wrapper's exit.
+pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<DiskMonitor>) -> Infallible {
     let (_running, dropped) = mpsc::channel();
     if !disks.roots.is_empty() {
         let config = config.clone();
-        let started = std::thread::Builder::new().name("disk".into()).spawn(move || poll(&config, &disks, &dropped));
+        let started = std::thread::Builder::new()
+            .name("disk".into())
+            .spawn(move || poll_until_dropped(&config, &disks, &dropped));
         if let Err(error) = started {
             tracing::warn!(%error, "cannot start the thread that measures the persona's files");
         }
@@ -43,45 +47,62 @@ pub(crate) async fn keep_publishing(config: &WrapperConfig, disks: Arc<Disks>) -
     std::future::pending().await
 }
 
-/// Returns when the sender of `dropped` is gone.
-fn poll(config: &WrapperConfig, disks: &Disks, dropped: &Receiver<Infallible>) {
-    let mut listed: Option<(BTreeMap<u64, FileSystem>, _)> = None;
+/// The state of the file systems, by device, when their files were last listed.
+struct Baseline {
+    systems: BTreeMap<u64, FileSystem>,
+    at: Timestamp,
+}
+
+impl Baseline {
+    /// Whether one of `systems` is new, or its free space has changed by a large share.
+    fn differs_from(&self, systems: &BTreeMap<u64, FileSystem>) -> bool {
+        systems.iter().any(|(device, now)| self.systems.get(device).is_none_or(|before| before.differs_much_from(now)))
+    }
+}
+
+/// Samples the file systems and publishes what is due, in a loop. Returns when the sender of `dropped` is gone.
+fn poll_until_dropped(config: &WrapperConfig, disks: &DiskMonitor, dropped: &Receiver<Infallible>) {
+    let mut baseline: Option<Baseline> = None;
     let mut is_published = false;
     let mut report_at = clock::now();
     loop {
         disks.sample();
-        let systems = file_systems(&disks.roots);
+        let systems = read_file_systems(&disks.roots);
         let began = clock::now();
 
         if began >= report_at {
             report_at = began + space::REPORT_INTERVAL;
-            // `doctor` lists a disk that has no report.
-            let _ = space::publish(&config.paths, &config.persona, systems.values().flat_map(|it| it.roots.first()));
+            let roots = systems.values().flat_map(|system| system.roots.first());
+            // A failure needs no log line, because `doctor` lists a disk that has no report.
+            let _ = space::publish(&config.paths, &config.persona, roots);
         }
 
         let is_low = systems.values().any(FileSystem::is_low);
-        let is_due = listed.as_ref().map_or(is_low, |(before, at)| {
-            let has_changed = systems.iter().any(|(device, now)| before.get(device).is_none_or(|it| it.differs(now)));
-            has_changed || ((is_low || is_published) && began.saturating_since(*at) >= REFRESH)
-        });
+        let is_due = match &baseline {
+            None => is_low,
+            Some(baseline) => {
+                let needs_refresh = (is_low || is_published) && began.saturating_since(baseline.at) >= REFRESH_INTERVAL;
+                baseline.differs_from(&systems) || needs_refresh
+            }
+        };
 
         if is_due {
-            is_published = publish(config, &systems);
+            is_published = publish_largest_growth(config, &systems);
         }
-        if is_due || listed.is_none() {
-            listed = Some((systems, began));
+        if is_due || baseline.is_none() {
+            baseline = Some(Baseline { systems, at: began });
         }
 
-        let wait = POLL.max(clock::now().saturating_since(began) * REST);
+        let wait = POLL_INTERVAL.max(clock::now().saturating_since(began) * REST_FACTOR);
         if dropped.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
             return;
         }
     }
 }
 
-/// Returns whether there was anything to publish.
-fn publish(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystem>) -> bool {
-    let largest = systems.iter().filter_map(|(device, system)| system.growth(*device)).max();
+/// Publishes the largest growth of the persona's files on any of `systems`. Returns whether there was any.
+fn publish_largest_growth(config: &WrapperConfig, systems: &BTreeMap<u64, FileSystem>) -> bool {
+    let largest = systems.iter().filter_map(|(device, system)| system.measure_growth(*device)).max();
     let is_found = largest.is_some();
     if let Err(error) = growth::publish(&config.paths, &config.persona, largest) {
         tracing::warn!(persona = %config.persona, %error, "cannot publish the growth of the persona's files");
@@ -97,7 +118,7 @@ struct FileSystem {
     inodes: Capacity,
 }
 
-/// `total` is zero if the file system has no such limit.
+/// The bytes or the inodes of a file system. `total` is zero if the file system has no such limit.
 #[derive(Clone, Copy, Debug)]
 struct Capacity {
     total: u64,
@@ -106,18 +127,19 @@ struct Capacity {
 
 impl Capacity {
     /// Whether `used` is at least a hundredth of the total, and a tenth of what is left.
-    const fn is_large(self, used: u64) -> bool {
+    const fn is_large_share(self, used: u64) -> bool {
         self.total > 0 && used >= self.total / 100 && used >= self.free / 10
     }
 
-    /// The floor keeps a full disk from being listed whenever a log file grows.
-    fn differs(self, now: Self) -> bool {
-        self.free.abs_diff(now.free) > (self.free / CHANGE).max(self.total / 1000)
+    /// Whether the free amount has changed by a large share. The change must also exceed a thousandth of the total, so
+    /// that a full disk is not listed whenever a log file grows.
+    fn differs_much_from(self, now: Self) -> bool {
+        self.free.abs_diff(now.free) > (self.free / CHANGE_DIVISOR).max(self.total / 1000)
     }
 }
 
 /// The file systems of `roots`, by device.
-fn file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
+fn read_file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
     let mut roots: Vec<_> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
     roots.sort();
 
@@ -139,28 +161,32 @@ fn file_systems(roots: &[PathBuf]) -> BTreeMap<u64, FileSystem> {
 }
 
 impl FileSystem {
+    /// Whether less than a tenth of the bytes or of the inodes is free.
     fn is_low(&self) -> bool {
         [self.bytes, self.inodes].iter().any(|capacity| capacity.free < capacity.total / 10)
     }
 
-    fn differs(&self, now: &Self) -> bool {
-        self.bytes.differs(now.bytes) || self.inodes.differs(now.inodes)
+    fn differs_much_from(&self, now: &Self) -> bool {
+        self.bytes.differs_much_from(now.bytes) || self.inodes.differs_much_from(now.inodes)
     }
 
-    /// This user's recently written files, if they are large enough to matter.
-    fn growth(&self, device: u64) -> Option<Growth> {
+    /// Sums this user's recently written files. Returns `None` if they are too small and too few to matter.
+    fn measure_growth(&self, device: u64) -> Option<Growth> {
         let since = clock::unix().saturating_sub(RECENT).as_secs().cast_signed();
-        let mut walk = Walk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
+        let mut walk =
+            RecentFilesWalk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
         let trees: Vec<_> = self.roots.iter().filter_map(|root| walk.measure(root, MAX_DEPTH)).collect();
 
         let bytes = trees.iter().map(|tree| tree.bytes).sum();
         let files = trees.iter().map(|tree| tree.files).sum();
         let mostly_in = trees.iter().max_by_key(|tree| tree.weight())?.mostly_in.to_string_lossy().into_owned();
-        (self.bytes.is_large(bytes) || self.inodes.is_large(files)).then_some(Growth { bytes, files, mostly_in })
+
+        let is_large = self.bytes.is_large_share(bytes) || self.inodes.is_large_share(files);
+        is_large.then_some(Growth { bytes, files, mostly_in })
     }
 }
 
-struct Walk {
+struct RecentFilesWalk {
     device: u64,
     uid: u32,
     /// Files that were last written before this Unix time do not count.
@@ -168,35 +194,41 @@ struct Walk {
     entries_left: u32,
 }
 
-struct Tree {
+/// The total of the recently written files at or below a path.
+struct TreeUsage {
     bytes: u64,
     files: u64,
     mostly_in: PathBuf,
 }
 
-impl Tree {
+impl TreeUsage {
     const fn weight(&self) -> u64 {
         self.bytes + self.files * FILE_WEIGHT
     }
 }
 
-impl Walk {
-    /// Sums the files that count at or below `path`. It follows no link, and stays on one file system.
-    fn measure(&mut self, path: &Path, depth_left: u32) -> Option<Tree> {
+impl RecentFilesWalk {
+    /// Sums the user's recent files at or below `path`. It follows no link, and stays on one file system.
+    fn measure(&mut self, path: &Path, depth_left: u32) -> Option<TreeUsage> {
         self.entries_left = self.entries_left.checked_sub(1)?;
         let file = path.symlink_metadata().ok().filter(|file| file.dev() == self.device)?;
         if !file.is_dir() {
-            return self.counts(&file).then(|| Tree { bytes: file.blocks() * 512, files: 1, mostly_in: path.into() });
+            if !self.is_own_and_recent(&file) {
+                return None;
+            }
+            return Some(TreeUsage { bytes: file.blocks() * 512, files: 1, mostly_in: path.into() });
         }
 
         let depth_left = depth_left.checked_sub(1)?;
-        let mut tree = Tree { bytes: 0, files: 0, mostly_in: path.into() };
-        let mut heaviest = None::<Tree>;
+        let mut tree = TreeUsage { bytes: 0, files: 0, mostly_in: path.into() };
+        let mut heaviest = None::<TreeUsage>;
         for entry in path.read_dir().ok()?.flatten().take(self.entries_left as usize) {
             let Some(child) = self.measure(&entry.path(), depth_left) else { continue };
             tree.bytes += child.bytes;
             tree.files += child.files;
-            heaviest = heaviest.into_iter().chain([child]).max_by_key(Tree::weight);
+            if heaviest.as_ref().is_none_or(|heaviest| child.weight() >= heaviest.weight()) {
+                heaviest = Some(child);
+            }
         }
 
         let heaviest = heaviest?;
@@ -206,8 +238,9 @@ impl Walk {
         Some(tree)
     }
 
-    /// Goes by the change time, because a copy or an archive can keep an old modification time.
-    fn counts(&self, file: &Metadata) -> bool {
+    /// Whether the file is this user's and was written recently. This goes by the change time, because a copy or an
+    /// archive can keep an old modification time.
+    fn is_own_and_recent(&self, file: &Metadata) -> bool {
         file.uid() == self.uid && file.ctime() >= self.since
     }
 }
@@ -227,10 +260,10 @@ mod tests {
         }
         std::os::unix::fs::symlink(&root, root.join("loop")).unwrap();
 
-        let (device, system) = file_systems(&[root.join("work"), root.clone()]).pop_first().unwrap();
+        let (device, system) = read_file_systems(&[root.join("work"), root.clone()]).pop_first().unwrap();
         let growth = |total: u64, free: u64| {
             let bytes = Capacity { total: total << 20, free: free << 20 };
-            FileSystem { bytes, inodes: Capacity { total: 0, free: 0 }, ..system.clone() }.growth(device)
+            FileSystem { bytes, inodes: Capacity { total: 0, free: 0 }, ..system.clone() }.measure_growth(device)
         };
 
         let found = growth(100, 0).unwrap();

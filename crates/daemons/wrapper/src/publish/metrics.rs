@@ -73,7 +73,8 @@ impl WrapperMetrics {
         self.running.set(0);
     }
 
-    /// `left` is the time until the tick's limit, or `None` once it has ended.
+    /// Exports how long the running tick has been silent, and its deadline. `left` is the time until the tick's limit,
+    /// or `None` once it has ended.
     pub(crate) fn set_silence(&self, silence: Duration, left: Option<Duration>) {
         self.silence.set(silence.as_secs_f64());
         self.deadline.set(left.map_or(0.0, |left| (clock::unix() + left).as_secs_f64()));
@@ -99,7 +100,8 @@ impl WrapperMetrics {
         };
         self.ticks.count([result]);
         self.duration.observe(end.duration.as_secs_f64());
-        self.resume_at.set(end.resume_at.and_then(|at| i64::try_from(at).ok()).unwrap_or(0));
+        let resume_at = end.resume_at.and_then(|at| i64::try_from(at).ok());
+        self.resume_at.set(resume_at.unwrap_or(0));
         if end.fault.is_none() {
             self.last_good.set(unix_seconds(end.began_at + end.duration));
         }

@@ -1,9 +1,9 @@
-//! Writes `notes.json`, and logs its news.
+//! Writes `notes.json`, and logs each note that is new.
 
 use super::stall_cause::RecentCalls;
 use crate::WrapperConfig;
-use crate::job::Job;
-use crate::run::{Finished, failed_call};
+use crate::job::TickJob;
+use crate::run::{FinishedTick, failed_call};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_harness::Ended;
@@ -26,7 +26,8 @@ pub(crate) struct NotesFile {
     no_output: Option<NoOutput>,
     /// Stays empty with guard posts, which keep their own record.
     recent: RecentTicks,
-    /// Outlasts a tick that reaches its time limit, so that a CLI that keeps hanging gets one warning.
+    /// Whether the CLI's first event is overdue. It stays set after a tick that reaches its time limit, so that a CLI
+    /// that keeps hanging gets only one warning.
     pub is_silent: bool,
     pub full_disks: BTreeSet<String>,
     written: Option<Notes>,
@@ -34,19 +35,21 @@ pub(crate) struct NotesFile {
 
 impl NotesFile {
     /// Records a tick of the wrapper's own persona.
-    pub fn record(&mut self, job: &Job, Finished { run, .. }: &Finished, verdict: &Verdict) {
+    pub fn record_tick(&mut self, job: &TickJob, FinishedTick { run, .. }: &FinishedTick, verdict: &Verdict) {
         self.verdict = Some(verdict.clone());
         self.timeout = None;
 
         if verdict.reading.fault.is_none() {
             self.recent_calls.record(&run.capture, &job.env);
         } else if run.ended == Ended::TimedOut && run.duration >= job.limit {
-            let open_call = run.capture.open_call().map(|call| failed_call::name(&call.tool, &call.argument, &job.env));
+            let open_call =
+                run.capture.open_call().map(|call| failed_call::call_name(&call.tool, &call.argument, &job.env));
             self.timeout = Some(Timeout { silence: run.silence, open_call });
         }
     }
 
-    /// Follows the `silence` of a tick that has `left` until its limit. Returns whether the notes have changed.
+    /// Notes when the running tick's `silence` becomes long, or ends. `left` is the time until the tick's limit.
+    /// Returns whether the notes have changed.
     pub fn record_silence(&mut self, silence: Duration, left: Duration) -> bool {
         let is_long = silence >= NO_OUTPUT_AFTER;
         if is_long == self.no_output.is_some() {
@@ -55,13 +58,16 @@ impl NotesFile {
 
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let now = clock::unix();
-        self.no_output =
-            is_long.then(|| NoOutput { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + left) });
+        self.no_output = if is_long {
+            Some(NoOutput { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + left) })
+        } else {
+            None
+        };
         true
     }
 
-    /// Counts a tick towards the share that fail. A skipped tick has no verdict.
-    pub fn count(&mut self, verdict: Option<&Verdict>) {
+    /// Counts a tick towards the failure rate of recent ticks. A skipped tick has no verdict.
+    pub fn count_tick(&mut self, verdict: Option<&Verdict>) {
         match verdict {
             None => self.recent.record_skip(),
             Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
@@ -82,10 +88,11 @@ impl NotesFile {
         notes.full_disks.clone_from(&self.full_disks);
         notes.no_output = self.no_output;
         notes.timeout.clone_from(&self.timeout);
-        notes.stall_cause = notes.stall.and_then(|stall| self.recent_calls.cause(stall.ticks));
+        notes.stall_cause = notes.stall.and_then(|stall| self.recent_calls.stall_cause(stall.ticks));
         notes.failing_ticks = self.recent.report();
+
         let old = self.written.as_ref();
-        // A stall that names the failing call needs no second warning. One that came first stays open.
+        // If a stall names the failing call, no second warning about calls is opened. One that is already open stays.
         if notes.stalled_calls.is_some() && old.is_none_or(|old| old.calls.is_none()) {
             notes.calls = None;
         }
@@ -95,7 +102,9 @@ impl NotesFile {
 
         let paths = wrapper.paths.clone();
         let persona = wrapper.persona.clone();
-        if let Some(change) = notes.cli.as_ref().filter(|_| old.is_none_or(|old| old.cli != notes.cli)) {
+        if let Some(change) = &notes.cli
+            && old.is_none_or(|old| old.cli != notes.cli)
+        {
             tracing::info!(%persona, "CLI: {change}");
         }
         for note in &notes.settings {
@@ -141,7 +150,7 @@ mod tests {
         for (failure, is_reported) in [(AWAITS_INSTALLER, false), (broken(Reason::TickNotStarted), true)] {
             let mut file = NotesFile::default();
             for reading in [failure, failure, GOOD].repeat(4) {
-                file.count(Some(&Verdict::of(reading)));
+                file.count_tick(Some(&Verdict::of(reading)));
             }
             assert_eq!(file.recent.report().is_some(), is_reported, "{failure:?}");
         }

@@ -1,9 +1,9 @@
 //! The state of the wrapper's ticks, which the agents read through its gRPC service.
 
 use super::metrics::WrapperMetrics;
-use crate::job::{Job, Role};
-use crate::process::Run;
-use crate::run::Finished;
+use crate::job::{TickJob, TickRole};
+use crate::process::CommandRun;
+use crate::run::FinishedTick;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,13 +22,13 @@ use zeta_bft_untrusted as untrusted;
 
 /// The state of the ticks: written by the tick loop, read by the service.
 #[derive(Clone, Debug)]
-pub(crate) struct Progress {
-    reported: Arc<Mutex<Reported>>,
+pub(crate) struct TickProgress {
+    reported: Arc<Mutex<ReportedState>>,
     pub metrics: WrapperMetrics,
 }
 
 #[derive(Debug, Default)]
-struct Reported {
+struct ReportedState {
     state: TickState,
     /// The number of state changes so far.
     changes: u64,
@@ -38,35 +38,35 @@ struct Reported {
     failing_since_ms: Option<u64>,
 }
 
-impl Progress {
+impl TickProgress {
     pub(crate) fn new(interval: Duration, metrics: WrapperMetrics) -> Self {
         let state = TickState { interval, ..TickState::default() };
-        Self { reported: Arc::new(Mutex::new(Reported { state, ..Reported::default() })), metrics }
+        Self { reported: Arc::new(Mutex::new(ReportedState { state, ..ReportedState::default() })), metrics }
     }
 
-    fn reported(&self) -> std::sync::MutexGuard<'_, Reported> {
+    fn lock_state(&self) -> std::sync::MutexGuard<'_, ReportedState> {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn changes(&self) -> u64 {
-        self.reported().changes
+    pub(crate) fn change_count(&self) -> u64 {
+        self.lock_state().changes
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut TickState) -> T) -> T {
-        let mut reported = self.reported();
+    fn update_state<T>(&self, change: impl FnOnce(&mut TickState) -> T) -> T {
+        let mut reported = self.lock_state();
         reported.changes += 1;
         change(&mut reported.state)
     }
 
     /// Records the start of a tick, unless one is running, and returns its number.
-    pub(crate) fn begin(&self, at: Timestamp) -> u64 {
-        let TickState { begun, running_since, .. } = self.reported().state;
+    pub(crate) fn begin_tick(&self, at: Timestamp) -> u64 {
+        let TickState { begun, running_since, .. } = self.lock_state().state;
         if running_since.is_some() {
             return begun;
         }
 
         self.metrics.tick_began();
-        self.change(|state| {
+        self.update_state(|state| {
             state.begun += 1;
             state.running_since = Some(at);
             state.begun
@@ -77,19 +77,24 @@ impl Progress {
     /// interrupted tick.
     pub(crate) fn end_without_result(&self) {
         self.metrics.tick_ended_without_result();
-        self.change(|state| state.running_since = None);
+        self.update_state(|state| state.running_since = None);
     }
 
-    /// Ends the running tick with its verdict. The agents do not see a guest's, or one that is unconfirmed.
-    pub(crate) fn publish(&self, job: &Job, Finished { run, report, .. }: &Finished, verdict: &Verdict) {
-        let number = self.begin(run.began_at);
+    /// Ends the running tick with its verdict. The agents do not see a guest's verdict, or one that is unconfirmed.
+    pub(crate) fn publish_verdict(
+        &self,
+        job: &TickJob,
+        FinishedTick { run, report, .. }: &FinishedTick,
+        verdict: &Verdict,
+    ) {
+        let number = self.begin_tick(run.began_at);
         self.metrics.add_usage(report.usage);
-        if job.role != Role::Own {
+        if job.role != TickRole::Own {
             return self.end_without_result();
         }
 
         let Reading { fault, reason, resume_at } = verdict.reading;
-        let Run { began_at, duration, .. } = *run;
+        let CommandRun { began_at, duration, .. } = *run;
         let exit_code = if let Ended::Exited(code) = run.ended { Some(code) } else { None };
         let signal = if let Ended::Signalled(signal) = run.ended { Some(signal) } else { None };
         let mut end = TickEnd { number, began_at, duration, exit_code, signal, fault, reason, resume_at };
@@ -112,8 +117,9 @@ impl Progress {
             }
             Standing::Usual => {}
             Standing::Conclusive => {
+                // Raise the count so that this tick alone makes the agents vote.
                 let all_but_this = job.wrapper.broken_ticks.saturating_sub(1);
-                self.change(|state| state.broken_in_a_row = state.broken_in_a_row.max(all_but_this));
+                self.update_state(|state| state.broken_in_a_row = state.broken_in_a_row.max(all_but_this));
             }
         }
 
@@ -121,22 +127,22 @@ impl Progress {
             None => "the last tick succeeded".to_owned(),
             Some(_) => format!("the last tick failed: {}", zeta_bft_status::wording::cause(end.reason)),
         });
-        self.end(end, verdict.error_line.as_deref());
+        self.end_with_result(end, verdict.error_line.as_deref());
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.reported().state.running_since.is_some()
+        self.lock_state().state.running_since.is_some()
     }
 
     pub(crate) fn has_result(&self) -> bool {
-        self.reported().state.last.is_some()
+        self.lock_state().state.last.is_some()
     }
 
     /// Records a placeholder success, so that a wrapper whose ticks have all been skipped is reported as healthy.
     /// Metrics and `explain` do not count it as a good tick.
     pub(crate) fn end_idle(&self, at: Timestamp) {
         self.end_without_result();
-        self.change(|state| {
+        self.update_state(|state| {
             state.last = Some(TickEnd {
                 number: state.begun,
                 began_at: at,
@@ -151,12 +157,18 @@ impl Progress {
     }
 
     /// Records the result of the running tick. `error_line` is for display only.
-    fn end(&self, end: TickEnd, error_line: Option<&str>) {
+    fn end_with_result(&self, end: TickEnd, error_line: Option<&str>) {
         self.metrics.tick_ended(&end);
-        let mut reported = self.reported();
+
+        let mut reported = self.lock_state();
         reported.changes += 1;
         reported.error_line = error_line.map(untrusted::line).filter(|line| !line.is_empty());
-        reported.failing_since_ms = end.fault.map(|_| reported.failing_since_ms.unwrap_or_else(clock::unix_ms));
+        if end.fault.is_some() {
+            reported.failing_since_ms.get_or_insert_with(clock::unix_ms);
+        } else {
+            reported.failing_since_ms = None;
+        }
+
         let state = &mut reported.state;
         state.running_since = None;
         state.broken_in_a_row =
@@ -169,17 +181,17 @@ impl Progress {
 }
 
 #[tonic::async_trait]
-impl WrapperService for Progress {
+impl WrapperService for TickProgress {
     type PingStream = Pin<Box<dyn Stream<Item = Result<PingResponse, Status>> + Send>>;
 
     async fn ping(&self, request: Request<Streaming<PingRequest>>) -> Result<Response<Self::PingStream>, Status> {
         let progress = self.clone();
-        let answer = move |PingRequest { number }| PingResponse { number, changes: progress.changes() };
+        let answer = move |PingRequest { number }| PingResponse { number, changes: progress.change_count() };
         Ok(Response::new(Box::pin(request.into_inner().map(move |ping| ping.map(&answer)))))
     }
 
     async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
-        let reported = self.reported();
+        let reported = self.lock_state();
         Ok(older_peers::response(TicksResponse {
             error_line: reported.error_line.clone(),
             failing_since_ms: reported.failing_since_ms,
@@ -208,27 +220,27 @@ mod tests {
 
     #[test]
     fn the_wait_before_the_first_tick_is_part_of_that_tick() {
-        let progress = Progress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
-        assert_eq!([1, 2].map(|at| progress.begin(Timestamp::from_nanos(at))), [1, 1]);
+        let progress = TickProgress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        assert_eq!([1, 2].map(|at| progress.begin_tick(Timestamp::from_nanos(at))), [1, 1]);
 
         progress.end_idle(Timestamp::from_nanos(3));
-        assert_eq!(progress.reported().state.running_since, None);
+        assert_eq!(progress.lock_state().state.running_since, None);
     }
 
     #[test]
     fn only_consecutive_broken_ticks_are_counted() {
-        let progress = Progress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
+        let progress = TickProgress::new(Duration::from_secs(1), WrapperMetrics::new(&PersonaId::new("otto").unwrap()));
         let row: Vec<_> = [Some(FaultClass::Broken), Some(FaultClass::Broken), None, Some(FaultClass::Broken)]
             .into_iter()
             .chain([Some(FaultClass::Environment)])
             .map(|fault| {
-                progress.begin(Timestamp::from_nanos(1));
-                progress.end(ended(fault), None);
-                progress.reported().state.broken_in_a_row
+                progress.begin_tick(Timestamp::from_nanos(1));
+                progress.end_with_result(ended(fault), None);
+                progress.lock_state().state.broken_in_a_row
             })
             .collect();
         assert_eq!(row, [1, 2, 0, 1, 0]);
-        let reported = progress.reported();
+        let reported = progress.lock_state();
         assert_eq!((reported.state.begun, reported.state.running_since), (5, None));
         assert_eq!(reported.state.last_good_at, Some(Timestamp::from_nanos(5)));
         assert_eq!(reported.changes, 10, "each start and each end is a change");

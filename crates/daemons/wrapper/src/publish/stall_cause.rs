@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use zeta_bft_harness::Capture;
 use zeta_bft_published::stuck::StallCause;
 
-const TICKS: usize = 3;
+const REMEMBERED_TICKS: usize = 3;
 const FATAL_WORDS: [&str; 3] = ["fatal:", "error:", "CONFLICT"];
 
 /// The newest tick comes first.
@@ -15,23 +15,30 @@ pub(crate) struct RecentCalls(VecDeque<TickCalls>);
 
 struct TickCalls {
     has_made_no_call: bool,
-    failures: Vec<Failure>,
+    failures: Vec<CallFailure>,
 }
 
-struct Failure {
+impl TickCalls {
+    /// Whether `call` is among the tick's failed calls.
+    fn has_failed(&self, call: &[String; 2]) -> bool {
+        self.failures.iter().any(|failure| failure.call == *call)
+    }
+}
+
+struct CallFailure {
     /// The tool and its whole argument. They are only compared.
     call: [String; 2],
     /// A command that fails in silence, such as `grep`, has often only found nothing.
     has_error: bool,
-    /// Whether it has one of the words with which git and most tools give up.
+    /// Whether its output has one of the words that git and most other tools print when they give up.
     is_fatal: bool,
     description: String,
 }
 
 impl RecentCalls {
-    /// `env` has the tick's own variables.
+    /// Remembers the calls of a good tick. `env` has the tick's own variables, whose secrets are masked.
     pub fn record(&mut self, capture: &Capture, env: &[(String, OsString)]) {
-        let failures = capture.lasting_failures().iter().map(|failed| Failure {
+        let failures = capture.lasting_failures().iter().map(|failed| CallFailure {
             call: [failed.tool.clone(), failed.argument.clone()],
             has_error: !failed.output.trim().is_empty(),
             is_fatal: FATAL_WORDS.iter().any(|word| failed.output.contains(word)),
@@ -39,11 +46,11 @@ impl RecentCalls {
         });
 
         self.0.push_front(TickCalls { has_made_no_call: capture.has_made_no_call(), failures: failures.collect() });
-        self.0.truncate(TICKS);
+        self.0.truncate(REMEMBERED_TICKS);
     }
 
-    /// What the latest of the `stalled_ticks` have in common, if anything.
-    pub fn cause(&self, stalled_ticks: u32) -> Option<StallCause> {
+    /// Finds what the last `stalled_ticks` ticks have in common: each made no call, or each had a failed call.
+    pub fn stall_cause(&self, stalled_ticks: u32) -> Option<StallCause> {
         let recent: Vec<_> = self.0.iter().take(stalled_ticks as usize).collect();
         let latest = recent.first()?;
         let ticks = u32::try_from(recent.len()).ok()?;
@@ -54,9 +61,12 @@ impl RecentCalls {
             return None;
         }
 
-        let is_in_each =
-            |failure: &Failure| recent.iter().all(|tick| tick.failures.iter().any(|it| it.call == failure.call));
-        let rank = |it: &&Failure| (is_in_each(it) && it.has_error, it.is_fatal, is_in_each(it), it.has_error);
+        let is_in_each = |failure: &CallFailure| recent.iter().all(|tick| tick.has_failed(&failure.call));
+        // Prefer a call that printed an error and failed in each tick, and then one whose error is fatal.
+        let rank = |failure: &&CallFailure| {
+            let is_repeated = is_in_each(failure);
+            (is_repeated && failure.has_error, failure.is_fatal, is_repeated, failure.has_error)
+        };
         let failure = latest.failures.iter().max_by_key(rank)?;
         Some(StallCause { ticks, failed_call: Some(failure.description.clone()), is_same_call: is_in_each(failure) })
     }

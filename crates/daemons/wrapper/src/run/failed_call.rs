@@ -1,4 +1,4 @@
-//! Words a failed tool call for an error line.
+//! Describes a failed tool call for an error line.
 
 use crate::process::own_secrets;
 use std::ffi::OsString;
@@ -10,14 +10,14 @@ const ARGUMENT_CHARS: usize = 50;
 const ERROR_CHARS: usize = 110;
 const ERROR_WORDS: [&str; 5] = ["fatal", "error", "not found", "denied", "refused"];
 
-/// The call and its error, masked. `env` has the tick's own variables.
+/// Describes the call and its error in one line, with secrets masked. `env` has the tick's own variables.
 pub(crate) fn describe(call: &FailedCall, env: &[(String, OsString)]) -> String {
     let output = own_secrets::mask(&call.output, env);
     let mut lines = output.lines().filter(|line| !line.trim().is_empty());
     let names_error = |line: &&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
     let error = lines.clone().find(names_error).or_else(|| lines.next_back());
 
-    let name = name(&call.tool, &call.argument, env);
+    let name = call_name(&call.tool, &call.argument, env);
     let status = call.exit_status.map(|status| format!(" exits with {status}")).unwrap_or_default();
 
     match error {
@@ -26,8 +26,8 @@ pub(crate) fn describe(call: &FailedCall, env: &[(String, OsString)]) -> String 
     }
 }
 
-/// A call's tool and argument, masked.
-pub(crate) fn name(tool: &str, argument: &str, env: &[(String, OsString)]) -> String {
+/// Names a call by its tool and argument, both shortened and with secrets masked.
+pub(crate) fn call_name(tool: &str, argument: &str, env: &[(String, OsString)]) -> String {
     let tool = shorten(&own_secrets::mask(tool, env), ARGUMENT_CHARS);
     let argument = shorten(&own_secrets::mask(argument, env), ARGUMENT_CHARS);
     if argument.is_empty() { tool } else { format!("{tool} `{argument}`") }

@@ -3,9 +3,9 @@
 //! A file is removed only if its name holds the id of the session that the run started, or the random name of a
 //! question's directory, and if the file is not older than the run.
 
-use crate::job::Job;
-use crate::process::program::Program;
-use crate::process::{Limits, Purpose, Run, Watches};
+use crate::job::TickJob;
+use crate::process::program::ProgramFile;
+use crate::process::{CommandRun, RunPurpose, TickWatches, TimeLimits};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
@@ -27,50 +27,64 @@ struct DirectCli {
 }
 
 /// Runs a tick's command, and leaves no needless session behind. `None` if the tick is stopped first.
-pub(crate) async fn run_tick(job: &Job, limits: Limits, watches: &Watches, classifier: &Classifier<'_>) -> Option<Run> {
+pub(crate) async fn run_tick(
+    job: &TickJob,
+    limits: TimeLimits,
+    watches: &TickWatches,
+    classifier: &Classifier<'_>,
+) -> Option<CommandRun> {
     let command = &job.argv;
     let runner = job.runner();
-    let cli = direct_cli(&job.wrapper.settings, job.harness, command).await;
-    let Some((DirectCli { cli, keeps_sessions }, new_id)) = cli.zip(random_id()) else {
-        return runner.run_as(Purpose::Tick(watches), command, limits, classifier.capture()).await;
+    let direct = find_direct_cli(&job.wrapper.settings, job.harness, command).await;
+    let (Some(DirectCli { cli, keeps_sessions }), Some(new_id)) = (direct, random_uuid()) else {
+        return runner.run_as(RunPurpose::Tick(watches), command, limits, classifier.capture()).await;
     };
 
-    let session = Session::begin(cli);
+    let session = SessionCleanup::begin(cli);
     let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
     flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
     let argv = sessions::with_flags(cli, command, &flags);
-    let mut run = runner.run_as(Purpose::Tick(watches), &argv, limits, classifier.capture()).await?;
+    let mut run = runner.run_as(RunPurpose::Tick(watches), &argv, limits, classifier.capture()).await?;
 
     if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
-        run = runner.run_as(Purpose::Tick(watches), command, limits, classifier.capture()).await?;
+        run = runner.run_as(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
     } else if preset::adapter(cli).sessions.switch_leaves_nothing {
-        // A search through old sessions can be slow.
+        // The flags have kept the CLI from storing a session. Skip the search for its files, which can be slow.
         return Some(run);
     }
 
     if !keeps_sessions {
-        let given_id = Some(new_id.as_str()).filter(|id| flags.iter().any(|flag| flag.ends_with(id)));
-        session.remove(run.capture.session_id().or(given_id), None).await;
+        let has_given_id = flags.iter().any(|flag| flag.ends_with(new_id.as_str()));
+        let given_id = if has_given_id { Some(new_id.as_str()) } else { None };
+        session.remove_files(run.capture.session_id().or(given_id), None).await;
     }
     Some(run)
 }
 
-async fn direct_cli(settings: &PersonaSettings, harness: Option<Harness>, command: &[String]) -> Option<DirectCli> {
-    let of_preset = harness.filter(|_| settings.work.ends_with_prompt);
-    let cli = of_preset.or_else(|| Harness::of_command(command))?;
+/// Finds the CLI that `command` runs directly, and whether its sessions must be kept.
+async fn find_direct_cli(
+    settings: &PersonaSettings,
+    harness: Option<Harness>,
+    command: &[String],
+) -> Option<DirectCli> {
+    let is_preset = settings.work.ends_with_prompt;
+    let cli = match harness {
+        Some(cli) if is_preset => cli,
+        _ => Harness::of_command(command)?,
+    };
     if settings.keep_sessions || sessions::are_used_by(cli, command) {
         return Some(DirectCli { cli, keeps_sessions: true });
     }
 
     // The program may be a shell script that adds arguments of its own.
-    let program = Program::find(command.first()?, settings.working_dir.as_deref()).await?;
-    let resumes = program.passing_commands().any(|words| sessions::are_used_by(cli, &words));
+    let program = ProgramFile::find(command.first()?, settings.working_dir.as_deref()).await?;
+    let resumes = program.commands_given_arguments().any(|words| sessions::are_used_by(cli, &words));
     Some(DirectCli { cli, keeps_sessions: resumes })
 }
 
 /// A version 4 UUID.
-fn random_id() -> Option<String> {
+fn random_uuid() -> Option<String> {
     let mut bytes = [0; 15];
     getrandom::fill(&mut bytes).ok()?;
 
@@ -78,18 +92,20 @@ fn random_id() -> Option<String> {
     Some(format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[12..15], &hex[15..18], &hex[18..]))
 }
 
-pub(crate) struct Session {
+/// Removes the session files that one run of a CLI has created.
+pub(crate) struct SessionCleanup {
     cli: Harness,
     began: SystemTime,
 }
 
-impl Session {
+impl SessionCleanup {
+    /// Notes the time at which the run begins. Older files are never removed.
     pub(crate) fn begin(cli: Harness) -> Self {
         Self { cli, began: UNIX_EPOCH + clock::unix().saturating_sub(CLOCK_SLACK) }
     }
 
-    /// Removes the files of the session `id`, and those that the CLI keeps for the temporary working directory `scratch`.
-    pub(crate) async fn remove(self, id: Option<&str>, scratch: Option<&Path>) {
+    /// Removes the files of the session `id`, and those that the CLI keeps for the temporary directory `scratch`.
+    pub(crate) async fn remove_files(self, id: Option<&str>, scratch: Option<&Path>) {
         let scratch = scratch.and_then(|dir| dir.file_name()?.to_str());
         let mut searches = Vec::new();
         for storage in preset::adapter(self.cli).sessions.storage {
@@ -104,7 +120,7 @@ impl Session {
         }
 
         let removal = tokio::task::spawn_blocking(move || {
-            for path in searches.iter().flat_map(|(storage, pattern)| expand(directory(storage), pattern)) {
+            for path in searches.iter().flat_map(|(storage, pattern)| expand_glob(storage_dir(storage), pattern)) {
                 if let Err(error) = self.remove_if_new(&path) {
                     tracing::warn!(?path, %error, "cannot remove a session's file");
                 }
@@ -123,18 +139,24 @@ impl Session {
     }
 }
 
-fn directory(storage: &Storage) -> PathBuf {
+fn storage_dir(storage: &Storage) -> PathBuf {
     let moved = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
     moved.map_or_else(|| cli_home().join(storage.default), PathBuf::from)
 }
 
 /// The paths below `root` that may match `pattern`, in which each name can have one `*`.
-fn expand(root: PathBuf, pattern: &str) -> Vec<PathBuf> {
-    pattern.split('/').fold(vec![root], |dirs, name| {
-        let Some((start, end)) = name.split_once('*') else { return dirs.iter().map(|dir| dir.join(name)).collect() };
+fn expand_glob(root: PathBuf, pattern: &str) -> Vec<PathBuf> {
+    let mut paths = vec![root];
+    for name in pattern.split('/') {
+        let Some((start, end)) = name.split_once('*') else {
+            paths = paths.iter().map(|dir| dir.join(name)).collect();
+            continue;
+        };
         let matches = |name: &str| name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
 
-        let entries = dirs.iter().flat_map(fs::read_dir).flatten().flatten();
-        entries.filter(|entry| entry.file_name().to_str().is_some_and(matches)).map(|entry| entry.path()).collect()
-    })
+        let entries = paths.iter().flat_map(fs::read_dir).flatten().flatten();
+        let matching = entries.filter(|entry| entry.file_name().to_str().is_some_and(matches));
+        paths = matching.map(|entry| entry.path()).collect();
+    }
+    paths
 }

@@ -1,9 +1,9 @@
 //! Gives a tick's CLI what is left of the daily cost limit, and finds what the tick counts towards the limits.
 
-use super::Finished;
+use super::FinishedTick;
 use crate::counts_file;
-use crate::job::Job;
-use crate::process::program::{self, Program};
+use crate::job::TickJob;
+use crate::process::program::{self, ProgramFile};
 use crate::process::whole_output;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,26 +16,32 @@ use zeta_bft_harness::daily::{Used, today};
 use zeta_bft_harness::session_totals::SessionTotals;
 use zeta_bft_harness::{Harness, preset, question, reading, sessions};
 
-const HELP_LIMIT: Duration = Duration::from_secs(15);
+const HELP_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
-pub(crate) struct Spending {
+pub(crate) struct CostTracker {
     /// The program whose help was last read, and the day. A launcher stays the same when its CLI is updated.
     asked: Option<(String, u64)>,
+    /// Whether that help lists the flag for a budget.
     lists_flag: bool,
     /// The last price of each persona on each CLI. `None` until their file is read.
     prices: Option<BTreeMap<String, Price>>,
-    /// `None` until their file is read.
+    /// What each resumed session has used so far. `None` until their file is read.
     totals: Option<SessionTotals>,
 }
 
-impl Spending {
+impl CostTracker {
     /// Adds a budget to the job's command if its CLI takes one, and returns it.
-    pub async fn add_budget(&mut self, job: &mut Job) -> Option<u64> {
+    pub async fn add_budget(&mut self, job: &mut TickJob) -> Option<u64> {
         let left = job.cost_left_micros?;
-        let cli = job.harness.filter(|_| job.is_preset)?;
+        if !job.is_preset {
+            return None;
+        }
+
+        let cli = job.harness?;
         let flag = budget::flag(cli, &job.argv)?;
-        if !job.unless_stopped(self.takes_budget(job, cli, flag)).await?? {
+        let takes_budget = job.unless_stopped(self.takes_budget(job, cli, flag)).await?;
+        if takes_budget != Some(true) {
             return None;
         }
 
@@ -43,18 +49,20 @@ impl Spending {
         Some(left)
     }
 
-    /// `None` if the program is missing.
-    async fn takes_budget(&mut self, job: &Job, cli: Harness, flag: &str) -> Option<bool> {
+    /// Whether `flag` can be added: the CLI's help lists it, and the operator does not pass it already. Returns `None`
+    /// if the program is missing.
+    async fn takes_budget(&mut self, job: &TickJob, cli: Harness, flag: &str) -> Option<bool> {
         let name = job.argv.first()?;
         // The operator's own flag may be in a shell script.
-        if Program::find(name, job.working_dir()).await?.passing_commands().any(|it| budget::flag(cli, &it).is_none()) {
+        let script = ProgramFile::find(name, job.working_dir()).await?;
+        if script.commands_given_arguments().any(|words| budget::flag(cli, &words).is_none()) {
             return Some(false);
         }
 
-        let current = Some((program::identify(&job.argv, job.working_dir()).await?, today()));
+        let current = Some((program::fingerprint(&job.argv, job.working_dir()).await?, today()));
         if current != self.asked
             && let Some(help) =
-                whole_output::of(&question::help_command(cli, name), job.working_dir(), HELP_LIMIT).await
+                whole_output::read_stdout(&question::help_command(cli, name), job.working_dir(), HELP_TIMEOUT).await
         {
             self.asked = current;
             self.lists_flag = budget::is_listed(flag, &help);
@@ -63,12 +71,12 @@ impl Spending {
     }
 
     /// Sets the tick's own usage and its charge. A tick that ended at its `budget` has not failed.
-    pub async fn settle(&mut self, job: &Job, budget: Option<u64>, finished: &mut Finished) {
+    pub async fn account_for_tick(&mut self, job: &TickJob, budget: Option<u64>, finished: &mut FinishedTick) {
         let spent = Spent::of(&finished.run.capture);
         let ends_at_budget = budget.is_some_and(|budget| spent.ends_at(budget));
-        let own = self.own_part(job, spent).await;
+        let own = self.spent_by_this_run(job, spent).await;
         finished.report.usage = own.usage();
-        finished.charge_micros = self.charge(job, &own, budget).await;
+        finished.charge_micros = self.charge_micros(job, &own, budget).await;
 
         if ends_at_budget {
             tracing::warn!(persona = %job.persona, "the tick was cut short at the daily cost limit");
@@ -76,22 +84,25 @@ impl Spending {
             finished.report.reading = reading::GOOD;
             finished.report.error_line = None;
         }
-        // The help of a broken CLI says nothing.
-        self.asked.take_if(|_| finished.report.reading.fault == Some(FaultClass::Broken));
+
+        // A broken CLI's help is unreliable, so it is read again before the next tick.
+        if finished.report.reading.fault == Some(FaultClass::Broken) {
+            self.asked = None;
+        }
     }
 
     /// What a run that the wrapper's stop has interrupted counts towards the limits.
-    pub async fn settle_interrupted(&mut self, job: &Job, spent: Spent) -> Used {
-        let own = self.own_part(job, spent).await;
-        // No budget is passed, because a restart without a known price must not cost half of it.
-        Used::by_run(own.usage(), self.charge(job, &own, None).await)
+    pub async fn account_for_interrupted_run(&mut self, job: &TickJob, spent: Spent) -> Used {
+        let own = self.spent_by_this_run(job, spent).await;
+        // Pass no budget. A run of unknown cost is charged half of its budget, and a restart must not cost that much.
+        Used::by_run(own.usage(), self.charge_micros(job, &own, None).await)
     }
 
-    /// Leaves out the earlier runs of a resumed session.
-    async fn own_part(&mut self, job: &Job, spent: Spent) -> Spent {
+    /// What this run alone has spent. A CLI may report the totals of a resumed session, which include earlier runs.
+    async fn spent_by_this_run(&mut self, job: &TickJob, spent: Spent) -> Spent {
         let Some(cli) = job.harness.or_else(|| job.wrapper.settings.likely_cli()) else { return spent };
-        let file = file(job, "sessions.json");
-        let totals = self.totals.get_or_insert_with(|| counts_file::read(&file));
+        let file = state_file(job, "sessions.json");
+        let totals = self.totals.get_or_insert_with(|| counts_file::read_or_default(&file));
 
         let before = totals.clone();
         let own = totals.own_part(spent, preset::adapter(cli).reports, sessions::are_used_by(cli, &job.argv));
@@ -102,16 +113,16 @@ impl Spending {
     }
 
     /// What a run counts towards the cost limit, in millionths of a dollar.
-    async fn charge(&mut self, job: &Job, spent: &Spent, budget: Option<u64>) -> u64 {
+    async fn charge_micros(&mut self, job: &TickJob, spent: &Spent, budget: Option<u64>) -> u64 {
         let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
         spent.charge(price, budget)
     }
 
-    /// Stores a `reported` price, and returns the last one.
-    async fn latest_price(&mut self, job: &Job, reported: Option<Price>) -> Option<Price> {
-        let file = file(job, "prices.json");
+    /// Stores and returns the `reported` price. Without one, returns the price that was stored last.
+    async fn latest_price(&mut self, job: &TickJob, reported: Option<Price>) -> Option<Price> {
+        let file = state_file(job, "prices.json");
         let key = format!("{}/{}", job.persona, job.harness.map_or("command", Harness::name));
-        let prices = self.prices.get_or_insert_with(|| counts_file::read(&file));
+        let prices = self.prices.get_or_insert_with(|| counts_file::read_or_default(&file));
         let Some(price) = reported else { return prices.get(&key).copied() };
 
         prices.insert(key, price);
@@ -120,7 +131,7 @@ impl Spending {
     }
 }
 
-fn file(job: &Job, extension: &str) -> PathBuf {
+fn state_file(job: &TickJob, extension: &str) -> PathBuf {
     counts_file::path(&job.wrapper.paths, &job.wrapper.persona).with_extension(extension)
 }
 

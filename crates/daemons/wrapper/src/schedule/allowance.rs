@@ -11,26 +11,27 @@ use zeta_bft_harness::Usage;
 use zeta_bft_harness::daily::{DayCount, Used, micros, today};
 use zeta_bft_posts::{questions, status};
 
-/// How long a question waits for its count to be saved. The fault in question may be a hung disk.
-const SAVE_WAIT: Duration = Duration::from_secs(2);
+/// How long a question waits for its count to be saved. The fault that it asks about may be a hung disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What the persona's ticks and questions have used of its daily limits.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct DailyAllowance {
     wrapper: WrapperConfig,
     /// Keeps the questions' count across restarts. `None` if no daily limit applies.
     file: Option<PathBuf>,
-    counts: Mutex<Counts>,
+    counts: Mutex<DailyCounts>,
     /// Held while the files are written, so that an older count cannot replace a newer one.
     saving: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct DailyCounts {
     ticks: DayCount,
     questions: DayCount,
 }
 
-impl Allowance {
+impl DailyAllowance {
     pub(crate) fn open(wrapper: &WrapperConfig) -> Arc<Self> {
         let WrapperConfig { persona, paths, settings, posts, .. } = wrapper;
         let is_limited = match posts {
@@ -38,29 +39,32 @@ impl Allowance {
             None => settings.work.limits.is_set(),
         };
         let file = is_limited.then(|| counts_file::path(paths, persona).with_extension("questions.json"));
-        let questions: DayCount = file.as_deref().map(counts_file::read).unwrap_or_default();
+        let questions: DayCount = match &file {
+            Some(file) => counts_file::read_or_default(file),
+            None => DayCount::default(),
+        };
 
-        let counts = Mutex::new(Counts { questions, ..Counts::default() });
+        let counts = Mutex::new(DailyCounts { questions, ..DailyCounts::default() });
         let allowance = Self { wrapper: wrapper.clone(), file, counts, saving: Mutex::default() };
         if questions.day == today() {
-            allowance.publish(questions);
+            allowance.publish_for_posts(questions);
         }
         Arc::new(allowance)
     }
 
     pub(crate) fn set_ticks(&self, ticks: DayCount) {
-        self.counts().ticks = ticks;
+        self.lock_counts().ticks = ticks;
     }
 
     pub(crate) fn questions_today(&self) -> Used {
-        self.counts().questions.on(today())
+        self.lock_counts().questions.on(today())
     }
 
     /// Returns whether the limits allow one more question, and if so counts it.
     pub(crate) async fn admit_question(self: &Arc<Self>) -> bool {
         let this = Arc::clone(self);
         let admit = move || {
-            let mut counts = this.counts();
+            let mut counts = this.lock_counts();
             let is_admitted = !this.is_exhausted(&counts);
             counts.questions.add(today(), Used { ticks: is_admitted.into(), ..Used::default() });
             is_admitted
@@ -74,11 +78,12 @@ impl Allowance {
     }
 
     pub(crate) async fn charge_question(self: &Arc<Self>, usage: Usage) {
-        self.counts().questions.add(today(), Used::by_run(Some(usage), usage.cost_usd.map_or(0, micros)));
+        self.lock_counts().questions.add(today(), Used::by_run(Some(usage), usage.cost_usd.map_or(0, micros)));
         self.save().await;
     }
 
-    fn is_exhausted(&self, counts: &Counts) -> bool {
+    /// Whether a daily limit allows no further question.
+    fn is_exhausted(&self, counts: &DailyCounts) -> bool {
         let WrapperConfig { persona, paths, settings, posts, .. } = &self.wrapper;
         let day = today();
         let Some(plan) = posts.as_ref().map(|posts| &posts.plan) else {
@@ -93,21 +98,22 @@ impl Allowance {
         usage.bars_questions(plan, persona.as_str())
     }
 
+    /// Publishes and stores the questions' count, if a daily limit applies.
     async fn save(self: &Arc<Self>) {
         let Some(file) = self.file.clone() else { return };
         let this = Arc::clone(self);
         let saved = tokio::task::spawn_blocking(move || {
             let _saving = this.saving.lock().unwrap_or_else(PoisonError::into_inner);
-            let questions = this.counts().questions;
-            this.publish(questions);
+            let questions = this.lock_counts().questions;
+            this.publish_for_posts(questions);
             if let Err(error) = counts_file::write(&file, &questions) {
                 tracing::warn!(?file, %error, "cannot save the count of questions; a restart would reset it");
             }
         });
-        let _ = tokio::time::timeout(SAVE_WAIT, saved).await;
+        let _ = tokio::time::timeout(SAVE_TIMEOUT, saved).await;
     }
 
-    fn publish(&self, count: DayCount) {
+    fn publish_for_posts(&self, count: DayCount) {
         let WrapperConfig { persona, paths, posts, .. } = &self.wrapper;
         if posts.is_some()
             && let Err(error) = questions::publish(paths, persona, count)
@@ -116,7 +122,7 @@ impl Allowance {
         }
     }
 
-    fn counts(&self) -> MutexGuard<'_, Counts> {
+    fn lock_counts(&self) -> MutexGuard<'_, DailyCounts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -25,13 +25,15 @@ impl TickWait {
 
     /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
     /// supplies the jitter, and must be uniformly distributed.
-    pub fn after(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
-        // Waiting spares the vendor and the bill. It does nothing for the node's disk or memory, which a tick may even free.
+    pub fn next_wait(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
+        // Backing off saves requests and money. It does not help a node that lacks disk space or memory, and a tick may
+        // even free those.
         let lacks_resource = matches!(reading.reason, Reason::DiskFull | Reason::OutOfMemory);
         if reading.fault != Some(FaultClass::Environment) || lacks_resource {
             self.doubling.reset();
             return self.interval;
         }
+
         let jitter = |wait: Duration| wait.mul_f64(JITTER * f64::from(random) / f64::from(u32::MAX));
         let wait = match reading.resume_at {
             Some(at) => {
@@ -57,7 +59,10 @@ mod tests {
 
     fn waits(interval: u64, readings: &[Reading], random: u32) -> Vec<u64> {
         let mut backoff = TickWait::new(Duration::from_secs(interval), Duration::from_secs(900));
-        readings.iter().map(|reading| backoff.after(*reading, Duration::from_secs(1000), random).as_secs()).collect()
+        readings
+            .iter()
+            .map(|reading| backoff.next_wait(*reading, Duration::from_secs(1000), random).as_secs())
+            .collect()
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! Keeps a persona whose tick was filling a file system from ticking until there is room, also across restarts.
+//! Blocks the ticks of a persona that was filling a file system, until that has free space. Blocks outlast restarts.
 
-use crate::disks::Space;
+use crate::disks::DiskSample;
 use crate::{WrapperConfig, counts_file};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,30 +17,31 @@ pub(crate) struct DiskBlocks {
 impl DiskBlocks {
     pub fn open(config: &WrapperConfig) -> Self {
         let file = counts_file::path(&config.paths, &config.persona).with_extension("disk.json");
-        let saved: BTreeMap<_, _> = counts_file::read(&file);
+        let saved: BTreeMap<_, _> = counts_file::read_or_default(&file);
         Self { file, by_persona: saved.clone(), saved }
     }
 
-    pub fn of(&self, persona: &PersonaId) -> Option<&Runaway> {
+    pub fn for_persona(&self, persona: &PersonaId) -> Option<&Runaway> {
         self.by_persona.get(persona.as_str())
     }
 
     pub async fn add(&mut self, persona: &PersonaId, runaway: Runaway) {
         self.by_persona.insert(persona.to_string(), runaway);
-        self.save().await;
+        self.save_if_changed().await;
     }
 
-    /// Ends each block whose file system has room again, or is gone.
-    pub async fn review(&mut self) {
+    /// Ends each block whose file system has enough free space again, or is gone.
+    pub async fn end_resolved_blocks(&mut self) {
         let blocks = self.by_persona.clone().into_iter();
-        if let Ok(lasting) = tokio::task::spawn_blocking(|| blocks.filter(|(_, it)| lacks_room(it)).collect()).await {
+        let keep_lasting = || blocks.filter(|(_, runaway)| lacks_free_space(runaway)).collect();
+        if let Ok(lasting) = tokio::task::spawn_blocking(keep_lasting).await {
             self.by_persona = lasting;
         }
-        self.save().await;
+        self.save_if_changed().await;
     }
 
-    /// The disk may be too full for this, so each review tries again.
-    async fn save(&mut self) {
+    /// Writes the blocks if they differ from the file. The disk may be too full for that, so each call tries again.
+    async fn save_if_changed(&mut self) {
         if self.by_persona == self.saved {
             return;
         }
@@ -53,6 +54,7 @@ impl DiskBlocks {
     }
 }
 
-fn lacks_room(runaway: &Runaway) -> bool {
-    Space::of(Path::new(&runaway.mount_point)).is_some_and(|space| space.is_below(runaway.resumes_at_percent))
+fn lacks_free_space(runaway: &Runaway) -> bool {
+    DiskSample::read(Path::new(&runaway.mount_point))
+        .is_some_and(|space| space.has_less_free_than(runaway.resumes_at_percent))
 }

@@ -1,16 +1,16 @@
 //! Skips the model of a persona with `quiet_interval` while nothing changes (docs/vendor-clis.md).
 //!
-//! The tick loop keeps its pace, and makes every check that costs no tokens. A changed or damaged CLI therefore gets its
-//! next tick as soon as it would without `quiet_interval`. A check starts the CLI only if its files have changed, or
-//! [`RECHECK`] has passed.
+//! The tick loop keeps its pace, and makes every check that costs no tokens. A changed or damaged CLI therefore gets
+//! its next tick as soon as it would without `quiet_interval`. A check starts the CLI only if its files have changed,
+//! or [`RECHECK_INTERVAL`] has passed.
 
 mod cli_files;
 mod schedule;
 
-use crate::job::Job;
+use crate::job::TickJob;
 use crate::process::{probe, program};
-use cli_files::Stamp;
-use schedule::{Problems, Schedule};
+use cli_files::CliFilesStamp;
+use schedule::{ProblemSet, QuietSchedule};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
@@ -23,46 +23,51 @@ use zeta_bft_rollback::{Keeper, Setup, version_in};
 use zeta_bft_status::overview::Overview;
 
 /// How long the CLI's answers are trusted. No file shows a login in a keyring, or all that a launcher starts.
-const RECHECK: Duration = Duration::from_hours(1);
+const RECHECK_INTERVAL: Duration = Duration::from_hours(1);
 
+/// Tracks what must have changed before a persona with `quiet_interval` runs its model again.
 #[derive(Debug, Default)]
-pub(crate) struct Quiet {
+pub(crate) struct QuietState {
     /// The schedules of the wrapper's own persona and of its guests.
-    schedules: BTreeMap<PersonaId, Schedule>,
+    schedules: BTreeMap<PersonaId, QuietSchedule>,
     /// The CLI with which the own persona's last tick began.
-    tested: Option<Cli>,
+    tested: Option<CliIdentity>,
     /// Whether a question has failed since then.
     pub question_has_failed: Arc<AtomicBool>,
     probe_fails: bool,
     /// The version that the probe last printed.
     version: Option<String>,
     /// The stamp of the CLI's files when the probe last succeeded.
-    probed_files: Option<Stamp>,
+    probed_files: Option<CliFilesStamp>,
     /// When the model last ran, or the CLI's answers last expired.
     rechecked_at: Timestamp,
 }
 
+/// Identifies a CLI's installation and settings, so that a change of either is noticed.
 #[derive(Debug, PartialEq)]
-struct Cli {
+struct CliIdentity {
     setup: Setup,
     /// The program's inode and change time. They reveal an update of a CLI that cannot be rolled back.
     program: Option<(u64, i64, i64)>,
 }
 
-impl Cli {
-    async fn of(job: &Job, keeper: &mut Keeper) -> Self {
+impl CliIdentity {
+    async fn read(job: &TickJob, keeper: &mut Keeper) -> Self {
         let setup = keeper.setup().await;
-        let file = program::metadata(&job.argv, job.working_dir()).await.filter(|_| !keeper.cli.rewrites_program());
-        Self { setup, program: file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec())) }
+        let program = match program::metadata(&job.argv, job.working_dir()).await {
+            Some(file) if !keeper.cli.rewrites_program() => Some((file.ino(), file.ctime(), file.ctime_nsec())),
+            _ => None,
+        };
+        Self { setup, program }
     }
 }
 
-impl Quiet {
+impl QuietState {
     /// Whether the time, a failed tick, the node's problems or a guard post call for a run of the model.
-    pub fn is_due(&mut self, job: &Job, overview: Option<&Overview>) -> bool {
+    pub fn is_run_due(&mut self, job: &TickJob, overview: Option<&Overview>) -> bool {
         let Some(interval) = job.reporting.quiet_interval else { return true };
         let schedule = self.schedules.entry(job.persona.clone()).or_default();
-        schedule.is_due(clock::now(), interval, &Problems::of(overview)) || job.needs_result
+        schedule.is_due(clock::now(), interval, &ProblemSet::from_overview(overview)) || job.needs_result
     }
 
     pub fn has_failed_question(&self) -> bool {
@@ -70,9 +75,9 @@ impl Quiet {
     }
 
     /// Records a finished tick that began with `overview`.
-    pub fn record(&mut self, persona: &PersonaId, overview: Option<&Overview>, is_good: bool) {
+    pub fn record_tick(&mut self, persona: &PersonaId, overview: Option<&Overview>, is_good: bool) {
         if let Some(schedule) = self.schedules.get_mut(persona) {
-            schedule.record(clock::now(), Problems::of(overview), is_good);
+            schedule.record_tick(clock::now(), ProblemSet::from_overview(overview), is_good);
         }
     }
 
@@ -84,8 +89,8 @@ impl Quiet {
     }
 
     /// Records the CLI with which a tick of the wrapper's own persona begins.
-    pub async fn begin_test(&mut self, job: &Job, keeper: &mut Keeper) {
-        let cli = Some(Cli::of(job, keeper).await);
+    pub async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut Keeper) {
+        let cli = Some(CliIdentity::read(job, keeper).await);
         if self.tested != cli {
             self.version = None;
             self.probed_files = None;
@@ -101,10 +106,10 @@ impl Quiet {
         self.rechecked_at = now;
     }
 
-    /// Once per [`RECHECK`], forgets the CLI's answers, because they can change while its files stay the same.
+    /// Once per [`RECHECK_INTERVAL`], forgets the CLI's answers, because they can change while its files stay the same.
     /// Returns whether it did.
     pub fn expire_answers(&mut self, now: Timestamp) -> bool {
-        let has_expired = now.saturating_since(self.rechecked_at) >= RECHECK;
+        let has_expired = now.saturating_since(self.rechecked_at) >= RECHECK_INTERVAL;
         if has_expired {
             self.rechecked_at = now;
             self.probed_files = None;
@@ -113,8 +118,8 @@ impl Quiet {
     }
 
     /// Whether the CLI, its settings or its probe's answer have changed. `None` if the job is stopped first.
-    pub async fn cli_has_changed(&mut self, job: &Job, keeper: &mut Keeper) -> Option<bool> {
-        if self.tested != Some(Cli::of(job, keeper).await) {
+    pub async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut Keeper) -> Option<bool> {
+        if self.tested != Some(CliIdentity::read(job, keeper).await) {
             return Some(true);
         }
 
@@ -131,12 +136,12 @@ impl Quiet {
 
         let probed = probe::run_unlogged(&job.runner(), argv, job.limit).await?;
         let fails = probed.result != Probe::Starts;
-        let version = version_in(&probed.output).filter(|_| !fails);
+        let version = if fails { None } else { version_in(&probed.output) };
         let has_changed = fails != self.probe_fails || (self.version.is_some() && version != self.version);
 
         self.probe_fails = fails;
         self.version = version;
-        self.probed_files = files.filter(|_| !fails);
+        self.probed_files = if fails { None } else { files };
         Some(has_changed)
     }
 }
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn the_cli_is_asked_again_an_hour_after_the_last_run_or_check() {
-        let mut quiet = Quiet::default();
+        let mut quiet = QuietState::default();
         let mut checks = Vec::new();
 
         for minute in 1..300 {
@@ -163,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn a_cli_whose_files_stay_the_same_is_probed_again_after_an_hour() {
         let files = cli_files::stamp("/bin/sh", None).await;
-        let mut quiet = Quiet { probed_files: files, ..Quiet::default() };
+        let mut quiet = QuietState { probed_files: files, ..QuietState::default() };
 
         let is_probed = [59, 60].map(|minute| {
             quiet.expire_answers(Timestamp::ZERO + Duration::from_mins(minute));

@@ -3,9 +3,9 @@
 //! None of this affects a vote. The counts are kept in a file, so that a restart neither lifts a limit nor hides a
 //! stall.
 
-use super::allowance::Allowance;
+use super::allowance::DailyAllowance;
 use crate::counts_file;
-use crate::process::{Run, Runner, describe_silent_failure};
+use crate::process::{CommandRun, CommandRunner, describe_silent_failure};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use zeta_bft_published::wrapper_notes::{Idle, Notes, Stall};
 use zeta_bft_status::problems::disk;
 use zeta_bft_untrusted as untrusted;
 
-const CHECK_LIMIT: Duration = Duration::from_secs(60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a persona counts as stalled, the wait between its ticks doubles after each tick, at most this many times.
 const MAX_DOUBLINGS: u32 = 4;
 /// A persona is reported as repeating itself once this many ticks in a row give the same answer.
@@ -29,7 +29,7 @@ const SAME_ANSWERS: u32 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct State {
+struct WorkCounts {
     /// The day that `used` counts, as days since 1970 in UTC.
     day: u64,
     used: Used,
@@ -40,16 +40,24 @@ struct State {
     ticks_without_progress: u32,
 }
 
+/// The model's last answer, and how many ticks in a row have given it.
+#[derive(Debug, Default)]
+struct RepeatedAnswer {
+    text: String,
+    ticks: u32,
+}
+
+/// Tracks a persona's daily usage and progress, and runs its `when` and `progress` commands.
 #[derive(Debug)]
-pub(crate) struct Work {
+pub(crate) struct WorkTracker {
     settings: WorkSettings,
     paths: Paths,
     /// The file that stores `state`. `None` unless the persona has a `when` command (a check for work), a `progress`
     /// command (a check for stalls) or a daily limit.
     file: Option<PathBuf>,
-    state: State,
-    saved: State,
-    allowance: Arc<Allowance>,
+    state: WorkCounts,
+    saved: WorkCounts,
+    allowance: Arc<DailyAllowance>,
     idle: Option<Idle>,
     /// Whether `quiet_interval` skipped the last tick.
     is_quiet: bool,
@@ -60,21 +68,23 @@ pub(crate) struct Work {
     must_retry: bool,
     when_error: Option<String>,
     progress_error: Option<String>,
-    /// The model's answer in the last tick, and how many ticks in a row gave that same answer. Only ticks that called
-    /// no tool count.
-    answer: (String, u32),
+    /// Only ticks that called no tool count as repeating an answer.
+    answer: RepeatedAnswer,
 }
 
-impl Work {
-    pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId, allowance: Arc<Allowance>) -> Self {
+impl WorkTracker {
+    pub fn open(settings: WorkSettings, paths: &Paths, persona: &PersonaId, allowance: Arc<DailyAllowance>) -> Self {
         let WorkSettings { when, progress, limits, .. } = &settings;
         let is_used = when.is_some() || progress.is_some() || limits.is_set();
         let file = is_used.then(|| counts_file::path(paths, persona));
-        let state: State = file.as_deref().map(counts_file::read).unwrap_or_default();
+        let state: WorkCounts = match &file {
+            Some(file) => counts_file::read_or_default(file),
+            None => WorkCounts::default(),
+        };
         allowance.set_ticks(DayCount { day: state.day, used: state.used });
 
         let saved = state.clone();
-        let answer = Default::default();
+        let answer = RepeatedAnswer::default();
         let must_retry = state.last_tick_failed;
         Self {
             settings,
@@ -95,7 +105,7 @@ impl Work {
 
     /// Returns whether this tick should run the model, and if so counts it towards the daily limit. `None` if the
     /// wrapper is stopped first.
-    pub async fn begin(&mut self, runner: &Runner<'_>) -> Option<bool> {
+    pub async fn admit_tick(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
         self.is_quiet = false;
         let today = today();
         if self.state.day != today {
@@ -104,22 +114,32 @@ impl Work {
         }
 
         let used = self.used_today();
-        let idle = if !std::mem::take(&mut self.must_retry) && used.exhausts(self.settings.limits, 1) {
+        let must_retry = std::mem::take(&mut self.must_retry);
+        let idle = if !must_retry && used.exhausts(self.settings.limits, 1) {
             Some(Idle::DailyLimit)
+        } else if self.has_work(runner).await? {
+            None
         } else {
-            (!self.has_work(runner).await?).then_some(Idle::NoWork)
+            Some(Idle::NoWork)
         };
-        if let Some(why) = idle.filter(|_| idle != self.idle) {
+        if let Some(why) = idle
+            && idle != self.idle
+        {
             tracing::info!(persona = %runner.persona, "skipping ticks: {why}");
         }
         self.idle = idle;
+
         let needs_sample = if idle.is_some() { self.stall().is_some() } else { self.state.progress.is_none() };
         if needs_sample {
             self.measure_progress(runner, 0).await?;
         }
-        self.state.used.ticks = self.state.used.ticks.saturating_add(idle.is_none().into());
+
+        let runs_model = idle.is_none();
+        if runs_model {
+            self.state.used.ticks = self.state.used.ticks.saturating_add(1);
+        }
         self.save().await;
-        Some(idle.is_none())
+        Some(runs_model)
     }
 
     fn used_today(&self) -> Used {
@@ -131,8 +151,9 @@ impl Work {
         self.used_today().cost_left(self.settings.limits, 1)
     }
 
-    /// Records a tick that `quiet_interval` skips. A stall, or a failure of the `progress` command, can end meanwhile.
-    pub async fn rest(&mut self, runner: &Runner<'_>) -> Option<()> {
+    /// Records a tick that `quiet_interval` skips. If the persona is stalled or its `progress` command has failed, that
+    /// command runs again, because either can end without a tick. Returns `None` if the wrapper is stopped first.
+    pub async fn record_quiet_tick(&mut self, runner: &CommandRunner<'_>) -> Option<()> {
         self.is_quiet = true;
         self.idle = None;
         if self.stall().is_some() || self.progress_error.is_some() {
@@ -145,14 +166,18 @@ impl Work {
     /// Runs the persona's `when` command to decide whether a tick has work to do. Exit status 1 means no; anything
     /// else, even an error, means yes. After a failed tick, the answer is yes without running `when`, because only
     /// another tick can show a recovery.
-    async fn has_work(&mut self, runner: &Runner<'_>) -> Option<bool> {
-        let Some(argv) = self.settings.when.as_ref().filter(|_| !self.state.last_tick_failed) else {
+    async fn has_work(&mut self, runner: &CommandRunner<'_>) -> Option<bool> {
+        if self.state.last_tick_failed {
             return Some(true);
-        };
-        let run = runner.run(argv, CHECK_LIMIT).await?;
+        }
+        let Some(argv) = &self.settings.when else { return Some(true) };
+
+        let run = runner.run_check(argv, CHECK_TIMEOUT).await?;
         let has_work = run.ended != Ended::Exited(1);
-        let error =
-            (has_work && run.ended != Ended::Exited(0)).then(|| failure("when", &run, "every tick runs the model"));
+        let error = match run.ended {
+            Ended::Exited(0 | 1) => None,
+            _ => Some(describe_check_failure("when", &run, "every tick runs the model")),
+        };
         set_error(&mut self.when_error, error, runner.persona);
         Some(has_work)
     }
@@ -164,31 +189,41 @@ impl Work {
     }
 
     /// Records a tick that ran the model. `plain_answer` is its answer, if it called no tool.
-    pub async fn end(&mut self, runner: &Runner<'_>, good: bool, used: Used, plain_answer: Option<&str>) {
+    pub async fn record_run(
+        &mut self,
+        runner: &CommandRunner<'_>,
+        is_good: bool,
+        used: Used,
+        plain_answer: Option<&str>,
+    ) {
         self.last_run_ms = Some(clock::unix_ms());
-        self.state.last_tick_failed = !good;
+        self.state.last_tick_failed = !is_good;
         self.charge(used).await;
-        if good {
-            self.answer = match plain_answer.map(str::trim).filter(|answer| !answer.is_empty()) {
-                Some(answer) if answer == self.answer.0 => (answer.to_owned(), self.answer.1.saturating_add(1)),
-                answer => (answer.unwrap_or_default().to_owned(), 1),
-            };
-            // The disk's critical page explains such a tick. A stall would outlast it, because it delays the next tick.
-            let is_excused = self.settings.progress.is_some() && disk::full(&self.paths).next().is_some();
-            self.measure_progress(runner, (!is_excused).into()).await;
-            self.save().await;
-        } else {
-            self.answer = Default::default();
+        if !is_good {
+            self.answer = RepeatedAnswer::default();
+            return;
         }
+
+        let text = plain_answer.unwrap_or_default().trim();
+        let is_repeated = !text.is_empty() && text == self.answer.text;
+        let ticks = if is_repeated { self.answer.ticks.saturating_add(1) } else { 1 };
+        self.answer = RepeatedAnswer { text: text.to_owned(), ticks };
+
+        // A tick on a full disk does not count towards a stall. The disk's critical page already explains it, and a
+        // stall would outlast that page, because a stall delays the next tick.
+        let is_excused = self.settings.progress.is_some() && disk::full(&self.paths).next().is_some();
+        let counted_ticks = if is_excused { 0 } else { 1 };
+        self.measure_progress(runner, counted_ticks).await;
+        self.save().await;
     }
 
     /// Runs the persona's `progress` command to detect a stall: unchanged output means no progress. `ticks` is the
     /// number of successful ticks since the last run.
-    async fn measure_progress(&mut self, runner: &Runner<'_>, ticks: u32) -> Option<()> {
+    async fn measure_progress(&mut self, runner: &CommandRunner<'_>, ticks: u32) -> Option<()> {
         let Some(progress) = &self.settings.progress else { return Some(()) };
-        let run = runner.run(&progress.command, CHECK_LIMIT).await?;
+        let run = runner.run_check(&progress.command, CHECK_TIMEOUT).await?;
         if run.ended != Ended::Exited(0) {
-            let error = failure("progress", &run, "a stall is not noticed");
+            let error = describe_check_failure("progress", &run, "a stall is not noticed");
             set_error(&mut self.progress_error, Some(error), runner.persona);
             return Some(());
         }
@@ -219,19 +254,23 @@ impl Work {
         self.state.ticks_without_progress.checked_sub(self.settings.progress.as_ref()?.stalled_after)
     }
 
+    /// For how long the persona has made no progress, if it counts as stalled.
     pub fn stall(&self) -> Option<Stall> {
-        self.ticks_stalled()
-            .map(|_| Stall { ticks: self.state.ticks_without_progress, since_ms: self.state.progress_at_ms })
+        let is_stalled = self.ticks_stalled().is_some();
+        is_stalled.then_some(Stall { ticks: self.state.ticks_without_progress, since_ms: self.state.progress_at_ms })
     }
 
     /// The factor by which to lengthen the wait before the next tick. It is 1 unless the persona is stalled, meaning
     /// that its ticks succeed but make no progress.
-    pub fn slow_down(&self) -> u32 {
-        let doublings =
-            self.ticks_stalled().filter(|_| !self.state.last_tick_failed && self.idle.is_none() && !self.is_quiet);
-        1 << doublings.map_or(0, |ticks| ticks.saturating_add(1).min(MAX_DOUBLINGS))
+    pub fn wait_factor(&self) -> u32 {
+        let has_run_successfully = !self.state.last_tick_failed && self.idle.is_none() && !self.is_quiet;
+        match self.ticks_stalled() {
+            Some(ticks) if has_run_successfully => 1 << ticks.saturating_add(1).min(MAX_DOUBLINGS),
+            _ => 1,
+        }
     }
 
+    /// The text that tells a stalled persona's model to make progress.
     pub fn stall_notice(&self) -> Option<String> {
         let ticks = self.stall()?.ticks;
         let command = self.settings.progress.as_ref()?.command.join(" ");
@@ -241,25 +280,31 @@ impl Work {
         ))
     }
 
+    /// The part of `notes.json` that is about work, limits and stalls.
     pub fn notes(&self) -> Notes {
-        let repeats = Some(self.answer.1).filter(|count| *count >= SAME_ANSWERS && self.settings.progress.is_none());
+        let is_repeating = self.answer.ticks >= SAME_ANSWERS && self.settings.progress.is_none();
         Notes {
             stall: self.stall(),
             idle: self.idle,
             is_at_cost_limit: self.cost_left() == Some(0),
             spent_limit: self.used_today().spent_limit(self.settings.limits, 1),
-            quiet_interval: self.settings.reporting.quiet_interval.filter(|_| self.is_quiet),
-            quiet_since_ms: self.last_run_ms.filter(|_| self.is_quiet),
+            quiet_interval: if self.is_quiet { self.settings.reporting.quiet_interval } else { None },
+            quiet_since_ms: if self.is_quiet { self.last_run_ms } else { None },
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
-            same_answers: repeats,
+            same_answers: is_repeating.then_some(self.answer.ticks),
             ..Notes::default()
         }
     }
 
+    /// Shares the day's counts with the allowance, and writes them to the file if they have changed.
     async fn save(&mut self) {
         self.allowance.set_ticks(DayCount { day: self.state.day, used: self.state.used });
 
-        let Some(file) = self.file.clone().filter(|_| self.state != self.saved) else { return };
+        if self.state == self.saved {
+            return;
+        }
+        let Some(file) = self.file.clone() else { return };
+
         let state = self.state.clone();
         let written = tokio::task::spawn_blocking(move || counts_file::write(&file, &state));
         match written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
@@ -271,17 +316,20 @@ impl Work {
     }
 }
 
-fn failure(key: &str, run: &Run, consequence: &str) -> String {
+/// The error line for a failed run of the command that the config key `key` sets.
+fn describe_check_failure(key: &str, run: &CommandRun, consequence: &str) -> String {
     let line = match run.ended {
-        Ended::TimedOut => format!("it ran for more than {} s", CHECK_LIMIT.as_secs()),
-        ended => run.error_line().unwrap_or_else(|| describe_silent_failure(ended, CHECK_LIMIT)),
+        Ended::TimedOut => format!("it ran for more than {} s", CHECK_TIMEOUT.as_secs()),
+        ended => run.error_line().unwrap_or_else(|| describe_silent_failure(ended, CHECK_TIMEOUT)),
     };
     untrusted::line(&format!("its `{key}` command fails, so {consequence}: {line}"))
 }
 
 /// Stores `error` in `slot`. Logs it only if `slot` was empty, so that a lasting error is not logged at every tick.
 fn set_error(slot: &mut Option<String>, error: Option<String>, persona: &PersonaId) {
-    if let Some(error) = error.as_ref().filter(|_| slot.is_none()) {
+    if let Some(error) = &error
+        && slot.is_none()
+    {
         tracing::warn!(%persona, error, "a check of the persona's work failed");
     }
     *slot = error;

@@ -13,7 +13,7 @@ use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Answers each challenge at once, and reconnects whenever the stream ends. Never returns.
-pub async fn answer(warden: PathBuf) {
+pub async fn keep_answering(warden: PathBuf) {
     let mut backoff = Backoff::new();
     loop {
         let began = zeta_bft_host::clock::now();

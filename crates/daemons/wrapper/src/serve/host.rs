@@ -11,10 +11,10 @@ mod unattended;
 
 pub(crate) use service::HostService;
 
-use crate::job::{Job, Role};
+use crate::job::{TickJob, TickRole};
 use crate::process::own_secrets;
-use crate::tick::{Parts, Tick};
-use crate::until;
+use crate::tick::{CompletedTick, TickPipeline};
+use crate::until_stopped;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -36,26 +36,26 @@ use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_rollback::home::own_home;
 
 /// How often an idle wrapper checks that its socket still exists.
-const SOCKET_CHECK: Duration = Duration::from_secs(1);
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DIAGNOSIS_CHARS: usize = 4000;
-/// The most bytes of a tick's result: its diagnosis, the notes on its memory, its error line, and a line's worth of names.
+/// The most bytes of a tick's result: its diagnosis, the notes on its memory, its error line, and one line of names.
 const MAX_RESULT_BYTES: usize = 4 * MAX_DIAGNOSIS_CHARS + (MAX_NOTES + 2) * MAX_LINE;
 const _: () =
     assert!(MAX_CHANGES_BYTES + MAX_RESULT_BYTES <= MAX_MESSAGE, "a guard post must be able to collect a tick");
 
 /// State shared by the gRPC service and the tick loop.
 #[derive(Debug)]
-pub(crate) struct Host {
+pub(crate) struct TickHost {
     config: Arc<PostsConfig>,
     /// The job of the wrapper's own persona, from which the others are built.
-    own: Job,
+    own: TickJob,
     /// The directory that holds one [`Workspace`] per tick, named by the tick's instance id.
     spool: PathBuf,
-    latest: Mutex<Option<Latest>>,
+    latest: Mutex<Option<LatestTick>>,
 }
 
 #[derive(Clone, Debug)]
-struct Latest {
+struct LatestTick {
     tick: TickName,
     running: bool,
     result: Option<HostedResult>,
@@ -65,16 +65,16 @@ struct Latest {
 }
 
 #[derive(Debug)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedTick {
     request: RunRequest,
     instance: String,
-    job: Job,
+    job: TickJob,
     /// Goes at the top of the brief.
     introduction: String,
 }
 
-impl Host {
-    pub fn new(config: Arc<PostsConfig>, own: Job) -> Self {
+impl TickHost {
+    pub fn new(config: Arc<PostsConfig>, own: TickJob) -> Self {
         let paths = &own.wrapper.paths;
         let member = &own.persona;
         let spool = if Manager::of(paths) == Manager::Up {
@@ -86,7 +86,7 @@ impl Host {
         Self { config, own, spool: std::path::absolute(&spool).unwrap_or(spool), latest: Mutex::new(None) }
     }
 
-    fn latest(&self) -> MutexGuard<'_, Option<Latest>> {
+    fn lock_latest(&self) -> MutexGuard<'_, Option<LatestTick>> {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -98,24 +98,29 @@ impl Host {
 }
 
 /// Runs the ticks that this wrapper has accepted from guard posts, until it is stopped or `socket` is removed.
-pub(crate) async fn run(mut parts: Parts, host: Arc<Host>, mut accepted: mpsc::Receiver<Accepted>, socket: SocketFile) {
+pub(crate) async fn run(
+    mut parts: TickPipeline,
+    host: Arc<TickHost>,
+    mut accepted: mpsc::Receiver<AcceptedTick>,
+    socket: SocketFile,
+) {
     parts.write_notes(&host.own.wrapper).await;
     let mut reporter = tokio::task::JoinSet::new();
-    reporter.spawn(unattended::report(host.own.wrapper.paths.clone(), host.config.plan.count));
+    reporter.spawn(unattended::warn_while_no_post_runs(host.own.wrapper.paths.clone(), host.config.plan.count));
 
     while socket.is_there() {
         let tick = tokio::select! {
             biased;
-            () = until(host.own.stopped.clone()) => return,
+            () = until_stopped(host.own.stopped.clone()) => return,
             Some(tick) = accepted.recv() => tick,
-            () = tokio::time::sleep(SOCKET_CHECK) => {
-                // A blocked guest may never come back.
-                parts.review_blocks(&host.own.wrapper).await;
+            () = tokio::time::sleep(SOCKET_CHECK_INTERVAL) => {
+                // Review the disk blocks here too, because a blocked guest may never ask for another tick.
+                parts.review_disk_blocks(&host.own.wrapper).await;
                 continue;
             }
         };
-        let (result, pace) = run_one(&mut parts, &host, &tick).await.unzip();
-        if let Some(latest) = host.latest().as_mut() {
+        let (result, pace) = run_accepted_tick(&mut parts, &host, &tick).await.unzip();
+        if let Some(latest) = host.lock_latest().as_mut() {
             latest.running = false;
             latest.result = result;
             latest.pace = pace.unwrap_or_default();
@@ -124,9 +129,13 @@ pub(crate) async fn run(mut parts: Parts, host: Arc<Host>, mut accepted: mpsc::R
     }
 }
 
-/// Returns the result for the guard post. `None` if the tick was interrupted.
-async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(HostedResult, Pace)> {
-    let Accepted { job, instance, .. } = tick;
+/// Runs an accepted tick, and returns its result for the guard post. Returns `None` if the tick was interrupted.
+async fn run_accepted_tick(
+    parts: &mut TickPipeline,
+    host: &TickHost,
+    tick: &AcceptedTick,
+) -> Option<(HostedResult, Pace)> {
+    let AcceptedTick { job, instance, .. } = tick;
     let workspace = host.workspace(instance)?;
     let persona = &job.persona;
 
@@ -139,9 +148,9 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
         std::future::pending().await
     };
     let running = async {
-        match prepare(host, tick, workspace.clone()).await {
-            Ok(()) => parts.tick(&mut Job { stopped: cancelled, ..job.clone() }).await,
-            Err(error) => Some(parts.fail(job, not_prepared(&workspace, &error)).await),
+        match prepare_workspace(host, tick, workspace.clone()).await {
+            Ok(()) => parts.run_tick(&mut TickJob { stopped: cancelled, ..job.clone() }).await,
+            Err(error) => Some(parts.fail_without_run(job, workspace_failure_report(&workspace, &error)).await),
         }
     };
 
@@ -150,8 +159,8 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
         never = cancelling => never,
     };
     let (finished, verdict) = match outcome {
-        Some(Tick::Judged(finished, verdict)) => (finished, verdict),
-        Some(Tick::Skipped) => {
+        Some(CompletedTick::Judged(finished, verdict)) => (finished, verdict),
+        Some(CompletedTick::Skipped) => {
             let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
             return Some((result, Pace { skipped: true, ..Pace::default() }));
         }
@@ -160,7 +169,7 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
             return None;
         }
     };
-    if job.role != Role::Own {
+    if job.role != TickRole::Own {
         let member = &job.wrapper.persona;
         tracing::info!(%member, %persona, instance, result = verdict.reading.reason.as_str(), "guest tick ended");
     }
@@ -177,11 +186,12 @@ async fn run_one(parts: &mut Parts, host: &Host, tick: &Accepted) -> Option<(Hos
         tokens: used.tokens,
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
-    let slow_down = if job.role == Role::Own { parts.schedule.work.slow_down() } else { 1 };
+    let slow_down = if job.role == TickRole::Own { parts.schedule.work.wait_factor() } else { 1 };
     Some((result, Pace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
 }
 
-async fn prepare(host: &Host, tick: &Accepted, workspace: Workspace) -> io::Result<()> {
+/// Removes the workspaces of earlier ticks, and creates this tick's, with its memory and brief.
+async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: Workspace) -> io::Result<()> {
     let spool = host.spool.clone();
     let request = tick.request.clone();
     let brief = format!("{}\n{}", tick.introduction, request.brief);
@@ -197,9 +207,10 @@ async fn prepare(host: &Host, tick: &Accepted, workspace: Workspace) -> io::Resu
 fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(spool)?;
     for entry in std::fs::read_dir(spool)?.flatten() {
-        if !keep.iter().any(|instance| entry.file_name() == instance.as_str())
-            && let Err(error) = std::fs::remove_dir_all(entry.path()).or_else(|_| std::fs::remove_file(entry.path()))
-        {
+        if keep.iter().any(|instance| entry.file_name() == instance.as_str()) {
+            continue;
+        }
+        if let Err(error) = std::fs::remove_dir_all(entry.path()).or_else(|_| std::fs::remove_file(entry.path())) {
             tracing::warn!(path = %entry.path().display(), %error, "cannot remove the directory of an earlier tick");
         }
     }
@@ -207,7 +218,7 @@ fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
 }
 
 /// Reports a failure to create the workspace as ENVIRONMENT, because a restart would not help.
-fn not_prepared(workspace: &Workspace, error: &io::Error) -> Report {
+fn workspace_failure_report(workspace: &Workspace, error: &io::Error) -> Report {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let reading = reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
     let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));

@@ -1,6 +1,6 @@
 //! Writes the wrapper's heartbeat file, called its pulse, from the thread that answers pings.
 
-use crate::publish::progress::Progress;
+use crate::publish::progress::TickProgress;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use zeta_bft_net::pulse::PulseWriter;
 
 /// Writes the wrapper's pulse once per `ping` interval. Each write comes just before the agents read the pulse to
 /// decide whether they need to send a ping.
-pub(crate) async fn keep_writing(socket: PathBuf, ping: Duration, progress: Progress) -> Infallible {
+pub(crate) async fn keep_writing(socket: PathBuf, ping: Duration, progress: TickProgress) -> Infallible {
     let lead = ping / 50;
     // Wait first, so that creating the file does not slow the wrapper's start.
     tokio::time::sleep(ping).await;
@@ -18,6 +18,6 @@ pub(crate) async fn keep_writing(socket: PathBuf, ping: Duration, progress: Prog
     let mut alarm = Alarm::new();
     loop {
         alarm.until((clock::now() + lead).next_multiple_of(ping) - lead).await;
-        writer.write(clock::now(), progress.changes(), &[]);
+        writer.write(clock::now(), progress.change_count(), &[]);
     }
 }

@@ -1,8 +1,8 @@
 //! The gRPC service through which the persona's agent asks its model to choose a runbook or to diagnose a fault.
 //!
 //! * The warden must have published the question, and it is asked once.
-//! * The model is asked immediately, even while a tick is running. The run counts in the token metrics and the daily limits,
-//!   but not for health or progress.
+//! * The model is asked immediately, even while a tick is running. The run counts in the token metrics and the daily
+//!   limits, but not for health or progress.
 //! * Only the agent gets the answer. It is not logged, because other personas may be able to read the log.
 
 mod isolation;
@@ -10,9 +10,9 @@ mod model;
 mod preflight;
 mod prepared;
 
-pub use model::Model;
+pub use model::ModelClient;
 
-use crate::schedule::allowance::Allowance;
+use crate::schedule::allowance::DailyAllowance;
 use crate::{WrapperConfig, WrapperMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,35 +38,36 @@ use zeta_bft_untrusted as untrusted;
 /// timeout before it gives up, and can mention it when it pages the operator.
 const RUNBOOK_LIMIT: Duration = ANSWER_LIMIT.saturating_sub(Duration::from_secs(20));
 
-pub(crate) struct Questions {
-    asker: Arc<Asker>,
-    asked: Mutex<BTreeMap<Key, Asked>>,
+pub(crate) struct QuestionHandler {
+    asker: Arc<ModelAsker>,
+    asked: Mutex<BTreeMap<QuestionKey, AskedQuestion>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+enum QuestionKey {
     Runbook { subject: String, digest: String },
     Diagnosis { request: u64 },
 }
 
 /// A question that was put to the model, and its outcome once known. Dropping it kills the model's process.
-struct Asked {
+struct AskedQuestion {
     outcome: watch::Receiver<Option<Outcome>>,
     _task: JoinSet<()>,
 }
 
 /// Asks the persona's model, and counts what that uses.
-pub(crate) struct Asker {
+pub(crate) struct ModelAsker {
     pub(crate) wrapper: WrapperConfig,
-    pub(crate) allowance: Arc<Allowance>,
+    pub(crate) allowance: Arc<DailyAllowance>,
     /// Set when the model gives no answer, so that a quiet persona's next tick finds the cause.
     pub(crate) has_failed: Arc<AtomicBool>,
     pub(crate) metrics: WrapperMetrics,
     pub(crate) stopped: watch::Receiver<bool>,
 }
 
-impl Asker {
-    fn start(self: Arc<Self>, question: Question, limit: Duration) -> Asked {
+impl ModelAsker {
+    /// Starts to ask the question in a task of its own.
+    fn spawn_question(self: Arc<Self>, question: Question, limit: Duration) -> AskedQuestion {
         let (sender, outcome) = watch::channel(None);
         let task = async move {
             let outcome = self.ask(&question, limit).await;
@@ -76,11 +77,11 @@ impl Asker {
                 sender.send_replace(Some(outcome));
             }
         };
-        Asked { outcome, _task: JoinSet::from_iter([task]) }
+        AskedQuestion { outcome, _task: JoinSet::from_iter([task]) }
     }
 
     async fn ask(&self, question: &Question, limit: Duration) -> Outcome {
-        let model = match Model::of_persona(&self.wrapper) {
+        let model = match ModelClient::for_persona(&self.wrapper) {
             Ok(model) => model,
             Err(why) => return Outcome::Failure(why),
         };
@@ -103,15 +104,20 @@ impl Asker {
         if let Some(usage) = attempt.usage {
             self.allowance.charge_question(usage).await;
         }
-        attempt.answer.map_or_else(Outcome::Failure, Outcome::Answer)
+
+        match attempt.answer {
+            Ok(answer) => Outcome::Answer(answer),
+            Err(why) => Outcome::Failure(why),
+        }
     }
 }
 
-impl Questions {
-    pub(crate) fn new(asker: Asker) -> Self {
+impl QuestionHandler {
+    pub(crate) fn new(asker: ModelAsker) -> Self {
         Self { asker: Arc::new(asker), asked: Mutex::default() }
     }
 
+    /// Refuses a call that does not come from this persona's agent, or whose evidence is too large.
     async fn check_call(&self, caller: Peer, evidence: &str) -> Result<(), Status> {
         if !self.is_own_agent(caller).await {
             return Err(Status::permission_denied("only this persona's agent may call this service"));
@@ -128,14 +134,14 @@ impl Questions {
         if let Some(uid) = self.asker.wrapper.agent_uid {
             return caller.uid == uid;
         }
-        let unit =
-            ProcessBackend::new(self.asker.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await.ok().flatten();
-        unit.is_some_and(|unit| {
-            unit.main_pid == caller.pid && unit.subject == SubjectName::agent(&self.asker.wrapper.persona)
-        })
+
+        let unit = ProcessBackend::new(self.asker.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
+        let Ok(Some(unit)) = unit else { return false };
+        unit.main_pid == caller.pid && unit.subject == SubjectName::agent(&self.asker.wrapper.persona)
     }
 
-    async fn published(&self, digest: &str) -> Option<runbook::Question> {
+    /// Finds the runbook question with this digest among those that the warden has published for this persona.
+    async fn find_published_question(&self, digest: &str) -> Option<runbook::Question> {
         let paths = self.asker.wrapper.paths.clone();
         let persona = self.asker.wrapper.persona.to_string();
         let status = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await.ok()??;
@@ -144,30 +150,33 @@ impl Questions {
     }
 
     /// Starts the question unless it was asked before, and returns its outcome once there is one.
-    fn poll(&self, key: Key, question: Question, limit: Duration) -> Option<Outcome> {
+    fn start_or_poll(&self, key: QuestionKey, question: Question, limit: Duration) -> Option<Outcome> {
         let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let asked = all.entry(key).or_insert_with(|| Arc::clone(&self.asker).start(question, limit));
+        let asked = all.entry(key).or_insert_with(|| Arc::clone(&self.asker).spawn_question(question, limit));
         asked.outcome.borrow().clone()
     }
 
     /// Forgets obsolete questions. Any that is still running is killed.
-    fn forget(&self, is_obsolete: impl Fn(&Key) -> bool) {
+    fn forget(&self, is_obsolete: impl Fn(&QuestionKey) -> bool) {
         let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|key, _| !is_obsolete(key));
     }
 }
 
 #[tonic::async_trait]
-impl QuestionService for Questions {
+impl QuestionService for QuestionHandler {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
         self.check_call(server::peer(&request)?, request.get_ref().evidence()).await?;
         let AskRequest { question: digest, evidence } = request.into_inner();
-        let call = self.published(&digest).await.ok_or_else(not_asked)?;
+        let call = self.find_published_question(&digest).await.ok_or_else(unknown_question_status)?;
 
-        let key = Key::Runbook { subject: call.subject.clone(), digest };
-        self.forget(|old| *old != key && matches!(old, Key::Runbook { subject, .. } if *subject == call.subject));
+        let key = QuestionKey::Runbook { subject: call.subject.clone(), digest };
+        self.forget(|old| {
+            *old != key && matches!(old, QuestionKey::Runbook { subject, .. } if *subject == call.subject)
+        });
 
-        let outcome = self.poll(key, Question::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
+        let outcome =
+            self.start_or_poll(key, Question::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
         Ok(Response::new(AskResponse { answer: outcome.map(|outcome| runbook_answer(outcome, &call)) }))
     }
 
@@ -181,16 +190,20 @@ impl QuestionService for Questions {
         let open_ids: BTreeSet<_> = open.iter().map(|request| request.id).collect();
         let request =
             open.into_iter().find(|request| request.id == id && request.may_ask && request.asked.contains(&persona));
-        let diagnosis::Request { subject, time_limit, .. } = request.ok_or_else(not_asked)?;
+        let diagnosis::Request { subject, time_limit, .. } = request.ok_or_else(unknown_question_status)?;
 
-        self.forget(|old| matches!(old, Key::Diagnosis { request } if !open_ids.contains(request)));
+        self.forget(|old| matches!(old, QuestionKey::Diagnosis { request } if !open_ids.contains(request)));
 
-        let outcome = self.poll(Key::Diagnosis { request: id }, Question::Diagnosis { subject, evidence }, time_limit);
+        let outcome = self.start_or_poll(
+            QuestionKey::Diagnosis { request: id },
+            Question::Diagnosis { subject, evidence },
+            time_limit,
+        );
         Ok(Response::new(DiagnoseResponse { outcome }))
     }
 }
 
-fn not_asked() -> Status {
+fn unknown_question_status() -> Status {
     Status::not_found("the warden asks no such question")
 }
 

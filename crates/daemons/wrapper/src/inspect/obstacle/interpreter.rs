@@ -1,39 +1,39 @@
 //! Checks whether the interpreter that a tick's program needs can start.
 
-use crate::job::Job;
-use crate::process::program::Program;
-use crate::process::{Runner, describe_silent_failure, probe};
+use crate::job::TickJob;
+use crate::process::program::ProgramFile;
+use crate::process::{CommandRunner, describe_silent_failure, probe};
 use std::collections::BTreeSet;
 use zeta_bft_harness::{Ended, Harness};
 
 /// Interpreters that are known to answer `--version`, without a version suffix. No other program is run.
 const RUNTIMES: &[&str] = &["bash", "bun", "deno", "node", "nodejs", "perl", "python", "ruby"];
 
-/// An error line that names the interpreter, if one is missing or does not start.
-pub(super) async fn find_broken(job: &Job, runner: &Runner<'_>) -> Option<String> {
-    let program = Program::find(job.argv.first()?, runner.working_dir).await?;
+/// Looks for an interpreter that the job needs and that is missing or does not start. Returns an error line about it.
+pub(super) async fn find_broken(job: &TickJob, runner: &CommandRunner<'_>) -> Option<String> {
+    let program = ProgramFile::find(job.argv.first()?, runner.working_dir).await?;
     if let Some(name) = program.interpreter()
-        && Program::find(name, runner.working_dir).await.is_none()
+        && ProgramFile::find(name, runner.working_dir).await.is_none()
     {
         return Some(format!("the interpreter {name} of {} was not found", program.path.display()));
     }
 
-    for name in runtimes(job, runner, &program).await {
-        if let Some(line) = try_to_start(&name, runner).await {
+    for name in needed_runtimes(job, runner, &program).await {
+        if let Some(line) = probe_start_error(&name, runner).await {
             return Some(line);
         }
     }
     None
 }
 
-/// The known interpreters that the command or its shell script names, and those of the CLIs that they name.
-async fn runtimes(job: &Job, runner: &Runner<'_>, program: &Program) -> BTreeSet<String> {
+/// Lists the [`RUNTIMES`] that the job's command or shell script names, or that run a CLI which is named there.
+async fn needed_runtimes(job: &TickJob, runner: &CommandRunner<'_>, program: &ProgramFile) -> BTreeSet<String> {
     let mut names: BTreeSet<_> = job.argv.iter().cloned().chain(program.shell_commands().flatten()).collect();
     names.extend(program.interpreter().map(str::to_owned));
 
     for name in names.clone() {
         if Harness::of_command(std::slice::from_ref(&name)).is_some()
-            && let Some(cli) = Program::find(&name, runner.working_dir).await
+            && let Some(cli) = ProgramFile::find(&name, runner.working_dir).await
         {
             names.extend(cli.interpreter().map(str::to_owned));
         }
@@ -46,15 +46,16 @@ async fn runtimes(job: &Job, runner: &Runner<'_>, program: &Program) -> BTreeSet
     names
 }
 
-async fn try_to_start(name: &str, runner: &Runner<'_>) -> Option<String> {
-    let path = Program::find(name, runner.working_dir).await?.path.display().to_string();
-    let run = runner.run(&[path.clone(), "--version".to_owned()], probe::LIMIT).await?;
+/// Runs the interpreter `name` with `--version`, and returns an error line if that shows it to be broken.
+async fn probe_start_error(name: &str, runner: &CommandRunner<'_>) -> Option<String> {
+    let path = ProgramFile::find(name, runner.working_dir).await?.path.display().to_string();
+    let run = runner.run_check(&[path.clone(), "--version".to_owned()], probe::TIME_LIMIT).await?;
 
     let error = match (run.ended, run.error_line()) {
         (Ended::TimedOut | Ended::OutOfMemory { .. }, _) => return None,
         (Ended::Exited(0), _) if run.capture.stdout().total() + run.capture.stderr().total() > 0 => return None,
         (Ended::Exited(0), _) => "it prints no version".to_owned(),
-        (ended, line) => line.unwrap_or_else(|| describe_silent_failure(ended, probe::LIMIT)),
+        (ended, line) => line.unwrap_or_else(|| describe_silent_failure(ended, probe::TIME_LIMIT)),
     };
     Some(format!("the interpreter {path} does not start: {error}"))
 }

@@ -2,8 +2,8 @@
 //!
 //! The tick must have run into the lock, and the lock must have outlasted both the wait before the tick and the tick.
 
-use crate::inspect::stale_lock::{MIN_AGE, StaleLock, check};
-use crate::run::Finished;
+use crate::inspect::stale_lock::{MIN_AGE, StaleLock, check_staleness};
+use crate::run::FinishedTick;
 use std::env;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
@@ -11,16 +11,18 @@ use zeta_bft_harness::preset;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
-/// The stale lock that blocks this tick. `known` remembers a lock that an otherwise good tick ran into. That lock blocks
-/// until it is gone, or else a persona that commits only now and then would cause a new page each time.
+/// Finds the stale lock that blocks this tick.
+///
+/// `known` remembers a lock that an otherwise good tick ran into. That lock blocks every good tick until it is gone.
+/// Otherwise, a persona that commits only now and then would cause a new page each time.
 pub(super) async fn find_stale(
     settings: &PersonaSettings,
-    finished: &Finished,
+    finished: &FinishedTick,
     known: &mut Option<StaleLock>,
 ) -> Option<StaleLock> {
     let is_good = finished.report.reading.fault.is_none();
-    let suspects = suspects(settings, finished);
-    let earlier = known.take_if(|_| is_good);
+    let suspects = suspected_locks(settings, finished);
+    let earlier = if is_good { known.take() } else { None };
     if suspects.is_empty() && earlier.is_none() {
         return None;
     }
@@ -28,9 +30,13 @@ pub(super) async fn find_stale(
     let working_dir = settings.working_dir.clone().or_else(|| env::current_dir().ok())?;
     let min_age = MIN_AGE.min(settings.tick_interval) + finished.run.duration;
     let search = tokio::task::spawn_blocking(move || {
-        let check = |path: &PathBuf| check(&working_dir.join(path), &working_dir, min_age);
-        let unchanged = earlier.filter(|lock| check(&lock.path).as_ref() == Some(lock));
-        unchanged.or_else(|| suspects.iter().find_map(check))
+        let check = |path: &PathBuf| check_staleness(&working_dir.join(path), &working_dir, min_age);
+        if let Some(lock) = earlier
+            && check(&lock.path).as_ref() == Some(&lock)
+        {
+            return Some(lock);
+        }
+        suspects.iter().find_map(check)
     });
 
     let found = search.await.ok()?;
@@ -41,15 +47,17 @@ pub(super) async fn find_stale(
 }
 
 /// The locks that the tick may have run into.
-fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
+fn suspected_locks(settings: &PersonaSettings, finished: &FinishedTick) -> Vec<PathBuf> {
     let is_about_login = finished.report.error_line.as_ref().is_some_and(|line| line.contains("OAuth"));
-    if let Some(adapter) = settings.likely_cli().filter(|_| is_about_login).map(preset::adapter)
+    if is_about_login
+        && let Some(adapter) = settings.likely_cli().map(preset::adapter)
         && let Some(lock) = adapter.login.lock
     {
         return vec![adapter.files.user_dir.path(&cli_home(), path_variable).join(lock)];
     }
-    if finished.report.reading.fault == Some(FaultClass::Environment) && finished.report.reading.reason != Reason::Setup
-    {
+
+    let reading = finished.report.reading;
+    if reading.fault == Some(FaultClass::Environment) && reading.reason != Reason::Setup {
         return Vec::new();
     }
 
@@ -57,7 +65,7 @@ fn suspects(settings: &PersonaSettings, finished: &Finished) -> Vec<PathBuf> {
     let mut suspects: Vec<_> = capture.locks().iter().map(PathBuf::from).collect();
     // git's error may have been discarded, or the output format may show only the model's answer.
     let hints_at_git = capture.tool_use().shell.all_failed() || capture.shown_answer().contains("index.lock");
-    if finished.report.reading.fault.is_none() && hints_at_git {
+    if reading.fault.is_none() && hints_at_git {
         suspects.push(".git/index.lock".into());
     }
     suspects

@@ -11,7 +11,7 @@ struct Case {
     file: fn(u64) -> u64,
     written: fn(u64) -> u64,
     age: Option<Duration>,
-    levels: Levels,
+    levels: FreeSpaceLevels,
 }
 
 /// Writes 100 MiB a second, and passes 2 % after second 100.
@@ -20,25 +20,25 @@ const RUNAWAY: Case = Case {
     file: |t| 100 * t,
     written: |t| 100 * t,
     age: OLD,
-    levels: PLAIN,
+    levels: DEFAULT_LEVELS,
 };
 
 /// The second at which the tick is ended, within 10 minutes.
 fn ended_at(case: Case) -> Option<u64> {
     let at = |second| Timestamp::ZERO + Duration::from_secs(second);
-    let space = |second| Space { at: at(second), device: 1, total: TOTAL * MIB, free: (case.free)(second) * MIB };
-    let disks = Disks::default();
-    let mut samples = Samples::new(at(0));
+    let space = |second| DiskSample { at: at(second), device: 1, total: TOTAL * MIB, free: (case.free)(second) * MIB };
+    let disks = DiskMonitor::default();
+    let mut samples = WriteHistory::new(at(0));
     disks.record(space(0));
 
     (1..600).find(|&second| {
         let file = OpenFile { link: "log".into(), bytes: (case.file)(second) * MIB, age: case.age };
         let files = BTreeMap::from([(FileId { device: 1, inode: 1 }, file)]);
-        samples.push(Writes { at: at(second), files, stored: (case.written)(second) * MIB, written: u64::MAX });
+        samples.push(WriteSample { at: at(second), files, stored: (case.written)(second) * MIB, written: u64::MAX });
         disks.record(space(second));
 
-        let disk = Disk { before: disks.emptiest(1).unwrap(), now: space(second), is_tmpfs: false };
-        samples.culprit(&disk, case.levels).is_some()
+        let disk = DiskChange { before: disks.emptiest_sample(1).unwrap(), now: space(second), is_tmpfs: false };
+        samples.runaway_file(&disk, case.levels).is_some()
     })
 }
 
@@ -47,15 +47,19 @@ fn a_tick_that_fills_the_disk_is_ended_at_the_floor() {
     let slow = Case { free: |t| 1000 - t, file: |t| t, written: |t| t, ..RUNAWAY };
     let cases = [
         ("alone", RUNAWAY, 101),
-        ("with k3s", Case { levels: WITH_K3S, ..RUNAWAY }, 61),
+        ("with k3s", Case { levels: K3S_LEVELS, ..RUNAWAY }, 61),
         ("with 60 % of the growth", Case { file: |t| 60 * t, ..RUNAWAY }, 101),
-        ("a new file, within a second", Case { free: |t| if t == 0 { 100 } else { 0 }, age: Some(POLL), ..RUNAWAY }, 1),
+        (
+            "a new file, within a second",
+            Case { free: |t| if t == 0 { 100 } else { 0 }, age: Some(POLL_INTERVAL), ..RUNAWAY },
+            1,
+        ),
         (
             "after space was freed",
             Case { free: |t| if t < 50 { 9000 - 100 * t } else { 10_000 - 100 * t }, ..RUNAWAY },
             81,
         ),
-        ("below the kubelet's threshold", Case { free: |t| 4500 - 100 * t.min(45), levels: WITH_K3S, ..RUNAWAY }, 5),
+        ("below the kubelet's threshold", Case { free: |t| 4500 - 100 * t.min(45), levels: K3S_LEVELS, ..RUNAWAY }, 5),
         ("slowly, once ten minutes are left", slow, 400),
     ];
     for (name, case, second) in cases {
@@ -65,7 +69,7 @@ fn a_tick_that_fills_the_disk_is_ended_at_the_floor() {
 
 #[test]
 fn any_other_tick_goes_on() {
-    let small = Case { file: |t| t.min(12), written: |t| t.min(12), levels: WITH_K3S, ..RUNAWAY };
+    let small = Case { file: |t| t.min(12), written: |t| t.min(12), levels: K3S_LEVELS, ..RUNAWAY };
     let cases = [
         ("it writes 12 MiB below the kubelet's threshold", Case { free: |t| 4500 - t.min(12), ..small }),
         ("it writes 12 MiB just above that", Case { free: |t| 5020 - t.min(12), ..small }),
@@ -90,7 +94,7 @@ fn the_kubelets_thresholds_apply_only_to_its_own_devices() {
     let device = dir.path().metadata().unwrap().dev();
     let directories = [dir.path().join("rancher/k3s")];
 
-    assert_eq!(levels_for(device, &directories), WITH_K3S);
-    assert_eq!(levels_for(device + 1, &directories), PLAIN);
-    assert_eq!(levels_for(device, &[]), PLAIN);
+    assert_eq!(levels_for(device, &directories), K3S_LEVELS);
+    assert_eq!(levels_for(device + 1, &directories), DEFAULT_LEVELS);
+    assert_eq!(levels_for(device, &[]), DEFAULT_LEVELS);
 }

@@ -36,7 +36,7 @@ fn claude(tool: &str, commands: &[Command]) -> Capture {
 fn cause(ticks: impl IntoIterator<Item = Capture>, stalled_ticks: u32) -> String {
     let mut recent = RecentCalls::default();
     ticks.into_iter().for_each(|tick| recent.record(&tick, &[]));
-    recent.cause(stalled_ticks).map(|cause| cause.text_with_call()).unwrap_or_default()
+    recent.stall_cause(stalled_ticks).map(|cause| cause.text_with_call()).unwrap_or_default()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Notices a change of a CLI's files without starting it. Even `--version` takes gemini more than a second of CPU time.
 
-use crate::process::program::Program;
+use crate::process::program::ProgramFile;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 
@@ -11,34 +11,36 @@ const MAX_WORDS: usize = 8;
 
 /// A value that changes with a program, its npm package or its interpreter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp(u64);
+pub(crate) struct CliFilesStamp(u64);
 
-/// `None` if there is no program `name`.
-pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<Stamp> {
-    let program = Program::find(name, working_dir).await?;
-    let started = program.shell_commands().flat_map(|words| words.into_iter().skip_while(|it| it != "exec").skip(1));
+/// Stamps the program `name`, its interpreter, the programs that it `exec`s, and the npm packages of all these. Returns
+/// `None` if there is no such program.
+pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<CliFilesStamp> {
+    let program = ProgramFile::find(name, working_dir).await?;
+    let started =
+        program.shell_commands().flat_map(|words| words.into_iter().skip_while(|word| word != "exec").skip(1));
     let names: Vec<_> = program.interpreter().map(str::to_owned).into_iter().chain(started.take(MAX_WORDS)).collect();
 
     let mut helpers = Vec::new();
     for name in names {
-        helpers.extend(Program::find(&name, working_dir).await.map(|found| found.path));
+        helpers.extend(ProgramFile::find(&name, working_dir).await.map(|found| found.path));
     }
 
     let read = move || {
         let real = program.path.canonicalize().ok()?;
         let helpers = helpers.into_iter().filter_map(|path| path.canonicalize().ok());
-        let roots = helpers.chain([real]).map(|path| package_of(&path).unwrap_or(&path).to_owned());
+        let roots = helpers.chain([real]).map(|path| npm_package_dir(&path).unwrap_or(&path).to_owned());
         let listed = list_trees(roots.collect());
 
         // A version manager renews its shims after each installation.
         let shims = program.path.parent().filter(|dir| dir.ends_with("shims")).map(Path::to_owned);
-        Some(Stamp(files::stamp(listed.into_iter().chain(shims))))
+        Some(CliFilesStamp(files::stamp(listed.into_iter().chain(shims))))
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }
 
-fn package_of(file: &Path) -> Option<&Path> {
-    file.ancestors().find(|dir| dir.parent().is_some_and(|it| it.ends_with("node_modules")))
+fn npm_package_dir(file: &Path) -> Option<&Path> {
+    file.ancestors().find(|dir| dir.parent().is_some_and(|parent| parent.ends_with("node_modules")))
 }
 
 /// The `roots` and what is below them, up to about [`MAX_FILES`].
@@ -46,9 +48,13 @@ fn list_trees(roots: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut directories = roots.clone();
     let mut listed = roots;
 
-    while let Some(directory) = directories.pop().filter(|_| listed.len() < MAX_FILES) {
+    while listed.len() < MAX_FILES
+        && let Some(directory) = directories.pop()
+    {
         for entry in directory.read_dir().into_iter().flatten().flatten() {
-            directories.extend(entry.file_type().is_ok_and(|kind| kind.is_dir()).then(|| entry.path()));
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                directories.push(entry.path());
+            }
             listed.push(entry.path());
         }
     }

@@ -11,10 +11,10 @@ const MAX_UPDATES: usize = 6;
 
 /// The kind and subject of each problem that degrades the node. Texts are left out, because they hold ages and counts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Problems(Vec<(Kind, Option<String>)>);
+pub(super) struct ProblemSet(Vec<(Kind, Option<String>)>);
 
-impl Problems {
-    pub fn of(overview: Option<&Overview>) -> Self {
+impl ProblemSet {
+    pub fn from_overview(overview: Option<&Overview>) -> Self {
         let Some(overview) = overview else { return Self(vec![(Kind::WardenDown, None)]) };
         let degrading = overview.problems.iter().filter(|problem| problem.severity > Severity::Notice);
 
@@ -25,21 +25,23 @@ impl Problems {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct QuietSchedule {
     /// When the last tick ended. `None` while a tick is due regardless of the time.
     last_tick: Option<Timestamp>,
     /// After a failure, the good ticks that are still needed to rule out frequent failures.
     good_ticks_needed: usize,
     /// The problems when the last tick began.
-    reported: Problems,
+    reported: ProblemSet,
     /// Whether the last check found other problems than `reported`.
     was_outdated: bool,
     /// When a change of the problems recently caused a tick.
     updates: Vec<Timestamp>,
 }
 
-impl Schedule {
-    pub fn is_due(&mut self, now: Timestamp, interval: Duration, problems: &Problems) -> bool {
+impl QuietSchedule {
+    /// Whether the model must run: `interval` has passed, a recent tick has failed, or the node's problems have
+    /// differed from the reported ones at two checks in a row. Each call counts as one check.
+    pub fn is_due(&mut self, now: Timestamp, interval: Duration, problems: &ProblemSet) -> bool {
         let is_recent = |at: &Timestamp| now.saturating_since(*at) < interval;
         if self.good_ticks_needed > 0 || !self.last_tick.as_ref().is_some_and(is_recent) {
             return true;
@@ -59,11 +61,12 @@ impl Schedule {
         needs_update
     }
 
+    /// Makes a tick due until one has finished.
     pub fn demand_tick(&mut self) {
         self.last_tick = None;
     }
 
-    pub fn record(&mut self, now: Timestamp, problems: Problems, is_good: bool) {
+    pub fn record_tick(&mut self, now: Timestamp, problems: ProblemSet, is_good: bool) {
         self.last_tick = Some(now);
         self.good_ticks_needed = if is_good { self.good_ticks_needed.saturating_sub(1) } else { RECOVERY };
         self.reported = problems;
@@ -77,13 +80,13 @@ mod tests {
 
     /// The minutes of one day in which the model runs, with a check each minute and `quiet_interval = "4h"`.
     fn day(has_fault: impl Fn(u64) -> bool, tick_fails: impl Fn(u64) -> bool) -> Vec<u64> {
-        let mut schedule = Schedule::default();
+        let mut schedule = QuietSchedule::default();
         let mut runs = Vec::new();
         for minute in 0..24 * 60 {
             let now = Timestamp::ZERO + Duration::from_mins(minute);
-            let problems = if has_fault(minute) { Problems::of(None) } else { Problems::default() };
+            let problems = if has_fault(minute) { ProblemSet::from_overview(None) } else { ProblemSet::default() };
             if schedule.is_due(now, Duration::from_hours(4), &problems) {
-                schedule.record(now, problems, !tick_fails(minute));
+                schedule.record_tick(now, problems, !tick_fails(minute));
                 runs.push(minute);
             }
         }

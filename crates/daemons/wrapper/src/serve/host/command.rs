@@ -1,7 +1,7 @@
 //! Builds the command for a tick that a guard post requests. The post supplies only names, such as those of the persona
 //! and the CLI. The command line comes from the wrapper's configuration.
 
-use crate::job::{Job, Role};
+use crate::job::{TickJob, TickRole};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
@@ -12,18 +12,19 @@ use zeta_bft_posts::settings::{PostsConfig, Profile};
 
 /// Builds the tick's job from the wrapper's `own`, and its [`introduction`]. `None` if the configuration does not allow
 /// this tick in this wrapper.
-pub(super) fn build(
+pub(super) fn build_job(
     config: &PostsConfig,
-    own: &Job,
+    own: &TickJob,
     tick: &TickName,
     token: Option<&str>,
     workspace: &Workspace,
-) -> Option<(Job, String)> {
+) -> Option<(TickJob, String)> {
     let name = own.persona.as_str();
     let placement = config.plan.placement(name, tick)?;
     let profile = config.profiles.get(&tick.persona)?;
     let line = &placement.model_line;
     let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
+
     let variables = [
         ("ZETA_BFT_POST", Some(tick.post.to_string().into())),
         ("ZETA_BFT_INSTANCE", Some(tick.instance.clone().into())),
@@ -40,16 +41,17 @@ pub(super) fn build(
         ("GIT_COMMITTER_EMAIL", Some(profile.git_email.clone().into())),
     ];
     let token = profile.token_for(line).map(|allowed| (allowed.env.as_str(), token.map(Into::into)));
+
     let reporting = if placement.own { own.reporting } else { profile.reporting };
     let introduction = introduction(&tick.persona, profile, workspace);
     let role = if placement.own {
-        Role::Own
+        TickRole::Own
     } else if tick.persona == name {
-        Role::OwnOnOtherCli
+        TickRole::OwnOnOtherCli
     } else {
-        Role::Guest
+        TickRole::Guest
     };
-    let mut job = Job {
+    let mut job = TickJob {
         persona: PersonaId::new(&tick.persona).ok()?,
         role,
         limit: profile.tick_limit.min(own.limit),
@@ -59,17 +61,20 @@ pub(super) fn build(
         ..own.clone()
     };
 
-    let is_members_harness = config.catalogue.members.iter().any(|m| m.name == name && m.harnesses[0] == tick.harness);
-    let preset = config.presets.get(name).filter(|_| is_members_harness);
+    let is_members_harness =
+        config.catalogue.members.iter().any(|member| member.name == name && member.harnesses[0] == tick.harness);
+    let preset = if is_members_harness { config.presets.get(name) } else { None };
     let harness = match preset {
         Some(preset) if preset.is_command && placement.own => return Some((job, introduction)),
         Some(preset) => preset.harness,
         None if is_members_harness => return Some((job, introduction)),
         None => Harness::from_name(&tick.harness)?,
     };
-    let permissions = lesser(profile.permissions, config.profiles.get(name)?.permissions);
+
+    let permissions = lower_permissions(profile.permissions, config.profiles.get(name)?.permissions);
     let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
     extra_args.extend(preset::extra_directory(harness, &workspace.dir, permissions));
+
     // The default prompt depends on the permissions, because for some CLIs it must tell the model not to run shell
     // commands.
     let default = preset::default_prompt_for(
@@ -77,14 +82,16 @@ pub(super) fn build(
         &Invocation { permissions, extra_args: &extra_args, ..Invocation::default() },
     );
     let pointer = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
-    let prompt = format!(
-        "{}\n\n{pointer}: {}\n{introduction}",
-        profile.prompt.as_deref().filter(|prompt| *prompt != preset::default_prompt(harness,)).unwrap_or(default),
-        workspace.brief().display(),
-    );
+    let task = match profile.prompt.as_deref() {
+        Some(prompt) if prompt != preset::default_prompt(harness) => prompt,
+        _ => default,
+    };
+    let prompt = format!("{}\n\n{pointer}: {}\n{introduction}", task, workspace.brief().display());
+
+    let preset_model = preset.and_then(|preset| preset.model.as_ref());
     let invocation = Invocation {
         program: preset.and_then(|preset| preset.program.as_deref()),
-        model: model.or(preset.and_then(|preset| preset.model.as_ref())).map(String::as_str),
+        model: model.or(preset_model).map(String::as_str),
         prompt: Some(&prompt),
         permissions,
         extra_args: &extra_args,
@@ -104,8 +111,12 @@ pub(super) fn build(
 
 /// The lower of two permission levels. When a persona's tick runs in another persona's wrapper, it gets the lower of
 /// the two personas' levels.
-fn lesser(a: Permissions, b: Permissions) -> Permissions {
-    [Permissions::Default, Permissions::Edit].into_iter().find(|level| [a, b].contains(level)).unwrap_or(a)
+fn lower_permissions(a: Permissions, b: Permissions) -> Permissions {
+    match (a, b) {
+        (Permissions::Default, _) | (_, Permissions::Default) => Permissions::Default,
+        (Permissions::Edit, _) | (_, Permissions::Edit) => Permissions::Edit,
+        _ => a,
+    }
 }
 
 /// The persona's name, rules and memory directory, for the end of the prompt and the top of the brief.

@@ -1,7 +1,7 @@
 //! The gRPC service through which guard posts run ticks in this wrapper.
 
-use super::{Accepted, Host, Latest, command};
-use crate::job::Job;
+use super::{AcceptedTick, LatestTick, TickHost, command};
+use crate::job::TickJob;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -20,8 +20,8 @@ use zeta_bft_posts::layout;
 
 #[derive(Debug)]
 pub(crate) struct HostService {
-    pub host: Arc<Host>,
-    pub accepted: mpsc::Sender<Accepted>,
+    pub host: Arc<TickHost>,
+    pub accepted: mpsc::Sender<AcceptedTick>,
 }
 
 impl HostService {
@@ -30,43 +30,49 @@ impl HostService {
     async fn check_caller(&self, caller: Peer) -> Result<(), Status> {
         let is_post = match self.host.config.uid {
             Some(uid) => caller.uid == uid,
-            None => {
-                let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
-                let posts = || (1..=self.host.config.plan.count).map(layout::subject);
-                unit.ok()
-                    .flatten()
-                    .is_some_and(|unit| unit.main_pid == caller.pid && posts().any(|post| post == unit.subject))
-            }
+            None => self.is_main_process_of_post(caller).await,
         };
         if is_post { Ok(()) } else { Err(Status::permission_denied("only a guard post may call this service")) }
     }
 
+    /// Asks `zeta-bft up` whether the caller is the main process of a guard post.
+    async fn is_main_process_of_post(&self, caller: Peer) -> bool {
+        let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
+        let Ok(Some(unit)) = unit else { return false };
+
+        let mut posts = (1..=self.host.config.plan.count).map(layout::subject);
+        unit.main_pid == caller.pid && posts.any(|post| post == unit.subject)
+    }
+
+    /// Hands the requested tick to the tick loop, or returns why it is refused.
     fn accept(&self, request: RunRequest, output: Relay) -> Result<(), &'static str> {
         let tick = request.tick.clone().ok_or("the request names no tick")?;
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let token = request.token.as_deref();
-        let (job, introduction) = command::build(&self.host.config, &self.host.own, &tick, token, &workspace)
+        let (job, introduction) = command::build_job(&self.host.config, &self.host.own, &tick, token, &workspace)
             .ok_or("this wrapper's configuration does not allow the tick; restart the wrapper and the posts")?;
+
         // Hold the lock that `collect` takes from the deadline check until the tick is recorded. Otherwise `collect`
         // could answer "unknown tick" in between. After the deadline, a guard post takes that answer to mean that the
         // tick will never start.
-        let mut latest = self.host.latest();
+        let mut latest = self.host.lock_latest();
         if clock::now().as_nanos() > request.start_by_ns {
             return Err("the request arrived after its deadline");
         }
         if latest.as_ref().is_some_and(|latest| latest.running || latest.tick.instance == tick.instance) {
             return Err("this member is running another tick");
         }
-        let job = Job {
+
+        let job = TickJob {
             needs_result: request.needs_result,
             cost_left_micros: request.cost_left_micros,
             relay: output,
             posts_brief: Some(request.brief.clone()),
             ..job
         };
-        let accepted = Accepted { request, instance: tick.instance.clone(), job, introduction };
+        let accepted = AcceptedTick { request, instance: tick.instance.clone(), job, introduction };
         self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
-        *latest = Some(Latest { tick, running: true, result: None, pace: Pace::default() });
+        *latest = Some(LatestTick { tick, running: true, result: None, pace: Pace::default() });
         Ok(())
     }
 }
@@ -90,7 +96,7 @@ impl host_service_server::HostService for HostService {
         let workspace =
             self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
 
-        let latest = self.host.latest().clone().filter(|latest| latest.tick.instance == instance);
+        let latest = self.host.lock_latest().clone().filter(|latest| latest.tick.instance == instance);
         if latest.as_ref().is_some_and(|latest| latest.running) {
             return Ok(Response::new(CollectResponse { known: true, running: true, ..CollectResponse::default() }));
         }
@@ -116,7 +122,7 @@ impl host_service_server::HostService for HostService {
 
     async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {
         self.check_caller(server::peer(&request)?).await?;
-        let latest = self.host.latest().clone();
+        let latest = self.host.lock_latest().clone();
         let running = latest.as_ref().is_some_and(|latest| latest.running);
         Ok(Response::new(LatestResponse { tick: latest.map(|latest| latest.tick), running }))
     }

@@ -7,15 +7,15 @@ use zeta_bft_host::service_manager::set_status;
 use zeta_bft_posts::status;
 
 /// How often to check that a guard post is running. This is longer than a guard post needs to restart.
-const CHECK: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MESSAGE: &str = "no guard post is running, so no tick starts; see `systemctl status zeta-bft.target`";
 
 /// Logs one warning when no guard post is running, and shows the warning in `systemctl status` until a post is back.
 /// Never returns.
-pub(super) async fn report(paths: Paths, count: u32) {
+pub(super) async fn warn_while_no_post_runs(paths: Paths, count: u32) {
     let mut was_unattended = false;
     loop {
-        tokio::time::sleep(CHECK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let is_unattended = status::live_posts(&paths, count).is_empty();
         if is_unattended {
             set_status(|| MESSAGE.to_owned());

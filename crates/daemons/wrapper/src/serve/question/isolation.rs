@@ -10,7 +10,7 @@ use zeta_bft_rollback::Format;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
 /// Makes `empty` a home directory for a CLI, with only the user's login and choice of model.
-pub(super) fn furnish_home(adapter: &Adapter, home: &EmptyHome, empty: &Path) -> io::Result<()> {
+pub(super) fn create_minimal_home(adapter: &Adapter, home: &EmptyHome, empty: &Path) -> io::Result<()> {
     let real = path_variable(home.variable).unwrap_or_else(cli_home);
     fs::create_dir(empty.join(adapter.files.user_dir.name))?;
     for name in home.linked.iter().filter(|name| real.join(name).exists()) {
@@ -23,7 +23,7 @@ pub(super) fn furnish_home(adapter: &Adapter, home: &EmptyHome, empty: &Path) ->
     fs::write(empty.join(home.settings), Value::from(settings).to_string())
 }
 
-/// Whether the CLI would pass a question to hooks in its own directory.
+/// Whether the user has hooks that the CLI would run during a question, because it cannot be told to skip them.
 pub(super) fn has_hooks(adapter: &Adapter) -> bool {
     let Isolation::NoHooks(hooks) = &adapter.question.isolation else { return false };
     let dir = adapter.files.user_dir.path(&cli_home(), path_variable);

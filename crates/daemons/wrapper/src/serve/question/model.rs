@@ -1,10 +1,10 @@
 //! Puts one question to a model, through a vendor's CLI or a custom command.
 
 use super::preflight;
-use super::prepared::{Launch, Prepared};
+use super::prepared::{LaunchSpec, PreparedQuestion};
 use crate::WrapperConfig;
-use crate::process::{Limits, Purpose, Run, Runner, own_secrets};
-use crate::run::session::Session;
+use crate::process::{CommandRun, CommandRunner, RunPurpose, TimeLimits, own_secrets};
+use crate::run::session::SessionCleanup;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,31 +26,33 @@ const QUOTE_LENGTH: usize = 32;
 
 /// A way to reach one model.
 #[derive(Clone, Debug)]
-pub struct Model {
+pub struct ModelClient {
     name: PersonaId,
     vendor: String,
-    launch: Launch,
+    launch: LaunchSpec,
     manager: Manager,
 }
 
-pub(super) struct Attempt {
+/// The result of asking a model one question.
+pub(super) struct QuestionAttempt {
     /// The model's unchecked answer, or why there is none. Both are untrusted.
     pub(super) answer: Result<String, String>,
     pub(super) usage: Option<Usage>,
 }
 
-impl Model {
+impl ModelClient {
     /// A model that this process's user asks without a committee. `command` is a vendor's CLI or a custom command.
-    pub fn local(command: Vec<String>) -> Self {
+    pub fn from_command(command: Vec<String>) -> Self {
         let cli = Harness::of_command(&command);
         let name =
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
-        let launch = Launch { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
+        let launch = LaunchSpec { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
         Self { name, vendor, launch, manager: Manager::Up }
     }
 
-    pub(super) fn of_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
+    /// The model of the wrapper's persona, or why it cannot be asked.
+    pub(super) fn for_persona(wrapper: &WrapperConfig) -> Result<Self, String> {
         let WrapperConfig { persona, paths, settings, .. } = wrapper;
         let cli = settings.cli();
 
@@ -62,11 +64,13 @@ impl Model {
 
         // Drop any launcher or script before the vendor's CLI, because it would run the CLI with the tick's prompt and
         // permissions instead of the question's.
-        let is_program = |word: &str| {
-            settings.work.ends_with_prompt
-                || cli.is_none_or(|cli| Path::new(word).ends_with(cli.program()) && !word.contains([' ', '=']))
+        let is_program = |word: &str| match cli {
+            Some(cli) if !settings.work.ends_with_prompt => {
+                Path::new(word).ends_with(cli.program()) && !word.contains([' ', '='])
+            }
+            _ => true,
         };
-        let launch = Launch {
+        let launch = LaunchSpec {
             cli,
             command: settings.command.iter().skip_while(|word| !is_program(word)).cloned().collect(),
             working_dir: settings.working_dir.clone(),
@@ -92,45 +96,61 @@ impl Model {
         Opinion { persona: self.name.to_string(), vendor: self.vendor.clone(), reply }
     }
 
-    pub(super) async fn ask(&self, question: &Question, limit: Duration, stopped: &watch::Receiver<bool>) -> Attempt {
-        let (prepared, run) = match self.run(question, limit, stopped).await {
+    /// Puts the question to the model, and returns its answer or error with secrets masked.
+    pub(super) async fn ask(
+        &self,
+        question: &Question,
+        limit: Duration,
+        stopped: &watch::Receiver<bool>,
+    ) -> QuestionAttempt {
+        let (prepared, run) = match self.run_command(question, limit, stopped).await {
             Ok(ran) => ran,
-            Err(why) => return Attempt { answer: Err(why), usage: None },
+            Err(why) => return QuestionAttempt { answer: Err(why), usage: None },
         };
 
         // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
         let report =
             self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
         let has_succeeded = run.ended == Ended::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
-        let answer = has_succeeded.then(|| written_answer(&prepared).or_else(|| question::final_output(&run.capture)));
-        // An answer may also come from a file, or from the end of plain output.
-        let answer = answer.flatten().map(|answer| own_secrets::collect(&[]).mask_values(&answer));
+        if has_succeeded
+            && let Some(answer) = read_answer_file(&prepared).or_else(|| question::final_output(&run.capture))
+        {
+            // The runner has not masked an answer that comes from a file, or from the end of plain output.
+            let answer = own_secrets::collect(&[]).mask_values(&answer);
+            return QuestionAttempt { answer: Ok(answer), usage: report.usage };
+        }
 
-        // Users who may not read the evidence see why a model gave no answer.
-        let is_public = |line: &String| question.evidence().is_none_or(|evidence| !quotes(line, evidence));
-        let withheld =
-            || format!("{}; its error is withheld, because it quotes the evidence", describe_end(run.ended, limit));
-        let error = run.spawn_error.or(report.error_line.map(|line| if is_public(&line) { line } else { withheld() }));
+        // The error must not quote the evidence, because it is shown to users who may not read that.
+        let quotes_evidence = |line: &str| question.evidence().is_some_and(|evidence| has_quote_from(line, evidence));
+        let error = match (run.spawn_error, report.error_line) {
+            (Some(spawn_error), _) => Some(spawn_error),
+            (None, Some(line)) if quotes_evidence(&line) => Some(format!(
+                "{}; its error is withheld, because it quotes the evidence",
+                describe_end(run.ended, limit)
+            )),
+            (None, line) => line,
+        };
         let error = error.map(|line| own_secrets::mask(&line, &[]));
-        Attempt { answer: answer.ok_or_else(|| describe_failure(run.ended, error, limit)), usage: report.usage }
+        QuestionAttempt { answer: Err(describe_failure(run.ended, error, limit)), usage: report.usage }
     }
 
-    async fn run(
+    /// Checks the CLI, prepares the question's files, runs the command, and removes the session that it has left.
+    async fn run_command(
         &self,
         question: &Question,
         limit: Duration,
         stopped: &watch::Receiver<bool>,
-    ) -> Result<(Prepared, Run), String> {
+    ) -> Result<(PreparedQuestion, CommandRun), String> {
         let deadline = clock::now() + limit;
         let launch = preflight::check(self.launch.clone(), limit / PREFLIGHT_SHARE).await?;
         let asked = question.clone();
-        let prepared = tokio::task::spawn_blocking(move || Prepared::new(&launch, &asked)).await;
+        let prepared = tokio::task::spawn_blocking(move || PreparedQuestion::new(&launch, &asked)).await;
         let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
         let mut prepared = prepared.map_err(|error| format!("cannot write the question's temporary files: {error}"))?;
 
         let stdin = prepared.stdin.take().map_or_else(Stdio::null, Stdio::from);
         let working_dir = prepared.working_dir.as_deref();
-        let runner = Runner {
+        let runner = CommandRunner {
             persona: &self.name,
             working_dir,
             under_repair: question.subject(),
@@ -139,29 +159,33 @@ impl Model {
             stopped,
         };
         let total = deadline.saturating_since(clock::now());
-        let limits = Limits { total, after_success: self.launch.cli.map(|_| EXIT_GRACE) };
+        let limits = TimeLimits { total, after_success: self.launch.cli.is_some().then_some(EXIT_GRACE) };
         let capture = self.classifier(&prepared).capture();
 
-        let session = self.launch.cli.map(Session::begin);
-        let run = runner.run_as(Purpose::Question { stdin }, &prepared.argv, limits, capture).await;
+        let session = self.launch.cli.map(SessionCleanup::begin);
+        let run = runner.run_as(RunPurpose::Question { stdin }, &prepared.argv, limits, capture).await;
         if let Some(session) = session {
-            session.remove(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory())).await;
+            session
+                .remove_files(run.as_ref().and_then(|run| run.capture.session_id()), Some(prepared.directory()))
+                .await;
         }
         Ok((prepared, run.ok_or("the wrapper is stopping")?))
     }
 
-    fn classifier(&self, prepared: &Prepared) -> Classifier<'static> {
+    fn classifier(&self, prepared: &PreparedQuestion) -> Classifier<'static> {
         Classifier::new(self.launch.cli, &prepared.argv, &self.vendor, &[])
     }
 }
 
 /// The answer that a custom command wrote to `ZETA_BFT_DIAGNOSIS`.
-fn written_answer(prepared: &Prepared) -> Option<String> {
+fn read_answer_file(prepared: &PreparedQuestion) -> Option<String> {
     let text = files::read_text(prepared.answer_file.as_ref()?, MAX_ANSWER as u64).ok()?;
-    Some(question::unfenced(&text).to_owned()).filter(|answer| !answer.is_empty())
+    let answer = question::unfenced(&text).to_owned();
+    if answer.is_empty() { None } else { Some(answer) }
 }
 
-fn quotes(line: &str, evidence: &str) -> bool {
+/// Whether `line` has [`QUOTE_LENGTH`] bytes in a row in common with `evidence`.
+fn has_quote_from(line: &str, evidence: &str) -> bool {
     (0..line.len()).filter_map(|start| line.get(start..start + QUOTE_LENGTH)).any(|part| evidence.contains(part))
 }
 

@@ -16,7 +16,7 @@ const QUESTION_FILE: &str = "question.json";
 
 /// How a model is started, whatever the question.
 #[derive(Clone, Debug)]
-pub(super) struct Launch {
+pub(super) struct LaunchSpec {
     pub(super) cli: Option<Harness>,
     /// A custom command, or the command line of `cli` from which the program and the choice of model are taken.
     pub(super) command: Vec<String>,
@@ -27,30 +27,30 @@ pub(super) struct Launch {
     pub(super) search_path: Option<OsString>,
 }
 
-impl Launch {
+impl LaunchSpec {
     /// The directory in which ticks start the CLI, if it can be entered. A version manager's shim may work only there.
-    pub(super) fn checkout(&self) -> Option<PathBuf> {
+    pub(super) fn checkout_dir(&self) -> Option<PathBuf> {
         let dir = self.working_dir.clone().or_else(|| env::current_dir().ok());
         dir.filter(|dir| access(dir, Access::READ_OK | Access::EXEC_OK).is_ok())
     }
 }
 
 /// The command that asks the model. Dropping it removes its files.
-pub(super) struct Prepared {
+pub(super) struct PreparedQuestion {
     pub(super) argv: Vec<String>,
     pub(super) working_dir: Option<PathBuf>,
     pub(super) env: Vec<(String, OsString)>,
     pub(super) stdin: Option<fs::File>,
     /// Where a custom command may write a diagnosis instead of printing it.
     pub(super) answer_file: Option<PathBuf>,
-    directories: Vec<Scratch>,
+    directories: Vec<ScratchDir>,
 }
 
-impl Prepared {
-    pub(super) fn new(launch: &Launch, question: &Question) -> io::Result<Self> {
+impl PreparedQuestion {
+    pub(super) fn new(launch: &LaunchSpec, question: &Question) -> io::Result<Self> {
         // The runtime directory works even if the disk is full, but has space for only a few documents.
-        let scratch =
-            Scratch::holding(&launch.scratch, question).or_else(|_| Scratch::holding(&env::temp_dir(), question))?;
+        let scratch = ScratchDir::with_question_file(&launch.scratch, question)
+            .or_else(|_| ScratchDir::with_question_file(&env::temp_dir(), question))?;
         let directory = scratch.0.clone();
 
         let mut prepared = Self {
@@ -88,7 +88,14 @@ impl Prepared {
         &self.directories[0].0
     }
 
-    fn use_cli(&mut self, cli: Harness, launch: &Launch, question: &Question, directory: PathBuf) -> io::Result<()> {
+    /// Sets the command line, input, working directory and environment with which `cli` is asked.
+    fn use_cli(
+        &mut self,
+        cli: Harness,
+        launch: &LaunchSpec,
+        question: &Question,
+        directory: PathBuf,
+    ) -> io::Result<()> {
         let adapter = preset::adapter(cli);
         let user_dir = adapter.files.user_dir.path(&cli_home(), path_variable);
         let read_config = |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
@@ -98,8 +105,14 @@ impl Prepared {
         }
 
         self.argv = command.argv;
-        self.stdin = command.stdin.as_deref().map(in_memory).transpose()?;
-        self.working_dir = launch.checkout().filter(|_| adapter.question.changes_directory).or(Some(directory));
+        if let Some(text) = command.stdin.as_deref() {
+            self.stdin = Some(create_memory_file(text)?);
+        }
+        self.working_dir = match launch.checkout_dir() {
+            Some(checkout) if adapter.question.changes_directory => Some(checkout),
+            _ => Some(directory),
+        };
+
         self.env.extend(launch.search_path.clone().map(|dirs| ("PATH".to_owned(), dirs)));
         // Disable the CLI's self-update, because an update during this run would bypass the wrapper's testing of new
         // versions.
@@ -112,13 +125,14 @@ impl Prepared {
         &mut self,
         adapter: &Adapter,
         home: &EmptyHome,
-        launch: &Launch,
+        launch: &LaunchSpec,
         question: &Question,
     ) -> io::Result<()> {
-        // It stores the conversation there. Writing the question first shows whether the disk has space for that.
-        let empty = Scratch::holding(&env::temp_dir(), question).or_else(|_| Scratch::new(&launch.scratch))?;
+        // The CLI stores the conversation there. Writing the question first shows whether the disk has space for that.
+        let empty =
+            ScratchDir::with_question_file(&env::temp_dir(), question).or_else(|_| ScratchDir::new(&launch.scratch))?;
 
-        isolation::furnish_home(adapter, home, &empty.0)?;
+        isolation::create_minimal_home(adapter, home, &empty.0)?;
         self.env.push((home.variable.to_owned(), empty.0.clone().into()));
         // After an API error, gemini writes the whole prompt to a report in the temporary directory.
         self.env.push(("TMPDIR".to_owned(), empty.0.clone().into()));
@@ -127,17 +141,17 @@ impl Prepared {
     }
 }
 
-/// A file without a name, which takes no space on any file system.
-fn in_memory(text: &str) -> io::Result<fs::File> {
+/// Puts `text` in a file without a name, which takes no space on any file system.
+fn create_memory_file(text: &str) -> io::Result<fs::File> {
     let file = fs::File::from(memfd_create("prompt", MemfdFlags::CLOEXEC)?);
     file.write_all_at(text.as_bytes(), 0)?;
     Ok(file)
 }
 
 /// A private directory that is removed on drop.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     fn new(parent: &Path) -> io::Result<Self> {
         let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let path = std::path::absolute(parent)?.join(format!("question-{number:x}"));
@@ -145,14 +159,14 @@ impl Scratch {
         Ok(Self(path))
     }
 
-    fn holding(parent: &Path, question: &Question) -> io::Result<Self> {
+    fn with_question_file(parent: &Path, question: &Question) -> io::Result<Self> {
         let scratch = Self::new(parent)?;
         files::make_anew(&scratch.0.join(QUESTION_FILE), 0o600)?.write_all_at(question.to_json().as_bytes(), 0)?;
         Ok(scratch)
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
