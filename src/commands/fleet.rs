@@ -9,13 +9,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::types::{NodeId, PublicKey};
-use zeta_bft_fleet::admin::plan::{Change, Changes, split_member};
+use zeta_bft_fleet::admin::plan::{FleetChange, InitOptions, split_member};
 use zeta_bft_fleet::commands::{changes, join, orders, setup, show};
-use zeta_bft_fleet::enrolment::{Enrolled, parse_key};
+use zeta_bft_fleet::enrolment::{EnrolledNode, parse_key};
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::FleetSettings;
-use zeta_bft_fleet::slot::Group;
-use zeta_bft_fleet::view::trouble::{self, Trouble};
+use zeta_bft_fleet::slot::SlotGroup;
+use zeta_bft_fleet::view::trouble::{self, FleetProblem};
 use zeta_bft_host::paths::Paths;
 
 /// The exit status `EX_CONFIG`, after which systemd does not restart the unit.
@@ -233,7 +233,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         // The daemons' users must be able to read the public files, whatever the shell's umask.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     }
-    let open = || zeta_bft_fleet::connection::Fleet::open(paths, load_fleet_settings(paths)?);
+    let open = || zeta_bft_fleet::connection::FleetConnection::open(paths, load_fleet_settings(paths)?);
     let change = |directory: PathBuf, change, unlock| block_on(changes::run(&directory, &change, unlock));
 
     match command {
@@ -241,52 +241,58 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
             Err(Failure::new("--for must be longer than 0").hint("leave it out to hold until released").code(2))
         }
         FleetCommand::Hold { duration, reason } => {
-            let code = block_on(orders::hold(open()?, true, duration.as_ref().map(|time| time.length), &reason));
+            let code = block_on(orders::set_hold(open()?, true, duration.as_ref().map(|time| time.length), &reason));
             if let Some(time) = duration {
                 time.warn_of_months("zeta-bft fleet release");
             }
             code
         }
-        FleetCommand::Release { reason } => block_on(orders::hold(open()?, false, None, &reason)),
-        FleetCommand::Resume { reason } => block_on(orders::resume(open()?, &reason)),
-        FleetCommand::Unlock { which, reason } => block_on(orders::unlock(open()?, which.as_deref(), reason)),
+        FleetCommand::Release { reason } => block_on(orders::set_hold(open()?, false, None, &reason)),
+        FleetCommand::Resume { reason } => block_on(orders::reset_breaker(open()?, &reason)),
+        FleetCommand::Unlock { which, reason } => block_on(orders::unlock_slot(open()?, which.as_deref(), reason)),
         FleetCommand::Override { reason } => {
             load_fleet_settings(paths).and_then(|_| block_on(orders::override_slot(paths, reason)))
         }
         Init { directory, member: members, server: servers, worker: workers, remove, cluster, port } => {
-            setup::init(&directory, &Changes { cluster, members, port, servers, workers, remove })
+            setup::init(&directory, &InitOptions { cluster, members, port, servers, workers, remove })
         }
         Join { bundle, no_start, delete } => {
             let settings = zeta_bft_config::load_without_fallback(&paths.0).map_err(config_failure)?;
-            block_on(join::run(paths, &settings.cluster, &settings.node, &bundle, join::Options { no_start, delete }))
+            block_on(join::run(
+                paths,
+                &settings.cluster,
+                &settings.node,
+                &bundle,
+                join::JoinOptions { no_start, delete },
+            ))
         }
         Authorize { directory } => block_on(setup::authorize(&directory)),
         Key => setup::print_key(paths, &load_fleet_settings(paths)?),
         Enroll { node, key, server } => {
-            setup::enroll(paths, load_fleet_settings(paths).ok(), &node, Enrolled { key, server })
+            setup::enroll(paths, load_fleet_settings(paths).ok(), &node, EnrolledNode { key, server })
         }
         FleetCommand::Add { directory, node, server, worker: _, member: host } => {
-            let group = if server { Group::Server } else { Group::Worker };
-            change(directory, Change::Add { node: node.to_string(), group, host }, false)
+            let group = if server { SlotGroup::Server } else { SlotGroup::Worker };
+            change(directory, FleetChange::Add { node: node.to_string(), group, host }, false)
         }
         FleetCommand::Retire { directory, node, unlock } => {
-            change(directory, Change::Retire { node: node.to_string() }, unlock)
+            change(directory, FleetChange::Retire { node: node.to_string() }, unlock)
         }
         FleetCommand::Replace { directory, node, with, unlock } => {
             let (new, host) = split_member(with.as_deref().unwrap_or(node.as_str()));
-            change(directory, Change::Replace { node: node.to_string(), new, host }, unlock)
+            change(directory, FleetChange::Replace { node: node.to_string(), new, host }, unlock)
         }
-        FleetCommand::Renew { directory } => change(directory, Change::Renew, false),
+        FleetCommand::Renew { directory } => change(directory, FleetChange::Renew, false),
         FleetCommand::Serve { parent } => daemon::patiently(serve(paths.clone(), parent)),
     }
 }
 
 /// Reads the fleet's problems, for `status`. There are none if the node is not in a fleet or its configuration cannot
 /// be loaded.
-pub(super) async fn read_troubles(paths: &Paths) -> Result<Vec<Trouble>, String> {
+pub(super) async fn read_troubles(paths: &Paths) -> Result<Vec<FleetProblem>, String> {
     let paths = FleetPaths(paths.clone());
     let Ok(settings) = load_fleet_settings(&paths) else { return Ok(Vec::new()) };
-    trouble::read(&paths, settings, PATIENCE).await
+    trouble::read_problems(&paths, settings, PATIENCE).await
 }
 
 /// Runs the fleet daemon.

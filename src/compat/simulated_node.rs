@@ -3,13 +3,13 @@
 use std::error::Error;
 use std::path::Path;
 use zeta_bft_core::protocol::types::NodeId;
-use zeta_bft_fleet::daemon::simulated::Node;
+use zeta_bft_fleet::daemon::simulated::SimulatedDaemon;
 use zeta_bft_fleet::{identity, paths::FleetPaths};
 use zeta_bft_host::paths::Paths;
 
 /// A simulated member of a fleet, for benchmarks.
 pub struct SimulatedNode {
-    node: Node,
+    node: SimulatedDaemon,
     /// This node's line in the list of enrolled nodes.
     pub enrolment: String,
 }
@@ -25,7 +25,7 @@ impl SimulatedNode {
             let paths = FleetPaths(Paths::below(&directory.join(name)));
             let key = identity::load_or_create_key(&paths)?;
             let enrolment = format!("{name} {}\n", key.public());
-            Ok(Self { node: Node::new(paths, fleet.clone(), settings.policy.mode, key), enrolment })
+            Ok(Self { node: SimulatedDaemon::new(paths, fleet.clone(), settings.policy.mode, key), enrolment })
         };
         names.iter().map(make).collect()
     }

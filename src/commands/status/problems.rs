@@ -5,7 +5,7 @@ use crate::commands::ask::{PATIENCE, Silence, ask_view};
 use std::sync::Arc;
 use zeta_bft_config::{ConfigError, Settings};
 use zeta_bft_doctor::start::StartAdvice;
-use zeta_bft_fleet::view::trouble::Trouble;
+use zeta_bft_fleet::view::trouble::FleetProblem;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::ConnectError;
@@ -126,9 +126,9 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
 }
 
 /// Converts the fleet's `troubles` to problems, omitting those that `listed` already reports.
-pub(super) fn from_fleet_troubles(troubles: Vec<Trouble>, listed: &[Problem]) -> Vec<Problem> {
+pub(super) fn from_fleet_troubles(troubles: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
-    let to_problem = |trouble: Trouble| {
+    let to_problem = |trouble: FleetProblem| {
         Problem::new(Kind::Fleet, Severity::Notice, trouble.text, trouble.next_step).since(trouble.since_ms)
     };
     troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed)).map(to_problem).collect()

@@ -18,7 +18,7 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Setti
         page_after: fleet.page_after,
         user: USER,
         socket: files.gate_socket(),
-        hold_file: files.warden_hold(),
+        hold_file: files.warden_hold_file(),
     });
     let sources = Sources {
         routes: |paths| Some(config::load(paths).ok()?.page.routes()),

@@ -11,11 +11,11 @@ const NEWEST: &str = "fleet-init/authority/nodes.signed";
 /// Stores `signed` on the node that joined, as its fleet process would, and returns the nodes that it then trusts.
 fn trusted_with(node: &Node, signed: &str) -> Vec<String> {
     let paths = FleetPaths(Paths::below(&node.path("joined")));
-    fs::create_dir_all(paths.state()).unwrap();
-    fs::write(paths.state().join(SIGNED_LIST), signed).unwrap();
+    fs::create_dir_all(paths.state_dir()).unwrap();
+    fs::write(paths.state_dir().join(SIGNED_LIST), signed).unwrap();
 
     let settings = zeta_bft_config::load(&paths.0).unwrap().fleet.unwrap();
-    identity::listed(&paths, &settings).unwrap().0.into_keys().collect()
+    identity::listed_nodes(&paths, &settings).unwrap().0.into_keys().collect()
 }
 
 #[test]

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::fs::{self, File};
 use testkit::etcd::{self, Etcd};
 use testkit::local::Node;
-use zeta_bft_fleet::status::Status;
+use zeta_bft_fleet::status::FleetNodeStatus;
 
 #[test]
 fn the_previous_releases_status_and_hold_are_read_from_etcd() {
@@ -50,6 +50,6 @@ fn read_from_etcd(release: &str) {
 /// The view does not show this field of a status. Only the monitors read it.
 fn assert_keeps_down_member(value: &[u8]) {
     let has_field = String::from_utf8_lossy(value).contains("down_member");
-    let read = Status::peek(value).and_then(|status| status.down_member);
+    let read = FleetNodeStatus::parse_unverified(value).and_then(|status| status.down_member);
     assert_eq!(read.as_deref(), has_field.then_some("http://127.0.0.1:24792"));
 }

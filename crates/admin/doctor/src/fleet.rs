@@ -6,7 +6,7 @@ use super::runtime::ANSWER_LIMIT;
 use zeta_bft_config::ports;
 use zeta_bft_fleet::etcd::{EtcdError, PROBE_LIMIT};
 use zeta_bft_fleet::identity;
-use zeta_bft_fleet::identity::expiry::{self, Expiry, WARN_DAYS, renewal_advice};
+use zeta_bft_fleet::identity::expiry::{self, CertificateExpiry, WARN_DAYS, renewal_advice};
 use zeta_bft_fleet::members::{ALARM_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
 use zeta_bft_fleet::own_member;
 use zeta_bft_fleet::paths::FleetPaths;
@@ -42,9 +42,9 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     check_certificates(&expiries, now, section);
     check_enrolment(paths, settings, section);
 
-    let mut store = identity::store(paths, settings);
+    let mut store = identity::open_store(paths, settings);
     let (etcd, _) = store.probe(PROBE_LIMIT).await;
-    for alarm in etcd.raised() {
+    for alarm in etcd.active_alarms() {
         section.error("fleet-etcd-alarm", SUBJECT, alarm.describe(), ALARM_ADVICE.as_str());
     }
     if etcd.is_restricted {
@@ -52,16 +52,16 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     }
 
     let own = own_member::diagnose(paths, &etcd).await;
-    for member in etcd.down() {
+    for member in etcd.down_members() {
         let fix = match &own {
             Some(own) if own.endpoint == member.endpoint => own.fault.next_step(),
-            _ if etcd.up() > 0 => member.advice(),
+            _ if etcd.up_count() > 0 => member.advice(),
             _ => continue,
         };
         section.warning("fleet-etcd-member", SUBJECT, zeta_bft_untrusted::line(&member.describe()), fix);
     }
 
-    if let Err(error) = store.exchange(settings.node.as_str(), None).await {
+    if let Err(error) = store.publish_and_read(settings.node.as_str(), None).await {
         let fix = match &error {
             error if error.is_out_of_space() => ALARM_ADVICE.as_str(),
             EtcdError::Credential { .. } => JOIN,
@@ -81,9 +81,9 @@ async fn is_process_answering(paths: &FleetPaths) -> bool {
     MetricsPage::fetch(stream, address, ANSWER_LIMIT).await.is_ok_and(|page| page.has_series("zeta_bft_fleet_"))
 }
 
-fn check_certificates(all: &[Expiry], now: u64, section: &mut ReportSection) {
+fn check_certificates(all: &[CertificateExpiry], now: u64, section: &mut ReportSection) {
     for expiry in all {
-        match (&expiry.ends, expiry.within(WARN_DAYS, now)) {
+        match (&expiry.ends, expiry.expiry_warning(WARN_DAYS, now)) {
             (Err(why), _) => {
                 section.error(
                     "fleet-certificate",
@@ -103,14 +103,14 @@ fn check_certificates(all: &[Expiry], now: u64, section: &mut ReportSection) {
 
 /// Checks that the fleet's enrolment file lists this node with the status key that the node has.
 fn check_enrolment(paths: &FleetPaths, settings: &FleetSettings, section: &mut ReportSection) {
-    let loaded = identity::listed(paths, settings).and_then(|all| Ok((all, identity::load_key(paths)?)));
+    let loaded = identity::listed_nodes(paths, settings).and_then(|all| Ok((all, identity::load_key(paths)?)));
     let (enrolment, key) = match loaded {
         Ok(read) => read,
         Err(error) => return section.error("fleet-enrolment", SUBJECT, error.to_string(), JOIN),
     };
 
     let node = &settings.node;
-    let file = paths.enrolment();
+    let file = paths.enrolment_file();
     let fix = format!("{JOIN}, or pass the output of `zeta-bft fleet key` to `zeta-bft fleet enroll` on every node");
     match enrolment.0.get(node.as_str()) {
         None => {

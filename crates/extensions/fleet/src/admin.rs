@@ -29,35 +29,37 @@ pub enum SetupError {
     Key(#[from] KeyFileError),
 }
 
-fn at<E: ToString>(path: &Path) -> impl FnOnce(E) -> SetupError {
+/// Returns a function that turns any error into a [`SetupError::File`] for `path`.
+fn file_error<E: ToString>(path: &Path) -> impl FnOnce(E) -> SetupError {
     move |error| SetupError::File { path: path.to_owned(), problem: error.to_string() }
 }
 
-fn read(path: &Path) -> Result<String, SetupError> {
-    files::read_text(path, files::SMALL_FILE).map_err(at(path))
+fn read_file(path: &Path) -> Result<String, SetupError> {
+    files::read_text(path, files::SMALL_FILE).map_err(file_error(path))
 }
 
 /// Locks the fleet directory against other commands until the result is dropped, if its file system supports
 /// locks. Fails if another command holds the lock.
-pub fn lock(directory: &Path) -> Result<Option<Lock>, SetupError> {
-    let home = plan::authority(directory);
-    let file = std::fs::File::open(&home)
-        .map_err(|error| at(&home)(format!("{error}; name the directory of `zeta-bft fleet init`")))?;
+pub fn lock_directory(directory: &Path) -> Result<Option<Lock>, SetupError> {
+    let authority_dir = plan::authority_directory(directory);
+    let file = std::fs::File::open(&authority_dir)
+        .map_err(|error| file_error(&authority_dir)(format!("{error}; name the directory of `zeta-bft fleet init`")))?;
+
     match Lock::try_take(file) {
-        Err(std::fs::TryLockError::WouldBlock) => Err(at(directory)("another command is changing this fleet")),
+        Err(std::fs::TryLockError::WouldBlock) => Err(file_error(directory)("another command is changing this fleet")),
         // Continue without the lock after any other error, because some network file systems cannot lock a directory.
         taken => Ok(taken.ok()),
     }
 }
 
 fn make_directory(path: &Path, mode: u32) -> Result<(), SetupError> {
-    std::fs::DirBuilder::new().recursive(true).mode(mode).create(path).map_err(at(path))
+    std::fs::DirBuilder::new().recursive(true).mode(mode).create(path).map_err(file_error(path))
 }
 
 /// Replaces the whole file, unless the file already contains `text`.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), SetupError> {
+fn write_if_changed(path: &Path, text: &str, mode: u32) -> Result<(), SetupError> {
     if files::read_regular(path, files::SMALL_FILE).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    files::replace(path, text.as_bytes(), mode).map_err(at(path))
+    files::replace(path, text.as_bytes(), mode).map_err(file_error(path))
 }

@@ -5,7 +5,7 @@ pub mod join;
 pub mod orders;
 pub mod setup;
 
-use crate::connection::{Fleet, etcd_failed};
+use crate::connection::{FleetConnection, etcd_failure};
 use crate::etcd::PROBE_LIMIT;
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
@@ -21,13 +21,14 @@ const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// How often to poll etcd while waiting for the nodes to confirm a hold or a change.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
+/// Prints the fleet's state, once or, with `watch`, until the reader closes the output.
 pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch: bool) -> Result<ExitCode, Failure> {
-    let mut fleet = Fleet { probe_limit: PROBE_LIMIT, ..Fleet::open(paths, settings)? };
-    let text = |view: &FleetView| if json { json_line(view) } else { Ok(table::render(view, Terminal::stdout())) };
+    let mut fleet = FleetConnection { probe_limit: PROBE_LIMIT, ..FleetConnection::open(paths, settings)? };
+    let render = |view: &FleetView| if json { json_line(view) } else { Ok(table::render(view, Terminal::stdout())) };
 
-    let mut view = FleetView::read(&mut fleet).await.map_err(etcd_failed)?;
+    let mut view = FleetView::read(&mut fleet).await.map_err(etcd_failure)?;
     if !watch {
-        print(&text(&view)?)?;
+        print(&render(&view)?)?;
         return Ok(ExitCode::from(view.exit_code()));
     }
 
@@ -35,7 +36,8 @@ pub async fn show(paths: &FleetPaths, settings: FleetSettings, json: bool, watch
     let mut shown = None;
     loop {
         let summary = Some(view.without_ages());
-        if (summary != shown || !clear.is_empty()) && !print_to_reader(&format!("{clear}{}", text(&view)?))? {
+        let should_print = summary != shown || !clear.is_empty();
+        if should_print && !print_to_reader(&format!("{clear}{}", render(&view)?))? {
             return Ok(ExitCode::SUCCESS);
         }
         shown = summary;

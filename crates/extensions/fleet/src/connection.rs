@@ -1,7 +1,7 @@
 //! This node's connection to the fleet, for the commands and the status page.
 
 use crate::enrolment::Enrolment;
-use crate::etcd::{EtcdError, store::Store};
+use crate::etcd::{EtcdError, store::FleetStore};
 use crate::{identity, paths::FleetPaths, settings::FleetSettings};
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
@@ -11,32 +11,33 @@ use zeta_bft_settings::manual;
 /// How long `status` and the status page wait for each etcd member.
 const QUICK_PROBE_LIMIT: Duration = Duration::from_secs(1);
 
-pub struct Fleet {
+pub struct FleetConnection {
     pub(crate) settings: FleetSettings,
     pub(crate) own_key: Option<PublicKey>,
     pub(crate) enrolment: Enrolment,
-    pub(crate) store: Store,
+    pub(crate) store: FleetStore,
     pub(crate) probe_limit: Duration,
 }
 
-impl Fleet {
+impl FleetConnection {
     pub fn open(paths: &FleetPaths, settings: FleetSettings) -> Result<Self, Failure> {
         let key = identity::load_key(paths).map_err(|error| Failure::new(error).hint("on a node, run it as root"))?;
         let own_key = key.map(|key| key.public());
-        let enrolment = identity::enrolment(paths, &settings, own_key)?;
-        let store = identity::store(paths, &settings);
+        let enrolment = identity::enrolment_with_self(paths, &settings, own_key)?;
+        let store = identity::open_store(paths, &settings);
         Ok(Self { store, settings, own_key, enrolment, probe_limit: QUICK_PROBE_LIMIT })
     }
 
     /// Reloads the node list and the certificates.
     pub(crate) fn refresh(&mut self, paths: &FleetPaths) -> Result<(), Failure> {
-        self.enrolment = identity::enrolment(paths, &self.settings, self.own_key)?;
-        self.store = identity::store(paths, &self.settings);
+        self.enrolment = identity::enrolment_with_self(paths, &self.settings, self.own_key)?;
+        self.store = identity::open_store(paths, &self.settings);
         Ok(())
     }
 }
 
-pub(crate) fn etcd_failed(error: EtcdError) -> Failure {
+/// Converts an etcd error into a command's failure, with a hint that fits the cause.
+pub(crate) fn etcd_failure(error: EtcdError) -> Failure {
     let hint = match &error {
         error if error.is_out_of_space() => {
             &format!("etcd's database is full; see \"etcd's alarms\" in {}", manual::page("fleet.md"))

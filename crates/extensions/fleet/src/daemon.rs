@@ -21,9 +21,9 @@ use crate::daemon::metrics::FleetMetrics;
 use crate::identity::{self, expiry};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use link::Link;
-use member::Member;
-use member_pages::MemberPages;
+use link::WardenClient;
+use member::EtcdLoop;
+use member_pages::MemberPager;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::Mode;
@@ -33,7 +33,7 @@ use zeta_bft_net::http::{self, Health};
 use zeta_bft_net::v1;
 
 /// Time between two reports to the warden.
-const TICK: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the fleet process until `shutdown` completes. A repair slot that this node holds is not released at shutdown.
 pub async fn run(
@@ -44,47 +44,59 @@ pub async fn run(
 ) -> Result<(), Failure> {
     tokio::spawn(view_socket::serve(paths.clone(), settings.clone()));
     let key = identity::load_or_create_key(&paths)?;
+
     let metrics = FleetMetrics::new();
     let health = Health::starting();
-    let announce = paths.0.metrics_address("fleet");
+    let address_file = paths.0.metrics_address("fleet");
     let never = std::future::pending();
     let web = http::routes(metrics.exposition.clone(), health.clone());
-    http::serve(settings.metrics, http::IfBusy::Retry, announce, web, never).await?;
-    let mut link = Link::new(paths.clone());
-    let (probed, findings) = tokio::sync::watch::channel(None);
-    let probes = etcd_watch::run(&paths, &settings, key.public(), probed);
-    let mut member = Member::new(paths.clone(), settings.clone(), mode, key);
-    let mut reminder = expiry::Reminder::default();
-    let mut member_pages = MemberPages::new(&settings);
+    http::serve(settings.metrics, http::IfBusy::Retry, address_file, web, never).await?;
+
+    let mut link = WardenClient::new(paths.clone());
+    let (findings_sender, findings) = tokio::sync::watch::channel(None);
+    let probes = etcd_watch::run(&paths, &settings, key.public(), findings_sender);
+    let mut etcd_loop = EtcdLoop::new(paths.clone(), settings.clone(), mode, key);
+    let mut reminder = expiry::ExpiryReminder::default();
+    let mut member_pager = MemberPager::new(&settings);
     notify(&[sd_notify::NotifyState::Ready]);
 
     let work = async {
-        let mut report = v1::FleetReport { hold: member.hold(), ..v1::FleetReport::default() };
+        let mut report = v1::FleetReport { hold: etcd_loop.fleet_hold(), ..v1::FleetReport::default() };
         loop {
-            let local = link.exchange(report.clone()).await;
-            let certificates_end = member.applied().certificates_end;
-            let mut next = member.round(&local).await;
-            if member.applied().certificates_end != certificates_end {
-                reminder = expiry::Reminder::default();
+            let poll = link.exchange(report.clone()).await;
+            let certificates_end = etcd_loop.applied().certificates_end;
+            let mut next = etcd_loop.run_round(&poll).await;
+            if etcd_loop.applied().certificates_end != certificates_end {
+                reminder = expiry::ExpiryReminder::default();
             }
-            reminder.add_to(&mut next, || expiry::read(&paths, &settings));
-            member.set_metrics(&metrics, &local);
+            reminder.update_report(&mut next, || expiry::read(&paths, &settings));
+
+            etcd_loop.set_metrics(&metrics, &poll);
             if let Some(findings) = &*findings.borrow() {
-                member.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));
-                member_pages.add_to(&mut next, findings, member.survey(), member.is_on_hold(), clock::now());
+                etcd_loop.set_down_member(findings.own.as_ref().map(|own| own.endpoint.clone()));
+                member_pager.update_report(
+                    &mut next,
+                    findings,
+                    etcd_loop.survey(),
+                    etcd_loop.is_on_hold(),
+                    clock::now(),
+                );
                 findings.add_alarm_to(&mut next);
-                metrics.set_etcd(&findings.health);
+                metrics.set_etcd_health(&findings.health);
             }
-            match member.outage() {
+
+            match etcd_loop.outage_error() {
                 Some(problem) => health.not_ready(format!("etcd is unreachable: {problem}")),
                 None => health.ready(),
             }
-            set_status(|| match member.outage() {
+            set_status(|| match etcd_loop.outage_error() {
                 Some(_) => "etcd is unreachable; see the log for the error".to_owned(),
                 None => "connected to etcd".to_owned(),
             });
+
+            // A grant or a changed hold goes to the warden at once.
             if next.grant.is_none() && next.hold == report.hold {
-                tokio::time::sleep(TICK).await;
+                tokio::time::sleep(REPORT_INTERVAL).await;
             }
             report = next;
         }

@@ -7,17 +7,17 @@ use zeta_bft_core::protocol::types::{NodeId, PublicKey};
 
 /// How many nodes watch every node's status and page for the whole fleet. The number is fixed, so that etcd's load
 /// grows only linearly with the fleet's size.
-const MONITORS: usize = 3;
+const MONITOR_COUNT: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Enrolled {
+pub struct EnrolledNode {
     pub key: PublicKey,
     /// Whether the node is enrolled as a k3s server. The role in the node's published status takes precedence.
     pub server: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Enrolment(pub BTreeMap<String, Enrolled>);
+pub struct Enrolment(pub BTreeMap<String, EnrolledNode>);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
@@ -27,6 +27,7 @@ pub struct EnrolmentError {
 }
 
 impl Enrolment {
+    /// Parses the text of an enrolment file. Blank lines and `#` comments are skipped.
     pub fn parse(text: &str) -> Result<Self, EnrolmentError> {
         let mut nodes = BTreeMap::new();
         for (index, line) in text.trim_start_matches('\u{feff}').split(['\n']).enumerate() {
@@ -34,6 +35,7 @@ impl Enrolment {
             if line.trim_end().contains('\r') {
                 return Err(error("lines must end with a line feed".to_owned()));
             }
+
             let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
             let (name, key, server) = match words[..] {
                 [] => continue,
@@ -42,8 +44,9 @@ impl Enrolment {
                 [name, key, "server" | "--server"] => (name, key, true),
                 _ => return Err(error("expected `NAME KEY` or `NAME KEY server`".to_owned())),
             };
-            NodeId::new(name).map_err(|name| error(name.to_string()))?;
-            if nodes.insert(name.to_owned(), Enrolled { key: parse_key(key).map_err(error)?, server }).is_some() {
+
+            NodeId::new(name).map_err(|invalid| error(invalid.to_string()))?;
+            if nodes.insert(name.to_owned(), EnrolledNode { key: parse_key(key).map_err(error)?, server }).is_some() {
                 return Err(error(format!("{name} is listed twice")));
             }
         }
@@ -51,20 +54,21 @@ impl Enrolment {
     }
 
     /// Whether `node` is a monitor, which pages for problems anywhere in the fleet. The monitors are the first
-    /// [`MONITORS`] nodes when sorted with servers before workers, then by name.
+    /// [`MONITOR_COUNT`] nodes when sorted with servers before workers, then by name.
     pub(crate) fn is_monitor(&self, node: &str) -> bool {
         self.monitors().any(|name| name == node)
     }
 
     pub fn monitors(&self) -> impl Iterator<Item = &String> {
-        let with = |server| self.0.iter().filter(move |(_, enrolled)| enrolled.server == server);
-        with(true).chain(with(false)).take(MONITORS).map(|(name, _)| name)
+        let servers = self.0.iter().filter(|(_, enrolled)| enrolled.server);
+        let workers = self.0.iter().filter(|(_, enrolled)| !enrolled.server);
+        servers.chain(workers).take(MONITOR_COUNT).map(|(name, _)| name)
     }
 }
 
 impl fmt::Display for Enrolment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, Enrolled { key, server })| {
+        self.0.iter().try_for_each(|(name, EnrolledNode { key, server })| {
             writeln!(f, "{name} {key}{}", if *server { " server" } else { "" })
         })
     }

@@ -10,8 +10,8 @@ pub mod cluster;
 mod connect;
 pub mod store;
 
-pub use client::Client;
-pub use connect::{Credential, EtcdError};
+pub use client::EtcdClient;
+pub use connect::{EtcdCredential, EtcdError};
 
 /// How long a health probe waits for each member.
 pub const PROBE_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);

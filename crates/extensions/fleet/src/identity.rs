@@ -3,13 +3,13 @@
 pub mod expiry;
 pub(crate) mod trust;
 
-use crate::enrolment::{Enrolled, Enrolment};
-use crate::etcd::store::Store;
-use crate::etcd::{Client, Credential};
-use crate::identity::trust::Anchor;
-use crate::list::{NodeList, serial_of_file};
+use crate::enrolment::{EnrolledNode, Enrolment};
+use crate::etcd::store::FleetStore;
+use crate::etcd::{EtcdClient, EtcdCredential};
+use crate::identity::trust::TrustAnchor;
+use crate::list::{NodeList, parse_serial_comment};
 use crate::paths::FleetPaths;
-use crate::settings::{Endpoint, FleetSettings};
+use crate::settings::{EtcdEndpoint, FleetSettings};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub enum IdentityError {
 /// Loads the key that signs this node's status reports. Prefers the key that `fleet join` installed to the one that the
 /// fleet process generated at its first start.
 pub fn load_key(paths: &FleetPaths) -> Result<Option<SigningKey>, IdentityError> {
-    for file in [paths.secret(STATUS_KEY), paths.state().join(STATUS_KEY)] {
+    for file in [paths.secret_file(STATUS_KEY), paths.state_dir().join(STATUS_KEY)] {
         match keys::load(&file) {
             Err(KeyFileError::Missing { .. }) => {}
             loaded => return Ok(Some(loaded?)),
@@ -50,97 +50,102 @@ pub fn load_key(paths: &FleetPaths) -> Result<Option<SigningKey>, IdentityError>
 }
 
 pub fn load_or_create_key(paths: &FleetPaths) -> Result<SigningKey, IdentityError> {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(paths.state());
-    made.map_err(|error| IdentityError::File { path: paths.state(), problem: error.to_string() })?;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(paths.state_dir());
+    created.map_err(|error| IdentityError::File { path: paths.state_dir(), problem: error.to_string() })?;
+
     if let Some(key) = load_key(paths)? {
         return Ok(key);
     }
     let key = keys::generate();
-    keys::save(&paths.state().join(STATUS_KEY), &key)?;
+    keys::save(&paths.state_dir().join(STATUS_KEY), &key)?;
     Ok(key)
 }
 
 /// Reads the root-owned enrolment file, without applying any signed node list. A missing file gives an empty enrolment.
-pub(crate) fn read_enrolment(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
-    let file = paths.enrolment();
+pub(crate) fn read_enrolment_file(paths: &FleetPaths) -> Result<Enrolment, IdentityError> {
+    let file = paths.enrolment_file();
     let unusable = |problem: String| IdentityError::File { path: file.clone(), problem };
     let text = match files::read_text(&file, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Enrolment::default()),
         text => text.map_err(|error| unusable(error.to_string()))?,
     };
     if Manager::of(&paths.0) == Manager::Systemd {
-        owned_by_root(&paths.public()).and_then(|()| owned_by_root(&file))?;
+        owned_by_root(&paths.public_dir())?;
+        owned_by_root(&file)?;
     }
     Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))
 }
 
-pub(crate) fn anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<Anchor> {
-    Anchor::read(&paths.public().join(CA_CERTIFICATE), settings.cluster.as_str())
+pub(crate) fn read_trust_anchor(paths: &FleetPaths, settings: &FleetSettings) -> Option<TrustAnchor> {
+    TrustAnchor::read(&paths.public_dir().join(CA_CERTIFICATE), settings.cluster.as_str())
 }
 
+/// The serial of the node list that `fleet join` installed; 0 if there is none.
 fn installed_serial(paths: &FleetPaths) -> u64 {
-    files::read_text(&paths.enrolment(), files::SMALL_FILE).map_or(0, |text| serial_of_file(&text))
+    files::read_text(&paths.enrolment_file(), files::SMALL_FILE).map_or(0, |text| parse_serial_comment(&text))
 }
 
 /// The signed node list that the fleet process saved from etcd. `None` if it is missing, fails verification, or is
 /// older than the list that `fleet join` installed.
-pub(crate) fn signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
-    let value = read_state(paths, SIGNED_LIST)?;
-    anchor(paths, settings)?.list(&value).filter(|list| list.serial >= installed_serial(paths))
+pub(crate) fn read_signed_list(paths: &FleetPaths, settings: &FleetSettings) -> Option<NodeList> {
+    let value = read_state_file(paths, SIGNED_LIST)?;
+    read_trust_anchor(paths, settings)?.verify_list(&value).filter(|list| list.serial >= installed_serial(paths))
 }
 
 /// Reads a state file with a size limit and without following links, because the caller may be root and the
 /// unprivileged fleet process can write these files.
-fn read_state(paths: &FleetPaths, name: &str) -> Option<Vec<u8>> {
-    files::open_plain(&paths.state().join(name)).and_then(|file| files::read_limited(file, files::SMALL_FILE)).ok()
+fn read_state_file(paths: &FleetPaths, name: &str) -> Option<Vec<u8>> {
+    files::open_plain(&paths.state_dir().join(name)).and_then(|file| files::read_limited(file, files::SMALL_FILE)).ok()
 }
 
 /// The serial of the newest node list that this node has; 0 if it has none.
 pub(crate) fn list_serial(paths: &FleetPaths, settings: &FleetSettings) -> u64 {
-    signed_list(paths, settings).map_or_else(|| installed_serial(paths), |list| list.serial)
+    read_signed_list(paths, settings).map_or_else(|| installed_serial(paths), |list| list.serial)
 }
 
 /// The fleet's enrolled nodes. Reads the root-owned enrolment file, then applies the signed node list if that is newer.
-pub fn listed(paths: &FleetPaths, settings: &FleetSettings) -> Result<Enrolment, IdentityError> {
-    let local = read_enrolment(paths)?;
-    let Some(list) = signed_list(paths, settings).filter(|list| list.serial > installed_serial(paths)) else {
+pub fn listed_nodes(paths: &FleetPaths, settings: &FleetSettings) -> Result<Enrolment, IdentityError> {
+    let local = read_enrolment_file(paths)?;
+    let Some(list) = read_signed_list(paths, settings).filter(|list| list.serial > installed_serial(paths)) else {
         return Ok(local);
     };
     list.applied_to(local)
-        .map_err(|error| IdentityError::File { path: paths.state().join(SIGNED_LIST), problem: error.to_string() })
+        .map_err(|error| IdentityError::File { path: paths.state_dir().join(SIGNED_LIST), problem: error.to_string() })
 }
 
 /// The enrolled nodes. If this node is not listed, it is added with the key `own`, so that it still trusts its own
 /// status.
-pub fn enrolment(
+pub fn enrolment_with_self(
     paths: &FleetPaths,
     settings: &FleetSettings,
     own: Option<PublicKey>,
 ) -> Result<Enrolment, IdentityError> {
-    let mut enrolment = listed(paths, settings)?;
+    let mut enrolment = listed_nodes(paths, settings)?;
     if let Some(key) = own {
-        enrolment.0.entry(settings.node.to_string()).or_insert(Enrolled { key, server: false });
+        enrolment.0.entry(settings.node.to_string()).or_insert(EnrolledNode { key, server: false });
     }
     Ok(enrolment)
 }
 
 /// The certificate that `fleet join` installed, or the renewed one that the fleet process has saved.
-pub(crate) fn client_certificate(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
-    let installed = paths.public().join(CLIENT_CERTIFICATE);
-    let is_renewed = || {
-        let new = read_state(paths, CLIENT_CERTIFICATE)?;
-        let old = files::read_regular(&installed, files::SMALL_FILE);
-        Some(anchor(paths, settings)?.renews(&new, &old.ok()?))
-    };
-    if is_renewed() == Some(true) { paths.state().join(CLIENT_CERTIFICATE) } else { installed }
+pub(crate) fn client_certificate_path(paths: &FleetPaths, settings: &FleetSettings) -> PathBuf {
+    let installed = paths.public_dir().join(CLIENT_CERTIFICATE);
+    if let Some(new) = read_state_file(paths, CLIENT_CERTIFICATE)
+        && let Ok(old) = files::read_regular(&installed, files::SMALL_FILE)
+        && let Some(trust_anchor) = read_trust_anchor(paths, settings)
+        && trust_anchor.is_renewal(&new, &old)
+    {
+        return paths.state_dir().join(CLIENT_CERTIFICATE);
+    }
+    installed
 }
 
 /// The configured etcd endpoints, updated with the members added or removed by the signed node list. Never empty.
-fn endpoints(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Endpoint> {
-    let list = signed_list(paths, settings).unwrap_or_default();
+fn current_endpoints(paths: &FleetPaths, settings: &FleetSettings) -> Vec<EtcdEndpoint> {
+    let list = read_signed_list(paths, settings).unwrap_or_default();
     let mut endpoints = settings.endpoints.clone();
     endpoints.retain(|endpoint| !list.removed_endpoints.contains(&endpoint.to_string()));
-    for endpoint in list.endpoints.iter().filter_map(|url| Endpoint::parse(url).ok()) {
+    for endpoint in list.endpoints.iter().filter_map(|url| EtcdEndpoint::parse(url).ok()) {
         if !endpoints.contains(&endpoint) {
             endpoints.push(endpoint);
         }
@@ -149,11 +154,11 @@ fn endpoints(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Endpoint> {
 }
 
 /// A client for the fleet's etcd, with this node's credential. It connects on first use.
-pub fn store(paths: &FleetPaths, settings: &FleetSettings) -> Store {
-    let credential = Credential {
-        ca: paths.public().join(CA_CERTIFICATE),
-        certificate: client_certificate(paths, settings),
-        key: paths.secret(CLIENT_KEY),
+pub fn open_store(paths: &FleetPaths, settings: &FleetSettings) -> FleetStore {
+    let credential = EtcdCredential {
+        ca: paths.public_dir().join(CA_CERTIFICATE),
+        certificate: client_certificate_path(paths, settings),
+        key: paths.secret_file(CLIENT_KEY),
     };
-    Store::new(Client::new(endpoints(paths, settings), credential), settings.cluster.as_str())
+    FleetStore::new(EtcdClient::new(current_endpoints(paths, settings), credential), settings.cluster.as_str())
 }

@@ -41,12 +41,12 @@ pub mod view;
 mod tests;
 
 /// The time from `then_ms` to `now_ms`, formatted for display.
-fn age(then_ms: u64, now_ms: u64) -> String {
+fn format_age(then_ms: u64, now_ms: u64) -> String {
     zeta_bft_settings::duration::span(std::time::Duration::from_millis(now_ms.saturating_sub(then_ms)))
 }
 
 /// The first few names, and how many more there are.
-fn name_some<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+fn abbreviate_names<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     const SHOWN: usize = 5;
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     match names.len().checked_sub(SHOWN) {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// The domain separator for node-list signatures. The same CA key signs certificates, but one signature cannot pass for
 /// the other: a list's signed bytes start with this string's length, and a certificate's with the DER tag 0x30.
-pub(crate) const DOMAIN: &str = "zeta-bft/v1/fleet-list";
+pub(crate) const NODE_LIST_DOMAIN: &str = "zeta-bft/v1/fleet-list";
 /// Starts a comment line in the file of enrolled nodes. The rest of the line is the [`NodeList`]'s serial number.
 const SERIAL_COMMENT: &str = "# node list ";
 
@@ -33,7 +33,7 @@ pub(crate) struct NodeList {
 /// Shows which version of the fleet's node list a node uses, and when its certificates expire. Published as part of the
 /// node's status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
+pub struct AppliedUpdates {
     pub list_serial: u64,
     /// When the first of the node's own certificates expires, in seconds of Unix time.
     pub certificates_end: Option<u64>,
@@ -41,7 +41,7 @@ pub struct Applied {
 
 impl NodeList {
     /// Formats this list as the file of enrolled nodes that `fleet join` installs.
-    pub(crate) fn to_file(&self) -> String {
+    pub(crate) fn to_enrolment_file(&self) -> String {
         format!("{SERIAL_COMMENT}{}\n{}", self.serial, self.nodes)
     }
 
@@ -53,9 +53,9 @@ impl NodeList {
     }
 }
 
-/// An enrolment file is generated from the fleet's node list, and a comment in it gives that list's serial number.
-/// Returns that number, or 0 if there is none.
-pub(crate) fn serial_of_file(text: &str) -> u64 {
+/// The serial number of the node list from which an enrolment file was written, as a comment in its `text` gives it. 0
+/// if there is no such comment.
+pub(crate) fn parse_serial_comment(text: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(SERIAL_COMMENT)?.trim().parse().ok()).unwrap_or(0)
 }
 
@@ -71,7 +71,7 @@ mod tests {
         let list = NodeList { serial: 7, nodes, removed: ["gone".to_owned()].into(), ..NodeList::default() };
         let expected = [line("a", "4"), line("guest", "3"), line("new", "5")].concat();
         assert_eq!(list.applied_to(local).unwrap().to_string(), expected);
-        assert_eq!((serial_of_file(&list.to_file()), serial_of_file(&list.nodes)), (7, 0));
-        assert_eq!(Enrolment::parse(&list.to_file()), Enrolment::parse(&list.nodes));
+        assert_eq!((parse_serial_comment(&list.to_enrolment_file()), parse_serial_comment(&list.nodes)), (7, 0));
+        assert_eq!(Enrolment::parse(&list.to_enrolment_file()), Enrolment::parse(&list.nodes));
     }
 }

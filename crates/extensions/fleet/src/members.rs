@@ -64,12 +64,16 @@ impl MemberHealth {
         if self.never_started { JOIN_ADVICE } else { MEMBER_ADVICE }
     }
 
+    /// The member's name, or its endpoint if it has none.
     pub fn label(&self) -> &str {
         self.name.as_deref().unwrap_or(&self.endpoint)
     }
 
     pub fn describe(&self) -> String {
-        let problem = self.problem.as_ref().map_or_else(|| "healthy".to_owned(), |problem| format!("down: {problem}"));
+        let problem = match &self.problem {
+            Some(problem) => format!("down: {problem}"),
+            None => "healthy".to_owned(),
+        };
         match &self.name {
             Some(name) => format!("etcd member {name} ({}) is {problem}", self.endpoint),
             None => format!("etcd member {} is {problem}", self.endpoint),
@@ -78,15 +82,15 @@ impl MemberHealth {
 }
 
 impl EtcdHealth {
-    pub fn down(&self) -> impl Iterator<Item = &MemberHealth> {
+    pub fn down_members(&self) -> impl Iterator<Item = &MemberHealth> {
         self.members.iter().filter(|member| !member.healthy)
     }
 
-    pub fn up(&self) -> usize {
-        self.members.len() - self.down().count()
+    pub fn up_count(&self) -> usize {
+        self.members.len() - self.down_members().count()
     }
 
-    pub fn raised(&self) -> &[Alarm] {
+    pub fn active_alarms(&self) -> &[Alarm] {
         self.alarms.as_deref().unwrap_or_default()
     }
 
@@ -96,13 +100,13 @@ impl EtcdHealth {
 
     /// Pairs of a problem and advice for the operator. Alarms come before members that are down.
     pub fn problems(&self) -> Vec<(String, &'static str)> {
-        let alarms = self.raised().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE.as_str()));
-        alarms.chain(self.down().map(|member| (member.describe(), member.advice()))).collect()
+        let alarms = self.active_alarms().iter().map(|alarm| (alarm.describe(), ALARM_ADVICE.as_str()));
+        alarms.chain(self.down_members().map(|member| (member.describe(), member.advice()))).collect()
     }
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum MemberChangeRefusal {
     #[error("etcd would be left with one member, and adding a second one stops it until that one has started")]
     TooFew,
     #[error("etcd would lose its quorum: only {up} of the {staying} members that stay are up")]
@@ -113,13 +117,13 @@ pub(crate) enum Refusal {
 
 /// Checks that a membership change keeps etcd's quorum. `staying` members remain, and `up` of them are healthy. With
 /// `adds`, the change also adds a member that is not running yet.
-pub(crate) fn check_change(staying: usize, up: usize, adds: bool) -> Result<(), Refusal> {
+pub(crate) fn check_change(staying: usize, up: usize, adds: bool) -> Result<(), MemberChangeRefusal> {
     if staying < 2 {
-        Err(Refusal::TooFew)
+        Err(MemberChangeRefusal::TooFew)
     } else if up <= staying / 2 {
-        Err(Refusal::NoQuorum { up, staying })
+        Err(MemberChangeRefusal::NoQuorum { up, staying })
     } else if adds && up < staying {
-        Err(Refusal::NotAllUp { up, staying })
+        Err(MemberChangeRefusal::NotAllUp { up, staying })
     } else {
         Ok(())
     }

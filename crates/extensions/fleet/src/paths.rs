@@ -13,35 +13,35 @@ impl FleetPaths {
     }
 
     /// The directory for certificates and the list of enrolled nodes.
-    pub fn public(&self) -> PathBuf {
+    pub fn public_dir(&self) -> PathBuf {
         self.0.config().join("fleet")
     }
 
-    pub fn enrolment(&self) -> PathBuf {
-        self.public().join("nodes")
+    pub fn enrolment_file(&self) -> PathBuf {
+        self.public_dir().join("nodes")
     }
 
     /// The directory for the fleet process's private keys.
-    pub fn secrets(&self) -> PathBuf {
+    pub fn secrets_dir(&self) -> PathBuf {
         self.0.keys().join("fleet")
     }
 
     /// The path of a private key. For the unprivileged systemd service, this is the copy in `$CREDENTIALS_DIRECTORY`;
-    /// otherwise it is in [`Self::secrets`].
-    pub fn secret(&self, name: &str) -> PathBuf {
+    /// otherwise it is in [`Self::secrets_dir`].
+    pub fn secret_file(&self, name: &str) -> PathBuf {
         let is_service = Manager::of(&self.0) == Manager::Systemd && !rustix::process::geteuid().is_root();
-        match std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| is_service) {
-            Some(directory) => PathBuf::from(directory).join(format!("fleet_{name}")),
-            None => self.secrets().join(name),
+        match std::env::var_os("CREDENTIALS_DIRECTORY") {
+            Some(directory) if is_service => PathBuf::from(directory).join(format!("fleet_{name}")),
+            _ => self.secrets_dir().join(name),
         }
     }
 
-    pub fn state(&self) -> PathBuf {
+    pub fn state_dir(&self) -> PathBuf {
         self.0.state().join("fleet")
     }
 
     /// Where this node's etcd member keeps its data.
-    pub(crate) fn etcd_data(&self) -> PathBuf {
+    pub(crate) fn etcd_data_dir(&self) -> PathBuf {
         match self.0.dir() {
             Some(dir) => dir.join("etcd"),
             // `/var/lib/zeta-bft-etcd` is a link that systemd creates when the unit starts. Until then, use the link's
@@ -52,7 +52,7 @@ impl FleetPaths {
     }
 
     /// The file in which the warden keeps its copy of the fleet-wide hold on repairs.
-    pub fn warden_hold(&self) -> PathBuf {
+    pub fn warden_hold_file(&self) -> PathBuf {
         self.0.state().join("warden/fleet-hold")
     }
 

@@ -1,6 +1,6 @@
 //! The `[fleet]` settings: the etcd cluster through which nodes share their status and take turns to restart k3s.
 
-use crate::slot::Group;
+use crate::slot::SlotGroup;
 use crate::status::MAX_INTERVAL_MS;
 use serde::Deserialize;
 use std::fmt;
@@ -14,9 +14,10 @@ use zeta_bft_settings::toml_source::{Place, Written};
 
 pub const USER: &str = "zeta-bft-fleet";
 pub const UNIT: &str = "zeta-bft-fleet.service";
-const INTERVAL: Duration = Duration::from_secs(5);
-const PAGE_AFTER: Duration = Duration::from_secs(300);
-/// Gives half an hour by default, in which to copy the bundle and install etcd.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
+const DEFAULT_PAGE_AFTER: Duration = Duration::from_secs(300);
+/// A new node may take this many times `page_after` to join. By default that is half an hour, in which to copy the
+/// bundle and install etcd.
 const JOIN_GRACE_FACTOR: u32 = 6;
 const METRICS_PORT: u16 = 9463;
 const MAX_WORKER_SLOTS: u32 = 100;
@@ -26,9 +27,9 @@ const MAX_WORKER_SLOTS: u32 = 100;
 pub struct FleetSettings {
     pub cluster: ClusterId,
     pub node: NodeId,
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<EtcdEndpoint>,
     /// This node's k3s subject, and whether it uses the servers' or the workers' repair slots.
-    pub k3s: Option<(SubjectName, Group)>,
+    pub k3s: Option<(SubjectName, SlotGroup)>,
     pub worker_slots: u32,
     /// The number of guard posts; 0 without `[posts]`.
     pub posts: u32,
@@ -46,24 +47,26 @@ impl FleetSettings {
         self.page_after * JOIN_GRACE_FACTOR
     }
 
-    pub(crate) fn slots_of(&self, group: Group) -> u32 {
+    /// How many repair slots the nodes of `group` share.
+    pub(crate) fn slot_count(&self, group: SlotGroup) -> u32 {
         match group {
-            Group::Server => 1,
-            Group::Worker => self.worker_slots,
+            SlotGroup::Server => 1,
+            SlotGroup::Worker => self.worker_slots,
         }
     }
 }
 
 /// The client URL of an etcd member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct EtcdEndpoint {
     pub tls: bool,
     /// A DNS name, or an IP address without brackets.
     pub host: String,
     pub port: u16,
 }
 
-impl Endpoint {
+impl EtcdEndpoint {
+    /// Parses `https://HOST:PORT`. Plain `http` is allowed only on loopback.
     pub fn parse(url: &str) -> Result<Self, String> {
         let malformed = || format!("`{url}` is not an etcd endpoint; write it like \"https://node-1:2479\"");
         let (tls, rest) = match url.split_once("://") {
@@ -73,19 +76,24 @@ impl Endpoint {
         };
         let (host, port) = rest.strip_suffix('/').unwrap_or(rest).rsplit_once(':').ok_or_else(malformed)?;
         let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(malformed)?;
+
         let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = bracketed.unwrap_or(host);
-        if bracketed.is_some() != host.contains(':') || rustls::pki_types::ServerName::try_from(host).is_err() {
+        // An IPv6 address must be in brackets, and nothing else may be.
+        let has_wrong_brackets = bracketed.is_some() != host.contains(':');
+        if has_wrong_brackets || rustls::pki_types::ServerName::try_from(host).is_err() {
             return Err(malformed());
         }
-        if !tls && host != "localhost" && !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+
+        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        if !tls && !is_loopback {
             return Err(format!("`{url}`: plain http is allowed only on loopback; use https"));
         }
         Ok(Self { tls, host: host.to_owned(), port })
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for EtcdEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls { "https" } else { "http" };
         let Self { host, port, .. } = self;
@@ -105,23 +113,27 @@ pub struct FleetFragment {
 }
 
 /// The settings outside `[fleet]` that the fleet layer needs.
-pub struct Node {
+pub struct FleetNodeContext {
     pub cluster: ClusterId,
     pub name: NodeId,
-    pub k3s: Vec<(SubjectName, Group)>,
+    pub k3s: Vec<(SubjectName, SlotGroup)>,
     pub posts: u32,
     pub has_persona_named_fleet: bool,
     pub warden_metrics: SocketAddr,
 }
 
 /// Validates `[fleet]`. `header` is the table's position, for error messages.
-pub fn check(table: &Merged<&FleetFragment>, header: &Place, mut node: Node) -> Result<FleetSettings, ConfigError> {
+pub fn check(
+    table: &Merged<&FleetFragment>,
+    header: &Place,
+    mut node: FleetNodeContext,
+) -> Result<FleetSettings, ConfigError> {
     let Some(urls) = table.get(|fleet| &fleet.endpoints).filter(|urls| !urls.value.is_empty()) else {
         return header.refuse("[fleet] needs `endpoints`, such as [\"https://node-1:2479\"]");
     };
     let endpoint = |url: &Spanned<String>| {
         let place = Place { source: urls.place.source.clone(), span: url.span() };
-        Endpoint::parse(url.get_ref()).map_err(|problem| place.complain(problem))
+        EtcdEndpoint::parse(url.get_ref()).map_err(|problem| place.complain(problem))
     };
 
     if node.k3s.len() > 1 {
@@ -143,8 +155,8 @@ pub fn check(table: &Merged<&FleetFragment>, header: &Place, mut node: Node) -> 
         endpoints: urls.value.iter().map(endpoint).collect::<Result<_, _>>()?,
         k3s: node.k3s.pop(),
         posts: node.posts,
-        interval: duration(table.get(|fleet| &fleet.interval), INTERVAL, second..=longest)?,
-        page_after: duration(table.get(|fleet| &fleet.page_after), PAGE_AFTER, 5 * second..=86_400 * second)?,
+        interval: duration(table.get(|fleet| &fleet.interval), DEFAULT_INTERVAL, second..=longest)?,
+        page_after: duration(table.get(|fleet| &fleet.page_after), DEFAULT_PAGE_AFTER, 5 * second..=86_400 * second)?,
         metrics: table.get(|fleet| &fleet.metrics).map_or(SocketAddr::from(([127, 0, 0, 1], port)), |at| *at.value),
     })
 }

@@ -25,7 +25,7 @@ closed_set!(
     /// A group of nodes that take turns to restart k3s, by sharing one set of locks (repair slots).
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    Group {
+    SlotGroup {
         Server = "server",
         Worker = "worker",
     }
@@ -34,15 +34,16 @@ closed_set!(
 /// A slot's name, such as `server/0`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SlotId {
-    pub group: Group,
+    pub group: SlotGroup,
     pub index: u32,
 }
 
 impl SlotId {
+    /// Parses a slot's name. Only the canonical spelling is accepted, so `server/00` is not a slot.
     pub fn parse(text: &str) -> Option<Self> {
         let (group, index) = text.split_once('/')?;
-        Some(Self { group: Group::from_word(group)?, index: index.parse().ok()? })
-            .filter(|slot| slot.to_string() == text)
+        let slot = Self { group: SlotGroup::from_word(group)?, index: index.parse().ok()? };
+        (slot.to_string() == text).then_some(slot)
     }
 }
 
@@ -54,7 +55,7 @@ impl fmt::Display for SlotId {
 
 /// The value stored in a slot's etcd key. It identifies the slot's holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct SlotClaim {
     pub node: String,
     /// The public key for the node's signed status. It tells apart two machines with the same name, so that they do not
     /// release each other's slots.
@@ -67,7 +68,7 @@ pub struct Claim {
 
 /// A repair slot (a permission to restart k3s) that a node has taken, as read from etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldSlot {
     pub slot: SlotId,
     /// The key's etcd revision. A conditional write checks the value as well as the revision, because etcd reuses
     /// revision numbers after a restore from backup.
@@ -75,17 +76,21 @@ pub struct Held {
     pub value: Vec<u8>,
 }
 
-impl Held {
+impl HeldSlot {
     /// The slot's holder, or `None` if the value is unreadable. A slot with an unreadable value still counts as taken.
-    pub fn claim(&self) -> Option<Claim> {
+    pub fn claim(&self) -> Option<SlotClaim> {
         serde_json::from_slice(&self.value).ok()
     }
 
     /// Names the slot's holder and how long it has held the slot.
     pub fn describe(&self, now_ms: u64) -> String {
         match self.claim() {
-            Some(Claim { node, episode, since_ms, .. }) => {
-                format!("{node} has held slot {} for {} (episode {episode})", self.slot, super::age(since_ms, now_ms))
+            Some(SlotClaim { node, episode, since_ms, .. }) => {
+                format!(
+                    "{node} has held slot {} for {} (episode {episode})",
+                    self.slot,
+                    super::format_age(since_ms, now_ms)
+                )
             }
             None => format!("slot {} holds an unreadable value", self.slot),
         }
@@ -95,38 +100,39 @@ impl Held {
 /// The record that `zeta-bft fleet unlock` writes when it frees a repair slot by force. It tells the node that held the
 /// slot not to take it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unlock {
-    pub claim: Claim,
+pub struct UnlockRecord {
+    pub claim: SlotClaim,
     pub by: String,
     pub reason: String,
     pub at_ms: u64,
 }
 
-/// The state that a node must save before it carries out a [`Step`].
+/// The state that a node must save before it carries out a [`SlotStep`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Memory {
+pub(crate) struct SlotMemory {
     /// Identifies the newest k3s restart that the warden has reported; `None` before the first [`SlotKeeper::step`].
     last_restart: Option<u64>,
     /// True if k3s has not been seen healthy since `last_restart`.
     unconfirmed: bool,
-    /// The [`Claim::id`] of the slot that this node took last.
+    /// The [`SlotClaim::id`] of the slot that this node took last.
     claim: Option<u64>,
 }
 
 /// The input to one [`SlotKeeper::step`], besides the warden's status.
 #[derive(Clone, Copy, Debug)]
-pub struct Round<'a> {
-    pub slots: &'a [Held],
+pub struct SlotRound<'a> {
+    pub slots: &'a [HeldSlot],
     /// The latest `fleet unlock` of a slot that this node held.
-    pub unlock: Option<&'a Unlock>,
+    pub unlock: Option<&'a UnlockRecord>,
     /// False while a fleet hold, the circuit breaker or a back-off forbids a new k3s restart.
     pub may_restart: bool,
     pub now_ms: u64,
     pub random: u64,
 }
 
+/// What a node has to do about its repair slot, as [`SlotKeeper::step`] decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SlotStep {
     Nothing,
     /// The node needs a repair slot to restart k3s, but all of the fleet's slots are taken.
     Wait,
@@ -134,31 +140,39 @@ pub(crate) enum Step {
     /// if the slot must be free.
     Take {
         slot: SlotId,
-        replaces: Option<Held>,
-        claim: Claim,
+        replaces: Option<HeldSlot>,
+        claim: SlotClaim,
         for_restart: bool,
     },
-    Release(Held),
+    Release(HeldSlot),
 }
 
+/// One node's state machine for taking, keeping and releasing a repair slot.
 #[derive(Clone, Debug)]
 pub(crate) struct SlotKeeper {
     node: String,
     key: String,
-    group: Group,
+    group: SlotGroup,
     capacity: u32,
-    memory: Memory,
+    memory: SlotMemory,
     /// The time by which all permissions to restart k3s that the warden was given have expired. This includes those
     /// granted before this fleet process started.
     grants_end: Timestamp,
 }
 
 impl SlotKeeper {
-    pub(crate) fn new(node: String, key: String, group: Group, capacity: u32, memory: Memory, now: Timestamp) -> Self {
+    pub(crate) fn new(
+        node: String,
+        key: String,
+        group: SlotGroup,
+        capacity: u32,
+        memory: SlotMemory,
+        now: Timestamp,
+    ) -> Self {
         Self { node, key, group, capacity, memory, grants_end: now + GRANT_LIFE }
     }
 
-    pub(crate) fn memory(&self) -> Memory {
+    pub(crate) fn memory(&self) -> SlotMemory {
         self.memory
     }
 
@@ -172,7 +186,9 @@ impl SlotKeeper {
             self.memory.last_restart = Some(gate.last_restart);
             self.memory.unconfirmed = true;
         }
-        self.memory.unconfirmed &= !gate.healthy;
+        if gate.healthy {
+            self.memory.unconfirmed = false;
+        }
     }
 
     /// Whether a k3s restart is under way, or k3s has not been healthy since the last one. Without the warden's status
@@ -181,14 +197,14 @@ impl SlotKeeper {
         self.memory.unconfirmed || gate.is_some_and(|gate| gate.acting)
     }
 
-    pub(crate) fn owns(&self, held: &Held) -> bool {
+    pub(crate) fn owns(&self, held: &HeldSlot) -> bool {
         held.claim().is_some_and(|claim| claim.node == self.node && claim.key == self.key)
     }
 
     /// Decides whether to take, keep or release a slot. The warden's status (`gate`) must have been read before the
     /// etcd state in `round`.
-    pub(crate) fn step(&mut self, gate: &GateStatus, round: Round<'_>) -> Step {
-        let own: Vec<&Held> = round.slots.iter().filter(|held| self.owns(held)).collect();
+    pub(crate) fn step(&mut self, gate: &GateStatus, round: SlotRound<'_>) -> SlotStep {
+        let own: Vec<&HeldSlot> = round.slots.iter().filter(|held| self.owns(held)).collect();
         if self.memory.last_restart.is_none() {
             // No state was saved, so it is unknown whether this node has used its restart slot. If it holds one, assume
             // that it restarted k3s and that k3s has not recovered yet.
@@ -196,12 +212,14 @@ impl SlotKeeper {
             self.memory.unconfirmed = !own.is_empty();
         }
         self.observe(gate);
+
         let claim = own.first().and_then(|held| held.claim());
         if let Some(claim) = &claim {
             self.memory.claim = Some(claim.id);
         } else if round.unlock.is_some_and(|unlock| Some(unlock.claim.id) == self.memory.claim) {
+            // The operator has freed this node's slot by force, so the node must not take it back for the same restart.
             if gate.acting {
-                return Step::Nothing;
+                return SlotStep::Nothing;
             }
             self.memory.unconfirmed = false;
             self.memory.claim = None;
@@ -210,27 +228,34 @@ impl SlotKeeper {
         let for_restart = gate.wants_slot && round.may_restart;
         let restarting = self.is_restarting(Some(gate));
         if !for_restart && !restarting {
-            let unused = own.first().filter(|_| gate.at >= self.grants_end);
-            return unused.map_or(Step::Nothing, |held| Step::Release((*held).clone()));
+            return match own.first() {
+                Some(held) if gate.at >= self.grants_end => SlotStep::Release((*held).clone()),
+                _ => SlotStep::Nothing,
+            };
         }
+
         // Use only the first slot that this node holds. If a delayed write gave the node a second slot, that slot is
         // released after the first.
         let replaces = own.first().map(|held| (*held).clone());
         if replaces.is_some() && !for_restart {
-            return Step::Nothing;
+            return SlotStep::Nothing;
         }
-        let Some(slot) = replaces.as_ref().map(|held| held.slot).or_else(|| self.free_slot(round.slots)) else {
-            return Step::Wait;
+        let slot = match &replaces {
+            Some(held) => Some(held.slot),
+            None => self.find_free_slot(round.slots),
         };
-        let (id, since_ms) = claim.map_or((round.random, round.now_ms), |claim| (claim.id, claim.since_ms));
+        let Some(slot) = slot else { return SlotStep::Wait };
+
+        let id = claim.as_ref().map_or(round.random, |claim| claim.id);
+        let since_ms = claim.as_ref().map_or(round.now_ms, |claim| claim.since_ms);
         self.memory.claim = Some(id);
         let node = self.node.clone();
         let key = self.key.clone();
         let episode = gate.episode.to_string();
-        Step::Take { slot, replaces, claim: Claim { node, key, episode, id, since_ms }, for_restart }
+        SlotStep::Take { slot, replaces, claim: SlotClaim { node, key, episode, id, since_ms }, for_restart }
     }
 
-    /// Issues a short-lived permission for the warden to restart k3s. Call it once a [`Step::Take`] has succeeded;
+    /// Issues a short-lived permission for the warden to restart k3s. Call it once a [`SlotStep::Take`] has succeeded;
     /// `sent_at` is when that write was sent.
     pub(crate) fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Grant {
         let until = sent_at + GRANT_LIFE;
@@ -238,7 +263,7 @@ impl SlotKeeper {
         Grant { episode: gate.episode, until }
     }
 
-    fn free_slot(&self, taken: &[Held]) -> Option<SlotId> {
+    fn find_free_slot(&self, taken: &[HeldSlot]) -> Option<SlotId> {
         let mut all = (0..self.capacity).map(|index| SlotId { group: self.group, index });
         all.find(|slot| taken.iter().all(|held| held.slot != *slot))
     }

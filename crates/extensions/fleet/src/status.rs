@@ -1,17 +1,17 @@
 //! The status that a node publishes: a line with the Ed25519 signature in hex, then the signed JSON.
 
 use super::enrolment::Enrolment;
-use super::list::Applied;
-use super::slot::Group;
+use super::list::AppliedUpdates;
+use super::slot::SlotGroup;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey, sign_tagged, verify_tagged};
 use zeta_bft_core::protocol::types::PublicKey;
 
-const DOMAIN: &str = "zeta-bft/v1/fleet-status";
-/// The key of [`Applied`] in the status JSON.
-const APPLIED: &str = "applied";
+const STATUS_DOMAIN: &str = "zeta-bft/v1/fleet-status";
+/// The key of [`AppliedUpdates`] in the status JSON.
+const APPLIED_KEY: &str = "applied";
 /// The size limit of a status. A longer status is not parsed.
 const MAX_BYTES: usize = 8 * 1024;
 /// A status is stale once its node has missed this many status updates.
@@ -32,7 +32,7 @@ closed_set!(
 
 /// A node's signed status. Later versions may add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct FleetNodeStatus {
     pub cluster: String,
     pub node: String,
     pub at_ms: u64,
@@ -41,9 +41,9 @@ pub struct Status {
     pub health: NodeHealth,
     pub mode: String,
     /// How many of the node's guard posts are staffed. `None` if `[posts]` is not configured.
-    pub posts: Option<Posts>,
-    pub k3s: Option<K3s>,
-    pub last_repair: Option<Repair>,
+    pub posts: Option<PostStaffing>,
+    pub k3s: Option<K3sStatus>,
+    pub last_repair: Option<RepairSummary>,
     /// The serial number of the latest change to the fleet-wide hold that this node's warden has saved to disk.
     pub hold_serial: u64,
     /// A description of the node's problem, or of the first if there are several.
@@ -54,14 +54,14 @@ pub struct Status {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Posts {
+pub struct PostStaffing {
     pub staffed: u32,
     pub count: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct K3s {
-    pub group: Group,
+pub struct K3sStatus {
+    pub group: SlotGroup,
     /// The health of k3s, as `zeta-bft quorum` shows it.
     pub health: String,
     /// The k3s process exists.
@@ -77,7 +77,7 @@ pub struct K3s {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repair {
+pub struct RepairSummary {
     pub subject: String,
     pub action: String,
     pub outcome: String,
@@ -87,7 +87,7 @@ pub struct Repair {
 
 /// Why the status that a node published is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unverified {
+pub enum UnverifiedStatus {
     #[error("it is not enrolled on this node")]
     NotEnrolled,
     #[error("its status is not signed with the enrolled key")]
@@ -98,35 +98,38 @@ pub enum Unverified {
     Unreadable,
 }
 
-impl Status {
-    pub fn sign(&self, applied: Applied, key: &SigningKey) -> Vec<u8> {
+impl FleetNodeStatus {
+    /// Encodes this status together with `applied`, and signs it. Returns the value to store in etcd.
+    pub fn sign(&self, applied: AppliedUpdates, key: &SigningKey) -> Vec<u8> {
         let mut payload = serde_json::to_value(self).expect("a status has a JSON form");
-        payload[APPLIED] = serde_json::json!(applied);
+        payload[APPLIED_KEY] = serde_json::json!(applied);
         let payload = payload.to_string().into_bytes();
-        let signature = sign_tagged(key, DOMAIN, &payload);
+        let signature = sign_tagged(key, STATUS_DOMAIN, &payload);
         [HEXLOWER.encode(&signature).as_bytes(), b"\n", &payload].concat()
     }
 
-    pub fn verify(value: &[u8], cluster: &str, node: &str, enrolment: &Enrolment) -> Result<Self, Unverified> {
-        let enrolled = enrolment.0.get(node).ok_or(Unverified::NotEnrolled)?;
-        let (signature, payload) = split(value).ok_or(Unverified::Unreadable)?;
+    /// Parses a value from etcd, and checks that `node` of `cluster` has signed it with its enrolled key.
+    pub fn verify(value: &[u8], cluster: &str, node: &str, enrolment: &Enrolment) -> Result<Self, UnverifiedStatus> {
+        let enrolled = enrolment.0.get(node).ok_or(UnverifiedStatus::NotEnrolled)?;
+        let (signature, payload) = split_signature(value).ok_or(UnverifiedStatus::Unreadable)?;
         if !is_signed_by(enrolled.key, signature, payload) {
-            return Err(Unverified::BadSignature);
+            return Err(UnverifiedStatus::BadSignature);
         }
-        let status: Self = serde_json::from_slice(payload).map_err(|_| Unverified::Unreadable)?;
-        if status.cluster == cluster && status.node == node { Ok(status) } else { Err(Unverified::Misplaced) }
+
+        let status: Self = serde_json::from_slice(payload).map_err(|_| UnverifiedStatus::Unreadable)?;
+        if status.cluster == cluster && status.node == node { Ok(status) } else { Err(UnverifiedStatus::Misplaced) }
     }
 
     /// Parses a status without verifying its signature, so the result may be forged.
-    pub fn peek(value: &[u8]) -> Option<Self> {
-        serde_json::from_slice(split(value)?.1).ok()
+    pub fn parse_unverified(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(split_signature(value)?.1).ok()
     }
 
     /// Reads which node list and certificates a node has applied, without verifying the signature of its status. `None`
     /// if the node's zeta-bft version does not support the signed node list.
-    pub(crate) fn peek_applied(value: &[u8]) -> Option<Applied> {
-        let payload: serde_json::Value = serde_json::from_slice(split(value)?.1).ok()?;
-        Applied::deserialize(payload.get(APPLIED)?).ok()
+    pub(crate) fn parse_applied_unverified(value: &[u8]) -> Option<AppliedUpdates> {
+        let payload: serde_json::Value = serde_json::from_slice(split_signature(value)?.1).ok()?;
+        AppliedUpdates::deserialize(payload.get(APPLIED_KEY)?).ok()
     }
 
     /// Whether the status is dated too far in the past or the future. A future date is stale too, because a wrong clock
@@ -136,18 +139,23 @@ impl Status {
     }
 
     /// Whether this status differs from `earlier` in more than `at_ms` and `note`.
-    pub fn is_news(&self, earlier: &Self) -> bool {
+    pub fn has_changed_since(&self, earlier: &Self) -> bool {
         *earlier != Self { at_ms: earlier.at_ms, note: earlier.note.clone(), ..self.clone() }
     }
 }
 
-fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (signature, rest) = value.split_at_checked(128).filter(|_| value.len() <= MAX_BYTES)?;
+/// Splits a stored status into its signature, in hex, and its JSON. `None` if it is too long or malformed.
+fn split_signature(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    if value.len() > MAX_BYTES {
+        return None;
+    }
+    let (signature, rest) = value.split_at_checked(128)?;
     Some((signature, rest.strip_prefix(b"\n")?))
 }
 
 fn is_signed_by(key: PublicKey, signature: &[u8], payload: &[u8]) -> bool {
-    let signature = HEXLOWER.decode(signature).ok().and_then(|bytes| <[u8; 64]>::try_from(bytes).ok());
-    let key = VerifyingKey::new(key).ok();
-    key.zip(signature).is_some_and(|(key, signature)| verify_tagged(&key, DOMAIN, payload, &signature).is_ok())
+    let Ok(signature) = HEXLOWER.decode(signature) else { return false };
+    let Ok(signature) = <[u8; 64]>::try_from(signature) else { return false };
+    let Ok(key) = VerifyingKey::new(key) else { return false };
+    verify_tagged(&key, STATUS_DOMAIN, payload, &signature).is_ok()
 }

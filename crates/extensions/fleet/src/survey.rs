@@ -1,15 +1,15 @@
 //! A summary of all nodes' statuses. Statuses are added one at a time and not kept, so a large fleet needs little
 //! memory.
 
-use super::breaker::Failures;
+use super::abbreviate_names;
+use super::breaker::FailingNodes;
 use super::enrolment::Enrolment;
-use super::name_some;
-use super::slot::Group;
-use super::status::{K3s, NodeHealth, Status};
+use super::slot::SlotGroup;
+use super::status::{FleetNodeStatus, K3sStatus, NodeHealth};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct FleetSurvey {
     pub enrolled: usize,
     /// Enrolled nodes without a fresh, verified status.
     pub stale: BTreeSet<String>,
@@ -17,17 +17,17 @@ pub struct Survey {
     pub unreported: BTreeSet<String>,
     /// When each stale node last reported, in Unix milliseconds by its own clock.
     pub last_reported_ms: BTreeMap<String, u64>,
-    pub failing: Failures,
+    pub failing: FailingNodes,
     /// The endpoints of the etcd members for which their own nodes page.
     pub down_members: BTreeSet<String>,
     /// The monitors in order, without those whose warden does not answer.
     monitors: Vec<String>,
     /// The k3s state of every server; `None` if the server's status is stale.
-    servers: BTreeMap<String, Option<K3s>>,
-    restarting: Vec<(String, Group)>,
+    servers: BTreeMap<String, Option<K3sStatus>>,
+    restarting: Vec<(String, SlotGroup)>,
 }
 
-impl Survey {
+impl FleetSurvey {
     /// Creates a survey in which every enrolled node counts as stale until its status is added.
     pub fn new(enrolment: &Enrolment) -> Self {
         let servers = enrolment.0.iter().filter(|(_, node)| node.server).map(|(name, _)| (name.clone(), None));
@@ -41,10 +41,11 @@ impl Survey {
         }
     }
 
-    pub fn add(&mut self, status: &Status, now_ms: u64) {
+    /// Adds one node's verified status. From a stale status, only its time and whether the node is a server are used.
+    pub fn add_status(&mut self, status: &FleetNodeStatus, now_ms: u64) {
         let node = &status.node;
         let fresh = !status.is_stale(now_ms);
-        match status.k3s.as_ref().filter(|k3s| k3s.group == Group::Server) {
+        match status.k3s.as_ref().filter(|k3s| k3s.group == SlotGroup::Server) {
             Some(k3s) => self.servers.insert(node.clone(), fresh.then(|| k3s.clone())),
             None => self.servers.remove(node),
         };
@@ -52,6 +53,7 @@ impl Survey {
             self.last_reported_ms.insert(node.clone(), status.at_ms);
             return;
         }
+
         self.stale.remove(node);
         self.down_members.extend(status.down_member.clone());
         if status.health == NodeHealth::Lost {
@@ -59,8 +61,12 @@ impl Survey {
         }
 
         let Some(k3s) = &status.k3s else { return };
-        self.failing.0.extend(k3s.failing_since_ms.map(|since| (node.clone(), since)));
-        self.restarting.extend(k3s.restarting.then(|| (node.clone(), k3s.group)));
+        if let Some(since_ms) = k3s.failing_since_ms {
+            self.failing.0.insert(node.clone(), since_ms);
+        }
+        if k3s.restarting {
+            self.restarting.push((node.clone(), k3s.group));
+        }
     }
 
     /// Whether `node` is the first of the monitors that are able to page.
@@ -69,23 +75,30 @@ impl Survey {
     }
 
     /// The reason why restarting k3s on `node` is unsafe for the fleet, or `None` if it is safe.
-    pub(crate) fn objection(&self, node: &str, group: Group, slots: u32, acknowledged: &Failures) -> Option<String> {
+    pub(crate) fn restart_objection(
+        &self,
+        node: &str,
+        group: SlotGroup,
+        slots: u32,
+        acknowledged: &FailingNodes,
+    ) -> Option<String> {
         // Refuse if other restarting nodes already fill the group's limit. Repair slots normally enforce the limit, but
         // a node can be restarting without a slot after `fleet override` or an etcd restore.
-        let restarting = self.restarting.iter().filter(|(other, of)| other != node && *of == group);
+        let restarting = self.restarting.iter().filter(|(other, other_group)| other != node && *other_group == group);
         let restarting: Vec<_> = restarting.map(|(other, _)| other).collect();
         if restarting.len() >= slots as usize {
-            return Some(format!("k3s is still restarting on {}", name_some(restarting)));
+            return Some(format!("k3s is still restarting on {}", abbreviate_names(restarting)));
         }
 
-        if group == Group::Worker {
+        if group == SlotGroup::Worker {
             return None;
         }
 
         // Count a failing server whose k3s still runs as up, once the operator has acknowledged the failure with `fleet
         // resume`. Otherwise two failing servers would each wait forever for the other to recover.
-        let is_up = |name: &str, k3s: &K3s| {
-            k3s.serving || (k3s.running && k3s.failing_since_ms.is_some_and(|since| acknowledged.covers(name, since)))
+        let is_up = |name: &str, k3s: &K3sStatus| {
+            let is_acknowledged = k3s.failing_since_ms.is_some_and(|since| acknowledged.covers(name, since));
+            k3s.serving || (k3s.running && is_acknowledged)
         };
         let others = self.servers.iter().filter(|(name, _)| *name != node);
         let (up, down): (Vec<_>, Vec<_>) = others.partition(|(name, k3s)| k3s.as_ref().is_some_and(|k| is_up(name, k)));
@@ -95,9 +108,11 @@ impl Survey {
         // impossible, so require just that every other server is up.
         let servers = others + 1;
         let needed = (servers / 2 + 1).min(others);
-        (up.len() < needed).then(|| {
-            let down = name_some(down.iter().map(|(name, _)| *name));
-            format!("{needed} other servers must be up, but {} are (failing or silent: {down})", up.len())
-        })
+        if up.len() >= needed {
+            return None;
+        }
+
+        let down = abbreviate_names(down.iter().map(|(name, _)| *name));
+        Some(format!("{needed} other servers must be up, but {} are (failing or silent: {down})", up.len()))
     }
 }

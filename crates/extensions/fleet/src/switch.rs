@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Switch {
+pub struct FleetSwitch {
     pub serial: u64,
     pub on: bool,
     /// The node from which this fleet hold or circuit breaker was switched on or off.
@@ -16,7 +16,7 @@ pub struct Switch {
     pub until_ms: Option<u64>,
 }
 
-impl Switch {
+impl FleetSwitch {
     /// Parses a fleet hold or circuit breaker as stored in etcd. An unreadable record fails safe: it counts as switched
     /// on.
     pub fn parse(bytes: &[u8]) -> Self {
@@ -30,7 +30,7 @@ impl Switch {
 
     /// Builds the record that turns this switch on or off. Its serial number is at least `now_ms`, so serials keep
     /// rising even after etcd is restored from a backup.
-    pub fn next(&self, on: bool, by: &str, reason: &str, now_ms: u64) -> Self {
+    pub fn next_record(&self, on: bool, by: &str, reason: &str, now_ms: u64) -> Self {
         let serial = self.serial.saturating_add(1).max(now_ms);
         Self { serial, on, by: by.to_owned(), reason: reason.to_owned(), at_ms: now_ms, until_ms: None }
     }

@@ -4,20 +4,20 @@
 pub mod table;
 pub mod trouble;
 
-use crate::connection::Fleet;
+use crate::abbreviate_names;
+use crate::connection::FleetConnection;
 use crate::etcd::EtcdError;
 use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
-use crate::name_some;
-use crate::slot::{Group, Held, Unlock};
-use crate::status::{K3s, NodeHealth, Posts, Repair, Status, Unverified};
-use crate::switch::Switch;
+use crate::slot::{HeldSlot, SlotGroup, UnlockRecord};
+use crate::status::{FleetNodeStatus, K3sStatus, NodeHealth, PostStaffing, RepairSummary, UnverifiedStatus};
+use crate::switch::FleetSwitch;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_ms;
 
 /// How many recent uses of `zeta-bft fleet unlock` are shown.
-const UNLOCKS: usize = 5;
+const MAX_UNLOCKS_SHOWN: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct FleetView {
@@ -41,11 +41,11 @@ pub struct NodeView {
     pub enrolled: bool,
     pub verified: bool,
     pub stale: bool,
-    pub posts: Option<Posts>,
-    pub k3s: Option<K3s>,
+    pub posts: Option<PostStaffing>,
+    pub k3s: Option<K3sStatus>,
     pub mode: Option<String>,
     pub version: Option<String>,
-    pub last_repair: Option<Repair>,
+    pub last_repair: Option<RepairSummary>,
     pub age_ms: Option<u64>,
     pub note: Option<String>,
     #[serde(skip)]
@@ -61,7 +61,7 @@ pub struct NodeView {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct SlotView {
     pub slot: String,
-    pub group: Group,
+    pub group: SlotGroup,
     /// The node that holds the slot. `None` if the slot's value in etcd is unreadable.
     pub node: Option<String>,
     pub episode: Option<String>,
@@ -87,37 +87,43 @@ pub(crate) struct UnlockView {
 }
 
 impl FleetView {
-    pub(crate) async fn read(fleet: &mut Fleet) -> Result<Self, EtcdError> {
+    /// Reads the whole fleet's state from etcd, and judges its overall health.
+    pub(crate) async fn read(fleet: &mut FleetConnection) -> Result<Self, EtcdError> {
         let (mut etcd, _) = fleet.store.probe(fleet.probe_limit).await;
-        let shared = fleet.store.exchange(fleet.settings.node.as_str(), None).await?;
-        if etcd.up() == 0 {
+        let shared = fleet.store.publish_and_read(fleet.settings.node.as_str(), None).await?;
+        if etcd.up_count() == 0 {
             // The probe found no member up, yet etcd has just answered a read. The probe must have hit an election or a
             // local stall, so repeat it.
             (etcd, _) = fleet.store.probe(fleet.probe_limit).await;
         }
 
-        let mut nodes = nodes(fleet).await?;
-        for node in nodes.iter_mut().filter(|node| node.verified && node.stale && !etcd.raised().is_empty()) {
-            node.note = Some("it cannot report while etcd's alarm is raised".to_owned());
+        let mut nodes = read_nodes(fleet).await?;
+        if !etcd.active_alarms().is_empty() {
+            for node in nodes.iter_mut().filter(|node| node.verified && node.stale) {
+                node.note = Some("it cannot report while etcd's alarm is raised".to_owned());
+            }
         }
-        let mut unlocks = fleet.store.unlocks().await?;
+        let mut unlocks = fleet.store.read_unlocks().await?;
         unlocks.sort_by_key(|unlock| std::cmp::Reverse(unlock.at_ms));
 
         let mut notes: Vec<_> = etcd.problems().iter().map(|(text, advice)| format!("{text}. {advice}")).collect();
-        let is_quiet = notes.is_empty();
-        notes.extend(etcd.is_restricted.then(|| format!("{RESTRICTED}. {RESTRICTED_ADVICE}")));
-        notes.extend(outdated_lists(&nodes));
-        if fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls) && !fleet.store.is_confined().await? {
+        let is_etcd_healthy = notes.is_empty();
+        if etcd.is_restricted {
+            notes.push(format!("{RESTRICTED}. {RESTRICTED_ADVICE}"));
+        }
+        notes.extend(outdated_lists_warning(&nodes));
+        let uses_tls = fleet.settings.endpoints.iter().any(|endpoint| endpoint.tls);
+        if uses_tls && !fleet.store.is_confined().await? {
             notes.push("etcd lets this node write any key; run `zeta-bft fleet authorize`".to_owned());
         }
 
         let now_ms = clock::unix_ms();
-        let switch = |switch: &Switch| switch.is_on(now_ms).then(|| SwitchView::of(switch));
-        let hold = switch(&shared.hold.switch);
-        let breaker = switch(&shared.breaker.switch);
+        let view_if_on = |switch: &FleetSwitch| switch.is_on(now_ms).then(|| SwitchView::from_switch(switch));
+        let hold = view_if_on(&shared.hold.switch);
+        let breaker = view_if_on(&shared.breaker.switch);
 
         let enrolled = || nodes.iter().filter(|node| node.enrolled);
-        let is_quiet = is_quiet && shared.slots.is_empty() && hold.is_none() && breaker.is_none();
+        let is_quiet = is_etcd_healthy && shared.slots.is_empty() && hold.is_none() && breaker.is_none();
         let status = if enrolled().any(|node| node.health == NodeHealth::Lost.as_str()) {
             NodeHealth::Lost
         } else if is_quiet && enrolled().count() > 0 && enrolled().all(NodeView::is_healthy) {
@@ -130,10 +136,10 @@ impl FleetView {
             cluster: fleet.settings.cluster.to_string(),
             status,
             nodes,
-            slots: shared.slots.iter().map(|held| SlotView::of(held, now_ms)).collect(),
+            slots: shared.slots.iter().map(|held| SlotView::from_held(held, now_ms)).collect(),
             hold,
             breaker,
-            unlocks: unlocks.into_iter().take(UNLOCKS).map(UnlockView::of).collect(),
+            unlocks: unlocks.into_iter().take(MAX_UNLOCKS_SHOWN).map(UnlockView::from_record).collect(),
             notes,
             etcd,
         })
@@ -150,31 +156,41 @@ impl FleetView {
     /// A copy without the ages and the nodes' notes, which can change just because time passes.
     pub(crate) fn without_ages(&self) -> Self {
         let mut view = self.clone();
-        view.nodes.iter_mut().for_each(|node| (node.age_ms, node.note) = (None, None));
-        view.slots.iter_mut().for_each(|slot| slot.age_ms = None);
+        for node in &mut view.nodes {
+            node.age_ms = None;
+            node.note = None;
+        }
+        for slot in &mut view.slots {
+            slot.age_ms = None;
+        }
         view
     }
 }
 
-/// Each node keeps its own copy of the fleet's node list. Returns a warning that names the nodes whose copy is
-/// outdated, because they do not know about newly added servers.
-fn outdated_lists(nodes: &[NodeView]) -> Option<String> {
+/// A warning that names the nodes whose copy of the fleet's node list is outdated, if there are any. Such nodes do not
+/// know about newly added servers.
+fn outdated_lists_warning(nodes: &[NodeView]) -> Option<String> {
     let reporting = || nodes.iter().filter(|node| node.verified && !node.stale);
     let newest = reporting().filter_map(|node| node.list_serial).max().filter(|serial| *serial > 0)?;
     let behind: Vec<_> = reporting().filter(|node| node.list_serial < Some(newest)).map(|node| &node.node).collect();
+    if behind.is_empty() {
+        return None;
+    }
+
     let advice = "upgrade zeta-bft there, or run `zeta-bft fleet renew DIR` for the reason";
-    (!behind.is_empty()).then(|| format!("the newest node list is not confirmed by {}; {advice}", name_some(behind)))
+    Some(format!("the newest node list is not confirmed by {}; {advice}", abbreviate_names(behind)))
 }
 
-/// Every node that is enrolled or has a status, by name.
-pub async fn nodes(fleet: &mut Fleet) -> Result<Vec<NodeView>, EtcdError> {
-    let Fleet { settings, enrolment, store, .. } = fleet;
+/// Reads the view of every node that is enrolled or has a status in etcd, sorted by name.
+pub async fn read_nodes(fleet: &mut FleetConnection) -> Result<Vec<NodeView>, EtcdError> {
+    let FleetConnection { settings, enrolment, store, .. } = fleet;
     let mut nodes = BTreeMap::new();
     let add = |name: &str, value: &[u8]| {
-        let checked = Status::verify(value, settings.cluster.as_str(), name, enrolment);
-        nodes.insert(name.to_owned(), NodeView::of(name, checked, value));
+        let checked = FleetNodeStatus::verify(value, settings.cluster.as_str(), name, enrolment);
+        nodes.insert(name.to_owned(), NodeView::from_status(name, checked, value));
     };
-    store.statuses(add).await?;
+    store.for_each_status(add).await?;
+
     for name in enrolment.0.keys() {
         nodes.entry(name.clone()).or_insert_with(|| NodeView {
             node: name.clone(),
@@ -190,23 +206,25 @@ pub async fn nodes(fleet: &mut Fleet) -> Result<Vec<NodeView>, EtcdError> {
 }
 
 impl NodeView {
-    fn of(name: &str, checked: Result<Status, Unverified>, value: &[u8]) -> Self {
-        let doubt = checked.as_ref().err().copied();
-        let unread = Self {
+    /// Builds a node's view from its stored status `value`. `checked` is the result of verifying that value. If it was
+    /// rejected, its content is still shown, but marked as unverified.
+    fn from_status(name: &str, checked: Result<FleetNodeStatus, UnverifiedStatus>, value: &[u8]) -> Self {
+        let rejection = checked.as_ref().err().copied();
+        let base = Self {
             node: name.to_owned(),
             health: "unverified",
-            enrolled: doubt != Some(Unverified::NotEnrolled),
-            verified: doubt.is_none(),
+            enrolled: rejection != Some(UnverifiedStatus::NotEnrolled),
+            verified: rejection.is_none(),
             stale: true,
-            note: doubt.map(|doubt| doubt.to_string()),
+            note: rejection.map(|rejection| rejection.to_string()),
             ..Self::default()
         };
-        let Some(status) = checked.ok().or_else(|| Status::peek(value)) else { return unread };
+        let Some(status) = checked.ok().or_else(|| FleetNodeStatus::parse_unverified(value)) else { return base };
 
         let now_ms = clock::unix_ms();
         let stale = status.is_stale(now_ms);
-        let (health, note) = match doubt {
-            Some(_) => (unread.health, unread.note.clone()),
+        let (health, note) = match rejection {
+            Some(_) => (base.health, base.note.clone()),
             None if stale && status.at_ms > now_ms => ("stale", Some("its clock is ahead of this node's".to_owned())),
             None if stale => ("stale", Some(format!("silent; it last reported {}", status.health.as_str()))),
             None => (status.health.as_str(), status.note),
@@ -223,8 +241,8 @@ impl NodeView {
             last_repair: status.last_repair,
             age_ms: Some(now_ms.saturating_sub(status.at_ms)),
             hold_serial: status.hold_serial,
-            list_serial: Status::peek_applied(value).map(|applied| applied.list_serial),
-            ..unread
+            list_serial: FleetNodeStatus::parse_applied_unverified(value).map(|applied| applied.list_serial),
+            ..base
         }
     }
 
@@ -234,17 +252,22 @@ impl NodeView {
 }
 
 impl SlotView {
-    fn of(held: &Held, now_ms: u64) -> Self {
+    fn from_held(held: &HeldSlot, now_ms: u64) -> Self {
         let claim = held.claim();
         let since_ms = claim.as_ref().map(|claim| claim.since_ms);
-        let (node, episode) = claim.map(|claim| (claim.node, claim.episode)).unzip();
-        let (since, age_ms) = since_ms.map(|since| (rfc3339_ms(since), now_ms.saturating_sub(since))).unzip();
-        Self { slot: held.slot.to_string(), group: held.slot.group, node, episode, since, age_ms }
+        Self {
+            slot: held.slot.to_string(),
+            group: held.slot.group,
+            node: claim.as_ref().map(|claim| claim.node.clone()),
+            episode: claim.map(|claim| claim.episode),
+            since: since_ms.map(rfc3339_ms),
+            age_ms: since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
+        }
     }
 }
 
 impl SwitchView {
-    fn of(switch: &Switch) -> Self {
+    fn from_switch(switch: &FleetSwitch) -> Self {
         let since = rfc3339_ms(switch.at_ms);
         let until = switch.until_ms.map(rfc3339_ms);
         Self { by: switch.by.clone(), reason: switch.reason.clone(), since, until }
@@ -252,7 +275,7 @@ impl SwitchView {
 }
 
 impl UnlockView {
-    fn of(Unlock { claim, by, reason, at_ms }: Unlock) -> Self {
+    fn from_record(UnlockRecord { claim, by, reason, at_ms }: UnlockRecord) -> Self {
         Self { node: claim.node, episode: claim.episode, by, reason, at: rfc3339_ms(at_ms) }
     }
 }

@@ -1,15 +1,15 @@
 //! Passes `[fleet]` to the fleet crate's checks.
 
 use crate::{ConfigError, Inputs, Settings};
-use zeta_bft_fleet::settings::{FleetSettings, Node, check};
-use zeta_bft_fleet::slot::Group;
+use zeta_bft_fleet::settings::{FleetNodeContext, FleetSettings, check};
+use zeta_bft_fleet::slot::SlotGroup;
 use zeta_bft_k3s::Role;
 
 /// Reads and checks `[fleet]`. `None` if the configuration has no such table.
 pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option<FleetSettings>, ConfigError> {
     let Some(header) = inputs.last(|file| file.fleet.as_ref()) else { return Ok(None) };
-    let group = |role| if role == Role::Server { Group::Server } else { Group::Worker };
-    let node = Node {
+    let group = |role| if role == Role::Server { SlotGroup::Server } else { SlotGroup::Worker };
+    let node = FleetNodeContext {
         cluster: settings.cluster.clone(),
         name: settings.node.clone(),
         k3s: settings.k3s.iter().map(|(name, k3s)| (name.clone(), group(k3s.role))).collect(),

@@ -1,15 +1,15 @@
 //! A node's bundle: the directory of keys, certificates and configuration that `fleet init` writes and `fleet join`
 //! installs.
 
-use super::certificates::Authority;
-use super::plan::{self, Plan};
-use super::{SetupError, at, make_directory, read, write};
-use crate::enrolment::{Enrolled, Enrolment};
-use crate::etcd::access::{ADMIN, user_of};
+use super::certificates::CertificateAuthority;
+use super::plan::{self, FleetPlan};
+use super::{SetupError, file_error, make_directory, read_file, write_if_changed};
+use crate::enrolment::{EnrolledNode, Enrolment};
+use crate::etcd::access::{ADMIN_USER, etcd_user_name};
 use crate::identity::{CA_CERTIFICATE, CLIENT_CERTIFICATE, CLIENT_KEY, MEMBER_CERTIFICATE, SIGNED_LIST, STATUS_KEY};
 use crate::list::NodeList;
 use crate::paths::FleetPaths;
-use crate::slot::Group;
+use crate::slot::SlotGroup;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::clock;
@@ -19,39 +19,44 @@ pub(crate) const ETCD_UNIT: &str = "zeta-bft-etcd.service";
 const ETCD_UNIT_TEXT: &str = include_str!("../../../../../deploy/fleet/zeta-bft-etcd.service");
 /// The common name in every etcd member's certificate. Members accept peer traffic only from this name. It is not the
 /// name of an etcd user, so the certificate grants no user's permissions.
-const MEMBER: &str = "zeta-bft-etcd";
+const MEMBER_COMMON_NAME: &str = "zeta-bft-etcd";
 /// The bundle file that names the node the bundle is for, as `CLUSTER/NODE`.
-const OWNER: &str = "owner";
-pub(super) const CONFIG: &str = "60-fleet.toml";
+const OWNER_FILE: &str = "owner";
+pub(super) const CONFIG_FILE: &str = "60-fleet.toml";
 pub(crate) const ETCD_ENV: &str = "etcd.env";
 /// The environment variable whose value etcd's unit appends to the data directory's path.
 pub(super) const DATA_SUBDIRECTORY: &str = "ZETA_BFT_DATA_SUBDIRECTORY";
 
-pub(crate) fn directory_of(directory: &Path, node: &str) -> PathBuf {
+/// The directory of `node`'s bundle inside the fleet directory.
+pub(crate) fn node_directory(directory: &Path, node: &str) -> PathBuf {
     directory.join("nodes").join(node)
 }
 
 /// Opens or makes the CA, and renews the certificate of etcd's administrator.
-pub(super) fn authority(directory: &Path, plan: &Plan) -> Result<Authority, SetupError> {
-    let home = plan::authority(directory);
-    make_directory(&home, 0o700)?;
-    let authority = Authority::open(&home, &plan.cluster)?;
-    authority.issue(&home.join("admin"), ADMIN, Vec::new())?;
+pub(super) fn open_authority(directory: &Path, plan: &FleetPlan) -> Result<CertificateAuthority, SetupError> {
+    let authority_dir = plan::authority_directory(directory);
+    make_directory(&authority_dir, 0o700)?;
+    let authority = CertificateAuthority::open(&authority_dir, &plan.cluster)?;
+    authority.issue(&authority_dir.join("admin"), ADMIN_USER, Vec::new())?;
     Ok(authority)
 }
 
 /// Builds the list of enrolled nodes from the status-signing keys in the bundles. A missing key is an error, except for
 /// the node named by `leaving`.
-pub(super) fn enrolment(directory: &Path, plan: &Plan, leaving: Option<&str>) -> Result<Enrolment, SetupError> {
+pub(super) fn read_enrolment(
+    directory: &Path,
+    plan: &FleetPlan,
+    leaving: Option<&str>,
+) -> Result<Enrolment, SetupError> {
     let mut enrolment = Enrolment::default();
     for (node, group) in &plan.nodes {
-        let file = directory_of(directory, node).join(STATUS_KEY);
+        let file = node_directory(directory, node).join(STATUS_KEY);
         if file.exists() {
-            let enrolled = Enrolled { key: keys::load(&file)?.public(), server: *group == Group::Server };
+            let enrolled = EnrolledNode { key: keys::load(&file)?.public(), server: *group == SlotGroup::Server };
             enrolment.0.insert(node.clone(), enrolled);
         } else if leaving != Some(node) {
             let problem = format!("it is missing; restore it, or run `zeta-bft fleet init` and join {node} again");
-            return Err(at(&file)(problem));
+            return Err(file_error(&file)(problem));
         }
     }
     Ok(enrolment)
@@ -59,22 +64,27 @@ pub(super) fn enrolment(directory: &Path, plan: &Plan, leaving: Option<&str>) ->
 
 /// Writes the `authority` directory, and for each node the bundle of files that it needs to join the fleet. Existing
 /// keys are kept, certificates are renewed, and the node list gets a new serial number.
-pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupError> {
-    let authority = authority(directory, plan)?;
+pub fn write_all(directory: &Path, plan: &mut FleetPlan) -> Result<Enrolment, SetupError> {
+    let authority = open_authority(directory, plan)?;
     for node in plan.nodes.keys() {
-        let bundle = directory_of(directory, node);
+        let bundle = node_directory(directory, node);
         make_directory(&bundle, 0o700)?;
         let file = bundle.join(STATUS_KEY);
         if !file.exists() {
             keys::save(&file, &keys::generate())?;
         }
     }
+
     // The serial number of the signed node list must always rise. Base it on the clock, so that it rises even after
     // this directory is restored from a backup.
     plan.serial = plan.serial.saturating_add(1).max(clock::unix_ms());
-    write(&plan::file(directory), &serde_json::to_string_pretty(plan).expect("a plan has a JSON form"), 0o600)?;
+    write_if_changed(
+        &plan::plan_file(directory),
+        &serde_json::to_string_pretty(plan).expect("a plan has a JSON form"),
+        0o600,
+    )?;
 
-    let enrolment = enrolment(directory, plan, None)?;
+    let enrolment = read_enrolment(directory, plan, None)?;
     let list = NodeList {
         cluster: plan.cluster.clone(),
         serial: plan.serial,
@@ -83,28 +93,32 @@ pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupEr
         endpoints: plan.endpoints().iter().map(ToString::to_string).collect(),
         removed_endpoints: plan.removed_hosts.iter().map(|host| plan.client_url(host).to_string()).collect(),
     };
-    write(&plan::authority(directory).join(SIGNED_LIST), &authority.sign(&list)?, 0o600)?;
+    write_if_changed(&plan::authority_directory(directory).join(SIGNED_LIST), &authority.sign_list(&list)?, 0o600)?;
+
     let endpoints: Vec<String> = list.endpoints.iter().map(|url| format!("\"{url}\"")).collect();
     let config = format!("# Written by `zeta-bft fleet init`.\n[fleet]\nendpoints = [{}]\n", endpoints.join(", "));
-    let nodes = list.to_file();
+    let nodes = list.to_enrolment_file();
     for node in plan.nodes.keys() {
-        let bundle = directory_of(directory, node);
-        let put = |name: &str, text: &str| write(&bundle.join(name), text, 0o600);
-        authority.issue(&bundle.join("client"), &user_of(node), Vec::new())?;
-        put(OWNER, &format!("{}/{node}\n", plan.cluster))?;
+        let bundle = node_directory(directory, node);
+        let put = |name: &str, text: &str| write_if_changed(&bundle.join(name), text, 0o600);
+        authority.issue(&bundle.join("client"), &etcd_user_name(node), Vec::new())?;
+        put(OWNER_FILE, &format!("{}/{node}\n", plan.cluster))?;
         put(CA_CERTIFICATE, &authority.certificate)?;
         put("nodes", &nodes)?;
-        put(CONFIG, &config)?;
+        put(CONFIG_FILE, &config)?;
         if let Some(host) = plan.members.get(node) {
+            let mut hosts = vec![host.clone()];
             // If the member has a loopback address, also put 127.0.0.1 in its certificate, because its connections come
             // from 127.0.0.1 and etcd checks a peer's source address against the peer's certificate.
-            let source = host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()).then(|| "127.0.0.1".to_owned());
-            authority.issue(&bundle.join("member"), MEMBER, [host.clone()].into_iter().chain(source).collect())?;
+            if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+                hosts.push("127.0.0.1".to_owned());
+            }
+            authority.issue(&bundle.join("member"), MEMBER_COMMON_NAME, hosts)?;
             put(ETCD_ENV, &etcd_environment(plan, node, host))?;
             put(ETCD_UNIT, ETCD_UNIT_TEXT)?;
         } else {
             for name in [ETCD_ENV, ETCD_UNIT, MEMBER_CERTIFICATE, "member.key"] {
-                zeta_bft_host::files::remove(&bundle.join(name)).map_err(at(&bundle))?;
+                zeta_bft_host::files::remove(&bundle.join(name)).map_err(file_error(&bundle))?;
             }
         }
     }
@@ -112,7 +126,7 @@ pub fn write_all(directory: &Path, plan: &mut Plan) -> Result<Enrolment, SetupEr
 }
 
 /// The environment file of an etcd member. File paths are left out, because the unit passes them.
-fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
+fn etcd_environment(plan: &FleetPlan, node: &str, host: &str) -> String {
     // If the host is a DNS name, listen on all addresses, because etcd can listen only on IP addresses.
     let listen = if host.parse::<IpAddr>().is_ok() { host } else { "0.0.0.0" };
     let peers: Vec<String> =
@@ -120,7 +134,7 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
 
     // Set `INITIAL_CLUSTER_STATE` to "existing" only for a member that was added to the running etcd. The original
     // members keep "new", so that etcd refuses to start such a member if it has lost its data.
-    let id = plan.added.get(node);
+    let added_id = plan.added.get(node);
     let settings = [
         ("NAME", node.to_owned()),
         ("LISTEN_CLIENT_URLS", plan.client_url(listen).to_string()),
@@ -128,36 +142,40 @@ fn etcd_environment(plan: &Plan, node: &str, host: &str) -> String {
         ("LISTEN_PEER_URLS", plan.peer_url(listen).to_string()),
         ("INITIAL_ADVERTISE_PEER_URLS", plan.peer_url(host).to_string()),
         ("INITIAL_CLUSTER", peers.join(",")),
-        ("INITIAL_CLUSTER_STATE", if id.is_some() { "existing" } else { "new" }.into()),
+        ("INITIAL_CLUSTER_STATE", if added_id.is_some() { "existing" } else { "new" }.into()),
         ("INITIAL_CLUSTER_TOKEN", format!("zeta-bft-{}", plan.cluster)),
         ("CLIENT_CERT_AUTH", "true".into()),
         ("PEER_CLIENT_CERT_AUTH", "true".into()),
-        ("PEER_CERT_ALLOWED_CN", MEMBER.into()),
+        ("PEER_CERT_ALLOWED_CN", MEMBER_COMMON_NAME.into()),
         ("ENABLE_GRPC_GATEWAY", "false".into()),
         ("AUTO_COMPACTION_RETENTION", "5m".into()),
         ("SNAPSHOT_COUNT", "10000".into()),
     ];
 
     let settings = settings.map(|(name, value)| format!("ETCD_{name}={value}\n")).concat();
-    format!("{settings}{DATA_SUBDIRECTORY}={}\n", id.map(|id| format!("/{id}")).unwrap_or_default())
+    let subdirectory = added_id.map(|id| format!("/{id}")).unwrap_or_default();
+    format!("{settings}{DATA_SUBDIRECTORY}={subdirectory}\n")
 }
 
 /// Checks that the directory `bundle` holds the fleet files of the node `owner`, given as `CLUSTER/NODE`.
 pub(crate) fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> {
-    if bundle.join(OWNER).try_exists().is_ok_and(|exists| !exists) || bundle.is_file() {
+    let lacks_owner_file = bundle.join(OWNER_FILE).try_exists().is_ok_and(|exists| !exists);
+    if lacks_owner_file || bundle.is_file() {
         let node = owner.rsplit('/').next().unwrap_or(owner);
-        let inside = [directory_of(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER).exists());
-        return Err(at(bundle)(match inside {
+        let inside =
+            [node_directory(bundle, node), bundle.join(node)].into_iter().find(|dir| dir.join(OWNER_FILE).exists());
+        return Err(file_error(bundle)(match inside {
             Some(inside) => format!("this is not a node's bundle; run `zeta-bft fleet join {}`", inside.display()),
             None => {
                 format!("no fleet bundle here; name a copy of DIR/nodes/{node}, which `zeta-bft fleet init DIR` writes")
             }
         }));
     }
-    let meant_for = read(&bundle.join(OWNER))?;
+
+    let meant_for = read_file(&bundle.join(OWNER_FILE))?;
     if meant_for.trim() != owner {
         let problem = format!("this bundle is for {}, but this node is {owner} (cluster/node)", meant_for.trim());
-        return Err(at(bundle)(problem));
+        return Err(file_error(bundle)(problem));
     }
     Ok(())
 }
@@ -165,8 +183,8 @@ pub(crate) fn check_owner(bundle: &Path, owner: &str) -> Result<(), SetupError> 
 /// Installs this node's fleet bundle: its keys, certificates and configuration. `units` is the directory for etcd's
 /// unit file. Pass `None` on NixOS, which installs the configuration and the unit itself.
 pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Result<(), SetupError> {
-    let public = paths.public();
-    let secrets = paths.secrets();
+    let public = paths.public_dir();
+    let secrets = paths.secrets_dir();
     let member_secrets = paths.0.keys().join("fleet-etcd");
 
     let mut files = vec![
@@ -179,17 +197,21 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
     if bundle.join(ETCD_ENV).exists() {
         files.push(("member.key", member_secrets, 0o600));
         files.extend([MEMBER_CERTIFICATE, ETCD_ENV].map(|name| (name, public.clone(), 0o644)));
-        files.extend(units.map(|units| (ETCD_UNIT, units.to_owned(), 0o644)));
+        if let Some(units) = units {
+            files.push((ETCD_UNIT, units.to_owned(), 0o644));
+        }
     }
 
     // Install the configuration last, because that file turns the fleet layer on.
-    files.extend(units.map(|_| (CONFIG, paths.0.conf_d(), 0o644)));
+    if units.is_some() {
+        files.push((CONFIG_FILE, paths.0.conf_d(), 0o644));
+    }
 
     // Everything is read first, so that an incomplete bundle changes nothing.
-    let texts = files.iter().map(|(name, ..)| read(&bundle.join(name))).collect::<Result<Vec<_>, _>>()?;
+    let texts = files.iter().map(|(name, ..)| read_file(&bundle.join(name))).collect::<Result<Vec<_>, _>>()?;
     for ((name, directory, mode), text) in files.into_iter().zip(texts) {
         make_directory(&directory, if mode == 0o600 { 0o700 } else { 0o755 })?;
-        write(&directory.join(name), &text, mode)?;
+        write_if_changed(&directory.join(name), &text, mode)?;
     }
     Ok(())
 }
@@ -197,14 +219,15 @@ pub fn install(bundle: &Path, paths: &FleetPaths, units: Option<&Path>) -> Resul
 /// Deletes a copy of a bundle, the keys and configuration with which a node joins the fleet. The directory is removed
 /// if it is then empty. Returns false and deletes nothing if `bundle` is the original that `fleet init` wrote.
 pub(crate) fn delete_copy(bundle: &Path) -> Result<bool, SetupError> {
-    if plan::file(&bundle.join("../..")).exists() {
+    let is_original = plan::plan_file(&bundle.join("../..")).exists();
+    if is_original {
         return Ok(false);
     }
-    let of_member = ["member.key", MEMBER_CERTIFICATE, ETCD_ENV, ETCD_UNIT];
-    for name in
-        [STATUS_KEY, CLIENT_KEY, CLIENT_CERTIFICATE, CA_CERTIFICATE, "nodes", CONFIG, OWNER].iter().chain(&of_member)
-    {
-        zeta_bft_host::files::remove(&bundle.join(name)).map_err(at(bundle))?;
+
+    let node_files = [STATUS_KEY, CLIENT_KEY, CLIENT_CERTIFICATE, CA_CERTIFICATE, "nodes", CONFIG_FILE, OWNER_FILE];
+    let member_files = ["member.key", MEMBER_CERTIFICATE, ETCD_ENV, ETCD_UNIT];
+    for name in node_files.iter().chain(&member_files) {
+        zeta_bft_host::files::remove(&bundle.join(name)).map_err(file_error(bundle))?;
     }
     let _ = std::fs::remove_dir(bundle);
     Ok(true)

@@ -7,18 +7,18 @@
 //! A departing node's repair slot (its permission to restart k3s) is freed only with `--unlock`, and only if that node
 //! has stopped reporting and has lost its etcd access.
 
-use super::plan::{self, Change, Plan, Steps};
-use super::{SetupError, at, bundle, read};
+use super::plan::{self, ChangeSteps, FleetChange, FleetPlan};
+use super::{SetupError, bundle, file_error, read_file};
+use crate::abbreviate_names;
 use crate::enrolment::Enrolment;
 use crate::etcd::cluster::Member;
-use crate::etcd::store::Store;
+use crate::etcd::store::FleetStore;
 use crate::etcd::{EtcdError, PROBE_LIMIT};
-use crate::identity::trust::Anchor;
+use crate::identity::trust::TrustAnchor;
 use crate::identity::{CA_CERTIFICATE, CLIENT_CERTIFICATE, SIGNED_LIST, STATUS_KEY};
 use crate::members::{self, EtcdHealth};
-use crate::name_some;
-use crate::slot::{Group, Held, Unlock};
-use crate::status::Status;
+use crate::slot::{HeldSlot, SlotGroup, UnlockRecord};
+use crate::status::FleetNodeStatus;
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_host::{clock, files};
@@ -46,38 +46,40 @@ fn refused(problem: impl ToString, hint: impl Into<String>) -> ChangeError {
     ChangeError::Refused { problem: problem.to_string(), hint: hint.into() }
 }
 
-pub struct Done {
-    pub steps: Steps,
+/// The result of a change that was applied to the fleet.
+pub struct AppliedChange {
+    pub steps: ChangeSteps,
     pub enrolment: Enrolment,
-    pub store: Store,
+    pub store: FleetStore,
     /// The repair slots of the departed node that were freed.
-    pub unlocked: Vec<Held>,
-    pub still_held: Vec<Held>,
+    pub unlocked: Vec<HeldSlot>,
+    pub still_held: Vec<HeldSlot>,
 }
 
 /// Applies `change` to the running fleet. With `unlock`, also frees any repair slot held by the node being removed. The
 /// operator must have made sure that this node is powered off.
-pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Done, ChangeError> {
-    let _lock = super::lock(directory)?;
-    let before = Plan::read(directory)?;
-    let mut steps = before.steps(change).map_err(SetupError::Invalid)?;
-    let enrolment = bundle::enrolment(directory, &before, steps.departs.as_deref())?;
-    bundle::authority(directory, &before)?;
+pub async fn apply(directory: &Path, change: &FleetChange, unlock: bool) -> Result<AppliedChange, ChangeError> {
+    let _lock = super::lock_directory(directory)?;
+    let before = FleetPlan::read(directory)?;
+    let mut steps = before.steps_for(change).map_err(SetupError::Invalid)?;
+    let enrolment = bundle::read_enrolment(directory, &before, steps.departs.as_deref())?;
+    bundle::open_authority(directory, &before)?;
 
     let mut store = before.admin_store(directory);
     // Wait until etcd answers. If its leader has just failed, the other members must first elect a new one.
     let deadline = clock::deadline(ELECTION_LIMIT);
-    while store.probe(PROBE_LIMIT).await.0.up() == 0 && !clock::is_past(deadline) {
+    while store.probe(PROBE_LIMIT).await.0.up_count() == 0 && !clock::is_past(deadline) {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+
     let (health, listed) = store.probe(PROBE_LIMIT).await;
-    if let Some(alarm) = health.raised().first() {
+    if let Some(alarm) = health.active_alarms().first() {
         return Err(refused(alarm.describe(), members::ALARM_ADVICE.as_str()));
     }
-    check_directory(directory, &before, &mut store).await?;
-    check_members(&before, &steps, &health, &listed)?;
-    if servers(&steps.plan).count() > servers(&before).count() {
-        check_versions(&mut store, &before).await?;
+    check_directory_is_current(directory, &before, &mut store).await?;
+    check_member_change(&before, &steps, &health, &listed)?;
+    if server_names(&steps.plan).count() > server_names(&before).count() {
+        check_server_versions(&mut store, &before).await?;
     }
     let abandoned = match &steps.departs {
         Some(node) => check_departure(&mut store, &before, &enrolment, node, unlock).await?,
@@ -88,80 +90,95 @@ pub async fn apply(directory: &Path, change: &Change, unlock: bool) -> Result<Do
     staying.members.retain(|_, host| Some(&*host) != steps.removes_host.as_ref());
     let mut store = staying.admin_store(directory);
     if let Some(host) = &steps.removes_host {
-        patiently(async || store.remove_member(&before.peer_url(host)).await).await?;
+        with_retries(async || store.remove_member(&before.peer_url(host)).await).await?;
     }
     if let Some(name) = &steps.adds_member {
         let peer_url = before.peer_url(&steps.plan.members[name]);
-        let id = patiently(async || store.add_member(&peer_url).await).await?;
+        let id = with_retries(async || store.add_member(&peer_url).await).await?;
         steps.plan.added.insert(name.clone(), format!("{id:x}"));
     }
 
     if let Some(node) = &steps.departs {
         // Delete the departing node's signing key, so that a later node of the same name gets a new one. Otherwise the
         // old machine could still sign statuses or release repair slots under that name.
-        let key = bundle::directory_of(directory, node).join(STATUS_KEY);
-        files::remove(&key).map_err(at(&key))?;
+        let key = bundle::node_directory(directory, node).join(STATUS_KEY);
+        files::remove(&key).map_err(file_error(&key))?;
     }
     let enrolment = bundle::write_all(directory, &mut steps.plan)?;
-    let signed = Signed::read(directory, &steps.plan)?;
-    patiently(async || signed.publish(&steps.plan, &mut store).await).await?;
+    let publication = Publication::read(directory, &steps.plan)?;
+    with_retries(async || publication.publish(&steps.plan, &mut store).await).await?;
 
     let mut unlocked = Vec::new();
     let mut still_held = Vec::new();
     if let Some(node) = &steps.departs {
-        patiently(async || store.forget(node).await).await?;
-        for held in patiently(async || slots_of(&mut store, node).await).await? {
+        with_retries(async || store.delete_status(node).await).await?;
+        for held in with_retries(async || slots_held_by(&mut store, node).await).await? {
             let by = "the fleet's administrator".to_owned();
             let reason = format!("{node} was retired");
-            let record = held.claim().map(|claim| Unlock { claim, by, reason, at_ms: clock::unix_ms() });
-            let freed = abandoned.contains(&held) && store.release(&held, record.as_ref()).await.unwrap_or(false);
-            if freed { &mut unlocked } else { &mut still_held }.push(held);
+            let record = held.claim().map(|claim| UnlockRecord { claim, by, reason, at_ms: clock::unix_ms() });
+            let freed = abandoned.contains(&held) && store.release_slot(&held, record.as_ref()).await.unwrap_or(false);
+            if freed {
+                unlocked.push(held);
+            } else {
+                still_held.push(held);
+            }
         }
     }
-    Ok(Done { steps, enrolment, store, unlocked, still_held })
+    Ok(AppliedChange { steps, enrolment, store, unlocked, still_held })
 }
 
 /// Updates the access rights, node list and certificates in etcd to match `directory`, which `zeta-bft fleet init`
 /// created. Returns the nodes that lost access.
-pub async fn authorize(directory: &Path, plan: &Plan) -> Result<Vec<String>, ChangeError> {
+pub async fn authorize(directory: &Path, plan: &FleetPlan) -> Result<Vec<String>, ChangeError> {
     let mut store = plan.admin_store(directory);
-    check_directory(directory, plan, &mut store).await?;
-    Ok(Signed::read(directory, plan)?.publish(plan, &mut store).await?)
+    check_directory_is_current(directory, plan, &mut store).await?;
+    Ok(Publication::read(directory, plan)?.publish(plan, &mut store).await?)
 }
 
-/// The signed node list and the nodes' certificates.
-struct Signed {
+/// The signed node list and the nodes' certificates, as read from the fleet directory to be published in etcd.
+struct Publication {
     /// The signed node list. `None` if an older zeta-bft version wrote the fleet directory.
     list: Option<String>,
     certificates: Vec<(String, String)>,
 }
 
-impl Signed {
-    fn read(directory: &Path, plan: &Plan) -> Result<Self, SetupError> {
-        let file = plan::authority(directory).join(SIGNED_LIST);
-        let certificate = |node: &String| {
-            Some((node.clone(), read(&bundle::directory_of(directory, node).join(CLIENT_CERTIFICATE)).ok()?))
-        };
-        let list = (plan.serial > 0).then(|| read(&file)).transpose()?;
-        Ok(Self { list, certificates: plan.nodes.keys().filter_map(certificate).collect() })
+impl Publication {
+    fn read(directory: &Path, plan: &FleetPlan) -> Result<Self, SetupError> {
+        let file = plan::authority_directory(directory).join(SIGNED_LIST);
+        let list = if plan.serial > 0 { Some(read_file(&file)?) } else { None };
+
+        let mut certificates = Vec::new();
+        for node in plan.nodes.keys() {
+            if let Ok(certificate) = read_file(&bundle::node_directory(directory, node).join(CLIENT_CERTIFICATE)) {
+                certificates.push((node.clone(), certificate));
+            }
+        }
+        Ok(Self { list, certificates })
     }
 
-    async fn publish(&self, plan: &Plan, store: &mut Store) -> Result<Vec<String>, EtcdError> {
+    /// Gives exactly the plan's nodes access to etcd, and writes the list and the certificates there. Returns the nodes
+    /// that lost access.
+    async fn publish(&self, plan: &FleetPlan, store: &mut FleetStore) -> Result<Vec<String>, EtcdError> {
         let removed = store.authorize(&plan.nodes.keys().cloned().collect::<Vec<_>>()).await?;
         if let Some(list) = &self.list {
-            store.publish(list, &self.certificates).await?;
+            store.publish_node_list(list, &self.certificates).await?;
         }
         Ok(removed)
     }
 }
 
 /// Refuses an outdated copy of the fleet directory. Using it would drop nodes added since and bring back retired ones.
-async fn check_directory(directory: &Path, plan: &Plan, store: &mut Store) -> Result<(), ChangeError> {
-    let anchor = Anchor::read(&plan::authority(directory).join(CA_CERTIFICATE), &plan.cluster);
-    let published = store.list().await?.zip(anchor).and_then(|(value, anchor)| anchor.list(&value));
+async fn check_directory_is_current(
+    directory: &Path,
+    plan: &FleetPlan,
+    store: &mut FleetStore,
+) -> Result<(), ChangeError> {
+    let anchor = TrustAnchor::read(&plan::authority_directory(directory).join(CA_CERTIFICATE), &plan.cluster);
+    let published = store.read_node_list().await?.zip(anchor).and_then(|(value, anchor)| anchor.verify_list(&value));
     if published.is_none_or(|list| list.serial <= plan.serial) {
         return Ok(());
     }
+
     let shown = directory.display();
     Err(refused(
         format!("the fleet was changed from a newer copy of {shown}"),
@@ -171,14 +188,22 @@ async fn check_directory(directory: &Path, plan: &Plan, store: &mut Store) -> Re
     ))
 }
 
-fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Member]) -> Result<(), ChangeError> {
+/// Refuses a change of etcd's members that would endanger the quorum, or that would replace a healthy member.
+fn check_member_change(
+    before: &FleetPlan,
+    steps: &ChangeSteps,
+    health: &EtcdHealth,
+    listed: &[Member],
+) -> Result<(), ChangeError> {
     let added = steps.adds_member.as_ref().map(|name| &steps.plan.members[name]);
     let changing: Vec<&String> = steps.removes_host.iter().chain(added).collect();
     if changing.is_empty() {
         return Ok(());
-    } else if listed.is_empty() {
+    }
+    if listed.is_empty() {
         return Err(refused("etcd did not list its members in time", "try again"));
     }
+
     let is_up = |host: &String| health.is_up(&before.client_url(host).to_string());
     if let Some(host) = added.filter(|host| is_up(host)) {
         return Err(refused(
@@ -186,6 +211,7 @@ fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Me
             "`zeta-bft fleet` shows which one is down",
         ));
     }
+
     let is_at = |member: &Member, host: &String| member.has_peer_url(&before.peer_url(host));
     let staying: Vec<_> = listed.iter().filter(|member| !changing.iter().any(|host| is_at(member, host))).collect();
     let up = staying.iter().filter(|member| before.members.values().any(|host| is_at(member, host) && is_up(host)));
@@ -193,25 +219,27 @@ fn check_members(before: &Plan, steps: &Steps, health: &EtcdHealth, listed: &[Me
         .map_err(|refusal| refused(refusal, "`zeta-bft fleet` shows each member's health"))
 }
 
-fn servers(plan: &Plan) -> impl Iterator<Item = &String> {
-    plan.nodes.iter().filter(|(_, group)| **group == Group::Server).map(|(node, _)| node)
+fn server_names(plan: &FleetPlan) -> impl Iterator<Item = &String> {
+    plan.nodes.iter().filter(|(_, group)| **group == SlotGroup::Server).map(|(node, _)| node)
 }
 
 /// Refuses to add a server while an existing server runs an older zeta-bft. The older version would not know the new
 /// server, and might restart its own k3s while the new server is down.
-async fn check_versions(store: &mut Store, plan: &Plan) -> Result<(), ChangeError> {
+async fn check_server_versions(store: &mut FleetStore, plan: &FleetPlan) -> Result<(), ChangeError> {
     let mut older = Vec::new();
     let visit = |node: &str, value: &[u8]| {
-        if plan.nodes.get(node) == Some(&Group::Server) && Status::peek_applied(value).is_none() {
+        if plan.nodes.get(node) == Some(&SlotGroup::Server)
+            && FleetNodeStatus::parse_applied_unverified(value).is_none()
+        {
             older.push(node.to_owned());
         }
     };
-    store.statuses(visit).await?;
+    store.for_each_status(visit).await?;
     if older.is_empty() {
         return Ok(());
     }
     Err(refused(
-        format!("an older version runs on {}, which would not count a new server", name_some(&older)),
+        format!("an older version runs on {}, which would not count a new server", abbreviate_names(&older)),
         "upgrade zeta-bft there first, or retire a server that is gone",
     ))
 }
@@ -219,43 +247,48 @@ async fn check_versions(store: &mut Store, plan: &Plan) -> Result<(), ChangeErro
 /// Checks that the node may leave the fleet. Returns the repair slots that it still holds. The caller frees them after
 /// revoking the node's access to etcd.
 async fn check_departure(
-    store: &mut Store,
-    plan: &Plan,
+    store: &mut FleetStore,
+    plan: &FleetPlan,
     enrolment: &Enrolment,
     node: &str,
     unlock: bool,
-) -> Result<Vec<Held>, ChangeError> {
-    let mut fresh = None;
+) -> Result<Vec<HeldSlot>, ChangeError> {
+    let mut fresh_status = None;
     let find = |name: &str, value: &[u8]| {
         if name == node {
-            let status = Status::verify(value, &plan.cluster, node, enrolment).ok().or_else(|| Status::peek(value));
-            fresh = status.filter(|status| !status.is_stale(clock::unix_ms()));
+            let status = FleetNodeStatus::verify(value, &plan.cluster, node, enrolment)
+                .ok()
+                .or_else(|| FleetNodeStatus::parse_unverified(value));
+            fresh_status = status.filter(|status| !status.is_stale(clock::unix_ms()));
         }
     };
-    store.statuses(find).await?;
+    store.for_each_status(find).await?;
 
-    let slots = slots_of(store, node).await?;
-    if fresh.is_some_and(|status| !slots.is_empty() || status.k3s.is_some_and(|k3s| k3s.restarting)) {
+    let slots = slots_held_by(store, node).await?;
+    if let Some(status) = fresh_status
+        && (!slots.is_empty() || status.k3s.is_some_and(|k3s| k3s.restarting))
+    {
         let hint = "wait until its k3s is healthy, or turn the machine off and pass --unlock";
         return Err(refused(format!("{node} is running and is restarting its k3s"), hint));
     }
 
-    match slots.first().filter(|_| !unlock) {
-        None => Ok(slots),
-        Some(held) => Err(refused(
+    if !unlock && let Some(held) = slots.first() {
+        return Err(refused(
             format!("{}, and may only be cut off", untrusted::line(&held.describe(clock::unix_ms()))),
             "make sure that the machine is off, then run this again with --unlock",
-        )),
+        ));
     }
+    Ok(slots)
 }
 
-async fn slots_of(store: &mut Store, node: &str) -> Result<Vec<Held>, EtcdError> {
-    let mut slots = store.exchange(node, None).await?.slots;
+async fn slots_held_by(store: &mut FleetStore, node: &str) -> Result<Vec<HeldSlot>, EtcdError> {
+    let mut slots = store.publish_and_read(node, None).await?.slots;
     slots.retain(|held| held.claim().is_some_and(|claim| claim.node == node));
     Ok(slots)
 }
 
-async fn patiently<T>(mut step: impl AsyncFnMut() -> Result<T, EtcdError>) -> Result<T, ChangeError> {
+/// Runs `step` until it succeeds, or until [`RETRY_FOR`] has passed.
+async fn with_retries<T>(mut step: impl AsyncFnMut() -> Result<T, EtcdError>) -> Result<T, ChangeError> {
     let deadline = clock::deadline(RETRY_FOR);
     loop {
         match step().await {

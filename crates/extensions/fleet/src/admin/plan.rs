@@ -1,11 +1,11 @@
 //! The plan of a fleet: its etcd members and its nodes. The plan is saved in `authority/fleet.json`, so later commands
 //! need only state the changes.
 
-use super::{SetupError, at, read};
-use crate::etcd::store::Store;
-use crate::etcd::{Client, Credential};
-use crate::settings::Endpoint;
-use crate::slot::Group;
+use super::{SetupError, file_error, read_file};
+use crate::etcd::store::FleetStore;
+use crate::etcd::{EtcdClient, EtcdCredential};
+use crate::settings::EtcdEndpoint;
+use crate::slot::SlotGroup;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,11 +14,11 @@ use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 
 /// The default client port of the fleet's etcd. Peer traffic uses the next port. Both avoid the ports of k3s's own
 /// etcd: 2379 to 2382, 2399 and 2400.
-const PORT: u16 = 2479;
+const DEFAULT_PORT: u16 = 2479;
 
 /// The arguments of `fleet init`.
 #[derive(Clone, Debug, Default)]
-pub struct Changes {
+pub struct InitOptions {
     pub cluster: Option<String>,
     /// The etcd members, each as `NAME` or `NAME=ADDRESS`.
     pub members: Vec<String>,
@@ -29,12 +29,12 @@ pub struct Changes {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct FleetPlan {
     pub cluster: String,
     pub port: u16,
     /// The DNS name or IP address of each etcd member, by node name.
     pub members: BTreeMap<String, String>,
-    pub nodes: BTreeMap<String, Group>,
+    pub nodes: BTreeMap<String, SlotGroup>,
     /// The serial number of the signed node list; 0 if an older zeta-bft version wrote this file.
     #[serde(default)]
     pub serial: u64,
@@ -51,58 +51,64 @@ pub struct Plan {
 
 /// A change to a running fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
-    Add { node: String, group: Group, host: Option<String> },
+pub enum FleetChange {
+    Add { node: String, group: SlotGroup, host: Option<String> },
     Retire { node: String },
     Replace { node: String, new: String, host: Option<String> },
     Renew,
 }
 
-/// The steps that carry out a [`Change`].
+/// The steps that carry out a [`FleetChange`].
 #[derive(Clone, Debug)]
-pub struct Steps {
+pub struct ChangeSteps {
     /// The plan after the change.
-    pub plan: Plan,
+    pub plan: FleetPlan,
     /// The node that is retired or replaced.
     pub departs: Option<String>,
     /// The node that must run `fleet join`.
     pub joins: Option<String>,
+    /// The address of the etcd member to remove.
     pub removes_host: Option<String>,
+    /// The name of the node whose etcd member is added.
     pub adds_member: Option<String>,
 }
 
 /// Splits `NAME` or `NAME=ADDRESS`.
 pub fn split_member(text: &str) -> (String, Option<String>) {
-    text.split_once('=').map_or((text.to_owned(), None), |(name, host)| (name.to_owned(), Some(bare(host))))
+    match text.split_once('=') {
+        Some((name, host)) => (name.to_owned(), Some(strip_brackets(host))),
+        None => (text.to_owned(), None),
+    }
 }
 
-fn bare(host: &str) -> String {
+fn strip_brackets(host: &str) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
 
-pub(super) fn authority(directory: &Path) -> PathBuf {
+pub(super) fn authority_directory(directory: &Path) -> PathBuf {
     directory.join("authority")
 }
 
-pub(super) fn file(directory: &Path) -> PathBuf {
-    authority(directory).join("fleet.json")
+pub(super) fn plan_file(directory: &Path) -> PathBuf {
+    authority_directory(directory).join("fleet.json")
 }
 
-impl Plan {
+impl FleetPlan {
     pub fn read(directory: &Path) -> Result<Self, SetupError> {
-        let file = file(directory);
-        let plan: Self = serde_json::from_str(&read(&file)?).map_err(at(&file))?;
-        plan.check().map_err(at(&file))?;
+        let file = plan_file(directory);
+        let plan: Self = serde_json::from_str(&read_file(&file)?).map_err(file_error(&file))?;
+        plan.check().map_err(file_error(&file))?;
         Ok(plan)
     }
 
     /// The plan in `directory`, or a new one, with `changes` applied. Nothing is written.
-    pub fn with(directory: &Path, changes: &Changes) -> Result<Self, SetupError> {
-        let earlier = file(directory).exists().then(|| Self::read(directory)).transpose()?;
-        Self::changed(earlier, changes).map_err(SetupError::Invalid)
+    pub fn for_init(directory: &Path, changes: &InitOptions) -> Result<Self, SetupError> {
+        let earlier = if plan_file(directory).exists() { Some(Self::read(directory)?) } else { None };
+        Self::from_options(earlier, changes).map_err(SetupError::Invalid)
     }
 
-    fn changed(earlier: Option<Self>, changes: &Changes) -> Result<Self, String> {
+    /// Applies the arguments of `fleet init` to the `earlier` plan, or makes the first plan from them.
+    fn from_options(earlier: Option<Self>, changes: &InitOptions) -> Result<Self, String> {
         let mut members = BTreeMap::new();
         for member in &changes.members {
             let (name, host) = split_member(member);
@@ -116,14 +122,14 @@ impl Plan {
 
         let mut plan = earlier.unwrap_or_else(|| Self {
             cluster: changes.cluster.clone().unwrap_or_else(|| "zeta".to_owned()),
-            port: changes.port.unwrap_or(PORT),
-            nodes: members.keys().map(|name| (name.clone(), Group::Server)).collect(),
+            port: changes.port.unwrap_or(DEFAULT_PORT),
+            nodes: members.keys().map(|name| (name.clone(), SlotGroup::Server)).collect(),
             members: members.clone(),
             ..Self::default()
         });
-        if changes.cluster.as_ref().is_some_and(|cluster| *cluster != plan.cluster)
-            || changes.port.is_some_and(|port| port != plan.port)
-        {
+        let changes_cluster = changes.cluster.as_ref().is_some_and(|cluster| *cluster != plan.cluster);
+        let changes_port = changes.port.is_some_and(|port| port != plan.port);
+        if changes_cluster || changes_port {
             return Err("the cluster name and port of a fleet cannot be changed; use a new directory".into());
         } else if !members.is_empty() && members != plan.members {
             return Err("the members cannot be changed with `init`; see `zeta-bft fleet replace --help`".into());
@@ -132,28 +138,29 @@ impl Plan {
         if let Some(both) = changes.servers.iter().find(|name| changes.workers.contains(name)) {
             return Err(format!("{both} is named both as a server and as a worker"));
         }
-        plan.nodes.extend(changes.servers.iter().map(|name| (name.clone(), Group::Server)));
-        plan.nodes.extend(changes.workers.iter().map(|name| (name.clone(), Group::Worker)));
+        plan.nodes.extend(changes.servers.iter().map(|name| (name.clone(), SlotGroup::Server)));
+        plan.nodes.extend(changes.workers.iter().map(|name| (name.clone(), SlotGroup::Worker)));
         for name in &changes.remove {
             plan.nodes.remove(name).ok_or_else(|| format!("{name} is not a node of this fleet"))?;
             plan.removed.insert(name.clone());
         }
 
-        plan.finish()?;
+        plan.prune_and_check()?;
         Ok(plan)
     }
 
     /// Plans `change` without writing anything. Works also if the change was already made, fully or in part.
-    pub(super) fn steps(&self, change: &Change) -> Result<Steps, String> {
-        let mut steps = Steps { plan: self.clone(), departs: None, joins: None, removes_host: None, adds_member: None };
+    pub(super) fn steps_for(&self, change: &FleetChange) -> Result<ChangeSteps, String> {
+        let mut steps =
+            ChangeSteps { plan: self.clone(), departs: None, joins: None, removes_host: None, adds_member: None };
         let plan = &mut steps.plan;
 
         match change {
-            Change::Renew => {}
-            Change::Add { node, group, host } => {
+            FleetChange::Renew => {}
+            FleetChange::Add { node, group, host } => {
                 plan.nodes.insert(node.clone(), *group);
                 steps.joins = Some(node.clone());
-                match (host.as_deref().map(bare), self.members.get(node)) {
+                match (host.as_deref().map(strip_brackets), self.members.get(node)) {
                     (Some(host), None) => {
                         plan.members.insert(node.clone(), host);
                         steps.adds_member = Some(node.clone());
@@ -166,30 +173,37 @@ impl Plan {
                     _ => {}
                 }
             }
-            Change::Retire { node } => {
+            FleetChange::Retire { node } => {
                 if plan.nodes.remove(node).is_none() && !self.removed.contains(node) {
                     return Err(format!("{node} is not a node of this fleet"));
                 }
                 steps.departs = Some(node.clone());
                 steps.removes_host = plan.members.remove(node);
             }
-            Change::Replace { node, new, .. } if self.removed.contains(node) && self.added.contains_key(new) => {
+            // An earlier run of the same command has already replaced the member.
+            FleetChange::Replace { node, new, .. } if self.removed.contains(node) && self.added.contains_key(new) => {
                 steps.departs = Some(node.clone());
                 steps.joins = Some(new.clone());
             }
-            Change::Replace { node, new, host } => {
+            FleetChange::Replace { node, new, host } => {
                 let Some(old_host) = plan.members.remove(node) else {
                     return Err(format!(
                         "{node} is not an etcd member; a reinstalled node needs only `zeta-bft fleet join`"
                     ));
                 };
-                let host = host.clone().unwrap_or_else(|| if new == node { old_host.clone() } else { new.clone() });
-                steps.departs = (new != node || host != old_host).then(|| node.clone());
+                let host = match host {
+                    Some(host) => host.clone(),
+                    None if new == node => old_host.clone(),
+                    None => new.clone(),
+                };
+                if new != node || host != old_host {
+                    steps.departs = Some(node.clone());
+                }
                 if plan.members.insert(new.clone(), host).is_some() {
                     return Err(format!("{new} is already an etcd member"));
                 }
 
-                let group = plan.nodes.remove(node).unwrap_or(Group::Server);
+                let group = plan.nodes.remove(node).unwrap_or(SlotGroup::Server);
                 plan.nodes.entry(new.clone()).or_insert(group);
                 steps.joins = Some(new.clone());
                 steps.adds_member = Some(new.clone());
@@ -199,30 +213,33 @@ impl Plan {
 
         plan.removed.extend(steps.departs.clone());
         plan.removed_hosts.extend(steps.removes_host.clone());
-        plan.finish()?;
+        plan.prune_and_check()?;
         Ok(steps)
     }
 
     /// Drops the plan's entries that a change has made obsolete, then validates the plan.
-    fn finish(&mut self) -> Result<(), String> {
+    fn prune_and_check(&mut self) -> Result<(), String> {
         self.removed.retain(|node| !self.nodes.contains_key(node));
         self.removed_hosts.retain(|removed| self.members.values().all(|host| host != removed));
         self.added.retain(|node, _| self.members.contains_key(node));
         self.check()
     }
 
+    /// Validates the names, the port, and the number and addresses of the etcd members.
     fn check(&self) -> Result<(), String> {
         ClusterId::new(&self.cluster).map_err(|error| error.to_string())?;
         self.nodes.keys().try_for_each(|name| NodeId::new(name).map(drop)).map_err(|error| error.to_string())?;
         if !(1..=5).contains(&self.members.len()) {
             return Err(format!("a fleet needs one to five etcd members, not {}", self.members.len()));
         }
-        if [0, u16::MAX].contains(&self.port) || [2378..=2382, 2398..=2400].iter().any(|k3s| k3s.contains(&self.port)) {
+        let clashes_with_k3s = [2378..=2382, 2398..=2400].iter().any(|ports| ports.contains(&self.port));
+        if [0, u16::MAX].contains(&self.port) || clashes_with_k3s {
             return Err(format!("port {} or the next one is invalid or belongs to k3s's etcd", self.port));
         }
+
         let mut hosts = BTreeSet::new();
         for (name, host) in &self.members {
-            if Endpoint::parse(&self.client_url(host).to_string()).is_err() {
+            if EtcdEndpoint::parse(&self.client_url(host).to_string()).is_err() {
                 return Err(format!("`{host}` is not a host name or IP address; write --member {name}=ADDRESS"));
             } else if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified() || ip.is_multicast()) {
                 return Err(format!("other nodes cannot connect to {host}; give {name}'s own address"));
@@ -237,22 +254,23 @@ impl Plan {
         Ok(())
     }
 
-    pub(super) fn client_url(&self, host: &str) -> Endpoint {
-        Endpoint { tls: true, host: host.to_owned(), port: self.port }
+    pub(super) fn client_url(&self, host: &str) -> EtcdEndpoint {
+        EtcdEndpoint { tls: true, host: host.to_owned(), port: self.port }
     }
 
-    pub(super) fn peer_url(&self, host: &str) -> Endpoint {
-        Endpoint { port: self.port + 1, ..self.client_url(host) }
+    pub(super) fn peer_url(&self, host: &str) -> EtcdEndpoint {
+        EtcdEndpoint { port: self.port + 1, ..self.client_url(host) }
     }
 
-    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+    pub(super) fn endpoints(&self) -> Vec<EtcdEndpoint> {
         self.members.values().map(|host| self.client_url(host)).collect()
     }
 
     /// Returns a client for the fleet's etcd, with the administrator's credential.
-    pub(crate) fn admin_store(&self, directory: &Path) -> Store {
-        let [ca, certificate, key] = ["ca.crt", "admin.crt", "admin.key"].map(|name| authority(directory).join(name));
-        Store::new(Client::new(self.endpoints(), Credential { ca, certificate, key }), &self.cluster)
+    pub(crate) fn admin_store(&self, directory: &Path) -> FleetStore {
+        let [ca, certificate, key] =
+            ["ca.crt", "admin.crt", "admin.key"].map(|name| authority_directory(directory).join(name));
+        FleetStore::new(EtcdClient::new(self.endpoints(), EtcdCredential { ca, certificate, key }), &self.cluster)
     }
 }
 
@@ -264,35 +282,38 @@ mod tests {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    fn first() -> Changes {
-        Changes { members: names("a b=10.0.0.2 c=[fd00::3]"), workers: names("c w"), ..Changes::default() }
+    fn first() -> InitOptions {
+        InitOptions { members: names("a b=10.0.0.2 c=[fd00::3]"), workers: names("c w"), ..InitOptions::default() }
     }
 
     #[test]
     fn a_repeated_fleet_init_needs_to_list_only_the_changed_nodes() {
-        let plan = Plan::changed(None, &first()).unwrap();
+        let plan = FleetPlan::from_options(None, &first()).unwrap();
         let urls: Vec<_> = plan.endpoints().iter().map(ToString::to_string).collect();
         assert_eq!(urls, ["https://a:2479", "https://10.0.0.2:2479", "https://[fd00::3]:2479"]);
-        assert_eq!(Plan::changed(Some(plan.clone()), &first()).unwrap(), plan);
-        let changes = Changes { servers: names("d"), remove: names("w"), ..Changes::default() };
-        let nodes = Plan::changed(Some(plan), &changes).unwrap().nodes;
+        assert_eq!(FleetPlan::from_options(Some(plan.clone()), &first()).unwrap(), plan);
+        let changes = InitOptions { servers: names("d"), remove: names("w"), ..InitOptions::default() };
+        let nodes = FleetPlan::from_options(Some(plan), &changes).unwrap().nodes;
         let nodes: Vec<_> = nodes.iter().map(|(name, group)| format!("{name} {group}")).collect();
         assert_eq!(nodes, ["a server", "b server", "c worker", "d server"]);
     }
 
     #[test]
     fn replacing_a_node_retires_the_old_machine_unless_name_and_address_are_unchanged() {
-        let plan = Plan::changed(None, &first()).unwrap();
+        let plan = FleetPlan::from_options(None, &first()).unwrap();
         let replace = |with: &str| {
             let (new, host) = split_member(with);
-            plan.steps(&Change::Replace { node: "c".into(), new, host })
+            plan.steps_for(&FleetChange::Replace { node: "c".into(), new, host })
         };
         let same = replace("c").unwrap();
         assert_eq!((same.plan, same.departs, same.removes_host), (plan.clone(), None, Some("fd00::3".into())));
         let moved = replace("c=10.0.0.9").unwrap();
         assert_eq!((moved.departs, moved.plan.removed.len(), moved.plan.removed_hosts.len()), (Some("c".into()), 0, 1));
         let other = replace("d").unwrap().plan;
-        assert_eq!((other.nodes["d"], &*other.members["d"], other.removed.contains("c")), (Group::Worker, "d", true));
+        assert_eq!(
+            (other.nodes["d"], &*other.members["d"], other.removed.contains("c")),
+            (SlotGroup::Worker, "d", true)
+        );
         assert!(replace("a").unwrap_err().contains("already an etcd member"));
         assert!(replace("d=a").unwrap_err().contains("two members have the address a"));
         assert!(replace("../x").unwrap_err().contains("../x"));
@@ -301,27 +322,32 @@ mod tests {
     #[test]
     fn a_plan_file_from_an_older_version_is_read() {
         let text = r#"{"cluster": "zeta", "port": 2479, "members": {"a": "a"}, "nodes": {"a": "server"}}"#;
-        let expected = Plan::changed(None, &Changes { members: names("a"), ..Changes::default() }).unwrap();
-        assert_eq!(serde_json::from_str::<Plan>(text).unwrap(), expected);
+        let expected =
+            FleetPlan::from_options(None, &InitOptions { members: names("a"), ..InitOptions::default() }).unwrap();
+        assert_eq!(serde_json::from_str::<FleetPlan>(text).unwrap(), expected);
     }
 
     #[test]
     fn invalid_fleet_init_arguments_are_rejected() {
         for (changes, expected) in [
-            (Changes { members: names("a b"), ..first() }, "not 2"),
-            (Changes { members: names("a b a"), ..first() }, "named twice"),
-            (Changes { members: names("a b=a c"), ..first() }, "two members have the address a"),
-            (Changes { members: names("a b c=10.0.0.3:2479"), ..first() }, "is not a host name or IP address"),
-            (Changes { members: names("a b c=0.0.0.0"), ..first() }, "cannot connect to 0.0.0.0"),
-            (Changes { members: names("a b c=[::]"), ..first() }, "cannot connect to ::"),
-            (Changes { port: Some(2379), ..first() }, "belongs to k3s"),
-            (Changes { workers: names("../x"), ..first() }, "../x"),
-            (Changes { remove: names("a"), ..first() }, "cannot be removed"),
+            (InitOptions { members: names("a b"), ..first() }, "not 2"),
+            (InitOptions { members: names("a b a"), ..first() }, "named twice"),
+            (InitOptions { members: names("a b=a c"), ..first() }, "two members have the address a"),
+            (InitOptions { members: names("a b c=10.0.0.3:2479"), ..first() }, "is not a host name or IP address"),
+            (InitOptions { members: names("a b c=0.0.0.0"), ..first() }, "cannot connect to 0.0.0.0"),
+            (InitOptions { members: names("a b c=[::]"), ..first() }, "cannot connect to ::"),
+            (InitOptions { port: Some(2379), ..first() }, "belongs to k3s"),
+            (InitOptions { workers: names("../x"), ..first() }, "../x"),
+            (InitOptions { remove: names("a"), ..first() }, "cannot be removed"),
         ] {
-            let error = Plan::changed(None, &changes).unwrap_err();
+            let error = FleetPlan::from_options(None, &changes).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
-        let moved = Changes { members: names("a b c"), ..first() };
-        assert!(Plan::changed(Plan::changed(None, &first()).ok(), &moved).unwrap_err().contains("cannot be changed"));
+        let moved = InitOptions { members: names("a b c"), ..first() };
+        assert!(
+            FleetPlan::from_options(FleetPlan::from_options(None, &first()).ok(), &moved)
+                .unwrap_err()
+                .contains("cannot be changed")
+        );
     }
 }

@@ -2,14 +2,14 @@
 //! directory written by `fleet init`.
 
 use super::CONFIRM_PAUSE;
-use crate::admin::change::{self, ChangeError, Done};
-use crate::admin::plan::Change;
+use crate::abbreviate_names;
+use crate::admin::change::{self, AppliedChange, ChangeError};
+use crate::admin::plan::FleetChange;
 use crate::admin::{SetupError, bundle};
-use crate::connection::etcd_failed;
+use crate::connection::etcd_failure;
 use crate::etcd::EtcdError;
-use crate::name_some;
-use crate::slot::Group;
-use crate::status::Status;
+use crate::slot::SlotGroup;
+use crate::status::FleetNodeStatus;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,34 +24,36 @@ use zeta_bft_untrusted as untrusted;
 /// node publishes its status.
 const CONFIRM_SLACK: Duration = Duration::from_secs(10);
 
-pub async fn run(directory: &Path, change: &Change, unlock: bool) -> Result<ExitCode, Failure> {
-    let renewed_until = (*change == Change::Renew).then(|| (clock::unix() + LEAF_LIFE).as_secs());
-    let mut done = change::apply(directory, change, unlock).await.map_err(failed)?;
-    describe(&done, change);
-    let confirmed = confirm(&mut done, directory, renewed_until).await;
-    next_steps(&done, directory);
+/// Applies `change`, waits for the nodes to confirm it, and prints what the operator has to do next.
+pub async fn run(directory: &Path, change: &FleetChange, unlock: bool) -> Result<ExitCode, Failure> {
+    let renewed_until = if *change == FleetChange::Renew { Some((clock::unix() + LEAF_LIFE).as_secs()) } else { None };
+    let mut done = change::apply(directory, change, unlock).await.map_err(change_failure)?;
+    print_summary(&done, change);
+
+    let confirmed = await_confirmations(&mut done, directory, renewed_until).await;
+    print_next_steps(&done, directory);
     let confirmed = confirmed
         .map_err(|error| Failure::new(format!("the change is made, but the confirmations cannot be read: {error}")))?;
     Ok(if confirmed && done.still_held.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-pub(super) fn failed(error: ChangeError) -> Failure {
+pub(super) fn change_failure(error: ChangeError) -> Failure {
     match error {
         ChangeError::Setup(error @ SetupError::Invalid(_)) => Failure::new(error).code(2),
         ChangeError::Setup(error) => Failure::new(error),
-        ChangeError::Etcd(error) => etcd_failed(error),
+        ChangeError::Etcd(error) => etcd_failure(error),
         ChangeError::Refused { ref hint, .. } => Failure::new(error.to_string()).hint(hint),
         ChangeError::Interrupted(_) => Failure::new(error).hint("run the same command again"),
     }
 }
 
-fn describe(done: &Done, change: &Change) {
+fn print_summary(done: &AppliedChange, change: &FleetChange) {
     let plan = &done.steps.plan;
     let what = match change {
-        Change::Add { node, .. } => format!("added {node}"),
-        Change::Retire { node } => format!("retired {node}"),
-        Change::Replace { node, .. } => format!("replaced {node}"),
-        Change::Renew => "renewed the certificates for one year".to_owned(),
+        FleetChange::Add { node, .. } => format!("added {node}"),
+        FleetChange::Retire { node } => format!("retired {node}"),
+        FleetChange::Replace { node, .. } => format!("replaced {node}"),
+        FleetChange::Renew => "renewed the certificates for one year".to_owned(),
     };
     say!("{what}; the fleet has {} nodes and {} etcd members", plan.nodes.len(), plan.members.len());
     for held in &done.unlocked {
@@ -59,7 +61,7 @@ fn describe(done: &Done, change: &Change) {
     }
 }
 
-fn next_steps(done: &Done, directory: &Path) {
+fn print_next_steps(done: &AppliedChange, directory: &Path) {
     let steps = &done.steps;
     let shown = directory.display();
     for held in &done.still_held {
@@ -71,18 +73,20 @@ fn next_steps(done: &Done, directory: &Path) {
             "etcd now stops if one more member fails; add one with `zeta-bft fleet add {shown} NAME --server --member ADDRESS`"
         );
     }
+
     let Some(node) = &steps.joins else { return };
-    let bundle = bundle::directory_of(directory, node);
+    let bundle = bundle::node_directory(directory, node);
     say!("next: copy {} to {node} and run there: zeta-bft fleet join --delete {node}", bundle.display());
     say!("--delete removes that copy once the node has joined; keep the original");
     if steps.adds_member.is_some() {
         say!("it needs etcd: {}", platform().install_etcd());
     }
-    if steps.plan.nodes.get(node) == Some(&Group::Server) {
+    if steps.plan.nodes.get(node) == Some(&SlotGroup::Server) {
         say!("until {node} reports, it counts as a server that is down, which can hold up the restarts of the others");
     }
 }
 
+/// How far a node has got in applying a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Confirmed,
@@ -95,18 +99,22 @@ enum Progress {
 
 /// Waits a limited time for the live nodes to apply the change, and prints the nodes that have not. Returns true if
 /// every node has applied it, not counting a node that has yet to join.
-async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) -> Result<bool, EtcdError> {
-    let Done { steps, enrolment, store, .. } = done;
+async fn await_confirmations(
+    done: &mut AppliedChange,
+    directory: &Path,
+    renewed_until: Option<u64>,
+) -> Result<bool, EtcdError> {
+    let AppliedChange { steps, enrolment, store, .. } = done;
     let started = clock::now();
     let nodes = loop {
         let others = enrolment.0.keys().filter(|node| Some(*node) != steps.joins.as_ref());
         let mut nodes: BTreeMap<String, Progress> = others.map(|node| (node.clone(), Progress::Silent)).collect();
-        let mut waits = false;
+        let mut keep_waiting = false;
 
         let visit = |node: &str, value: &[u8]| {
-            let status = Status::verify(value, &steps.plan.cluster, node, enrolment).ok();
+            let status = FleetNodeStatus::verify(value, &steps.plan.cluster, node, enrolment).ok();
             let Some((progress, status)) = nodes.get_mut(node).zip(status) else { return };
-            *progress = match Status::peek_applied(value) {
+            *progress = match FleetNodeStatus::parse_applied_unverified(value) {
                 None => Progress::OlderVersion,
                 Some(applied) if applied.list_serial < steps.plan.serial && status.is_stale(clock::unix_ms()) => {
                     Progress::Silent
@@ -116,20 +124,20 @@ async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) 
                 Some(_) => Progress::Confirmed,
             };
             let limit = Duration::from_millis(status.interval_ms) * 2 + CONFIRM_SLACK;
-            waits |= *progress == Progress::Behind && clock::now().saturating_since(started) < limit;
+            keep_waiting |= *progress == Progress::Behind && clock::now().saturating_since(started) < limit;
         };
 
-        store.statuses(visit).await?;
-        if !waits {
+        store.for_each_status(visit).await?;
+        if !keep_waiting {
             break nodes;
         }
         tokio::time::sleep(CONFIRM_PAUSE).await;
     };
 
-    let with = |wanted: Progress| -> Vec<&String> {
+    let nodes_with = |wanted: Progress| -> Vec<&String> {
         nodes.iter().filter(|(_, progress)| **progress == wanted).map(|(node, _)| node).collect()
     };
-    let confirmed = with(Progress::Confirmed).len();
+    let confirmed = nodes_with(Progress::Confirmed).len();
     say!("{confirmed} of {} nodes have confirmed", nodes.len());
 
     let join = format!("run `zeta-bft fleet join` there with a new copy of {}", directory.join("nodes/NAME").display());
@@ -139,8 +147,9 @@ async fn confirm(done: &mut Done, directory: &Path, renewed_until: Option<u64>) 
         (Progress::OlderVersion, format!("an older version, which ignores the change; upgrade it, or {join}")),
         (Progress::OldCertificate, format!("a certificate that etcd cannot deliver is not renewed; {join}")),
     ] {
-        if !with(progress).is_empty() {
-            say!("{}: {text}", name_some(with(progress)));
+        let names = nodes_with(progress);
+        if !names.is_empty() {
+            say!("{}: {text}", abbreviate_names(names));
         }
     }
     Ok(confirmed == nodes.len())

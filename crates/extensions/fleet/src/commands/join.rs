@@ -2,7 +2,7 @@
 //! that its etcd member stays up.
 
 use crate::admin::bundle::{self, ETCD_UNIT};
-use crate::admin::membership::{Membership, Obstacle};
+use crate::admin::membership::{BundledMember, JoinObstacle};
 use crate::paths::FleetPaths;
 use crate::settings::UNIT;
 use std::path::Path;
@@ -21,32 +21,34 @@ use zeta_bft_untrusted as untrusted;
 const STAYS_UP_FOR: Duration = Duration::from_secs(5);
 /// How long a new etcd member may take to join the others, if they have a quorum.
 const JOINS_WITHIN: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub struct Options {
+pub struct JoinOptions {
     pub no_start: bool,
     pub delete: bool,
 }
 
+/// Checks and installs `bundle`, and then starts the fleet's units if systemd runs this node.
 pub async fn run(
     paths: &FleetPaths,
     cluster: &ClusterId,
     node: &NodeId,
     bundle: &Path,
-    Options { no_start, delete }: Options,
+    JoinOptions { no_start, delete }: JoinOptions,
 ) -> Result<ExitCode, Failure> {
     let on_nixos = Manager::of(&paths.0) == Manager::Systemd && platform().is_nixos();
-    let units = if Manager::of(&paths.0) == Manager::Up { paths.public() } else { "/etc/systemd/system".into() };
+    let units = if Manager::of(&paths.0) == Manager::Up { paths.public_dir() } else { "/etc/systemd/system".into() };
     let owner = format!("{cluster}/{node}");
     bundle::check_owner(bundle, &owner)?;
-    let mut member = Membership::read(bundle, paths, cluster.as_str())?;
+
+    let mut member = BundledMember::read(bundle, paths, cluster.as_str())?;
     if let Some(member) = &mut member
-        && let Some(obstacle) = member.obstacle().await
+        && let Some(obstacle) = member.find_obstacle().await
     {
         let replace = format!("run `zeta-bft fleet replace DIR {node}` where you ran `fleet init`");
         let hint = match obstacle {
-            Obstacle::Outdated => format!("join with a new copy of DIR/nodes/{node}"),
-            Obstacle::DataLost => format!("{replace}, then join with a new copy of the bundle"),
+            JoinObstacle::Outdated => format!("join with a new copy of DIR/nodes/{node}"),
+            JoinObstacle::DataLost => format!("{replace}, then join with a new copy of the bundle"),
         };
         if !no_start {
             return Err(Failure::new(format!("{obstacle}; nothing was installed")).hint(hint));
@@ -54,7 +56,7 @@ pub async fn run(
         complain!("warning: {obstacle}; {hint}");
     }
 
-    bundle::install(bundle, paths, Some(&*units).filter(|_| !on_nixos))?;
+    bundle::install(bundle, paths, if on_nixos { None } else { Some(&*units) })?;
     say!("installed the fleet bundle of {owner}");
     if on_nixos {
         let etcd = if member.is_some() { " and zeta.bft.fleet.etcd.enable" } else { "" };
@@ -62,8 +64,9 @@ pub async fn run(
     } else if Manager::of(&paths.0) == Manager::Up || no_start {
         say!("it takes effect when the warden and the fleet process next start");
     } else {
-        start(member).await?;
+        start_units(member).await?;
     }
+
     if delete {
         let done = if bundle::delete_copy(bundle)? { "deleted" } else { "kept the original bundle" };
         say!("{done} {}", bundle.display());
@@ -71,7 +74,8 @@ pub async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-async fn start(member: Option<Membership>) -> Result<(), Failure> {
+/// Enables and starts the etcd member, if this node has one, and the fleet process. Then waits for the member.
+async fn start_units(member: Option<BundledMember>) -> Result<(), Failure> {
     systemctl(&["daemon-reload"]).await?;
 
     // Start this node's etcd member, if any. A running member need not restart, because etcd reloads renewed
@@ -105,33 +109,33 @@ async fn start(member: Option<Membership>) -> Result<(), Failure> {
 
 /// Waits for this node's etcd member. Returns true once it is in a quorum, or false if it keeps running but etcd has no
 /// quorum yet. Fails if it exits, or does not join an existing quorum within [`JOINS_WITHIN`].
-async fn await_member(mut member: Membership) -> Result<bool, Failure> {
+async fn await_member(mut member: BundledMember) -> Result<bool, Failure> {
     let see_log = format!("see `journalctl -u {ETCD_UNIT}`");
-    let process = async || {
+    let main_pid = async || {
         let shown = show(ETCD_UNIT, "MainPID").await;
         shown.ok()?.get("MainPID")?.parse::<u32>().ok().filter(|pid| *pid != 0)
     };
 
-    let first = process().await;
+    let first_pid = main_pid().await;
     let stable_at = clock::deadline(STAYS_UP_FOR);
     let deadline = clock::deadline(JOINS_WITHIN);
 
     loop {
-        let health = member.health().await;
-        if first.is_none() || process().await != first {
+        let health = member.probe_etcd().await;
+        if first_pid.is_none() || main_pid().await != first_pid {
             let log = journalctl::last_messages("_SYSTEMD_UNIT", ETCD_UNIT, 1).await.unwrap_or_default();
             let problem = format!("the etcd member exits after it starts; its last message: {}", untrusted::line(&log));
             return Err(Failure::new(problem).hint(see_log));
         } else if member.is_up_in(&health) {
             return Ok(true);
-        } else if health.up() == 0 && clock::is_past(stable_at) {
+        } else if health.up_count() == 0 && clock::is_past(stable_at) {
             return Ok(false);
         } else if clock::is_past(deadline) {
             let problem = format!("the etcd member is running, but has not joined the others within {JOINS_WITHIN:?}");
             return Err(Failure::new(problem).hint(format!("check the firewall, and {see_log}")));
         }
 
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,12 +1,12 @@
 //! Tracks the nodes that do not report. The warden's alerter decides from that whether a monitor pages.
 //!
 //! * Every monitor reports a node that has stopped reporting, with the start and the number of its recent absences.
-//! * A node that has never reported is probably being installed. One monitor reports it, after a grace.
+//! * A node that has never reported is probably being installed. One monitor reports it, after a grace period.
 //!
 //! A stale node pages `fleet_stale` after `page_after`, so a reboot wakes no one. Its third absence pages at once,
 //! unless the node has reported for an hour in between. For slots, a stale server counts as down at once.
 
-use crate::survey::Survey;
+use crate::survey::FleetSurvey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -19,12 +19,14 @@ const MAX_REPORTED: usize = 16;
 
 #[derive(Debug)]
 struct Absence {
-    /// When the first of the recent absences began, and the latest. In Unix milliseconds.
+    /// When the first of the node's recent absences began, in Unix milliseconds.
     first_ms: u64,
+    /// When its latest absence began, in Unix milliseconds.
     since_ms: u64,
     count: u32,
     is_over: bool,
-    last_seen: Timestamp,
+    /// When the node was last found to be missing.
+    last_missing: Timestamp,
 }
 
 #[derive(Debug, Default)]
@@ -33,14 +35,22 @@ pub(super) struct Absences {
     pub(super) silent: Vec<String>,
     /// The nodes that have not joined in time, in the same order.
     pub(super) unjoined: Vec<String>,
-    /// When a further node last went missing.
+    /// When a node that had no recent absence last went missing.
     pub(super) newest: Option<Timestamp>,
     recent: BTreeMap<String, Absence>,
 }
 
 impl Absences {
-    /// `unjoined` has the time at which each such node was first seen, in Unix milliseconds.
-    pub(super) fn update(&mut self, survey: &Survey, unjoined: BTreeMap<String, u64>, now: Timestamp, now_ms: u64) {
+    /// Records which nodes are missing now: the silent nodes of `survey`, and those in `unjoined`.
+    ///
+    /// `unjoined` maps each node that has not joined in time to when it was first seen, in Unix milliseconds.
+    pub(super) fn update(
+        &mut self,
+        survey: &FleetSurvey,
+        unjoined: BTreeMap<String, u64>,
+        now: Timestamp,
+        now_ms: u64,
+    ) {
         let since_ms = |node| survey.last_reported_ms.get(node).map_or(now_ms, |reported| now_ms.min(*reported));
         let silent = survey.stale.difference(&survey.unreported).map(|node| (node.clone(), since_ms(node)));
         self.silent = silent.clone().map(|(node, _)| node).collect();
@@ -49,18 +59,18 @@ impl Absences {
         let missing: BTreeMap<_, _> = silent.chain(unjoined).collect();
         self.recent.retain(|node, absence| {
             absence.is_over |= !missing.contains_key(node);
-            !absence.is_over || now.saturating_since(absence.last_seen) < STEADY_AFTER
+            !absence.is_over || now.saturating_since(absence.last_missing) < STEADY_AFTER
         });
         for (node, since_ms) in missing {
             let absence = self.recent.entry(node).or_insert_with(|| {
                 self.newest = Some(now);
-                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_seen: now }
+                Absence { first_ms: since_ms, since_ms, count: 0, is_over: true, last_missing: now }
             });
             if std::mem::take(&mut absence.is_over) {
                 absence.since_ms = since_ms;
                 absence.count = absence.count.saturating_add(1);
             }
-            absence.last_seen = now;
+            absence.last_missing = now;
         }
 
         for nodes in [&mut self.silent, &mut self.unjoined] {
@@ -72,7 +82,7 @@ impl Absences {
         self.silent.is_empty() && self.unjoined.is_empty()
     }
 
-    /// The present absences, the longest first.
+    /// The current absences, the longest first.
     pub(super) fn to_report(&self) -> Vec<FleetAbsence> {
         let mut present: Vec<_> = self.recent.iter().filter(|(_, absence)| !absence.is_over).collect();
         present.sort_by_key(|(_, absence)| absence.since_ms);
@@ -87,8 +97,8 @@ impl Absences {
     }
 }
 
-/// Updates `since_ms`, the time at which each `unreported` node was first seen. Returns those whose `grace` is over.
-pub(super) fn overdue(
+/// Records in `since_ms` when each `unreported` node was first seen. Returns the entries that are at least `grace` old.
+pub(super) fn track_overdue_joins(
     since_ms: &mut BTreeMap<String, u64>,
     unreported: &BTreeSet<String>,
     grace: Duration,
@@ -117,7 +127,7 @@ mod tests {
             (902, &[], &[]),
             (4502, &["z"], &[("z", 4502, 1)]),
         ] {
-            let mut survey = Survey::default();
+            let mut survey = FleetSurvey::default();
             survey.stale.extend(silent.iter().map(|node| (*node).to_owned()));
             absences.update(&survey, BTreeMap::new(), Timestamp::ZERO + Duration::from_secs(second), second * 1000);
 
@@ -132,7 +142,7 @@ mod tests {
         let mut since_ms = BTreeMap::new();
         let mut late = |nodes: &[&str], now_ms| {
             let unreported = nodes.iter().map(|node| (*node).to_owned()).collect();
-            Vec::from_iter(overdue(&mut since_ms, &unreported, Duration::from_secs(1), now_ms).into_keys())
+            Vec::from_iter(track_overdue_joins(&mut since_ms, &unreported, Duration::from_secs(1), now_ms).into_keys())
         };
         assert!(late(&["a"], 0).is_empty());
         assert!(late(&["a", "b"], 999).is_empty());

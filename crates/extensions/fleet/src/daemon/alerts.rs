@@ -1,10 +1,10 @@
 //! The alerts that the fleet process reports to its warden for as long as they hold. The warden's alerter pages for them.
 
 use super::absences::Absences;
+use crate::abbreviate_names;
 use crate::members::{ALARM_ADVICE, Alarm, EtcdHealth, JOIN_ADVICE, MemberHealth};
-use crate::name_some;
-use crate::slot::Held;
-use crate::switch::Switch;
+use crate::slot::HeldSlot;
+use crate::switch::FleetSwitch;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
@@ -17,25 +17,25 @@ fn alert(cause: PageCause, text: String) -> FleetAlert {
     FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::line(&text), ..FleetAlert::default() }
 }
 
-/// Dates an alert whose problem has `lasted` for this long.
-pub(super) fn lasting(alert: FleetAlert, lasted: Duration) -> FleetAlert {
+/// Sets the alert's start time to `lasted` before now.
+pub(super) fn backdate(alert: FleetAlert, lasted: Duration) -> FleetAlert {
     let lasted_ms = u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX);
     FleetAlert { since_ms: Some(clock::unix_ms().saturating_sub(lasted_ms)), ..alert }
 }
 
-pub(super) fn unreachable(outage: Duration, problem: &str) -> FleetAlert {
+pub(super) fn etcd_unreachable(outage: Duration, problem: &str) -> FleetAlert {
     let text = format!(
         "the fleet's etcd has been unreachable for {} s, so a running k3s cannot be restarted without `zeta-bft fleet override`. \
          Check `systemctl status zeta-bft-etcd` on the members. Error: {}",
         outage.as_secs(),
         untrusted::quoted(problem)
     );
-    lasting(alert(PageCause::FleetUnreachable, text), outage)
+    backdate(alert(PageCause::FleetUnreachable, text), outage)
 }
 
 pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAlert {
     let name = member.label();
-    let up = etcd.up();
+    let up = etcd.up_count();
     let all = etcd.members.len();
     let problem = untrusted::quoted(member.problem.as_deref().unwrap_or_default());
     let text =
@@ -46,7 +46,7 @@ pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAler
 pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth) -> FleetAlert {
     let text = format!(
         "the fleet's etcd member {node} is down; {} of {} are up. On this node, {}. {}",
-        etcd.up(),
+        etcd.up_count(),
         etcd.members.len(),
         fault.describe(),
         fault.next_step()
@@ -54,22 +54,26 @@ pub(super) fn own_member_down(node: &str, fault: MemberFault, etcd: &EtcdHealth)
     alert(PageCause::FleetEtcdMember, text)
 }
 
-pub(super) fn alarm(alarm: Alarm) -> FleetAlert {
+pub(super) fn etcd_alarm(alarm: Alarm) -> FleetAlert {
     alert(PageCause::FleetEtcdAlarm, format!("{}. {}", alarm.describe(), *ALARM_ADVICE))
 }
 
-pub(super) fn breaker(breaker: &Switch) -> Option<FleetAlert> {
-    breaker.on.then(|| {
-        let text = format!(
-            "the fleet's circuit breaker has tripped: {}. No running k3s is restarted until `zeta-bft fleet resume --reason ...`",
-            untrusted::quoted(&breaker.reason)
-        );
-        FleetAlert { since_ms: Some(breaker.at_ms).filter(|at| *at > 0), ..alert(PageCause::FleetBreaker, text) }
-    })
+pub(super) fn breaker_tripped(breaker: &FleetSwitch) -> Option<FleetAlert> {
+    if !breaker.on {
+        return None;
+    }
+
+    let text = format!(
+        "the fleet's circuit breaker has tripped: {}. No running k3s is restarted until `zeta-bft fleet resume --reason ...`",
+        untrusted::quoted(&breaker.reason)
+    );
+    let since_ms = (breaker.at_ms > 0).then_some(breaker.at_ms);
+    Some(FleetAlert { since_ms, ..alert(PageCause::FleetBreaker, text) })
 }
 
+/// The alert for the first slot that has been held for `limit` or longer, or whose record is unreadable.
 pub(super) fn stuck_slot<'a>(
-    mut slots: impl Iterator<Item = &'a Held>,
+    mut slots: impl Iterator<Item = &'a HeldSlot>,
     limit: Duration,
     now_ms: u64,
 ) -> Option<FleetAlert> {
@@ -83,19 +87,25 @@ pub(super) fn stuck_slot<'a>(
     Some(FleetAlert { since_ms: stuck.claim().map(|claim| claim.since_ms), ..alert(PageCause::FleetSlotStuck, text) })
 }
 
-pub(super) fn stale(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
+/// The alert for the nodes that are silent or have never joined, if there are any.
+pub(super) fn stale_nodes(absences: &Absences, enrolled: usize) -> Option<FleetAlert> {
+    if absences.is_empty() {
+        return None;
+    }
+
     let mut sentences = Vec::new();
     if !absences.silent.is_empty() {
-        let names = name_some(&absences.silent);
+        let names = abbreviate_names(&absences.silent);
         sentences.push(format!("{} of {enrolled} nodes are silent: {names}. {SILENT_ADVICE}", absences.silent.len()));
     }
 
     if absences.unjoined.is_empty() {
         sentences.push("Only if it is gone for good, see `zeta-bft fleet retire --help`.".to_owned());
     } else {
-        sentences
-            .push(format!("Added to the fleet, but never joined: {}. {JOIN_ADVICE}", name_some(&absences.unjoined)));
+        sentences.push(format!(
+            "Added to the fleet, but never joined: {}. {JOIN_ADVICE}",
+            abbreviate_names(&absences.unjoined)
+        ));
     }
-    let stale = || FleetAlert { absences: absences.to_report(), ..alert(PageCause::FleetStale, sentences.join(" ")) };
-    (!absences.is_empty()).then(stale)
+    Some(FleetAlert { absences: absences.to_report(), ..alert(PageCause::FleetStale, sentences.join(" ")) })
 }

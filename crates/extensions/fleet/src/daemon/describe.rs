@@ -1,9 +1,9 @@
 //! Converts the warden's report into the status that this node publishes in etcd.
 
-use super::link::Local;
+use super::link::WardenPoll;
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use crate::status::{K3s, NodeHealth, Posts, Repair, Status};
+use crate::status::{FleetNodeStatus, K3sStatus, NodeHealth, PostStaffing, RepairSummary};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
@@ -13,40 +13,42 @@ use zeta_bft_untrusted as untrusted;
 
 /// Builds the node's unsigned status. Updates `failing_since_ms`, the start of the current k3s failure, which the
 /// caller must keep between calls.
-pub(super) fn status(
+pub(super) fn node_status(
     paths: &FleetPaths,
     settings: &FleetSettings,
     mode: Mode,
-    local: &Local,
+    poll: &WardenPoll,
     restarting: bool,
     failing_since_ms: &mut Option<u64>,
-) -> Status {
+) -> FleetNodeStatus {
     let at_ms = clock::unix_ms();
-    let view = local.view.as_ref().ok();
+    let view = poll.view.as_ref().ok();
     let k3s = settings.k3s.as_ref().map(|(name, group)| {
         let subject = view.and_then(|view| view.subjects.iter().find(|subject| subject.name == name.as_str()));
-        let found = view.zip(subject).map(|(view, subject)| assess(view, subject));
-        let health = found.map_or(Health::Unknown, |found| found.health);
-        let serving = health == Health::Ok || found.is_some_and(|found| found.reason == Some(Reason::CertificateEnds));
+        let assessment = view.zip(subject).map(|(view, subject)| assess(view, subject));
+        let health = assessment.map_or(Health::Unknown, |assessment| assessment.health);
+        let certificate_expires =
+            assessment.is_some_and(|assessment| assessment.reason == Some(Reason::CertificateEnds));
+        let serving = health == Health::Ok || certificate_expires;
         let failing = !serving && matches!(health, Health::Failing | Health::Blocked);
         if serving {
             *failing_since_ms = None;
         }
 
-        K3s {
+        K3sStatus {
             group: *group,
             health: health.as_str().to_owned(),
             running: subject.is_some_and(|subject| subject.pid.is_some()),
             serving,
             failing_since_ms: failing.then(|| *failing_since_ms.get_or_insert(at_ms)),
             restarting,
-            waiting_for_slot: local.wants_slot(),
+            waiting_for_slot: poll.wants_slot(),
         }
     });
 
     let staffing = (settings.posts > 0).then(|| zeta_bft_posts::status::summary(&paths.0, settings.posts));
-    let (health, note) = health(local);
-    Status {
+    let (health, note) = node_health(poll);
+    FleetNodeStatus {
         cluster: settings.cluster.to_string(),
         node: settings.node.to_string(),
         at_ms,
@@ -54,23 +56,25 @@ pub(super) fn status(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         health,
         mode: view.map_or(mode.as_str(), |view| &view.mode).to_owned(),
-        posts: staffing.map(|staffing| Posts { staffed: staffing.staffed, count: settings.posts }),
+        posts: staffing.map(|staffing| PostStaffing { staffed: staffing.staffed, count: settings.posts }),
         k3s,
         last_repair: view.and_then(last_repair),
-        hold_serial: local.hold_serial,
+        hold_serial: poll.hold_serial,
         down_member: None,
         note: note.as_deref().map(untrusted::line),
     }
 }
 
-fn health(local: &Local) -> (NodeHealth, Option<String>) {
-    let view = match &local.view {
+/// The node's health according to its warden, and a note that explains it if the node is not healthy.
+fn node_health(poll: &WardenPoll) -> (NodeHealth, Option<String>) {
+    let view = match &poll.view {
         Ok(view) => view,
         Err(why) => return (NodeHealth::Lost, Some(format!("the warden does not answer: {why}"))),
     };
     let health = NodeHealth::from_word(&view.status).unwrap_or(NodeHealth::Lost);
-    match &local.gate {
-        Ok(_) => (health, view.notes.first().filter(|_| health != NodeHealth::Healthy).cloned()),
+    match &poll.gate {
+        Ok(_) if health == NodeHealth::Healthy => (health, None),
+        Ok(_) => (health, view.notes.first().cloned()),
         Err(why) => {
             let note = format!("the warden takes no fleet reports (restart it if [fleet] is new): {why}");
             (health.max(NodeHealth::Degraded), Some(note))
@@ -78,11 +82,11 @@ fn health(local: &Local) -> (NodeHealth, Option<String>) {
     }
 }
 
-fn last_repair(view: &QuorumView) -> Option<Repair> {
+fn last_repair(view: &QuorumView) -> Option<RepairSummary> {
     let actions = view.subjects.iter().filter_map(|subject| Some((subject, subject.last_action.as_ref()?)));
     let (subject, action) = actions.max_by_key(|(_, action)| action.at.parse::<jiff::Timestamp>().ok())?;
     let subject = subject.name.clone();
     let outcome = action.outcome.to_string();
     let at = action.at.clone();
-    Some(Repair { subject, action: action.action.clone(), outcome, at })
+    Some(RepairSummary { subject, action: action.action.clone(), outcome, at })
 }

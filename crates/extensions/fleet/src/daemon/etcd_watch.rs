@@ -6,7 +6,7 @@ use super::alerts;
 use crate::etcd::PROBE_LIMIT;
 use crate::identity;
 use crate::members::{EtcdHealth, RESTRICTED, RESTRICTED_ADVICE};
-use crate::own_member::{self, Diagnosis};
+use crate::own_member::{self, MemberDiagnosis};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use crate::status::MAX_INTERVAL_MS;
@@ -20,33 +20,36 @@ use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetReport;
 use zeta_bft_status::problems::fleet::{MemberDown, MemberFault};
 
-/// How long the warden believes a published fault. It is longer than the longest time between two probes.
+/// How long a published fault stays valid for the warden. This exceeds the longest time between two probes.
 const FAULT_LIFE_MS: u64 = 3 * MAX_INTERVAL_MS;
 
+/// What the latest probe found out about etcd's members.
 #[derive(Clone, Debug)]
-pub(super) struct Findings {
+pub(super) struct EtcdFindings {
     /// The latest probe result. Empty on a node that does not probe etcd.
     pub(super) health: EtcdHealth,
     pub(super) is_monitor: bool,
     /// Set while this node's own member is down.
-    pub(super) own: Option<Diagnosis>,
+    pub(super) own: Option<MemberDiagnosis>,
     /// When each endpoint went down.
     down_since: BTreeMap<String, Timestamp>,
 }
 
+/// Probes etcd once every two status intervals, forever, and sends each result to `findings`.
 pub(super) async fn run(
     paths: &FleetPaths,
     settings: &FleetSettings,
     own_key: PublicKey,
-    findings: watch::Sender<Option<Findings>>,
+    findings: watch::Sender<Option<EtcdFindings>>,
 ) -> Infallible {
     let mut down_since = BTreeMap::<String, Timestamp>::new();
     let mut was_restricted = false;
     loop {
-        let enrolment = identity::enrolment(paths, settings, Some(own_key)).ok();
+        let enrolment = identity::enrolment_with_self(paths, settings, Some(own_key)).ok();
         let is_monitor = enrolment.is_none_or(|enrolment| enrolment.is_monitor(settings.node.as_str()));
-        let health = if is_monitor || paths.public().join(identity::MEMBER_CERTIFICATE).exists() {
-            identity::store(paths, settings).probe(PROBE_LIMIT).await.0
+        let should_probe = is_monitor || paths.public_dir().join(identity::MEMBER_CERTIFICATE).exists();
+        let health = if should_probe {
+            identity::open_store(paths, settings).probe(PROBE_LIMIT).await.0
         } else {
             EtcdHealth { alarms: Some(Vec::new()), ..EtcdHealth::default() }
         };
@@ -55,23 +58,23 @@ pub(super) async fn run(
         }
         was_restricted = health.is_restricted;
 
-        // A running member can miss one probe during an election.
+        // A running member can miss one probe during an election, so it counts as down only from the second miss.
         let is_certain =
-            |own: &Diagnosis| own.fault != MemberFault::NotServing || down_since.contains_key(&own.endpoint);
+            |own: &MemberDiagnosis| own.fault != MemberFault::NotServing || down_since.contains_key(&own.endpoint);
         let own = own_member::diagnose(paths, &health).await.filter(is_certain);
-        if let Err(error) = publish(paths, own.as_ref()) {
+        if let Err(error) = publish_own_fault(paths, own.as_ref()) {
             tracing::warn!(%error, "cannot tell the warden about this node's etcd member");
         }
 
         let since = |endpoint: &String| down_since.get(endpoint).copied().unwrap_or_else(clock::now);
-        down_since = health.down().map(|member| (member.endpoint.clone(), since(&member.endpoint))).collect();
-        findings.send_replace(Some(Findings { health, is_monitor, own, down_since: down_since.clone() }));
+        down_since = health.down_members().map(|member| (member.endpoint.clone(), since(&member.endpoint))).collect();
+        findings.send_replace(Some(EtcdFindings { health, is_monitor, own, down_since: down_since.clone() }));
         tokio::time::sleep(settings.interval * 2).await;
     }
 }
 
 /// Writes or deletes the file from which the warden lists this node's member as down.
-fn publish(paths: &FleetPaths, own: Option<&Diagnosis>) -> std::io::Result<()> {
+fn publish_own_fault(paths: &FleetPaths, own: Option<&MemberDiagnosis>) -> std::io::Result<()> {
     let file = MemberDown::file(&paths.0);
     let Some(own) = own else { return file.remove() };
 
@@ -79,8 +82,8 @@ fn publish(paths: &FleetPaths, own: Option<&Diagnosis>) -> std::io::Result<()> {
     file.write(&down)
 }
 
-impl Findings {
-    pub(super) fn down_for(&self, endpoint: &str, now: Timestamp) -> Duration {
+impl EtcdFindings {
+    pub(super) fn downtime(&self, endpoint: &str, now: Timestamp) -> Duration {
         self.down_since.get(endpoint).map_or(Duration::ZERO, |since| now.saturating_since(*since))
     }
 
@@ -93,7 +96,7 @@ impl Findings {
                 // Drop the "etcd is unreachable" alert. An alarm makes writes fail, so the same problem would otherwise
                 // page twice.
                 report.alerts.retain(|alert| alert.cause != PageCause::FleetUnreachable.as_str());
-                report.alerts.push(alerts::alarm(*alarm));
+                report.alerts.push(alerts::etcd_alarm(*alarm));
             }
         }
     }

@@ -13,19 +13,19 @@ use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_client::FleetGateServiceClient;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 
-const LIMIT: Duration = Duration::from_secs(3);
+const CALL_LIMIT: Duration = Duration::from_secs(3);
 
 /// The local warden's answers to one poll: its k3s repair state (`gate`) and its health report (`view`). Either can be
 /// an error.
 #[derive(Clone, Debug)]
-pub(super) struct Local {
+pub(super) struct WardenPoll {
     pub(super) gate: Result<GateStatus, String>,
     /// The serial number of the last fleet-wide hold or release that the warden has saved to disk.
     pub(super) hold_serial: u64,
     pub(super) view: Result<v1::QuorumView, String>,
 }
 
-impl Local {
+impl WardenPoll {
     pub(super) fn gate(&self) -> Option<&GateStatus> {
         self.gate.as_ref().ok()
     }
@@ -35,24 +35,24 @@ impl Local {
     }
 }
 
-pub(super) struct Link {
+pub(super) struct WardenClient {
     paths: FleetPaths,
     gate: Option<Channel>,
     inspect: Option<Channel>,
 }
 
-impl Link {
+impl WardenClient {
     pub(super) fn new(paths: FleetPaths) -> Self {
         Self { paths, gate: None, inspect: None }
     }
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
-    pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> Local {
+    pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> WardenPoll {
         let send = async |channel| FleetGateServiceClient::new(channel).report(older_peers::request(report)).await;
-        let gate = call(&mut self.gate, &self.paths.gate_socket(), send).await;
+        let gate = call_warden(&mut self.gate, &self.paths.gate_socket(), send).await;
         let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
-        let view = call(&mut self.inspect, &self.paths.0.inspect_socket(), ask).await;
-        Local {
+        let view = call_warden(&mut self.inspect, &self.paths.0.inspect_socket(), ask).await;
+        WardenPoll {
             hold_serial: gate.as_ref().map_or(0, |gate| gate.hold_serial),
             gate: gate.map(|gate| GateStatus {
                 at: Timestamp::from_nanos(gate.at_ns),
@@ -68,7 +68,7 @@ impl Link {
 }
 
 /// Makes one call to the warden. The connection is kept for reuse only if the call succeeds.
-async fn call<T>(
+async fn call_warden<T>(
     kept: &mut Option<Channel>,
     socket: &Path,
     send: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
@@ -77,8 +77,8 @@ async fn call<T>(
         Some(channel) => channel,
         None => connect(socket).await.map_err(|error| error.to_string())?.channel,
     };
-    let answer = tokio::time::timeout(LIMIT, send(channel.clone())).await;
-    let answer = answer.map_err(|_| format!("no answer within {LIMIT:?}"))?;
+    let answer = tokio::time::timeout(CALL_LIMIT, send(channel.clone())).await;
+    let answer = answer.map_err(|_| format!("no answer within {CALL_LIMIT:?}"))?;
     let answer = answer.map_err(|status| status.message().to_owned())?;
     *kept = Some(channel);
     Ok(answer.into_inner())

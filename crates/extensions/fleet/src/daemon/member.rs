@@ -3,21 +3,21 @@
 //! the other nodes.
 
 use super::absences::{self, Absences};
-use super::link::Local;
+use super::link::WardenPoll;
 use super::metrics::FleetMetrics;
-use super::saved::{Saved, StateFile};
+use super::saved::{SavedFleetState, StateFile};
 use super::{alerts, describe, updates};
-use crate::breaker::{self, Failures};
+use crate::breaker::{self, FailingNodes};
 use crate::enrolment::Enrolment;
 use crate::etcd::EtcdError;
-use crate::etcd::store::{Shared, Store, SwitchName};
+use crate::etcd::store::{FleetStore, SharedState, SwitchName};
 use crate::identity;
-use crate::list::Applied;
+use crate::list::AppliedUpdates;
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use crate::slot::{Group, Round, SlotKeeper, Step};
-use crate::status::{STALE_INTERVALS, Status};
-use crate::survey::Survey;
+use crate::slot::{SlotGroup, SlotKeeper, SlotRound, SlotStep};
+use crate::status::{FleetNodeStatus, STALE_INTERVALS};
+use crate::survey::FleetSurvey;
 use tracing::{info, warn};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::signing::SigningKey;
@@ -28,20 +28,21 @@ use zeta_bft_host::clock;
 use zeta_bft_net::v1;
 use zeta_bft_untrusted as untrusted;
 
-pub(super) struct Member {
+pub(super) struct EtcdLoop {
     paths: FleetPaths,
     settings: FleetSettings,
     mode: Mode,
     key: SigningKey,
-    group: Group,
-    store: Store,
+    group: SlotGroup,
+    store: FleetStore,
     keeper: SlotKeeper,
-    saved: Saved,
+    saved: SavedFleetState,
     file: StateFile,
-    published: Option<Status>,
+    /// The status that this node last wrote to etcd. `None` makes the next round write one.
+    published: Option<FleetNodeStatus>,
     heartbeat_due: Timestamp,
     /// The fleet's shared state (repair slots, hold and circuit breaker), as last read from etcd.
-    shared: Shared,
+    shared: SharedState,
     /// The start time and latest error of the current etcd outage.
     outage: Option<(Timestamp, String)>,
     /// The end of the grace period after this process starts, or after an etcd outage or restore. Until then no restart
@@ -52,34 +53,34 @@ pub(super) struct Member {
     /// Why the pending k3s repair has not been given a repair slot.
     blocker: Option<String>,
     /// The latest summary of all nodes' statuses. Set only on a monitor (a node that pages for the whole fleet).
-    survey: Option<Survey>,
+    survey: Option<FleetSurvey>,
     /// True once the node list shows that this node does not monitor the other nodes.
     skips_survey: bool,
     absences: Absences,
     /// The endpoint of this node's own etcd member, while it is down.
     down_member: Option<String>,
-    applied: Applied,
+    applied: AppliedUpdates,
     /// The etcd revision of the last node-list or certificate update that this node processed, even if it rejected the
     /// update.
-    updated: i64,
+    update_revision: i64,
     /// Why a newer node list or certificate could not be saved.
     update_error: Option<String>,
 }
 
-impl Member {
+impl EtcdLoop {
     pub(super) fn new(paths: FleetPaths, settings: FleetSettings, mode: Mode, key: SigningKey) -> Self {
         let now = clock::now();
-        let (file, saved) = StateFile::open(paths.state().join("state.json"));
-        let group = settings.k3s.as_ref().map_or(Group::Worker, |(_, group)| *group);
+        let (file, saved) = StateFile::open(paths.state_dir().join("state.json"));
+        let group = settings.k3s.as_ref().map_or(SlotGroup::Worker, |(_, group)| *group);
         let node = settings.node.to_string();
-        let slots = settings.slots_of(group);
+        let slots = settings.slot_count(group);
 
         Self {
-            store: identity::store(&paths, &settings),
+            store: identity::open_store(&paths, &settings),
             keeper: SlotKeeper::new(node, key.public().to_string(), group, slots, saved.slot, now),
             published: None,
             heartbeat_due: now,
-            shared: Shared::default(),
+            shared: SharedState::default(),
             outage: None,
             settled_at: now + settings.interval * 2,
             retry_at: now,
@@ -88,8 +89,8 @@ impl Member {
             skips_survey: false,
             absences: Absences::default(),
             down_member: None,
-            applied: updates::applied(&paths, &settings),
-            updated: 0,
+            applied: updates::read_applied(&paths, &settings),
+            update_revision: 0,
             update_error: None,
             paths,
             settings,
@@ -102,100 +103,107 @@ impl Member {
     }
 
     /// Runs one round of the etcd loop and returns the next report for the warden.
-    pub(super) async fn round(&mut self, local: &Local) -> v1::FleetReport {
-        if let Some(gate) = local.gate() {
+    pub(super) async fn run_round(&mut self, poll: &WardenPoll) -> v1::FleetReport {
+        if let Some(gate) = poll.gate() {
             self.keeper.observe(gate);
         }
 
-        let restarting = self.keeper.is_restarting(local.gate());
-        let status = describe::status(
+        let restarting = self.keeper.is_restarting(poll.gate());
+        let status = describe::node_status(
             &self.paths,
             &self.settings,
             self.mode,
-            local,
+            poll,
             restarting,
             &mut self.saved.failing_since_ms,
         );
-        // Without its warden this node cannot page, so a monitor has to.
-        let status = Status { down_member: self.down_member.clone().filter(|_| local.gate().is_some()), ..status };
+        // Naming its member tells the monitors that this node pages for it. Without its warden, it cannot page.
+        let down_member = if poll.gate().is_some() { self.down_member.clone() } else { None };
+        let status = FleetNodeStatus { down_member, ..status };
 
         let heartbeat = clock::now() >= self.heartbeat_due;
-        let publish = heartbeat || self.published.as_ref().is_none_or(|earlier| status.is_news(earlier));
+        let publish = heartbeat || self.published.as_ref().is_none_or(|earlier| status.has_changed_since(earlier));
+        let needs_etcd = publish || restarting || poll.wants_slot() || self.holds_slot() || self.outage.is_some();
         let mut grant = None;
-        if publish || restarting || local.wants_slot() || self.holds_slot() || self.outage.is_some() {
-            match self.visit_etcd(local, publish.then_some(status), heartbeat).await {
+        if needs_etcd {
+            match self.sync_with_etcd(poll, publish.then_some(status), heartbeat).await {
                 Ok(granted) => {
                     grant = granted;
                     if self.outage.take().is_some() {
                         info!("etcd answers again");
                     }
                 }
-                Err(error) => self.note_outage(&error),
+                Err(error) => self.record_outage(&error),
             }
         }
 
-        if let Err(error) = self.save()
+        if let Err(error) = self.save_state()
             && heartbeat
         {
             warn!(error, "the fleet state is not saved");
         }
-        if !local.wants_slot() {
+        if !poll.wants_slot() {
             self.blocker = None;
         }
 
         v1::FleetReport {
             grant: grant.map(|grant| v1::FleetGrant { episode: grant.episode.0, until_ns: grant.until.as_nanos() }),
-            hold: self.hold(),
+            hold: self.fleet_hold(),
             blocker: self.blocker.as_deref().map(untrusted::line),
-            alerts: self.alerts(local),
-            cleared: self.cleared(),
+            alerts: self.active_alerts(poll),
+            cleared: self.cleared_alerts(),
             newest_silence_ns: self.absences.newest.map(Timestamp::as_nanos),
         }
     }
 
-    async fn visit_etcd(
+    /// Publishes `status`, if given, reads the fleet's shared state and acts on it. Returns the permission to restart
+    /// k3s, if this node has just obtained it.
+    async fn sync_with_etcd(
         &mut self,
-        local: &Local,
-        status: Option<Status>,
+        poll: &WardenPoll,
+        status: Option<FleetNodeStatus>,
         heartbeat: bool,
     ) -> Result<Option<Grant>, EtcdError> {
         let signed = status.as_ref().map(|status| status.sign(self.applied, &self.key));
-        let shared = self.store.exchange(self.settings.node.as_str(), signed).await?;
-        if shared.revision < self.shared.revision {
+        let shared = self.store.publish_and_read(self.settings.node.as_str(), signed).await?;
+        let went_back = shared.revision < self.shared.revision;
+        if went_back {
             warn!(
                 from = self.shared.revision,
                 to = shared.revision,
                 "etcd went back in time; it was probably restored"
             );
         }
-        if shared.revision < self.shared.revision || self.outage.is_some() {
+        if went_back || self.outage.is_some() {
             self.settled_at = clock::now() + self.settings.interval * 2;
             // Read the node list and certificate from etcd again. etcd may have been restored from a backup and be
             // reusing revision numbers, so an unchanged number proves nothing.
-            self.updated = 0;
+            self.update_revision = 0;
         }
 
         self.shared = shared;
-        self.published = status.or(self.published.take());
+        if status.is_some() {
+            self.published = status;
+        }
         if heartbeat {
             self.heartbeat_due = clock::now() + self.settings.interval;
         }
 
-        self.follow_updates().await?;
-        self.follow(SwitchName::Hold).await?;
-        self.follow(SwitchName::Breaker).await?;
+        self.adopt_updates().await?;
+        self.sync_switch(SwitchName::Hold).await?;
+        self.sync_switch(SwitchName::Breaker).await?;
 
-        let grant = match local.gate() {
-            Some(gate) => self.keep_slot(gate).await?,
+        let grant = match poll.gate() {
+            Some(gate) => self.manage_slot(gate).await?,
             None => None,
         };
         if heartbeat && grant.is_none() {
-            self.monitor().await?;
+            self.monitor_fleet().await?;
         }
         Ok(grant)
     }
 
-    fn note_outage(&mut self, error: &EtcdError) {
+    fn record_outage(&mut self, error: &EtcdError) {
         if self.outage.is_none() {
             warn!(%error, "etcd is unreachable");
         }
@@ -207,19 +215,20 @@ impl Member {
 
     /// Applies a new node list or certificate from etcd, if there is one. Call this before making any decision that
     /// depends on them.
-    async fn follow_updates(&mut self) -> Result<(), EtcdError> {
-        if self.shared.updated == self.updated {
+    async fn adopt_updates(&mut self) -> Result<(), EtcdError> {
+        if self.shared.updated == self.update_revision {
             self.update_error = None;
             return Ok(());
         }
-        let published = self.store.updates(self.settings.node.as_str()).await?;
+
+        let published = self.store.read_updates(self.settings.node.as_str()).await?;
         let error = updates::adopt(&self.paths, &self.settings, &published).err();
         match &error {
             None => {
-                self.updated = self.shared.updated;
+                self.update_revision = self.shared.updated;
                 self.published = None;
-                self.applied = updates::applied(&self.paths, &self.settings);
-                self.store = identity::store(&self.paths, &self.settings);
+                self.applied = updates::read_applied(&self.paths, &self.settings);
+                self.store = identity::open_store(&self.paths, &self.settings);
             }
             Some(error) if self.update_error.is_none() => warn!(error, "cannot take over the fleet's changes"),
             Some(_) => {}
@@ -230,7 +239,7 @@ impl Member {
 
     /// Synchronises one fleet-wide switch, the hold or the circuit breaker, with etcd. This node adopts the value last
     /// read from etcd, unless its own copy is newer, in which case it writes that copy to etcd.
-    async fn follow(&mut self, name: SwitchName) -> Result<(), EtcdError> {
+    async fn sync_switch(&mut self, name: SwitchName) -> Result<(), EtcdError> {
         let (known, stored) = match name {
             SwitchName::Hold => (&mut self.saved.hold, &self.shared.hold),
             SwitchName::Breaker => (&mut self.saved.breaker, &self.shared.breaker),
@@ -238,18 +247,20 @@ impl Member {
         match known.as_ref().filter(|known| known.supersedes(&stored.switch)) {
             Some(known) => {
                 warn!(switch = ?name, on = known.on, "etcd has an older record; writing ours back");
-                self.store.set(name, stored, known, None).await?;
+                self.store.write_switch(name, stored, known, None).await?;
             }
             None => *known = Some(stored.switch.clone()),
         }
         Ok(())
     }
 
-    async fn keep_slot(&mut self, gate: &GateStatus) -> Result<Option<Grant>, EtcdError> {
+    /// Takes, waits for or releases a repair slot, as the [`SlotKeeper`] decides. Returns the permission to restart
+    /// k3s, if a slot was taken for a restart and the restart is safe.
+    async fn manage_slot(&mut self, gate: &GateStatus) -> Result<Option<Grant>, EtcdError> {
         let now = clock::now();
         let now_ms = clock::unix_ms();
-        let forbidden = self.forbidden(now, now_ms);
-        let round = Round {
+        let forbidden = self.why_restart_is_forbidden(now, now_ms);
+        let round = SlotRound {
             slots: &self.shared.slots,
             unlock: self.shared.unlock.as_ref(),
             may_restart: forbidden.is_none() && now >= self.retry_at,
@@ -258,32 +269,34 @@ impl Member {
         };
 
         let step = self.keeper.step(gate, round);
-        if let Some(why) = forbidden.filter(|_| gate.wants_slot) {
-            self.block(why);
+        if gate.wants_slot
+            && let Some(why) = forbidden
+        {
+            self.set_blocker(why);
         }
 
         match step {
-            Step::Nothing => {}
-            Step::Wait => {
+            SlotStep::Nothing => {}
+            SlotStep::Wait => {
                 let taken = self.shared.slots.iter().find(|held| held.slot.group == self.group);
                 self.blocker = taken.map(|held| held.describe(now_ms));
             }
-            Step::Release(held) => {
-                if self.store.release(&held, None).await? {
+            SlotStep::Release(held) => {
+                if self.store.release_slot(&held, None).await? {
                     info!(slot = %held.slot, "slot released");
                     self.shared.slots.retain(|other| *other != held);
                 }
             }
-            Step::Take { slot, replaces, claim, for_restart } => {
-                if let Err(error) = self.save() {
-                    self.block(error);
-                } else if self.store.take(slot, replaces.as_ref(), &claim, &self.shared).await? {
+            SlotStep::Take { slot, replaces, claim, for_restart } => {
+                if let Err(error) = self.save_state() {
+                    self.set_blocker(error);
+                } else if self.store.take_slot(slot, replaces.as_ref(), &claim, &self.shared).await? {
                     info!(%slot, episode = claim.episode, for_restart, "slot taken");
                     // Clearing `published` makes the next round contact etcd. That round then sees that this node holds
                     // the slot, even if the warden no longer wants it.
                     self.published = None;
                     if for_restart {
-                        return self.grant_if_bearable(gate, now).await;
+                        return self.grant_if_safe(gate, now).await;
                     }
                 }
             }
@@ -292,81 +305,92 @@ impl Member {
     }
 
     /// Why this node may not restart k3s even if it gets a repair slot. `None` if nothing forbids a restart.
-    fn forbidden(&self, now: Timestamp, now_ms: u64) -> Option<String> {
+    fn why_restart_is_forbidden(&self, now: Timestamp, now_ms: u64) -> Option<String> {
         if let Some(hold) = self.saved.hold.as_ref().filter(|hold| hold.is_on(now_ms)) {
             Some(format!("the fleet is on hold ({})", hold.reason))
         } else if let Some(breaker) = self.saved.breaker.as_ref().filter(|breaker| breaker.on) {
             Some(format!("the circuit breaker has tripped ({})", breaker.reason))
         } else if let Some(error) = &self.update_error {
             Some(format!("the node list is out of date ({error})"))
+        } else if now < self.settled_at {
+            Some("the other nodes are given time to report".to_owned())
         } else {
-            (now < self.settled_at).then(|| "the other nodes are given time to report".to_owned())
+            None
         }
     }
 
-    /// Called once this node has taken one of the fleet's repair slots. Permits the k3s restart unless the fleet's
-    /// state makes it unsafe. After a refusal, the next poll of etcd releases the slot.
-    async fn grant_if_bearable(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Result<Option<Grant>, EtcdError> {
-        let objection = match self.enrolment() {
+    /// Permits the k3s restart unless the fleet's state makes it unsafe. This node must have just taken a repair slot.
+    /// After a refusal, the next poll of etcd releases the slot.
+    async fn grant_if_safe(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Result<Option<Grant>, EtcdError> {
+        let objection = match self.read_enrolment() {
             Err(error) => Some(error),
             Ok(enrolment) => {
-                let (survey, acknowledged, tripped) = self.survey_and_trip(&enrolment).await?;
+                let (survey, acknowledged, tripped) = self.survey_and_check_breaker(&enrolment).await?;
                 let node = self.settings.node.as_str();
-                let slots = self.settings.slots_of(self.group);
-                tripped.or_else(|| survey.objection(node, self.group, slots, &acknowledged))
+                let slots = self.settings.slot_count(self.group);
+                tripped.or_else(|| survey.restart_objection(node, self.group, slots, &acknowledged))
             }
         };
-        let Some(why) = objection else {
-            self.blocker = None;
-            return Ok(Some(self.keeper.grant(gate, sent_at)));
-        };
-        self.retry_at = clock::now() + self.settings.interval * 2;
-        self.block(why);
-        Ok(None)
+
+        if let Some(why) = objection {
+            self.retry_at = clock::now() + self.settings.interval * 2;
+            self.set_blocker(why);
+            return Ok(None);
+        }
+        self.blocker = None;
+        Ok(Some(self.keeper.grant(gate, sent_at)))
     }
 
-    fn block(&mut self, why: String) {
+    /// Records why the k3s repair has to wait, and logs the reason if it is new.
+    fn set_blocker(&mut self, why: String) {
         if self.blocker.as_ref() != Some(&why) {
             info!(why, "the repair waits");
         }
         self.blocker = Some(why);
     }
 
-    async fn monitor(&mut self) -> Result<(), EtcdError> {
+    /// Surveys all nodes and records the absent ones, if this node is a monitor and the grace period is over.
+    async fn monitor_fleet(&mut self) -> Result<(), EtcdError> {
         self.survey = None;
         let enrolment =
-            self.enrolment().inspect_err(|error| warn!(error, "cannot watch the fleet")).unwrap_or_default();
-        let monitors = enrolment.0.len() > 1 && enrolment.is_monitor(self.settings.node.as_str());
-        self.skips_survey = !monitors && !enrolment.0.is_empty();
-        if monitors && clock::now() >= self.settled_at {
-            let (survey, ..) = self.survey_and_trip(&enrolment).await?;
-            self.note_absences(&survey);
+            self.read_enrolment().inspect_err(|error| warn!(error, "cannot watch the fleet")).unwrap_or_default();
+        let is_monitor = enrolment.0.len() > 1 && enrolment.is_monitor(self.settings.node.as_str());
+        self.skips_survey = !is_monitor && !enrolment.0.is_empty();
+
+        if is_monitor && clock::now() >= self.settled_at {
+            let (survey, ..) = self.survey_and_check_breaker(&enrolment).await?;
+            self.record_absences(&survey);
             self.survey = Some(survey);
         }
         Ok(())
     }
 
-    fn note_absences(&mut self, survey: &Survey) {
+    fn record_absences(&mut self, survey: &FleetSurvey) {
         let since_ms = &mut self.saved.unreported_since_ms;
-        let overdue = absences::overdue(since_ms, &survey.unreported, self.settings.join_grace(), clock::unix_ms());
+        let overdue =
+            absences::track_overdue_joins(since_ms, &survey.unreported, self.settings.join_grace(), clock::unix_ms());
         let unjoined = if survey.is_first_monitor(self.settings.node.as_str()) { overdue } else { Default::default() };
         self.absences.update(survey, unjoined, clock::now(), clock::unix_ms());
     }
 
     /// Reads every node's status, and trips the circuit breaker if too many nodes are failing and the fleet is not on
     /// hold. Returns the survey, the acknowledged failures and the reason to trip, if any.
-    async fn survey_and_trip(
+    async fn survey_and_check_breaker(
         &mut self,
         enrolment: &Enrolment,
-    ) -> Result<(Survey, Failures, Option<String>), EtcdError> {
+    ) -> Result<(FleetSurvey, FailingNodes, Option<String>), EtcdError> {
         let survey = self.store.survey(enrolment).await?;
         let acknowledged =
-            if survey.failing.0.is_empty() { Failures::default() } else { self.store.acknowledged().await? };
-        let reason = breaker::trips(&survey.failing, survey.enrolled, &acknowledged);
+            if survey.failing.0.is_empty() { FailingNodes::default() } else { self.store.read_acknowledged().await? };
+        let reason = breaker::trip_reason(&survey.failing, survey.enrolled, &acknowledged);
+
         let stored = &self.shared.breaker;
-        if let Some(reason) = reason.as_ref().filter(|_| !stored.switch.on && !self.is_on_hold()) {
-            let tripped = stored.switch.next(true, self.settings.node.as_str(), reason, clock::unix_ms());
-            if self.store.set(SwitchName::Breaker, stored, &tripped, None).await? {
+        if let Some(reason) = &reason
+            && !stored.switch.on
+            && !self.is_on_hold()
+        {
+            let tripped = stored.switch.next_record(true, self.settings.node.as_str(), reason, clock::unix_ms());
+            if self.store.write_switch(SwitchName::Breaker, stored, &tripped, None).await? {
                 warn!(reason, "circuit breaker tripped");
                 self.saved.breaker = Some(tripped);
             }
@@ -374,11 +398,12 @@ impl Member {
         Ok((survey, acknowledged, reason))
     }
 
-    fn enrolment(&self) -> Result<Enrolment, String> {
-        identity::enrolment(&self.paths, &self.settings, Some(self.key.public())).map_err(|error| error.to_string())
+    fn read_enrolment(&self) -> Result<Enrolment, String> {
+        identity::enrolment_with_self(&self.paths, &self.settings, Some(self.key.public()))
+            .map_err(|error| error.to_string())
     }
 
-    fn save(&mut self) -> Result<(), String> {
+    fn save_state(&mut self) -> Result<(), String> {
         self.saved.slot = self.keeper.memory();
         self.file.save(&self.saved)
     }
@@ -391,11 +416,11 @@ impl Member {
         self.down_member = endpoint;
     }
 
-    pub(super) fn survey(&self) -> Option<&Survey> {
+    pub(super) fn survey(&self) -> Option<&FleetSurvey> {
         self.survey.as_ref()
     }
 
-    pub(super) fn applied(&self) -> Applied {
+    pub(super) fn applied(&self) -> AppliedUpdates {
         self.applied
     }
 
@@ -405,42 +430,46 @@ impl Member {
 
     /// The problems that this node should page about. A few nodes page for the whole fleet (see `is_monitor`); the rest
     /// page only for their own problems. Empty while the fleet is on hold.
-    fn alerts(&self, local: &Local) -> Vec<v1::FleetAlert> {
+    fn active_alerts(&self, poll: &WardenPoll) -> Vec<v1::FleetAlert> {
         if self.is_on_hold() {
             return Vec::new();
         }
+
         if let Some((since, problem)) = &self.outage {
             let outage = clock::now().saturating_since(*since);
-            let is_worker = self.settings.k3s.is_some() && self.group == Group::Worker;
-            let urgent = local.wants_slot() && outage >= self.settings.interval * STALE_INTERVALS;
-            let pages = urgent || (!is_worker && outage >= self.settings.page_after);
-            return Vec::from_iter(pages.then(|| alerts::unreachable(outage, problem)));
+            let is_worker = self.settings.k3s.is_some() && self.group == SlotGroup::Worker;
+            let urgent = poll.wants_slot() && outage >= self.settings.interval * STALE_INTERVALS;
+            let should_page = urgent || (!is_worker && outage >= self.settings.page_after);
+            return if should_page { vec![alerts::etcd_unreachable(outage, problem)] } else { Vec::new() };
         }
-        let watches = self.survey.is_some() || local.wants_slot();
-        let slots = self.shared.slots.iter().filter(|held| watches || self.keeper.owns(held));
-        let breaker = self.saved.breaker.as_ref().filter(|_| watches).and_then(alerts::breaker);
+
+        let watches_fleet = self.survey.is_some() || poll.wants_slot();
+        let slots = self.shared.slots.iter().filter(|held| watches_fleet || self.keeper.owns(held));
+        let breaker = if watches_fleet { self.saved.breaker.as_ref().and_then(alerts::breaker_tripped) } else { None };
         let stuck = alerts::stuck_slot(slots, self.settings.page_after, clock::unix_ms());
-        let stale = self.survey.as_ref().and_then(|survey| alerts::stale(&self.absences, survey.enrolled));
+        let stale = self.survey.as_ref().and_then(|survey| alerts::stale_nodes(&self.absences, survey.enrolled));
         [breaker, stuck, stale].into_iter().flatten().collect()
     }
 
     /// The alerts that etcd's last answer shows to be resolved.
-    fn cleared(&self) -> Vec<String> {
+    fn cleared_alerts(&self) -> Vec<String> {
         if self.outage.is_some() || self.shared.revision == 0 {
             return Vec::new();
         }
+
         let stuck = alerts::stuck_slot(self.shared.slots.iter(), self.settings.page_after, clock::unix_ms());
+        let is_stale_cleared = if self.survey.is_some() { self.absences.is_empty() } else { self.skips_survey };
         let checks = [
             (PageCause::FleetUnreachable, true),
             (PageCause::FleetBreaker, self.saved.breaker.as_ref().is_none_or(|breaker| !breaker.on)),
             (PageCause::FleetSlotStuck, stuck.is_none()),
-            (PageCause::FleetStale, self.survey.as_ref().map_or(self.skips_survey, |_| self.absences.is_empty())),
+            (PageCause::FleetStale, is_stale_cleared),
         ];
         checks.into_iter().filter(|(_, cleared)| *cleared).map(|(alert, _)| alert.to_string()).collect()
     }
 
     /// The latest state of the fleet-wide hold, on or off, to send to the warden. `None` until it is known.
-    pub(super) fn hold(&self) -> Option<v1::FleetHold> {
+    pub(super) fn fleet_hold(&self) -> Option<v1::FleetHold> {
         self.saved.hold.as_ref().map(|hold| v1::FleetHold {
             serial: hold.serial,
             on: hold.on,
@@ -449,20 +478,20 @@ impl Member {
         })
     }
 
-    pub(super) fn outage(&self) -> Option<&str> {
+    pub(super) fn outage_error(&self) -> Option<&str> {
         self.outage.as_ref().map(|(_, problem)| problem.as_str())
     }
 
-    pub(super) fn set_metrics(&self, metrics: &FleetMetrics, local: &Local) {
+    pub(super) fn set_metrics(&self, metrics: &FleetMetrics, poll: &WardenPoll) {
         let claims = self.shared.slots.iter().filter_map(|held| held.claim());
         let oldest_slot_ms = claims.map(|claim| clock::unix_ms().saturating_sub(claim.since_ms)).max().unwrap_or(0);
 
         metrics.etcd_up.set(self.outage.is_none().into());
         metrics.slot_held.set(self.holds_slot().into());
-        metrics.slot_waiting.set(local.wants_slot().into());
+        metrics.slot_waiting.set(poll.wants_slot().into());
         metrics.slot_age.set(i64::try_from(oldest_slot_ms / 1000).unwrap_or(i64::MAX));
         metrics.hold.set(self.is_on_hold().into());
         metrics.breaker_tripped.set(self.saved.breaker.as_ref().is_some_and(|breaker| breaker.on).into());
-        metrics.set_nodes(self.survey());
+        metrics.set_node_counts(self.survey());
     }
 }

@@ -1,13 +1,13 @@
-//! Decides whether this node pages for an etcd member that is down, so that each member pages from one node.
+//! Decides whether this node pages for an etcd member that is down, so that only one node pages for each member.
 //!
 //! A node pages for its own member, and says so in its status. The first working monitor pages for every other member,
 //! such as one whose machine is off.
 
 use super::alerts;
-use super::etcd_watch::Findings;
+use super::etcd_watch::EtcdFindings;
 use crate::members::MemberHealth;
 use crate::settings::FleetSettings;
-use crate::survey::Survey;
+use crate::survey::FleetSurvey;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -17,47 +17,50 @@ use zeta_bft_net::v1::{FleetAlert, FleetReport};
 /// otherwise page for a member that has just recovered.
 const TAKE_OVER_INTERVALS: u32 = 6;
 
-pub(super) struct MemberPages<'a> {
+pub(super) struct MemberPager<'a> {
     settings: &'a FleetSettings,
     /// Since when this monitor has been the one to page for each endpoint.
     responsible_since: BTreeMap<String, Timestamp>,
 }
 
-impl<'a> MemberPages<'a> {
+impl<'a> MemberPager<'a> {
     pub(super) fn new(settings: &'a FleetSettings) -> Self {
         Self { settings, responsible_since: BTreeMap::new() }
     }
 
-    /// Raises or clears the alert in the next report. A fleet hold silences it.
-    pub(super) fn add_to(
+    /// Raises or clears the alert for a down etcd member in the next report. A fleet hold silences it.
+    pub(super) fn update_report(
         &mut self,
         report: &mut FleetReport,
-        findings: &Findings,
-        survey: Option<&Survey>,
+        findings: &EtcdFindings,
+        survey: Option<&FleetSurvey>,
         on_hold: bool,
         now: Timestamp,
     ) {
         let health = &findings.health;
-        if health.up() == 0 && !health.members.is_empty() {
-            // `fleet_unreachable` pages instead.
-            return self.responsible_since.clear();
+        if health.up_count() == 0 && !health.members.is_empty() {
+            // All members are down, which pages as `fleet_unreachable` instead.
+            self.responsible_since.clear();
+            return;
         }
 
         let is_paged_by_host =
             |member: &MemberHealth| survey.is_some_and(|survey| survey.down_members.contains(&member.endpoint));
-        let unattended: Vec<_> = health.down().filter(|member| !is_paged_by_host(member)).collect();
+        let unattended: Vec<_> = health.down_members().filter(|member| !is_paged_by_host(member)).collect();
         if unattended.is_empty() && findings.own.is_none() {
             report.cleared.push(PageCause::FleetEtcdMember.to_string());
         }
 
         let node = self.settings.node.as_str();
-        let is_first = survey.map_or(findings.is_monitor, |survey| survey.is_first_monitor(node));
+        let is_first_monitor = survey.map_or(findings.is_monitor, |survey| survey.is_first_monitor(node));
         // A member whose node has not joined is covered by the page for that node.
         let awaits_node = survey.is_some_and(|survey| !survey.unreported.is_empty());
         let earlier = std::mem::take(&mut self.responsible_since);
-        for member in unattended.iter().filter(|member| is_first && !(member.never_started && awaits_node)) {
-            let since = earlier.get(&member.endpoint).copied().unwrap_or(now);
-            self.responsible_since.insert(member.endpoint.clone(), since);
+        if is_first_monitor {
+            for member in unattended.iter().filter(|member| !(member.never_started && awaits_node)) {
+                let since = earlier.get(&member.endpoint).copied().unwrap_or(now);
+                self.responsible_since.insert(member.endpoint.clone(), since);
+            }
         }
 
         if !on_hold {
@@ -65,21 +68,27 @@ impl<'a> MemberPages<'a> {
         }
     }
 
-    fn own_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
+    /// The alert for this node's own etcd member, once it has been down for `page_after`.
+    fn own_alert(&self, findings: &EtcdFindings, now: Timestamp) -> Option<FleetAlert> {
         let own = findings.own.as_ref()?;
-        let down_for = findings.down_for(&own.endpoint, now);
-        let alert = || alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health);
-        (down_for >= self.settings.page_after).then(|| alerts::lasting(alert(), down_for))
+        let down_for = findings.downtime(&own.endpoint, now);
+        if down_for < self.settings.page_after {
+            return None;
+        }
+
+        let alert = alerts::own_member_down(self.settings.node.as_str(), own.fault, &findings.health);
+        Some(alerts::backdate(alert, down_for))
     }
 
-    fn monitor_alert(&self, findings: &Findings, now: Timestamp) -> Option<FleetAlert> {
+    /// The alert for the first down member that this monitor is responsible for and whose grace period is over.
+    fn monitor_alert(&self, findings: &EtcdFindings, now: Timestamp) -> Option<FleetAlert> {
         let is_due = |member: &&MemberHealth| {
             let Some(since) = self.responsible_since.get(&member.endpoint) else { return false };
             let grace = if member.never_started { self.settings.join_grace() } else { self.settings.page_after };
             now.saturating_since(*since) >= self.settings.interval * TAKE_OVER_INTERVALS
-                && findings.down_for(&member.endpoint, now) >= grace
+                && findings.downtime(&member.endpoint, now) >= grace
         };
-        let member = findings.health.down().find(is_due)?;
-        Some(alerts::lasting(alerts::member_down(member, &findings.health), findings.down_for(&member.endpoint, now)))
+        let member = findings.health.down_members().find(is_due)?;
+        Some(alerts::backdate(alerts::member_down(member, &findings.health), findings.downtime(&member.endpoint, now)))
     }
 }

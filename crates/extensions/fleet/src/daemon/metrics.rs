@@ -1,7 +1,7 @@
 //! Metrics of the fleet process.
 
 use crate::members::{Alarm, EtcdHealth};
-use crate::survey::Survey;
+use crate::survey::FleetSurvey;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use zeta_bft_net::exposition::{Exposition, expose};
@@ -58,18 +58,22 @@ impl FleetMetrics {
         }
     }
 
-    pub(super) fn set_etcd(&self, etcd: &EtcdHealth) {
+    pub(super) fn set_etcd_health(&self, etcd: &EtcdHealth) {
         self.members.clear();
         for member in &etcd.members {
             self.members.get_or_create(&[("endpoint", member.endpoint.clone())]).set(member.healthy.into());
         }
-        for alarm in Alarm::ALL.iter().filter(|_| etcd.alarms.is_some()) {
-            self.alarms.set([alarm.as_str()], etcd.raised().contains(alarm).into());
+
+        // If the alarms could not be read, their gauges keep the last values.
+        if etcd.alarms.is_some() {
+            for alarm in Alarm::ALL.iter() {
+                self.alarms.set([alarm.as_str()], etcd.active_alarms().contains(alarm).into());
+            }
         }
     }
 
     /// Sets the numbers of enrolled, stale and failing nodes.
-    pub(super) fn set_nodes(&self, survey: Option<&Survey>) {
+    pub(super) fn set_node_counts(&self, survey: Option<&FleetSurvey>) {
         let counts = survey.map_or([0; 3], |survey| [survey.enrolled, survey.stale.len(), survey.failing.0.len()]);
         for (state, count) in NODE_STATES.into_iter().zip(counts) {
             self.nodes.set([state], i64::try_from(count).unwrap_or(i64::MAX));

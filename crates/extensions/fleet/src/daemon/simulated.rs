@@ -1,8 +1,8 @@
 //! Runs the fleet process's real etcd loop against a simulated warden that is always healthy. Used by `benches/fleet`.
 
-use super::TICK;
-use super::link::Local;
-use super::member::Member;
+use super::REPORT_INTERVAL;
+use super::link::WardenPoll;
+use super::member::EtcdLoop;
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use zeta_bft_core::protocol::policy::Mode;
@@ -11,20 +11,20 @@ use zeta_bft_core::protocol::warden::gate::GateStatus;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::QuorumView;
 
-pub struct Node(Member);
+pub struct SimulatedDaemon(EtcdLoop);
 
-impl Node {
+impl SimulatedDaemon {
     pub fn new(paths: FleetPaths, settings: FleetSettings, mode: Mode, key: SigningKey) -> Self {
-        Self(Member::new(paths, settings, mode, key))
+        Self(EtcdLoop::new(paths, settings, mode, key))
     }
 
     pub async fn run(mut self) {
         let view = QuorumView { status: "healthy".into(), mode: "act".into(), ..QuorumView::default() };
         loop {
             let gate = Ok(GateStatus { at: clock::now(), healthy: true, ..GateStatus::default() });
-            let hold_serial = self.0.hold().map_or(0, |hold| hold.serial);
-            self.0.round(&Local { gate, hold_serial, view: Ok(view.clone()) }).await;
-            tokio::time::sleep(TICK).await;
+            let hold_serial = self.0.fleet_hold().map_or(0, |hold| hold.serial);
+            self.0.run_round(&WardenPoll { gate, hold_serial, view: Ok(view.clone()) }).await;
+            tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
 }

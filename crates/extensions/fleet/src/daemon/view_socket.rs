@@ -3,7 +3,7 @@
 //! A client connects to a Unix socket and gets one JSON value: `{"view": ...}` or `{"problem": ...}`. Client input is
 //! ignored.
 
-use crate::connection::{Fleet, etcd_failed};
+use crate::connection::{FleetConnection, etcd_failure};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
 use crate::view::{FleetView, trouble};
@@ -32,15 +32,16 @@ pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
         Ok(listener) => listener,
         Err(error) => return tracing::warn!(%error, "cannot serve the fleet view; the status page will lack it"),
     };
+
     let mut fleet = None;
     let mut answer = String::new();
     let mut expires = Timestamp::ZERO;
     loop {
         if let Ok((mut client, _)) = listener.accept().await {
             if clock::now() >= expires {
-                let read = tokio::time::timeout(READ_LIMIT, read(&paths, &settings, &mut fleet)).await;
-                let read = read.unwrap_or_else(|_| Err(Failure::new("the fleet's etcd did not answer in time")));
-                answer = read.unwrap_or_else(|problem| json!({ "problem": problem.to_string() })).to_string();
+                let view = tokio::time::timeout(READ_LIMIT, read_view(&paths, &settings, &mut fleet)).await;
+                let view = view.unwrap_or_else(|_| Err(Failure::new("the fleet's etcd did not answer in time")));
+                answer = view.unwrap_or_else(|problem| json!({ "problem": problem.to_string() })).to_string();
                 expires = clock::now() + CACHE_LIFE;
             }
             let _ = tokio::time::timeout(WRITE_LIMIT, client.write_all(answer.as_bytes())).await;
@@ -51,20 +52,28 @@ pub(super) async fn serve(paths: FleetPaths, settings: FleetSettings) {
 
 fn listen(paths: &FleetPaths) -> std::io::Result<UnixListener> {
     let path = paths.view_socket();
-    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
     socket::listen(&path, 0o666)
 }
 
-async fn read(paths: &FleetPaths, settings: &FleetSettings, fleet: &mut Option<Fleet>) -> Result<Value, Failure> {
+/// Reads the fleet view from etcd and builds the JSON answer. `fleet` keeps the connection between calls.
+async fn read_view(
+    paths: &FleetPaths,
+    settings: &FleetSettings,
+    fleet: &mut Option<FleetConnection>,
+) -> Result<Value, Failure> {
     let fleet = match fleet {
         Some(fleet) => fleet,
-        None => fleet.insert(Fleet::open(paths, settings.clone())?),
+        None => fleet.insert(FleetConnection::open(paths, settings.clone())?),
     };
     fleet.refresh(paths)?;
-    let mut view = FleetView::read(fleet).await.map_err(etcd_failed)?;
+    let mut view = FleetView::read(fleet).await.map_err(etcd_failure)?;
+
     let total = view.nodes.len();
     let healthy = view.nodes.iter().filter(|node| node.is_healthy()).count();
-    let alert = trouble::silent_nodes(&view, settings.node.as_str());
+    let alert = trouble::silent_nodes_warning(&view, settings.node.as_str());
 
     view.nodes.sort_by_key(|node| node.is_healthy());
     view.nodes.truncate(MAX_NODES);

@@ -6,17 +6,17 @@
 use super::api::auth_client::AuthClient;
 use super::api::permission::Access;
 use super::api::{Name, NewUser, Nothing, Permission, RolePermission, UserRole, new_user};
-use super::client::{end_of, get};
+use super::client::{get, prefix_end};
 use super::connect::EtcdError;
-use super::store::Store;
+use super::store::FleetStore;
 use tonic::Code;
 
 /// The name of etcd's administrator user, and of its role.
-pub(crate) const ADMIN: &str = "root";
+pub(crate) const ADMIN_USER: &str = "root";
 const USER_PREFIX: &str = "zeta-bft-node-";
 
 /// The name of a node's etcd user. The node's etcd role has the same name.
-pub(crate) fn user_of(node: &str) -> String {
+pub(crate) fn etcd_user_name(node: &str) -> String {
     format!("{USER_PREFIX}{node}")
 }
 
@@ -26,20 +26,20 @@ macro_rules! auth {
     };
 }
 
-impl Store {
+impl FleetStore {
     /// Turns on etcd's access control, grants access to `nodes` and revokes it from all other nodes. Returns the
-    /// revoked nodes. The caller must be connected as [`ADMIN`].
+    /// revoked nodes. The caller must be connected as [`ADMIN_USER`].
     pub async fn authorize(&mut self, nodes: &[String]) -> Result<Vec<String>, EtcdError> {
-        self.add_user(ADMIN).await?;
+        self.add_user(ADMIN_USER).await?;
         for node in nodes {
-            let role = user_of(node);
+            let role = etcd_user_name(node);
             self.add_user(&role).await?;
-            let below = |path: &str| (self.key(path), end_of(&self.key(path)));
+            let below = |path: &str| (self.full_key(path), prefix_end(&self.full_key(path)));
             for (access, (key, range_end)) in [
                 (Access::Read, below("")),
                 (Access::Readwrite, below("shared/")),
                 (Access::Readwrite, below("records/")),
-                (Access::Readwrite, (self.key(&format!("status/{node}")), Vec::new())),
+                (Access::Readwrite, (self.full_key(&format!("status/{node}")), Vec::new())),
             ] {
                 let permission = Some(Permission { access: access.into(), key: key.into(), range_end });
                 auth!(self.role_grant_permission(RolePermission { role: role.clone(), permission }))?;
@@ -51,9 +51,9 @@ impl Store {
         let known = users.iter().filter_map(|user| user.strip_prefix(USER_PREFIX)).map(str::to_owned);
         let removed: Vec<String> = known.filter(|node| !nodes.contains(node)).collect();
         for node in &removed {
-            done_before(auth!(self.role_delete(Name { name: user_of(node) })))?;
-            self.forget(node).await?;
-            done_before(auth!(self.user_delete(Name { name: user_of(node) })))?;
+            ignore_already_done(auth!(self.role_delete(Name { name: etcd_user_name(node) })))?;
+            self.delete_status(node).await?;
+            ignore_already_done(auth!(self.user_delete(Name { name: etcd_user_name(node) })))?;
         }
         Ok(removed)
     }
@@ -61,14 +61,14 @@ impl Store {
     /// Adds a user without a password, and a role of the same name.
     async fn add_user(&mut self, name: &str) -> Result<(), EtcdError> {
         let options = Some(new_user::Options { no_password: true });
-        done_before(auth!(self.role_add(Name { name: name.into() })))?;
-        done_before(auth!(self.user_add(NewUser { name: name.into(), options })))?;
+        ignore_already_done(auth!(self.role_add(Name { name: name.into() })))?;
+        ignore_already_done(auth!(self.user_add(NewUser { name: name.into(), options })))?;
         auth!(self.user_grant_role(UserRole { user: name.into(), role: name.into() })).map(drop)
     }
 
     /// Whether etcd restricts this credential, tested by reading a key outside the cluster's prefix.
     pub(crate) async fn is_confined(&mut self) -> Result<bool, EtcdError> {
-        match self.client.run(vec![get("/zeta-bft")]).await {
+        match self.client.run_transaction(vec![get("/zeta-bft")]).await {
             Err(EtcdError::Refused { code: Code::PermissionDenied, .. }) => Ok(true),
             other => other.map(|_| false),
         }
@@ -76,7 +76,7 @@ impl Store {
 }
 
 /// Treats "already exists" and "not found" as success. etcd reports both as a failed precondition.
-fn done_before(result: Result<Nothing, EtcdError>) -> Result<(), EtcdError> {
+fn ignore_already_done(result: Result<Nothing, EtcdError>) -> Result<(), EtcdError> {
     match result {
         Ok(_) | Err(EtcdError::Refused { code: Code::FailedPrecondition, .. }) => Ok(()),
         Err(error) => Err(error),

@@ -1,6 +1,6 @@
 //! One connection to one etcd member, over mutual TLS or plain loopback.
 
-use crate::settings::Endpoint;
+use crate::settings::EtcdEndpoint;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::io;
@@ -21,7 +21,7 @@ pub enum EtcdError {
     Unavailable(Vec<MemberError>),
     /// etcd received the request and rejected it.
     #[error("{endpoint}: {message}")]
-    Refused { endpoint: Endpoint, code: tonic::Code, message: String },
+    Refused { endpoint: EtcdEndpoint, code: tonic::Code, message: String },
 }
 
 impl EtcdError {
@@ -31,7 +31,7 @@ impl EtcdError {
     }
 
     /// The error without the members' addresses.
-    pub(super) fn problem(&self) -> String {
+    pub(super) fn text_without_endpoints(&self) -> String {
         let Self::Unavailable(members) = self else { return self.to_string() };
         members.iter().map(|member| member.problem.as_str()).collect::<Vec<_>>().join("; ")
     }
@@ -41,70 +41,72 @@ impl EtcdError {
 #[derive(Debug, thiserror::Error)]
 #[error("{endpoint}: {problem}")]
 pub struct MemberError {
-    endpoint: Endpoint,
+    endpoint: EtcdEndpoint,
     problem: String,
     is_out_of_space: bool,
 }
 
 /// PEM files, read again for every connection so that a renewed certificate is picked up.
 #[derive(Clone, Debug)]
-pub struct Credential {
+pub struct EtcdCredential {
     pub ca: PathBuf,
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
 
-impl Credential {
-    fn config(&self) -> Result<rustls::ClientConfig, EtcdError> {
+impl EtcdCredential {
+    fn load_tls_config(&self) -> Result<rustls::ClientConfig, EtcdError> {
         let mut roots = rustls::RootCertStore::empty();
-        for certificate in certificates(&self.ca)? {
-            roots.add(certificate).map_err(|error| unusable(&self.ca, error))?;
+        for certificate in read_certificates(&self.ca)? {
+            roots.add(certificate).map_err(|error| credential_error(&self.ca, error))?;
         }
-        let chain = certificates(&self.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(&zeroize::Zeroizing::new(read(&self.key)?))
-            .map_err(|error| unusable(&self.key, error))?;
+        let chain = read_certificates(&self.certificate)?;
+        let key = PrivateKeyDer::from_pem_slice(&zeroize::Zeroizing::new(read_credential_file(&self.key)?))
+            .map_err(|error| credential_error(&self.key, error))?;
+
         let mut config =
             rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()
                 .and_then(|builder| builder.with_root_certificates(roots).with_client_auth_cert(chain, key))
-                .map_err(|error| unusable(&self.key, error))?;
+                .map_err(|error| credential_error(&self.key, error))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, EtcdError> {
-    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|error| unusable(path, error))?;
-    if all.is_empty() { Err(unusable(path, "it holds no PEM certificate")) } else { Ok(all) }
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, EtcdError> {
+    let all = CertificateDer::pem_slice_iter(&read_credential_file(path)?).collect::<Result<Vec<_>, _>>();
+    let all = all.map_err(|error| credential_error(path, error))?;
+    if all.is_empty() { Err(credential_error(path, "it holds no PEM certificate")) } else { Ok(all) }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, EtcdError> {
-    files::read_regular(path, files::SMALL_FILE).map_err(|error| unusable(path, error))
+fn read_credential_file(path: &Path) -> Result<Vec<u8>, EtcdError> {
+    files::read_regular(path, files::SMALL_FILE).map_err(|error| credential_error(path, error))
 }
 
-fn unusable(path: &Path, problem: impl ToString) -> EtcdError {
+fn credential_error(path: &Path, problem: impl ToString) -> EtcdError {
     EtcdError::Credential { path: path.to_owned(), problem: problem.to_string() }
 }
 
-pub(super) fn unavailable(endpoint: &Endpoint, problem: impl std::fmt::Display) -> EtcdError {
+pub(super) fn unavailable_error(endpoint: &EtcdEndpoint, problem: impl std::fmt::Display) -> EtcdError {
     let problem = problem.to_string();
     EtcdError::Unavailable(vec![MemberError { endpoint: endpoint.clone(), problem, is_out_of_space: false }])
 }
 
-pub(super) fn out_of_space(endpoint: &Endpoint, message: &str) -> EtcdError {
+pub(super) fn out_of_space_error(endpoint: &EtcdEndpoint, message: &str) -> EtcdError {
     let problem = format!("{message} (alarm NOSPACE)");
     EtcdError::Unavailable(vec![MemberError { endpoint: endpoint.clone(), problem, is_out_of_space: true }])
 }
 
 /// Opens a channel that does not reconnect after an error.
-pub(super) async fn connect(endpoint: &Endpoint, credential: &Credential) -> Result<Channel, EtcdError> {
-    let config = endpoint.tls.then(|| credential.config()).transpose()?;
+pub(super) async fn connect(endpoint: &EtcdEndpoint, credential: &EtcdCredential) -> Result<Channel, EtcdError> {
+    let config = if endpoint.tls { Some(credential.load_tls_config()?) } else { None };
     let dial = async {
         let tcp = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
         tcp.set_nodelay(true)?;
         let Some(config) = config else { return channel_over(tcp).await };
+
         let name = ServerName::try_from(endpoint.host.clone()).map_err(io::Error::other)?;
         let mut tls = BufReader::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await?);
         // With TLS 1.3, the server rejects our certificate only after the handshake. Read that rejection here to get a
@@ -114,17 +116,18 @@ pub(super) async fn connect(endpoint: &Endpoint, credential: &Credential) -> Res
         }
         channel_over(tls).await
     };
-    dial.await.map_err(|error| unavailable(endpoint, error))
+    dial.await.map_err(|error| unavailable_error(endpoint, error))
 }
 
 /// Starts HTTP/2 on `stream`. Keep-alive pings stay off, because etcd closes connections that ping while idle.
 async fn channel_over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Channel> {
     let stream = Mutex::new(Some(stream));
-    let once = tower::service_fn(move |_: tonic::codegen::http::Uri| {
+    let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let stream = stream.lock().ok().and_then(|mut stream| stream.take());
         std::future::ready(stream.map(hyper_util::rt::TokioIo::new).ok_or(io::Error::from(io::ErrorKind::BrokenPipe)))
     });
+
     // A placeholder address. The connector ignores it and uses the stream that is already open.
     let endpoint = tonic::transport::Endpoint::from_static("http://localhost");
-    endpoint.connect_with_connector(once).await.map_err(io::Error::other)
+    endpoint.connect_with_connector(connector).await.map_err(io::Error::other)
 }

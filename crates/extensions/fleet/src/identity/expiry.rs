@@ -3,7 +3,7 @@
 use crate::identity::{self, CA_CERTIFICATE, MEMBER_CERTIFICATE};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -11,7 +11,7 @@ use zeta_bft_host::{clock, files};
 use zeta_bft_net::v1::{FleetAlert, FleetReport};
 use zeta_bft_settings::manual;
 
-const DAY: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 /// `doctor` warns this many days before a certificate expires.
 pub const WARN_DAYS: u64 = 30;
 /// The fleet process pages this many days before a certificate expires.
@@ -23,66 +23,73 @@ pub fn renewal_advice() -> String {
     format!("run `zeta-bft fleet renew DIR` where you ran `fleet init`; see {}", manual::page("fleet.md"))
 }
 
-pub struct Expiry {
+pub struct CertificateExpiry {
     pub file: PathBuf,
     /// The expiry time in Unix seconds, or why the file cannot be used.
     pub ends: Result<u64, String>,
 }
 
-impl Expiry {
+impl CertificateExpiry {
     /// Returns a warning if the certificate has expired or expires within `days`.
-    pub fn within(&self, days: u64, now: u64) -> Option<String> {
+    pub fn expiry_warning(&self, days: u64, now: u64) -> Option<String> {
         let ends = *self.ends.as_ref().ok()?;
         match ends.checked_sub(now) {
             None => Some(format!("{} has expired", self.file.display())),
-            Some(left) if left < days * DAY => Some(format!("{} expires in {} days", self.file.display(), left / DAY)),
+            Some(left) if left < days * SECONDS_PER_DAY => {
+                Some(format!("{} expires in {} days", self.file.display(), left / SECONDS_PER_DAY))
+            }
             Some(_) => None,
         }
     }
 }
 
 /// Reads the expiry times of this node's etcd certificates. Empty if every endpoint is plain HTTP.
-pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<Expiry> {
+pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<CertificateExpiry> {
     if !settings.endpoints.iter().any(|endpoint| endpoint.tls) {
         return Vec::new();
     }
-    let member = Some(paths.public().join(MEMBER_CERTIFICATE)).filter(|file| file.exists());
-    let expiry = |file: PathBuf| {
-        let ends = files::read_regular(&file, MAX_BYTES).map_err(|error| error.to_string()).and_then(|pem| {
-            let ends = zeta_bft_k3s::collector::certificates::ends_of(&pem).into_iter();
-            // For a CA file, use the latest expiry, because the file may still list a retired CA. For a certificate
-            // chain, use the earliest, because every certificate in the chain must be valid.
-            let end = if file.ends_with(CA_CERTIFICATE) { ends.max() } else { ends.min() };
-            end.ok_or_else(|| "it holds no PEM certificate".to_owned())
-        });
-        Expiry { file, ends }
-    };
-    [identity::client_certificate(paths, settings), paths.public().join(CA_CERTIFICATE)]
-        .into_iter()
-        .chain(member)
-        .map(expiry)
-        .collect()
+
+    let mut certificates =
+        vec![identity::client_certificate_path(paths, settings), paths.public_dir().join(CA_CERTIFICATE)];
+    let member_certificate = paths.public_dir().join(MEMBER_CERTIFICATE);
+    if member_certificate.exists() {
+        certificates.push(member_certificate);
+    }
+    certificates.into_iter().map(|file| CertificateExpiry { ends: read_expiry_time(&file), file }).collect()
+}
+
+/// Reads when the certificates in a PEM file expire, in Unix seconds.
+fn read_expiry_time(file: &Path) -> Result<u64, String> {
+    let pem = files::read_regular(file, MAX_BYTES).map_err(|error| error.to_string())?;
+    let ends = zeta_bft_k3s::collector::certificates::ends_of(&pem).into_iter();
+
+    // For a CA file, use the latest expiry, because the file may still list a retired CA. For a certificate chain, use
+    // the earliest, because every certificate in the chain must be valid.
+    let end = if file.ends_with(CA_CERTIFICATE) { ends.max() } else { ends.min() };
+    end.ok_or_else(|| "it holds no PEM certificate".to_owned())
 }
 
 /// Checks certificate expiry once a minute.
 #[derive(Default)]
-pub(crate) struct Reminder {
+pub(crate) struct ExpiryReminder {
     check_at: Timestamp,
     problem: Option<String>,
-    /// An unreadable certificate is no evidence of a renewal.
+    /// Whether the last check could read every certificate. If not, the alert is not cleared, because an unreadable
+    /// certificate may not have been renewed.
     all_readable: bool,
 }
 
-impl Reminder {
+impl ExpiryReminder {
     /// Raises or clears the certificate-expiry alert in a report to the warden.
-    pub(crate) fn add_to(&mut self, report: &mut FleetReport, read: impl FnOnce() -> Vec<Expiry>) {
+    pub(crate) fn update_report(&mut self, report: &mut FleetReport, read: impl FnOnce() -> Vec<CertificateExpiry>) {
         let now = clock::now();
         if now >= self.check_at {
             self.check_at = now + CHECK_EVERY;
             let expiries = read();
             self.all_readable = expiries.iter().all(|expiry| expiry.ends.is_ok());
-            self.problem = expiries.iter().find_map(|expiry| expiry.within(PAGE_DAYS, clock::unix().as_secs()));
+            self.problem = expiries.iter().find_map(|expiry| expiry.expiry_warning(PAGE_DAYS, clock::unix().as_secs()));
         }
+
         match &self.problem {
             None if self.all_readable => report.cleared.push(PageCause::FleetCredential.to_string()),
             Some(problem) => {

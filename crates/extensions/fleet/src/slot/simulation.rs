@@ -46,13 +46,13 @@ enum Phase {
     #[default]
     Idle,
     Asked(GateStatus),
-    Read(GateStatus, Vec<Held>),
-    Sending(GateStatus, Step, Timestamp),
+    Read(GateStatus, Vec<HeldSlot>),
+    Sending(GateStatus, SlotStep, Timestamp),
 }
 
 struct Node {
     keeper: SlotKeeper,
-    on_disk: Memory,
+    on_disk: SlotMemory,
     phase: Phase,
     k3s: K3s,
     /// The state to which `k3s` returns if the restart (`Acting`) is aborted.
@@ -81,22 +81,22 @@ struct World {
     faults: bool,
     nodes: Vec<Node>,
     revision: i64,
-    slots: BTreeMap<SlotId, Held>,
+    slots: BTreeMap<SlotId, HeldSlot>,
     /// Timed-out writes that may still commit.
-    late: Vec<Step>,
+    late: Vec<SlotStep>,
     restarts: u32,
 }
 
-fn keeper(n: usize, capacity: u32, memory: Memory, now: Timestamp) -> SlotKeeper {
-    SlotKeeper::new(format!("node-{n}"), format!("key-{n}"), Group::Worker, capacity, memory, now)
+fn keeper(n: usize, capacity: u32, memory: SlotMemory, now: Timestamp) -> SlotKeeper {
+    SlotKeeper::new(format!("node-{n}"), format!("key-{n}"), SlotGroup::Worker, capacity, memory, now)
 }
 
 impl World {
     fn new(seed: u64, defect: Option<Defect>) -> Self {
         let capacity = 1 + u32::from(seed.is_multiple_of(3));
         let node = |n| Node {
-            keeper: keeper(n, capacity, Memory::default(), Timestamp::ZERO),
-            on_disk: Memory::default(),
+            keeper: keeper(n, capacity, SlotMemory::default(), Timestamp::ZERO),
+            on_disk: SlotMemory::default(),
             phase: Phase::Idle,
             k3s: K3s::Healthy,
             before: K3s::Healthy,
@@ -165,9 +165,9 @@ impl World {
             Phase::Asked(_) if fate == 0 => Phase::Idle,
             Phase::Asked(gate) => Phase::Read(gate, self.slots.values().cloned().collect()),
             Phase::Read(gate, slots) => {
-                let round = Round { slots: &slots, unlock: None, may_restart: fate > 2, now_ms: 0, random };
+                let round = SlotRound { slots: &slots, unlock: None, may_restart: fate > 2, now_ms: 0, random };
                 let step = node.keeper.step(&gate, round);
-                if fate > 4 || matches!(step, Step::Take { .. }) {
+                if fate > 4 || matches!(step, SlotStep::Take { .. }) {
                     node.on_disk = node.keeper.memory();
                 }
                 Phase::Sending(gate, step, self.now)
@@ -179,16 +179,16 @@ impl World {
         };
     }
 
-    fn send(&mut self, n: usize, gate: &GateStatus, step: Step, sent_at: Timestamp, fate: usize) {
+    fn send(&mut self, n: usize, gate: &GateStatus, step: SlotStep, sent_at: Timestamp, fate: usize) {
         match fate {
-            _ if matches!(step, Step::Nothing | Step::Wait) => {}
+            _ if matches!(step, SlotStep::Nothing | SlotStep::Wait) => {}
             // The request is lost.
             0 => {}
             1..4 => self.late.push(step),
             // The write commits, but the response is lost.
             4 => drop(self.commit(&step)),
             _ => {
-                if self.commit(&step) && matches!(step, Step::Take { for_restart: true, .. }) {
+                if self.commit(&step) && matches!(step, SlotStep::Take { for_restart: true, .. }) {
                     let grant = self.nodes[n].keeper.grant(gate, sent_at);
                     self.nodes[n].grants.push(grant);
                 }
@@ -197,15 +197,15 @@ impl World {
     }
 
     /// Applies `step` the way etcd's compare-and-swap would. Returns whether it succeeded.
-    fn commit(&mut self, step: &Step) -> bool {
+    fn commit(&mut self, step: &SlotStep) -> bool {
         match step {
-            Step::Take { slot, replaces, claim, .. } if self.slots.get(slot) == replaces.as_ref() => {
+            SlotStep::Take { slot, replaces, claim, .. } if self.slots.get(slot) == replaces.as_ref() => {
                 self.revision += 1;
                 let value = serde_json::to_vec(claim).unwrap();
-                self.slots.insert(*slot, Held { slot: *slot, revision: self.revision, value });
+                self.slots.insert(*slot, HeldSlot { slot: *slot, revision: self.revision, value });
                 true
             }
-            Step::Release(held)
+            SlotStep::Release(held)
                 if self.slots.get(&held.slot) == Some(held) || self.defect == Some(Defect::BlindRelease) =>
             {
                 self.slots.remove(&held.slot).is_some()
@@ -253,7 +253,7 @@ impl World {
             self.late.push(step);
         }
         if loses_memory {
-            node.on_disk = Memory::default();
+            node.on_disk = SlotMemory::default();
         }
         node.keeper = keeper(n, self.capacity, node.on_disk, self.now);
     }

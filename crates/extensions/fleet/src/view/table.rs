@@ -1,7 +1,7 @@
 //! The fleet view for a terminal.
 
-use crate::age;
-use crate::status::K3s;
+use crate::format_age;
+use crate::status::K3sStatus;
 use crate::view::{FleetView, NodeView};
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_host::clock;
@@ -12,51 +12,62 @@ const HEADER: [&str; 8] = ["NODE", "HEALTH", "K3S", "POSTS", "MODE", "VERSION", 
 /// The maximum length of a cell. Cells hold text from other nodes, which could be of any length.
 const MAX_CELL: usize = 64;
 
+/// Formats the view as a summary line, a table with one row per node, and remarks.
 pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
     let enrolled: Vec<_> = view.nodes.iter().filter(|node| node.enrolled).collect();
     let healthy = enrolled.iter().filter(|node| node.is_healthy()).count();
     let cluster = &view.cluster;
     let status = terminal.word(view.status.as_str());
     let summary = format!("fleet {cluster}: {status}; {healthy} of {} nodes healthy", enrolled.len());
+
     let rows: Vec<_> =
-        [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(row)).map(Vec::from).collect();
-    let remarks: String = remarks(view).iter().map(|remark| untrusted::line(remark) + "\n").collect();
+        [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(node_row)).map(Vec::from).collect();
+    let remarks: String = remark_lines(view).iter().map(|remark| untrusted::line(remark) + "\n").collect();
     format!("{}\n\n{}\n{}", terminal.fit(&summary), terminal.table(&rows), terminal.fit(&remarks))
 }
 
-fn row(node: &NodeView) -> [String; 8] {
+fn node_row(node: &NodeView) -> [String; 8] {
     let repair = node.last_repair.as_ref().map(|repair| {
-        let ago = unix_ms(&repair.at).map(|at| format!(", {} ago", age(at, clock::unix_ms()))).unwrap_or_default();
+        let ago =
+            unix_ms(&repair.at).map(|at| format!(", {} ago", format_age(at, clock::unix_ms()))).unwrap_or_default();
         // Show "ran" instead of "ok", because a receipt does not say whether the step helped.
         let outcome = if repair.outcome == "ok" { "ran" } else { &repair.outcome };
         format!("{} {}: {outcome}{ago}", repair.action, repair.subject)
     });
+
     let cells = [
         Some(node.node.clone()),
         Some(node.health.to_owned()),
-        node.k3s.as_ref().map(k3s),
+        node.k3s.as_ref().map(k3s_cell),
         node.posts.map(|posts| format!("{}/{}", posts.staffed, posts.count)),
         node.mode.clone(),
         node.version.clone(),
         repair,
-        node.age_ms.map(|ms| age(0, ms)),
+        node.age_ms.map(|ms| format_age(0, ms)),
     ];
+
     let printable = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
-    cells.map(|cell| cell.map_or("-".to_owned(), |text| text.chars().take(MAX_CELL).map(printable).collect()))
+    cells.map(|cell| match cell {
+        Some(text) => text.chars().take(MAX_CELL).map(printable).collect(),
+        None => "-".to_owned(),
+    })
 }
 
-fn k3s(k3s: &K3s) -> String {
-    let doing = match (k3s.waiting_for_slot, k3s.restarting) {
-        (true, _) => ", waiting for a slot",
-        (false, true) => ", restarting",
-        (false, false) => "",
+fn k3s_cell(k3s: &K3sStatus) -> String {
+    let doing = if k3s.waiting_for_slot {
+        ", waiting for a slot"
+    } else if k3s.restarting {
+        ", restarting"
+    } else {
+        ""
     };
     format!("{} {}{doing}", k3s.group, k3s.health)
 }
 
-fn remarks(view: &FleetView) -> Vec<String> {
+/// The lines below the table: etcd's members, the slots, the hold, the circuit breaker and all notes.
+fn remark_lines(view: &FleetView) -> Vec<String> {
     let members = &view.etcd.members;
-    let up = view.etcd.up();
+    let up = view.etcd.up_count();
     let states =
         members.iter().map(|member| format!("{} {}", member.label(), if member.healthy { "up" } else { "down" }));
     let states = states.collect::<Vec<_>>().join(", ");
@@ -65,7 +76,7 @@ fn remarks(view: &FleetView) -> Vec<String> {
     for slot in &view.slots {
         remarks.push(match (&slot.node, &slot.episode, slot.age_ms) {
             (Some(node), Some(episode), Some(ms)) => {
-                format!("slot {}: held by {node} for {} (episode {episode})", slot.slot, age(0, ms))
+                format!("slot {}: held by {node} for {} (episode {episode})", slot.slot, format_age(0, ms))
             }
             _ => format!("slot {}: its value is unreadable; free it with `zeta-bft fleet unlock`", slot.slot),
         });
@@ -74,18 +85,22 @@ fn remarks(view: &FleetView) -> Vec<String> {
         remarks.push("slots: all free".to_owned());
     }
 
-    remarks.extend(view.hold.iter().map(|hold| {
+    if let Some(hold) = &view.hold {
         let until = hold.until.as_deref().unwrap_or("`zeta-bft fleet release`");
-        format!("on hold until {until}, set on {}: {}", hold.by, hold.reason)
-    }));
-    remarks.extend(view.breaker.iter().map(|breaker| {
-        format!(
+        remarks.push(format!("on hold until {until}, set on {}: {}", hold.by, hold.reason));
+    }
+    if let Some(breaker) = &view.breaker {
+        remarks.push(format!(
             "circuit breaker tripped at {}: {}. Reset it with `zeta-bft fleet resume`",
             breaker.since, breaker.reason
-        )
-    }));
+        ));
+    }
 
-    remarks.extend(view.nodes.iter().filter_map(|node| Some(format!("{}: {}", node.node, node.note.as_ref()?))));
+    for node in &view.nodes {
+        if let Some(note) = &node.note {
+            remarks.push(format!("{}: {}", node.node, note));
+        }
+    }
     remarks.extend(view.notes.iter().cloned());
     remarks
 }

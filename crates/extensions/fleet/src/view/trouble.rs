@@ -1,6 +1,6 @@
 //! The fleet's problems, for `zeta-bft status` and the status page.
 
-use crate::connection::Fleet;
+use crate::connection::FleetConnection;
 use crate::members::{ALARM_ADVICE, JOIN_ADVICE, RESTRICTED, RESTRICTED_ADVICE};
 use crate::paths::FleetPaths;
 use crate::settings::FleetSettings;
@@ -12,41 +12,47 @@ use zeta_bft_status::problems::Kind;
 use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
+/// One problem of the fleet, with the operator's next step.
 #[derive(Debug)]
-pub struct Trouble {
+pub struct FleetProblem {
     pub text: String,
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
-    /// The [`Kind`] under which the warden also reports this problem, if it does. Used to avoid showing the problem
-    /// twice.
+    /// The kind under which the warden also reports this problem, if it does. Used to avoid showing the problem twice.
     pub listed_as: Option<Kind>,
 }
 
 /// Reads the fleet's problems; empty if the fleet is healthy. An error says why the fleet could not be checked.
-pub async fn read(paths: &FleetPaths, settings: FleetSettings, limit: Duration) -> Result<Vec<Trouble>, String> {
-    let mut fleet =
-        Fleet::open(paths, settings).map_err(|_| "the fleet was not checked; run `zeta-bft fleet` as root")?;
+pub async fn read_problems(
+    paths: &FleetPaths,
+    settings: FleetSettings,
+    limit: Duration,
+) -> Result<Vec<FleetProblem>, String> {
+    let mut fleet = FleetConnection::open(paths, settings)
+        .map_err(|_| "the fleet was not checked; run `zeta-bft fleet` as root")?;
     let why = match tokio::time::timeout(limit, FleetView::read(&mut fleet)).await {
-        Ok(Ok(view)) => return Ok(of_view(&view, fleet.settings.node.as_str())),
+        Ok(Ok(view)) => return Ok(problems_in(&view, fleet.settings.node.as_str())),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
     let text = untrusted::line(&format!("the fleet's etcd cannot be used: {why}"));
-    Ok(vec![Trouble { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(Kind::Fleet) }])
+    Ok(vec![FleetProblem { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(Kind::Fleet) }])
 }
 
-fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
+/// Lists the problems that `view` shows: those of etcd, the circuit breaker, the hold, held slots and unhealthy nodes.
+fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     let mut troubles = Vec::new();
     let mut add = |text: String, since: Option<&String>, next_step, listed_as| {
         let since_ms = since.and_then(|at| unix_ms(at));
-        troubles.push(Trouble { text: untrusted::line(&text), since_ms, next_step, listed_as });
+        troubles.push(FleetProblem { text: untrusted::line(&text), since_ms, next_step, listed_as });
     };
 
-    for alarm in view.etcd.raised() {
+    for alarm in view.etcd.active_alarms() {
         add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(Kind::Fleet));
     }
-    for member in view.etcd.down() {
-        add(member.describe(), None, member.advice(), (member.label() == own_node).then_some(Kind::Fleet));
+    for member in view.etcd.down_members() {
+        let listed_as = (member.label() == own_node).then_some(Kind::Fleet);
+        add(member.describe(), None, member.advice(), listed_as);
     }
     if view.etcd.is_restricted {
         add(RESTRICTED.to_owned(), None, RESTRICTED_ADVICE, None);
@@ -71,7 +77,7 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
     let mut by_advice = BTreeMap::<_, Vec<_>>::new();
     for node in nodes {
         let state = if node.never_reported { "not joined yet" } else { node.health };
-        by_advice.entry(advice(node)).or_default().push(format!("{} ({state})", node.node));
+        by_advice.entry(advice_for_node(node)).or_default().push(format!("{} ({state})", node.node));
     }
 
     for (next_step, nodes) in by_advice {
@@ -81,15 +87,18 @@ fn of_view(view: &FleetView, own_node: &str) -> Vec<Trouble> {
 }
 
 /// Names the other nodes that have stopped reporting. They cannot say so on their own status pages.
-pub(crate) fn silent_nodes(view: &FleetView, own_node: &str) -> Option<String> {
-    let is_silent = |it: &&NodeView| it.enrolled && it.stale && !it.never_reported && it.node != own_node;
-    let names: Vec<_> = view.nodes.iter().filter(is_silent).map(|it| it.node.as_str()).collect();
+pub(crate) fn silent_nodes_warning(view: &FleetView, own_node: &str) -> Option<String> {
+    let is_silent = |node: &&NodeView| node.enrolled && node.stale && !node.never_reported && node.node != own_node;
+    let names: Vec<_> = view.nodes.iter().filter(is_silent).map(|node| node.node.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
 
     let verb = if names.len() == 1 { "has" } else { "have" };
-    (!names.is_empty()).then(|| format!("In the fleet, {} {verb} stopped reporting.", names.join(", ")))
+    Some(format!("In the fleet, {} {verb} stopped reporting.", names.join(", ")))
 }
 
-fn advice(node: &NodeView) -> &'static str {
+fn advice_for_node(node: &NodeView) -> &'static str {
     if node.never_reported {
         JOIN_ADVICE
     } else if !node.verified {
