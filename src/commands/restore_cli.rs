@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_rollback::{self as rollback, Requester, Target};
+use zeta_bft_rollback::{self as rollback, RestoreRequester, RollbackTarget};
 
 /// Restore the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -
         return Err(Failure::new(format!("persona `{persona}` is not configured")));
     }
     // Pass an empty PATH: the saved copy's manifest supplies the real one.
-    let target = Target::new(super::wrap::rollback_members(&settings), persona, OsStr::new(""))?;
+    let target = RollbackTarget::new(super::wrap::rollback_members(&settings), persona, OsStr::new(""))?;
     // With `--dir`, the personas run as the owner of the state directory.
     let uid = if Manager::of(paths) == Manager::Up { rustix::fs::stat(paths.state())?.st_uid } else { target.uid };
     if uid != rustix::process::geteuid().as_raw() {
@@ -37,18 +37,18 @@ pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -
     }
 
     let done = if *only_settings {
-        rollback::restore_settings(&target, Requester::Operator)?.ok_or_else(|| {
+        rollback::restore_settings(&target, RestoreRequester::Operator)?.ok_or_else(|| {
             Failure::new(format!("the last tick of {persona} found no damaged settings that can be restored"))
                 .hint(format!("see `zeta-bft explain {persona}`"))
         })?
     } else if *step {
         // If there are settings to restore, restore only those, because the updated CLI may then work.
-        match rollback::restore_settings(&target, Requester::Step)? {
+        match rollback::restore_settings(&target, RestoreRequester::Step)? {
             Some(done) => done,
-            None => rollback::restore(&target, Requester::Step)?,
+            None => rollback::restore(&target, RestoreRequester::Step)?,
         }
     } else {
-        rollback::restore(&target, Requester::Operator)?
+        rollback::restore(&target, RestoreRequester::Operator)?
     };
     say!("{done}");
     Ok(ExitCode::SUCCESS)

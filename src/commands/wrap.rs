@@ -17,7 +17,7 @@ use zeta_bft_harness::settings::{Reporting, default_probe};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
-use zeta_bft_rollback::{Keeper, Members};
+use zeta_bft_rollback::{NodePersonas, RollbackKeeper};
 use zeta_bft_up::parent::leave_terminal;
 use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError, WrapperExit};
 
@@ -64,12 +64,16 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     {
         posts.presets.remove(args.persona.as_str());
     }
-    let mut keeper = Keeper::default();
+    let mut keeper = RollbackKeeper::default();
     if args.command.is_empty() {
         // Keep a last-known-good copy of the CLI only when running the configured command, because ticks of another
         // command do not show whether the configured CLI works.
         if let Some(rollback) = rollback {
-            keeper = Keeper::new(Members { paths, personas: rollback.personas }, &args.persona, rollback.consent);
+            keeper = RollbackKeeper::new(
+                NodePersonas { paths, personas: rollback.personas },
+                &args.persona,
+                rollback.consent,
+            );
             keeper.settings.halts = mode_at_start == Mode::Act;
         }
     } else {
@@ -144,8 +148,8 @@ fn read_mode(paths: &Paths) -> Option<Mode> {
     Some(zeta_bft_config::load(paths).ok()?.policy.mode)
 }
 
-pub(super) fn rollback_members(settings: &Settings) -> Members<'_> {
-    Members { paths: &settings.paths, personas: persona_footprints(settings) }
+pub(super) fn rollback_members(settings: &Settings) -> NodePersonas<'_> {
+    NodePersonas { paths: &settings.paths, personas: persona_footprints(settings) }
 }
 
 fn with_hint(error: WrapperError) -> Failure {

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_units};
 use zeta_bft_host::ownership::Node;
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_policy::steps::PersonaStep;
-use zeta_bft_rollback::{self as rollback, Target};
+use zeta_bft_rollback::{self as rollback, RollbackTarget};
 use zeta_bft_root::step::{check_argv, persona};
 use zeta_bft_runbooks::settings::RunbookSettings;
 
@@ -94,7 +94,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
                     Some(login) => login.search_path(),
                     None => std::env::var_os("PATH").unwrap_or_default(),
                 };
-                Target::new(crate::commands::wrap::rollback_members(settings), id, &path)
+                RollbackTarget::new(crate::commands::wrap::rollback_members(settings), id, &path)
                     .and_then(|target| rollback::check(&target))
                     .map_err(|error| StepProblem::Warning(format!("no copy can be saved for rollback: {error}")))
             }

@@ -15,7 +15,7 @@ use zeta_bft_host::clock;
 use zeta_bft_judge::{
     History, Observed, PersonaHistory, Run, SettingsFacts, Task, TickResult, Verdict, judge, may_run,
 };
-use zeta_bft_rollback::Keeper;
+use zeta_bft_rollback::RollbackKeeper;
 
 /// How many lines at the end of stderr are searched for the name of a settings file.
 const STDERR_LINES: usize = 10;
@@ -61,7 +61,7 @@ impl TickJudge {
         job: &TickJob,
         finished: &FinishedTick,
         findings: InspectionFindings,
-        keeper: &mut Keeper,
+        keeper: &mut RollbackKeeper,
     ) -> Verdict {
         let capture = &finished.run.capture;
         let failed_call = capture.failed_call().map(|call| failed_call::describe(call, &job.env));
@@ -88,7 +88,7 @@ impl TickJudge {
         let mut history = History::default();
         let mut observed =
             Observed { run: Some(run), task: identify_task(job), now_ms: clock::unix_ms(), ..Observed::default() };
-        let Keeper { cli, settings } = keeper;
+        let RollbackKeeper { cli, settings } = keeper;
         if job.role == TickRole::Guest {
             observed.settings.changes = settings.after_tick(TickResult::Unrelated).await.changes;
             return self.decide(job, &mut history, &observed).await;
@@ -96,17 +96,17 @@ impl TickJudge {
 
         let result = result_for_settings(&run, capture);
         observed.has_custom_repair = job.wrapper.has_custom_repair;
-        observed.has_installer = cli.has_installer();
+        observed.has_installer = cli.was_installer_running();
         observed.is_scan_late = cli.is_scan_late();
         observed.is_installing =
             cli.is_installing() || (result != TickResult::Good && cli.has_changed_since_scan().await);
         observed.settings = settings.after_tick(result).await;
         history.cli = cli.history(self.history_mut(&job.persona));
-        history.restore = settings.history();
+        history.restore = settings.restore_attempt();
 
         let verdict = self.decide(job, &mut history, &observed).await;
-        cli.store(history.cli, verdict.saves_cli);
-        settings.store(history.restore, &verdict).await;
+        cli.store_history(history.cli, verdict.saves_cli);
+        settings.apply_verdict(history.restore, &verdict).await;
         verdict
     }
 

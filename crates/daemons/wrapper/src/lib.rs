@@ -60,7 +60,7 @@ use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceSer
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
 use zeta_bft_posts::settings::PostsConfig;
-use zeta_bft_rollback::Keeper;
+use zeta_bft_rollback::RollbackKeeper;
 
 /// The socket is open to all users, because agents run as other users. The socket's directory controls access.
 const SOCKET_MODE: u32 = 0o666;
@@ -132,7 +132,7 @@ pub enum WrapperExit {
 /// Runs ticks until `shutdown` completes, then stops the running tick and the servers.
 pub async fn run(
     config: WrapperConfig,
-    keeper: Keeper,
+    keeper: RollbackKeeper,
     relay: Relay,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<WrapperExit, WrapperError> {

@@ -9,7 +9,7 @@ pub mod work;
 
 use crate::job::{TickJob, TickRole};
 use zeta_bft_host::clock;
-use zeta_bft_rollback::Keeper;
+use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::Overview;
 
 /// Whether a tick runs the model, or else why it is skipped.
@@ -34,7 +34,7 @@ impl TickSchedule {
         &mut self,
         job: &TickJob,
         overview: Option<&Overview>,
-        keeper: &mut Keeper,
+        keeper: &mut RollbackKeeper,
     ) -> Option<ScheduleDecision> {
         let is_due = self.quiet.is_run_due(job, overview);
         if job.role != TickRole::Own {
@@ -54,7 +54,7 @@ impl TickSchedule {
     }
 
     /// Whether only a run of the model can show that a quiet persona still works.
-    async fn needs_test_run(&mut self, job: &TickJob, keeper: &mut Keeper) -> Option<bool> {
+    async fn needs_test_run(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
         if self.quiet.has_failed_question() || keeper.cli.is_on_trial() {
             return Some(true);
         }

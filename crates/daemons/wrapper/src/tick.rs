@@ -26,7 +26,7 @@ use zeta_bft_harness::{Ended, Report, RetryWatch};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{TickResult, Verdict, conclude};
 use zeta_bft_published::wrapper_notes::Notes;
-use zeta_bft_rollback::Keeper;
+use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::Overview;
 
 const SILENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub(crate) enum CompletedTick {
 /// Takes each tick through the parts of the wrapper. The fields are in the order in which a tick uses them.
 pub(crate) struct TickPipeline {
     pub schedule: TickSchedule,
-    pub keeper: Keeper,
+    pub keeper: RollbackKeeper,
     disks: Arc<DiskMonitor>,
     spending: CostTracker,
     inspector: TickInspector,
@@ -53,7 +53,7 @@ pub(crate) struct TickPipeline {
 impl TickPipeline {
     pub fn new(
         schedule: TickSchedule,
-        keeper: Keeper,
+        keeper: RollbackKeeper,
         judge: TickJudge,
         progress: TickProgress,
         disks: Arc<DiskMonitor>,
@@ -116,7 +116,8 @@ impl TickPipeline {
         let mut verdict = self.judge.judge_run(job, &finished, findings, &mut self.keeper).await;
         if job.role != TickRole::Guest {
             self.check_settings(job).await;
-            verdict = conclude(verdict, self.judge.history_mut(&job.persona), &self.keeper.settings.facts());
+            verdict =
+                conclude(verdict, self.judge.history_mut(&job.persona), &self.keeper.settings.facts_without_tick());
             self.schedule.login.forget_if_doubtful(verdict.reading, is_new_program);
         }
 
@@ -150,10 +151,10 @@ impl TickPipeline {
     async fn account_for_repairs(&mut self, job: &mut TickJob) -> Option<()> {
         job.under_repair = repair_query::subject_under_repair(&job.wrapper.paths, job.wrapper.persona.as_str()).await;
         // A guest shares the CLI's installation, and so must not update it either.
-        job.env.extend(self.keeper.cli.update_hold().await);
+        job.env.extend(self.keeper.cli.update_hold_variable().await);
 
-        if job.role == TickRole::Own && self.keeper.settings.wants_rejected_back() && may_repair(job).await {
-            self.keeper.settings.put_rejected_back().await;
+        if job.role == TickRole::Own && self.keeper.settings.wants_restore_undone() && may_repair(job).await {
+            self.keeper.settings.undo_restore().await;
         }
 
         if *job.stopped.borrow() {
@@ -166,7 +167,7 @@ impl TickPipeline {
     fn add_notices(&self, job: &mut TickJob) {
         if job.role == TickRole::Own {
             job.add_notice("ZETA_BFT_STALLED", self.schedule.work.stall_notice());
-            job.add_notice("ZETA_BFT_RESTORED", self.keeper.settings.notice());
+            job.add_notice("ZETA_BFT_RESTORED", self.keeper.settings.restore_notice());
         }
     }
 
@@ -179,12 +180,12 @@ impl TickPipeline {
 
     async fn settings_allow_run(&mut self, job: &TickJob) -> bool {
         self.check_settings(job).await;
-        self.judge.allows_run(job, &self.keeper.settings.facts())
+        self.judge.allows_run(job, &self.keeper.settings.facts_without_tick())
     }
 
     /// Judges and publishes a tick whose settings allow no run.
     async fn refuse_tick(&mut self, job: &TickJob) -> CompletedTick {
-        let verdict = self.judge.judge_refused_tick(job, self.keeper.settings.facts()).await;
+        let verdict = self.judge.judge_refused_tick(job, self.keeper.settings.facts_without_tick()).await;
         let finished = FinishedTick::without_run(Report::new(verdict.reading, None));
         self.publish(job, &finished, &verdict).await;
         if job.role == TickRole::Own {
@@ -240,7 +241,7 @@ impl TickPipeline {
     async fn record_tested_setup(&mut self, job: &TickJob) -> Option<()> {
         self.keeper.cli.begin_run().await;
         if let Some(argv) = &job.probe
-            && self.keeper.cli.wants_version()
+            && self.keeper.cli.needs_version_probe()
         {
             let probed = probe::run(&job.runner(), argv, job.limit).await?;
             self.keeper.cli.set_version(probed.result, &probed.output);
@@ -385,11 +386,16 @@ impl TickPipeline {
         let history = self.judge.history_mut(&wrapper.persona);
         let notes = Notes {
             login_ends_ms: login::read_expiry_ms(&wrapper.settings).await,
-            cli: self.keeper.cli.note(),
+            cli: self.keeper.cli.status_note(),
             settings: self.keeper.settings.notes(),
             calls: history.warning(),
             stalled_calls: self.schedule.work.stall().and_then(|stall| history.cause_of_stall(stall.ticks)),
-            unloaded_rules: self.inspector.rules.errors().find(|error| !self.keeper.settings.explains(error)).cloned(),
+            unloaded_rules: self
+                .inspector
+                .rules
+                .errors()
+                .find(|error| !self.keeper.settings.explains_error(error))
+                .cloned(),
             has_only_own_rules: self.inspector.rules.has_only_own_deny_rules(),
             is_disk_full: self.disks.is_any_full(),
             disk_blocks: self.schedule.blocks.by_persona.clone(),

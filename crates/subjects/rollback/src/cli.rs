@@ -1,8 +1,9 @@
 //! The last-known-good copy of a persona's CLI, and its restoration (docs/vendor-clis.md).
 //!
 //! * Copying and restoring run as the persona's user. Root reads neither the copy nor its manifest.
-//! * An installation that differs from the copy is on [trial](zeta_bft_judge): it must complete several good ticks. It is then saved
-//!   as the new copy. That copy is discarded if the installation has changed since its last good tick began.
+//! * An installation that differs from the copy is on [trial](zeta_bft_judge): it must complete several good
+//!   ticks. It is then saved as the new copy. That copy is discarded if the installation has changed since its last
+//!   good tick began.
 //! * An installation that is still [`settling`] is neither judged, saved nor replaced.
 //! * A restore writes only paths that belong to this CLI alone. Dependencies that are installed beside its package
 //!   (hoisted) are restored inside the package.
@@ -40,6 +41,6 @@ mod worker;
 
 pub use installation::check;
 pub use keeper::CliKeeper;
-pub use release::version_in;
+pub use release::find_version;
 pub use restore::restore;
-pub(crate) use worker::Fingerprint;
+pub(crate) use worker::InstallationFingerprint;

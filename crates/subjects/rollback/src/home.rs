@@ -8,6 +8,7 @@ pub fn own_home() -> PathBuf {
     Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
 }
 
+/// The path in the environment variable `name`, unless that is unset or empty.
 pub fn path_variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }

@@ -1,38 +1,38 @@
 //! Keeps the copies of one persona's CLI and of its settings.
 
 use crate::cli::{self, CliKeeper};
-use crate::settings::{Fingerprint, SettingsKeeper};
-use crate::target::{Members, Target};
+use crate::settings::{SettingsFingerprint, SettingsKeeper};
+use crate::target::{NodePersonas, RollbackTarget};
 use zeta_bft_core::protocol::policy::Consent;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::preset;
 
 /// Identifies an installation of the CLI together with its settings.
 #[derive(Debug, PartialEq)]
-pub struct Setup {
-    installed: Option<cli::Fingerprint>,
-    settings: Option<Vec<Fingerprint>>,
+pub struct CliSetup {
+    installed: Option<cli::InstallationFingerprint>,
+    settings: Option<Vec<SettingsFingerprint>>,
 }
 
-/// `Keeper::default()` does nothing.
+/// Keeps the good copies of one persona's CLI and settings. `RollbackKeeper::default()` does nothing.
 #[derive(Debug, Default)]
-pub struct Keeper {
+pub struct RollbackKeeper {
     pub cli: CliKeeper,
     pub settings: SettingsKeeper,
 }
 
-impl Keeper {
+impl RollbackKeeper {
     /// A keeper for a persona whose ladder has a `rollback` step with this `consent`.
-    pub fn new(members: Members<'_>, persona: &PersonaId, consent: Consent) -> Self {
+    pub fn new(members: NodePersonas<'_>, persona: &PersonaId, consent: Consent) -> Self {
         let needs_approval = consent == Consent::QuorumAndOperator;
         let switch = members.personas[persona].likely_cli.and_then(preset::update_switch);
-        match Target::new(members.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
+        match RollbackTarget::new(members.clone(), persona, &std::env::var_os("PATH").unwrap_or_default()) {
             Ok(mut target) if target.uid == rustix::process::geteuid().as_raw() => {
                 if let Err(error) = target.move_old_store(persona) {
                     tracing::warn!(%persona, %error, "cannot move the copies for rollback; they stay in ~/.local/state");
                 }
                 let settings = SettingsKeeper::new(&target, members, persona, needs_approval);
-                let mut cli = CliKeeper::of(target, switch);
+                let mut cli = CliKeeper::new(target, switch);
                 cli.needs_approval = needs_approval;
                 return Self { cli, settings };
             }
@@ -45,7 +45,7 @@ impl Keeper {
     }
 
     /// The installation as last scanned, and the current settings.
-    pub async fn setup(&mut self) -> Setup {
-        Setup { installed: self.cli.scanned.clone(), settings: self.settings.fingerprints().await }
+    pub async fn current_setup(&mut self) -> CliSetup {
+        CliSetup { installed: self.cli.scanned.clone(), settings: self.settings.fingerprints().await }
     }
 }

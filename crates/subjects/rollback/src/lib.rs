@@ -1,8 +1,8 @@
 //! Keeps good copies of a persona's CLI and of its settings, and restores them (docs/vendor-clis.md).
 //!
-//! The two parts, `cli` and `settings`, do not use each other. Before a tick, a wrapper's [`Keeper`] reads the files of
-//! both. After it, the keeper stores what the judge has found. A `rollback` step calls [`restore_settings`] first, and
-//! then [`restore`].
+//! The two parts, `cli` and `settings`, do not use each other. Before a tick, a wrapper's [`RollbackKeeper`] reads the
+//! files of both. After it, the keeper stores what the judge has found. A `rollback` step calls [`restore_settings`]
+//! first, and then [`restore`].
 
 mod access;
 mod cli;
@@ -13,8 +13,8 @@ mod settings;
 mod target;
 mod tree;
 
-pub use cli::{CliKeeper, check, restore, version_in};
+pub use cli::{CliKeeper, check, find_version, restore};
 pub use error::RollbackError;
-pub use keeper::{Keeper, Setup};
-pub use settings::{Format, Rules, SettingsKeeper, restore_settings};
-pub use target::{Members, Requester, Target};
+pub use keeper::{CliSetup, RollbackKeeper};
+pub use settings::{RuleFiles, SettingsFormat, SettingsKeeper, restore_settings};
+pub use target::{NodePersonas, RestoreRequester, RollbackTarget};

@@ -13,20 +13,22 @@ use zeta_bft_harness::settings::Footprint;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Login;
 
-/// The personas' stores, in the home. They are apart from `~/.local`, so that one `rm -rf` does not take a CLI and its copy.
+/// The directory in the home that holds the personas' stores. It is outside `~/.local`, so that one `rm -rf` does not
+/// remove both a CLI and its copy.
 const STORES: &str = ".zeta-bft-rollback";
-/// Their place up to 0.8.0.
+/// Where zeta-bft 0.8.0 and earlier kept the stores.
 const OLD_STORES: &str = ".local/state/zeta-bft-rollback";
 
 /// All personas of the node. A rollback must know the other personas, so that it does not touch their files.
 #[derive(Clone, Debug)]
-pub struct Members<'a> {
+pub struct NodePersonas<'a> {
     pub paths: &'a Paths,
     pub personas: BTreeMap<PersonaId, Footprint>,
 }
 
+/// Where a persona's CLI is, according to the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cli {
+pub(super) struct CliLocation {
     /// A path, or a name in `PATH`.
     pub program: PathBuf,
     pub install_paths: Vec<PathBuf>,
@@ -34,8 +36,8 @@ pub(super) struct Cli {
 
 /// The CLI to copy or restore, and the paths that must not be touched.
 #[derive(Clone, Debug)]
-pub struct Target {
-    pub(super) cli: Cli,
+pub struct RollbackTarget {
+    pub(super) cli: CliLocation,
     /// The user who owns the installed CLI and its last-known-good copy.
     pub uid: u32,
     pub(super) home: Option<PathBuf>,
@@ -45,15 +47,15 @@ pub struct Target {
     /// Directories that a restore must never replace, such as the home and working directories.
     pub(super) protected: Vec<PathBuf>,
     /// The other personas' CLIs.
-    pub(super) peers: Vec<(PersonaId, Cli)>,
+    pub(super) peers: Vec<(PersonaId, CliLocation)>,
     /// The personas that run as another user, with another `PATH`.
     pub(super) other_users: Vec<PersonaId>,
 }
 
-impl Target {
+impl RollbackTarget {
     /// Works out where a persona's CLI is installed and where its copy for rollback is kept. The CLI is looked up in
     /// `search_path`.
-    pub fn new(members: Members<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
+    pub fn new(members: NodePersonas<'_>, persona: &PersonaId, search_path: &OsStr) -> Result<Self, RollbackError> {
         let uid_of = |id: &PersonaId| members.personas[id].uid;
         let cli_of = |id: &PersonaId| {
             let configured = &members.personas[id];
@@ -61,7 +63,7 @@ impl Target {
                 (program, Some(dir)) if program.contains('/') => dir.join(program),
                 (program, _) => program.into(),
             };
-            Cli { program, install_paths: configured.install_paths.clone() }
+            CliLocation { program, install_paths: configured.install_paths.clone() }
         };
 
         let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
@@ -71,7 +73,7 @@ impl Target {
         };
         let stores = match (members.paths.dir(), &home) {
             (Some(_), _) => members.paths.state().join("rollback"),
-            (None, Some(home)) => stores_in(home, persona),
+            (None, Some(home)) => stores_dir(home, persona),
             (None, None) => return Err(RollbackError::NoHome(uid)),
         };
 
@@ -117,19 +119,20 @@ impl Target {
 
     /// A copy of this target whose `store` is the `replaced` subdirectory. That subdirectory keeps the update that the
     /// last rollback removed.
-    pub(super) fn for_replaced(&self) -> Self {
+    pub(super) fn with_replaced_store(&self) -> Self {
         Self { store: self.store.join("replaced"), ..self.clone() }
     }
 }
 
 /// The directory that has, or will get, the persona's store.
-pub(super) fn stores_in(home: &Path, persona: &PersonaId) -> PathBuf {
+pub(super) fn stores_dir(home: &Path, persona: &PersonaId) -> PathBuf {
     let has_store = |stores| home.join(stores).join(persona.as_str()).exists();
     home.join(if has_store(OLD_STORES) && !has_store(STORES) { OLD_STORES } else { STORES })
 }
 
+/// Who has asked for a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requester {
+pub enum RestoreRequester {
     /// A ladder's `rollback` step requested the restore. The newer CLI version is saved, so that it can be put back if
     /// the old one fails too.
     Step,

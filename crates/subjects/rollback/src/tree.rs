@@ -16,7 +16,7 @@ use zeta_bft_host::lock::Lock;
 pub(super) const BYTES_MAX: u64 = 2 << 30;
 const ENTRIES_MAX: u64 = 200_000;
 /// Disk use is estimated in blocks of this size.
-const BLOCK: u64 = 4096;
+const BLOCK_BYTES: u64 = 4096;
 /// How much of a program that rewrites itself is read in each scan.
 const START_BYTES: u64 = 1 << 20;
 
@@ -27,7 +27,7 @@ const CREDENTIALS: &[&str] = &[".aws", ".env", ".git-credentials", ".netrc", ".n
 const LIKELY_CREDENTIALS: &[&str] = &["auth.json", "credentials", "credentials.json"];
 
 #[derive(Debug)]
-enum Entry {
+enum TreeEntry {
     Directory,
     Link(PathBuf),
     File {
@@ -39,11 +39,12 @@ enum Entry {
         /// The change time. The modification time alone would not do, because installers set it to a fixed date.
         ctime: (i64, i64),
         /// `None` if the file system keeps no birth time.
-        origin: Option<Origin>,
+        origin: Option<FileOrigin>,
     },
 }
 
-impl Entry {
+impl TreeEntry {
+    /// The entry's part of [`FileTree::fingerprint`].
     fn fingerprint(&self) -> String {
         match self {
             Self::Directory => "\0d".to_owned(),
@@ -52,15 +53,17 @@ impl Entry {
         }
     }
 
+    /// The entry's part of [`FileTree::identity`].
     fn identity(&self) -> String {
         match self {
-            Self::File { mode, size, inode, origin: Some(Origin { created, modified, uid, gid }), .. } => {
+            Self::File { mode, size, inode, origin: Some(FileOrigin { created, modified, uid, gid }), .. } => {
                 format!("\0f{mode} {size} {inode} {created} {modified} {uid} {gid}\0")
             }
             _ => self.fingerprint(),
         }
     }
 
+    /// The entry's part of [`FileTree::stamp`].
     fn stamp(&self) -> String {
         match self {
             Self::File { mode, size, inode, origin: None, .. } => format!("\0f{mode} {size} {inode}\0"),
@@ -71,26 +74,29 @@ impl Entry {
 
 /// When a file was made and last written, in nanoseconds since 1970, and who owns it.
 #[derive(Debug)]
-struct Origin {
+struct FileOrigin {
     created: u128,
     modified: u128,
     uid: u32,
     gid: u32,
 }
 
-impl Origin {
-    fn of(meta: &fs::Metadata) -> Option<Self> {
+impl FileOrigin {
+    fn from_metadata(meta: &fs::Metadata) -> Option<Self> {
         let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
         let modified = meta.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
-        (created != 0).then(|| Self { created, modified, uid: meta.uid(), gid: meta.gid() })
+        if created == 0 {
+            return None;
+        }
+        Some(Self { created, modified, uid: meta.uid(), gid: meta.gid() })
     }
 }
 
 /// A listing of a file tree, keyed by relative path, parents first. The root has the empty path, and may be a single
 /// file or link.
 #[derive(Debug, Default)]
-pub(super) struct Tree {
-    entries: BTreeMap<PathBuf, Entry>,
+pub(super) struct FileTree {
+    entries: BTreeMap<PathBuf, TreeEntry>,
     bytes: u64,
     /// The device and inode of each file that has several names.
     linked: BTreeSet<(u64, u64)>,
@@ -101,17 +107,19 @@ pub(super) struct Tree {
     rewritten: BTreeMap<PathBuf, Option<String>>,
 }
 
-impl Tree {
+impl FileTree {
     /// Lists the files at `root`, one of the paths that make up an installed CLI. Credential files are skipped.
-    pub fn of_installed(root: &Path) -> Result<Self, RollbackError> {
+    pub fn scan_installed(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self { skips_credentials: true, ..Self::default() };
-        tree.add(root, Path::new("")).map(|()| tree)
+        tree.add(root, Path::new(""))?;
+        Ok(tree)
     }
 
-    /// Lists every file of a saved copy. Unlike `of_installed`, this does not skip credential files.
-    pub fn of_copy(root: &Path) -> Result<Self, RollbackError> {
+    /// Lists every file of a saved copy. Unlike `scan_installed`, this does not skip credential files.
+    pub fn scan_copy(root: &Path) -> Result<Self, RollbackError> {
         let mut tree = Self::default();
-        tree.add(root, Path::new("")).map(|()| tree)
+        tree.add(root, Path::new(""))?;
+        Ok(tree)
     }
 
     /// Adds `source` and everything below it as `name`. Sockets, pipes and devices are left out.
@@ -127,19 +135,19 @@ impl Tree {
                         pending.push((child.path(), name.join(child.file_name())));
                     }
                 }
-                Entry::Directory
+                TreeEntry::Directory
             } else if meta.is_symlink() {
-                Entry::Link(source.read_link().at(&source)?)
+                TreeEntry::Link(source.read_link().at(&source)?)
             } else if meta.is_file() {
                 let ctime = (meta.ctime(), meta.ctime_nsec());
-                Entry::File {
+                TreeEntry::File {
                     source,
                     mode: meta.mode() & 0o777,
                     size: meta.len(),
                     device: meta.dev(),
                     inode: meta.ino(),
                     ctime,
-                    origin: Origin::of(&meta),
+                    origin: FileOrigin::from_metadata(&meta),
                 }
             } else {
                 continue;
@@ -147,10 +155,12 @@ impl Tree {
 
             self.entries.insert(name, entry);
 
-            if meta.is_file() && meta.nlink() > 1 && !self.linked.insert((meta.dev(), meta.ino())) {
+            let has_several_names = meta.is_file() && meta.nlink() > 1;
+            let is_already_counted = has_several_names && !self.linked.insert((meta.dev(), meta.ino()));
+            if is_already_counted {
                 self.shared_bytes += meta.len();
             } else {
-                self.bytes += meta.len().next_multiple_of(BLOCK);
+                self.bytes += meta.len().next_multiple_of(BLOCK_BYTES);
             }
             check_size([&*self])?;
         }
@@ -159,12 +169,12 @@ impl Tree {
 
     pub fn add_link_if_absent(&mut self, name: &Path, destination: PathBuf) {
         self.add_parents(name);
-        self.entries.entry(name.to_owned()).or_insert(Entry::Link(destination));
+        self.entries.entry(name.to_owned()).or_insert(TreeEntry::Link(destination));
     }
 
     fn add_parents(&mut self, name: &Path) {
         for parent in name.ancestors().skip(1) {
-            self.entries.insert(parent.to_owned(), Entry::Directory);
+            self.entries.insert(parent.to_owned(), TreeEntry::Directory);
         }
     }
 
@@ -173,8 +183,8 @@ impl Tree {
     pub fn disregard(&mut self, test: impl Fn(&Path) -> bool) {
         for (name, entry) in self.entries.iter().filter(|(name, _)| test(name)) {
             let content = match entry {
-                Entry::Link(_) => continue,
-                Entry::File { source, mode, size, .. } if mode & 0o111 != 0 || name.ends_with("package.json") => {
+                TreeEntry::Link(_) => continue,
+                TreeEntry::File { source, mode, size, .. } if mode & 0o111 != 0 || name.ends_with("package.json") => {
                     let mut start = Vec::new();
                     let _ = files::open_plain(source).and_then(|file| file.take(START_BYTES).read_to_end(&mut start));
                     Some(format!("\0f{mode} {size} {}\0", data_encoding::HEXLOWER.encode(&Sha256::digest(start))))
@@ -185,66 +195,79 @@ impl Tree {
         }
     }
 
-    fn regarded(&self) -> impl Iterator<Item = (&PathBuf, &Entry)> {
+    /// The entries that count towards the tree's hashes: all but those that [`Self::disregard`] has left out.
+    fn compared_entries(&self) -> impl Iterator<Item = (&PathBuf, &TreeEntry)> {
         self.entries.iter().filter(|(name, _)| self.rewritten.get(*name) != Some(&None))
     }
 
     /// Every name, with a number that changes whenever its entry is written.
-    pub fn writes(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
+    pub fn write_stamps(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         self.entries.iter().map(move |(name, entry)| (name, hasher.hash_one((name, entry.identity()))))
     }
 
     /// A hash of the metadata, which changes with every write. Reads no file contents.
     pub fn fingerprint(&self) -> String {
-        self.hash_metadata(Entry::fingerprint)
+        self.hash_metadata(TreeEntry::fingerprint)
     }
 
-    /// Like [`Self::fingerprint`], but it outlasts a new hard link, and a `chmod` or `chown` that changes nothing.
+    /// A hash of the metadata that stays the same after a `chmod` or `chown` that changes nothing, or a new hard link.
+    /// On a file system without birth times, it equals [`Self::fingerprint`].
     pub fn identity(&self) -> String {
-        self.hash_metadata(Entry::identity)
+        self.hash_metadata(TreeEntry::identity)
     }
 
-    /// Like [`Self::identity`], but it outlasts a new hard link on any file system.
+    /// A hash of the metadata that, unlike [`Self::identity`], stays the same after a new hard link on any file system.
     pub fn stamp(&self) -> String {
-        self.hash_metadata(Entry::stamp)
+        self.hash_metadata(TreeEntry::stamp)
     }
 
-    fn hash_metadata(&self, describe: fn(&Entry) -> String) -> String {
+    fn hash_metadata(&self, describe: fn(&TreeEntry) -> String) -> String {
         let mut hash = Sha256::new();
-        for (name, entry) in self.regarded() {
+        for (name, entry) in self.compared_entries() {
             hash.update(name.as_os_str().as_encoded_bytes());
-            hash.update(self.rewritten.get(name).cloned().flatten().unwrap_or_else(|| describe(entry)));
+            match self.rewritten.get(name) {
+                Some(Some(stand_in)) => hash.update(stand_in),
+                _ => hash.update(describe(entry)),
+            }
         }
         data_encoding::HEXLOWER.encode(&hash.finalize())
     }
 
     /// A hash of names, file modes and contents. A tree and its copy have the same checksum.
     pub fn checksum(&self) -> Result<String, RollbackError> {
-        Self::hash(self.entries.iter(), true)
+        Self::hash_entries(self.entries.iter(), true)
     }
 
     /// A hash of names, file modes and sizes.
-    pub fn outline(&self) -> Result<String, RollbackError> {
-        Self::hash(self.entries.iter(), false)
+    pub fn outline_hash(&self) -> Result<String, RollbackError> {
+        Self::hash_entries(self.entries.iter(), false)
     }
 
     /// Whether both trees have the same files, apart from disregarded ones. Files are read only if the outlines agree,
     /// and only up to the first difference.
-    pub fn equals(&self, other: &Self) -> bool {
+    pub fn has_same_files(&self, other: &Self) -> bool {
         let mut compared = BTreeSet::new();
         let mut is_same = |pair| match pair {
-            (&Entry::File { ref source, inode, .. }, &Entry::File { source: ref twin, inode: twin_inode, .. }) => {
-                !compared.insert((inode, twin_inode)) || have_same_bytes(source, twin).unwrap_or(false)
-            }
+            (
+                &TreeEntry::File { ref source, inode, .. },
+                &TreeEntry::File { source: ref twin, inode: twin_inode, .. },
+            ) => !compared.insert((inode, twin_inode)) || have_same_bytes(source, twin).unwrap_or(false),
             _ => true,
         };
-        Self::hash(self.regarded(), false).ok() == Self::hash(other.regarded(), false).ok()
-            && self.regarded().zip(other.regarded()).all(|((_, ours), (_, theirs))| is_same((ours, theirs)))
+
+        let has_same_outline = Self::hash_entries(self.compared_entries(), false).ok()
+            == Self::hash_entries(other.compared_entries(), false).ok();
+        has_same_outline
+            && self
+                .compared_entries()
+                .zip(other.compared_entries())
+                .all(|((_, ours), (_, theirs))| is_same((ours, theirs)))
     }
 
-    fn hash<'a>(
-        entries: impl Iterator<Item = (&'a PathBuf, &'a Entry)>,
+    /// Hashes the entries' names, modes and sizes, and also their contents if `reads_files` is set.
+    fn hash_entries<'a>(
+        entries: impl Iterator<Item = (&'a PathBuf, &'a TreeEntry)>,
         reads_files: bool,
     ) -> Result<String, RollbackError> {
         let mut hash = Sha256::new();
@@ -252,9 +275,9 @@ impl Tree {
         for (name, entry) in entries {
             hash.update(name.as_os_str().as_encoded_bytes());
             match entry {
-                Entry::Directory => hash.update(b"\0d"),
-                Entry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
-                Entry::File { source, mode, size, .. } => {
+                TreeEntry::Directory => hash.update(b"\0d"),
+                TreeEntry::Link(to) => hash.update([b"\0l", to.as_os_str().as_encoded_bytes(), b"\0"].concat()),
+                TreeEntry::File { source, mode, size, .. } => {
                     hash.update(format!("\0f{mode} {size}\0"));
                     if !reads_files {
                         continue;
@@ -272,24 +295,25 @@ impl Tree {
     /// Writes a durable copy at `root`, which must not exist. Hard links within the tree stay hard links. None leads to
     /// the original, because an in-place update would change the copy too.
     pub(super) fn copy_to(&self, root: &Path) -> Result<(), RollbackError> {
-        self.write(root, false)
+        self.write_to(root, false)
     }
 
     /// Like [`Self::copy_to`], but links to the original files where it can. Use it for files that are about to go.
     pub(super) fn link_to(&self, root: &Path) -> Result<(), RollbackError> {
-        self.write(root, true)
+        self.write_to(root, true)
     }
 
-    fn write(&self, root: &Path, may_link: bool) -> Result<(), RollbackError> {
+    /// Writes the tree at `root` and syncs it. With `may_link`, files are hard links to the originals where possible.
+    fn write_to(&self, root: &Path, may_link: bool) -> Result<(), RollbackError> {
         let mut copies = BTreeMap::new();
         for (name, entry) in &self.entries {
             // The tree's root entry has an empty `name`, for which `root.join(name)` would add a trailing slash.
             let path: PathBuf = root.iter().chain(name).collect();
             match entry {
-                Entry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
-                Entry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
-                Entry::File { source, .. } if may_link && fs::hard_link(source, &path).is_ok() => {}
-                Entry::File { source, mode, size, device, inode, .. } => {
+                TreeEntry::Directory => fs::DirBuilder::new().mode(0o755).create(&path).at(&path)?,
+                TreeEntry::Link(to) => std::os::unix::fs::symlink(to, &path).at(&path)?,
+                TreeEntry::File { source, .. } if may_link && fs::hard_link(source, &path).is_ok() => {}
+                TreeEntry::File { source, mode, size, device, inode, .. } => {
                     if self.linked.contains(&(*device, *inode))
                         && let Some(twin) = copies.insert((device, inode), path.clone())
                         && fs::hard_link(twin, &path).is_ok()
@@ -326,10 +350,14 @@ fn have_same_bytes(one: &Path, other: &Path) -> io::Result<bool> {
 }
 
 /// The disk space that copies of these trees would take. Fails if the trees exceed the size limits.
-pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a Tree>) -> Result<u64, RollbackError> {
-    let (bytes, entries) = trees
-        .into_iter()
-        .fold((0, 0), |(bytes, entries), tree| (bytes + tree.bytes, entries + tree.entries.len() as u64));
+pub(super) fn check_size<'a>(trees: impl IntoIterator<Item = &'a FileTree>) -> Result<u64, RollbackError> {
+    let mut bytes = 0;
+    let mut entries = 0;
+    for tree in trees {
+        bytes += tree.bytes;
+        entries += tree.entries.len() as u64;
+    }
+
     for (used, limit, unit) in [(bytes, BYTES_MAX, "bytes"), (entries, ENTRIES_MAX, "files")] {
         if used > limit {
             return Err(RollbackError::TooLarge { limit, unit });
@@ -346,12 +374,13 @@ pub(super) fn is_credential(path: &Path) -> bool {
         || (LIKELY_CREDENTIALS.contains(&name) && !path.iter().any(|part| part == "node_modules"))
 }
 
+/// Removes a file, a link or a whole directory. A missing one is no error.
 pub(super) fn remove(path: &Path) -> Result<(), RollbackError> {
     let is_dir = path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
     if !is_dir {
         return files::remove(path).at(path);
     }
-    crate::access::open_tree(path);
+    crate::access::grant_access_to_tree(path);
     fs::remove_dir_all(path).at(path)
 }
 
@@ -362,7 +391,7 @@ pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
     Ok(lock)
 }
 
-/// Like [`lock`], but fails if another process has the lock.
+/// Creates the private directory `dir` if needed, and takes its lock. Fails if another process has that.
 pub(super) fn try_lock(dir: &Path) -> Result<Lock, RollbackError> {
     Lock::try_take(open_lock(dir)?).at(dir)
 }

@@ -7,7 +7,7 @@ use zeta_bft_harness::Ended;
 use zeta_bft_harness::rule_errors::RuleErrors;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::settings_files::{ignored_files, validation_arguments};
-use zeta_bft_rollback::{Rules, SettingsKeeper};
+use zeta_bft_rollback::{RuleFiles, SettingsKeeper};
 
 /// The most hooks whose error is remembered.
 const MAX_DEAD_HOOKS: usize = 32;
@@ -15,7 +15,7 @@ const MAX_DEAD_HOOKS: usize = 32;
 /// Tracks which of the CLI's rules and hooks are not in force. Secrets are masked in the errors that it keeps.
 #[derive(Debug, Default)]
 pub(crate) struct RulesCheck {
-    files: Rules,
+    files: RuleFiles,
     /// Identifies the CLI's release. It is `None` until a tick is about to start the CLI. No validation starts it
     /// earlier, because it may be an update that kills the wrapper.
     program: Option<String>,
@@ -45,7 +45,7 @@ impl RulesCheck {
         keeper: &mut SettingsKeeper,
     ) -> bool {
         let persona = settings.clone();
-        let read = tokio::task::spawn_blocking(move || Rules::read(&persona));
+        let read = tokio::task::spawn_blocking(move || RuleFiles::read(&persona));
         let Ok(Ok(files)) = tokio::time::timeout(probe::TIME_LIMIT, read).await else { return false };
 
         let has_changed = files.stamp != self.files.stamp;
@@ -87,7 +87,7 @@ impl RulesCheck {
         self.validated = self.files.stamp;
         self.validation_error = run.capture.rule_errors().unloaded.map(|line| own_secrets::mask(&line, runner.env));
         if keeper.needs_validation() {
-            keeper.set_ignored(ignored_files(&run.capture.stderr().lines().join("\n"))).await;
+            keeper.record_ignored_files(ignored_files(&run.capture.stderr().lines().join("\n"))).await;
         }
     }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::Probe;
 use zeta_bft_host::clock;
-use zeta_bft_rollback::{Keeper, Setup, version_in};
+use zeta_bft_rollback::{CliSetup, RollbackKeeper, find_version};
 use zeta_bft_status::overview::Overview;
 
 /// How long the CLI's answers are trusted. No file shows a login in a keyring, or all that a launcher starts.
@@ -46,14 +46,14 @@ pub(crate) struct QuietState {
 /// Identifies a CLI's installation and settings, so that a change of either is noticed.
 #[derive(Debug, PartialEq)]
 struct CliIdentity {
-    setup: Setup,
+    setup: CliSetup,
     /// The program's inode and change time. They reveal an update of a CLI that cannot be rolled back.
     program: Option<(u64, i64, i64)>,
 }
 
 impl CliIdentity {
-    async fn read(job: &TickJob, keeper: &mut Keeper) -> Self {
-        let setup = keeper.setup().await;
+    async fn read(job: &TickJob, keeper: &mut RollbackKeeper) -> Self {
+        let setup = keeper.current_setup().await;
         let program = match program::metadata(&job.argv, job.working_dir()).await {
             Some(file) if !keeper.cli.rewrites_program() => Some((file.ino(), file.ctime(), file.ctime_nsec())),
             _ => None,
@@ -89,7 +89,7 @@ impl QuietState {
     }
 
     /// Records the CLI with which a tick of the wrapper's own persona begins.
-    pub async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut Keeper) {
+    pub async fn record_tested_cli(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) {
         let cli = Some(CliIdentity::read(job, keeper).await);
         if self.tested != cli {
             self.version = None;
@@ -118,7 +118,7 @@ impl QuietState {
     }
 
     /// Whether the CLI, its settings or its probe's answer have changed. `None` if the job is stopped first.
-    pub async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut Keeper) -> Option<bool> {
+    pub async fn cli_has_changed(&mut self, job: &TickJob, keeper: &mut RollbackKeeper) -> Option<bool> {
         if self.tested != Some(CliIdentity::read(job, keeper).await) {
             return Some(true);
         }
@@ -136,7 +136,7 @@ impl QuietState {
 
         let probed = probe::run_unlogged(&job.runner(), argv, job.limit).await?;
         let fails = probed.result != Probe::Starts;
-        let version = if fails { None } else { version_in(&probed.output) };
+        let version = if fails { None } else { find_version(&probed.output) };
         let has_changed = fails != self.probe_fails || (self.version.is_some() && version != self.version);
 
         self.probe_fails = fails;

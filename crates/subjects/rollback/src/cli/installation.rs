@@ -1,13 +1,13 @@
 //! Decides which paths make up a CLI's installation, and whether this persona may replace them.
 
 use super::interpreter;
-use super::packages::Package;
-use super::program::{self, Resolved};
-use super::release::{UNREADABLE, id_of, version_at};
-use super::rewrites::Rewrites;
+use super::packages::NpmPackage;
+use super::program::{self, ResolvedPath};
+use super::release::{UNREADABLE_ID, read_version, release_id};
+use super::rewrites::RewrittenFiles;
 use crate::error::{AtPath as _, RollbackError};
-use crate::target::Target;
-use crate::tree::{self, Tree};
+use crate::target::RollbackTarget;
+use crate::tree::{self, FileTree};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -35,15 +35,15 @@ const LAUNCHERS: &[&str] = &[
     "volta-shim",
     "zsh",
 ];
-/// Directories that hold logins and settings, as each CLI's own directory does. A rollback may replace a directory inside
-/// one of these, but never the whole directory, because that would also roll back the logins and settings.
+/// Directories that hold logins and settings, as each CLI's own directory does. A rollback may replace a directory
+/// inside one of these, but never the whole directory, because that would also roll back the logins and settings.
 const SETTINGS_DIRS: [&str; 3] = [".config", ".local", ".local/share"];
 
-struct Layout {
+struct InstallLayout {
     executable: PathBuf,
     /// The installation's paths in restore order: each link comes after its destination.
     roots: Vec<PathBuf>,
-    package: Option<Package>,
+    package: Option<NpmPackage>,
 }
 
 /// A vendor CLI's installed files, as they are on disk now.
@@ -51,25 +51,27 @@ pub(super) struct Installation {
     /// The file that the program resolves to.
     pub executable: PathBuf,
     /// Each path that a restore replaces, in order, with its content.
-    pub parts: Vec<(PathBuf, Tree)>,
+    pub parts: Vec<(PathBuf, FileTree)>,
     /// The paths among them that are there only for the CLI's interpreter.
     pub interpreter: Vec<PathBuf>,
-    pub rewrites: Rewrites,
+    pub rewrites: RewrittenFiles,
 }
 
 impl Installation {
-    pub fn scan(target: &Target) -> Result<Self, RollbackError> {
-        Self::scan_with(target, Rewrites::read(&target.store))
+    pub fn scan(target: &RollbackTarget) -> Result<Self, RollbackError> {
+        Self::scan_with_rewrites(target, RewrittenFiles::read(&target.store))
     }
 
-    pub fn scan_with(target: &Target, rewrites: Rewrites) -> Result<Self, RollbackError> {
-        let Layout { executable, roots, package } = layout(target)?;
+    pub fn scan_with_rewrites(target: &RollbackTarget, rewrites: RewrittenFiles) -> Result<Self, RollbackError> {
+        let InstallLayout { executable, roots, package } = find_layout(target)?;
         let interpreter = interpreter_roots(target, &executable, &roots);
 
         let mut parts = Vec::new();
         for root in roots.into_iter().chain(interpreter.iter().cloned()) {
-            let mut tree = Tree::of_installed(&root)?;
-            if let Some(package) = package.as_ref().filter(|package| package.dir == root) {
+            let mut tree = FileTree::scan_installed(&root)?;
+            if let Some(package) = &package
+                && package.dir == root
+            {
                 package.add_hoisted(&mut tree)?;
             }
             tree.disregard(|name| rewrites.contains(&root.join(name)));
@@ -78,21 +80,23 @@ impl Installation {
         Ok(Self { executable, parts, interpreter, rewrites })
     }
 
-    /// A number for each file, which changes whenever that is written.
-    pub fn writes(&self) -> BTreeSet<u64> {
-        self.parts.iter().flat_map(|(_, tree)| tree.writes()).map(|(_, write)| write).collect()
+    /// A stamp for each file, which changes whenever that file is written.
+    pub fn write_stamps(&self) -> BTreeSet<u64> {
+        self.parts.iter().flat_map(|(_, tree)| tree.write_stamps()).map(|(_, write)| write).collect()
     }
 
-    /// The paths that have been written since an earlier scan had these [`Self::writes`].
+    /// The paths that have been written since an earlier scan had these [`Self::write_stamps`].
     pub fn written_since(&self, writes: &BTreeSet<u64>) -> BTreeSet<PathBuf> {
         let mut written = BTreeSet::new();
         for (root, tree) in &self.parts {
-            written.extend(tree.writes().filter(|(_, write)| !writes.contains(write)).map(|(name, _)| root.join(name)));
+            written.extend(
+                tree.write_stamps().filter(|(_, write)| !writes.contains(write)).map(|(name, _)| root.join(name)),
+            );
         }
         written
     }
 
-    /// A fingerprint that changes whenever a file or link changes, other than by the CLI's [`Rewrites`].
+    /// A fingerprint that changes whenever a file or link changes, except for the CLI's [`RewrittenFiles`].
     pub fn fingerprint(&self) -> Vec<(PathBuf, String)> {
         self.parts.iter().map(|(root, tree)| (root.clone(), tree.fingerprint())).collect()
     }
@@ -100,29 +104,33 @@ impl Installation {
     /// A digest of the installation's paths and metadata. Reads no file.
     pub fn metadata_id(&self) -> String {
         let identities: Vec<_> = self.parts.iter().map(|(root, tree)| (root.clone(), tree.identity())).collect();
-        id_of(&identities)
+        release_id(&identities)
     }
 
     /// A digest of the installation's paths and contents. Reads every file.
     pub fn content_id(&self) -> String {
         let checksums = self.parts.iter().map(|(root, tree)| Ok((root.clone(), tree.checksum()?)));
-        checksums.collect::<Result<Vec<_>, RollbackError>>().map_or(UNREADABLE.to_owned(), |parts| id_of(&parts))
+        match checksums.collect::<Result<Vec<_>, RollbackError>>() {
+            Ok(parts) => release_id(&parts),
+            Err(_) => UNREADABLE_ID.to_owned(),
+        }
     }
 
     /// The version from `package.json`, or from the executable's name.
     pub fn version(&self) -> Option<String> {
-        version_at(&self.parts.first()?.0, &self.executable)
+        read_version(&self.parts.first()?.0, &self.executable)
     }
 }
 
 /// Checks that the persona's user could roll back its CLI installation. This is safe to call as root, because it opens
 /// none of that user's files.
-pub fn check(target: &Target) -> Result<(), RollbackError> {
-    layout(target).map(drop)
+pub fn check(target: &RollbackTarget) -> Result<(), RollbackError> {
+    find_layout(target).map(drop)
 }
 
-fn layout(target: &Target) -> Result<Layout, RollbackError> {
-    let Resolved { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
+/// Finds the paths that make up the CLI's installation. Fails if the persona may not replace them.
+fn find_layout(target: &RollbackTarget) -> Result<InstallLayout, RollbackError> {
+    let ResolvedPath { real: executable, mut links } = program::find(&target.cli.program, &target.search_path)?;
 
     let mut roots = Vec::new();
     let mut package = None;
@@ -132,10 +140,10 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
             return Err(RollbackError::Launcher(executable));
         }
 
-        package = Package::containing(&executable);
+        package = NpmPackage::containing(&executable);
         roots.push(package.as_ref().map_or(&executable, |package| &package.dir).clone());
-        let companions = companions(&executable, &links);
-        for binary in home_binary(target, &executable).into_iter().chain(companions) {
+        let companions = find_companions(&executable, &links);
+        for binary in find_home_binary(target, &executable).into_iter().chain(companions) {
             if !roots.iter().any(|root| binary.real.starts_with(root)) {
                 roots.push(binary.real);
             }
@@ -166,15 +174,16 @@ fn layout(target: &Target) -> Result<Layout, RollbackError> {
             roots.push(link);
         }
     }
-    Ok(Layout { executable, roots, package })
+    Ok(InstallLayout { executable, roots, package })
 }
 
 /// The paths of the CLI's interpreter that the persona may replace, and that `roots` lack. With `install_paths`, the
 /// operator decides what is copied.
-fn interpreter_roots(target: &Target, executable: &Path, roots: &[PathBuf]) -> Vec<PathBuf> {
+fn interpreter_roots(target: &RollbackTarget, executable: &Path, roots: &[PathBuf]) -> Vec<PathBuf> {
     let mut paths = interpreter::own_paths(target, executable);
     let may_replace = |path: &PathBuf| check_owner(target, path).is_ok() && check_scope(target, path).is_ok();
-    if !target.cli.install_paths.is_empty() || !paths.first().is_some_and(may_replace) {
+    let has_install_paths = !target.cli.install_paths.is_empty();
+    if has_install_paths || !paths.first().is_some_and(may_replace) {
         return Vec::new();
     }
 
@@ -182,14 +191,15 @@ fn interpreter_roots(target: &Target, executable: &Path, roots: &[PathBuf]) -> V
     paths
 }
 
-fn home_binary(target: &Target, executable: &Path) -> Option<Resolved> {
+/// Finds the binary in the persona's home that `executable` starts, if that is a CLI's known launcher script.
+fn find_home_binary(target: &RollbackTarget, executable: &Path) -> Option<ResolvedPath> {
     let mut known = preset::adapters().filter_map(|adapter| adapter.installation.home_binary);
     let (_, binary) = known.find(|(script, _)| executable.ends_with(script))?;
     program::resolve(&target.home.as_ref()?.join(binary)).ok()
 }
 
 /// Finds the CLI's helper programs beside the executable and beside each link to it.
-fn companions(executable: &Path, links: &[PathBuf]) -> Vec<Resolved> {
+fn find_companions(executable: &Path, links: &[PathBuf]) -> Vec<ResolvedPath> {
     let places = || links.iter().map(PathBuf::as_path).chain([executable]);
     let known = preset::adapters().filter(|adapter| places().any(|place| place.ends_with(adapter.program)));
     let names = known.flat_map(|adapter| adapter.installation.companions);
@@ -198,7 +208,7 @@ fn companions(executable: &Path, links: &[PathBuf]) -> Vec<Resolved> {
 
 /// Checks that the persona owns `root` and its parent directory. The parent matters because a restore replaces `root`
 /// by renaming.
-fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
+fn check_owner(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
     let parent = root.parent().unwrap_or(root);
     if root.symlink_metadata().at(root)?.uid() != target.uid {
         return Err(RollbackError::NotOwned(root.to_owned()));
@@ -210,24 +220,29 @@ fn check_owner(target: &Target, root: &Path) -> Result<(), RollbackError> {
 }
 
 /// Checks that replacing `root` affects only this persona's CLI.
-pub(super) fn check_scope(target: &Target, root: &Path) -> Result<(), RollbackError> {
+pub(super) fn check_scope(target: &RollbackTarget, root: &Path) -> Result<(), RollbackError> {
     let contains = |dir: &PathBuf| dir.starts_with(root) || dir.canonicalize().is_ok_and(|dir| dir.starts_with(root));
     let user_dirs = preset::adapters().map(|adapter| adapter.files.user_dir.name);
     let is_settings = user_dirs.chain(SETTINGS_DIRS).any(|name| root.ends_with(name));
     if is_settings || tree::is_credential(root) || target.protected.iter().any(contains) {
         return Err(RollbackError::TooBroad(root.to_owned()));
     }
+
     match peer_using(target, root) {
         Some(persona) => Err(RollbackError::Shared { path: root.to_owned(), persona: persona.clone() }),
         None => Ok(()),
     }
 }
 
-fn peer_using<'a>(target: &'a Target, root: &Path) -> Option<&'a PersonaId> {
-    target.peers.iter().find_map(|(persona, cli)| {
+/// Finds another persona whose CLI has a path inside `root`, or around it.
+fn peer_using<'a>(target: &'a RollbackTarget, root: &Path) -> Option<&'a PersonaId> {
+    for (persona, cli) in &target.peers {
         let listed = cli.install_paths.iter().map(|path| program::resolve(path));
         let found = listed.chain([program::find(&cli.program, &target.search_path)]).flatten();
         let mut used = found.flat_map(|path| path.links.into_iter().chain([path.real]));
-        used.any(|path| path.starts_with(root) || root.starts_with(path)).then_some(persona)
-    })
+        if used.any(|path| path.starts_with(root) || root.starts_with(path)) {
+            return Some(persona);
+        }
+    }
+    None
 }

@@ -1,7 +1,7 @@
 //! Finds the interpreter that a CLI's `#!` line names, if it is the persona's own.
 
-use super::program::{self, Resolved};
-use crate::target::Target;
+use super::program::{self, ResolvedPath};
+use crate::target::RollbackTarget;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::script_interpreter;
@@ -14,22 +14,31 @@ const VERSION_MANAGERS: [&str; 2] = ["mise", "volta-shim"];
 
 /// The interpreter's file, and then the links to it. Empty unless it is in the persona's home, and no other persona of
 /// the same user runs on it.
-pub(super) fn own_paths(target: &Target, executable: &Path) -> Vec<PathBuf> {
-    let home = target.home.as_ref().and_then(|home| home.canonicalize().ok()).filter(|home| home.parent().is_some());
-    let is_in_home = |path: &PathBuf| home.as_ref().is_some_and(|home| path.starts_with(home));
-    let Some(own) = find(target, executable).filter(|it| is_in_home(&it.real)) else { return Vec::new() };
+pub(super) fn own_paths(target: &RollbackTarget, executable: &Path) -> Vec<PathBuf> {
+    let Some(home) = target.home.as_ref().and_then(|home| home.canonicalize().ok()) else { return Vec::new() };
+    let Some(own) = find_interpreter(target, executable) else { return Vec::new() };
+
+    let is_in_home = |path: &PathBuf| path.starts_with(&home);
+    let is_home_root_dir = home.parent().is_none();
+    if is_home_root_dir || !is_in_home(&own.real) {
+        return Vec::new();
+    }
 
     let peers = target.peers.iter().filter(|(persona, _)| !target.other_users.contains(persona));
     let peers = peers.filter_map(|(_, cli)| program::find(&cli.program, &target.search_path).ok());
-    let is_shared = peers.filter_map(|cli| find(target, &cli.real)).any(|theirs| theirs.real == own.real);
+    let is_shared = peers.filter_map(|cli| find_interpreter(target, &cli.real)).any(|theirs| theirs.real == own.real);
     if is_shared || VERSION_MANAGERS.iter().any(|name| own.real.ends_with(name)) {
         return Vec::new();
     }
+
     [own.real].into_iter().chain(own.links.into_iter().rev().filter(is_in_home)).collect()
 }
 
-fn find(target: &Target, script: &Path) -> Option<Resolved> {
+fn find_interpreter(target: &RollbackTarget, script: &Path) -> Option<ResolvedPath> {
     let mut start = Vec::new();
     files::open_plain(script).ok()?.take(LINE_MAX).read_to_end(&mut start).ok()?;
-    program::find(Path::new(script_interpreter(&String::from_utf8_lossy(&start))?), &target.search_path).ok()
+
+    let start = String::from_utf8_lossy(&start);
+    let interpreter = script_interpreter(&start)?;
+    program::find(Path::new(interpreter), &target.search_path).ok()
 }

@@ -2,13 +2,13 @@
 //!
 //! File access runs on one detached thread at a time, so a slow disk delays neither pings nor shutdown.
 
-use super::record::Record;
-use super::release::{Release, version_in};
-use super::settling::Sample;
-use super::trial::Trial;
+use super::record::ReleaseRecord;
+use super::release::{CliRelease, find_version};
+use super::settling::InstallationSample;
+use super::trial::CliTrial;
 use super::unfinished;
-use super::worker::{self, Scan, Worker};
-use crate::target::Target;
+use super::worker::{self, CliScan, CopyWorker};
+use crate::target::RollbackTarget;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,32 +21,34 @@ use zeta_bft_judge::{CliHistory, PersonaHistory};
 use zeta_bft_published::wrapper_notes::CliChange;
 
 /// The longest that a scan may delay a tick. It normally reads only metadata.
-const SCAN_LIMIT: Duration = Duration::from_secs(30);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An update is blamed once the wrapper has ended in this many of its runs in a row. Fewer may be the operator's restarts.
+/// An update is blamed once the wrapper has died during this many of its runs in a row. Fewer deaths may be restarts by
+/// the operator.
 const FATAL_RUNS: u32 = 3;
 /// How long such an update is not run. The wrapper must live until the rollback has been voted on.
 const FATAL_PAUSE: Duration = Duration::from_mins(10);
 
-type Variable = (&'static str, &'static str);
+/// The name and value of an environment variable.
+type EnvVariable = (&'static str, &'static str);
 
 /// Keeps the last-known-good copy of a persona's CLI up to date. `CliKeeper::default()` does nothing.
 #[derive(Debug, Default)]
 pub struct CliKeeper {
-    worker: Option<Arc<Mutex<Worker>>>,
+    worker: Option<Arc<Mutex<CopyWorker>>>,
     store: Option<PathBuf>,
-    update_switch: Option<Variable>,
+    update_switch: Option<EnvVariable>,
     /// Whether the `rollback` step needs the operator's approval. Such a rollback is never undone automatically.
     pub(crate) needs_approval: bool,
-    trial: Trial,
+    trial: CliTrial,
     /// A scan of the CLI installation that the current tick uses.
-    before: Option<Scan>,
+    tick_scan: Option<CliScan>,
     /// The installation's metadata in the last scan that finished.
-    pub(crate) scanned: Option<worker::Fingerprint>,
+    pub(crate) scanned: Option<worker::InstallationFingerprint>,
     is_scan_late: bool,
     /// The files in the last scan that finished.
-    sample: Option<Sample>,
-    /// When they were first seen. `None` if they have settled under an earlier wrapper.
+    sample: Option<InstallationSample>,
+    /// When those files were first seen. `None` if they have settled under an earlier wrapper.
     pub(super) changed_at: Option<Timestamp>,
     /// When this wrapper was first about to run the CLI.
     first_run_due: Option<Timestamp>,
@@ -55,18 +57,21 @@ pub struct CliKeeper {
 }
 
 impl CliKeeper {
-    pub(crate) fn of(target: Target, update_switch: Option<Variable>) -> Self {
+    pub(crate) fn new(target: RollbackTarget, update_switch: Option<EnvVariable>) -> Self {
         let store = Some(target.store.clone());
-        Self { worker: Some(Arc::new(Mutex::new(Worker::new(target)))), store, update_switch, ..Self::default() }
+        Self { worker: Some(Arc::new(Mutex::new(CopyWorker::new(target)))), store, update_switch, ..Self::default() }
     }
 
     /// The environment variable that keeps the CLI from updating itself. `None` unless there was a recent rollback.
-    pub async fn update_hold(&self) -> Option<(String, OsString)> {
-        let ((name, value), store) = self.update_switch.zip(self.store.clone())?;
+    pub async fn update_hold_variable(&self) -> Option<(String, OsString)> {
+        let (name, value) = self.update_switch?;
+        let store = self.store.clone()?;
+
         // Read the rollback record directly, because the background worker may be busy copying the CLI.
-        let read = tokio::task::spawn_blocking(move || Record::read(&store, clock::unix_ms()));
-        let record = tokio::time::timeout(SCAN_LIMIT, read).await.ok()?.ok()?;
-        record.updates_held_until().map(|_| (name.to_owned(), value.into()))
+        let read = tokio::task::spawn_blocking(move || ReleaseRecord::read(&store, clock::unix_ms()));
+        let record = tokio::time::timeout(SCAN_TIMEOUT, read).await.ok()?.ok()?;
+        let are_updates_held = record.updates_held_until().is_some();
+        are_updates_held.then(|| (name.to_owned(), value.into()))
     }
 
     /// Whether the last rollback should be undone because the old version fails too. `before_tick(true)` then
@@ -78,9 +83,9 @@ impl CliKeeper {
     /// Records which installation of the CLI the next tick will run. If `may_undo_rollback` is true, a CLI update that
     /// was rolled back may be reinstalled first. Cancel-safe.
     pub async fn before_tick(&mut self, may_undo_rollback: bool) {
-        self.before = None;
-        let scan = self.spawn(move |worker| worker.scan(may_undo_rollback));
-        let scan = tokio::time::timeout(SCAN_LIMIT, scan).await;
+        self.tick_scan = None;
+        let scan = self.spawn_job(move |worker| worker.scan(may_undo_rollback));
+        let scan = tokio::time::timeout(SCAN_TIMEOUT, scan).await;
         self.is_scan_late = self.worker.is_some() && !matches!(scan, Ok(Ok(_)));
 
         match scan {
@@ -88,18 +93,19 @@ impl CliKeeper {
                 self.trial.observe(scan.installed.id.clone(), scan.saved.clone(), scan.record.clone());
                 self.scanned = scan.fingerprint.as_ref().ok().cloned();
                 self.note_sample(scan.sample.clone());
-                self.before = Some(scan);
+                self.tick_scan = Some(scan);
                 self.remember_version();
             }
-            Ok(Ok(None)) => self.trial = Trial::default(),
+            Ok(Ok(None)) => self.trial = CliTrial::default(),
             Ok(Err(_)) => {}
             Err(_) => {
-                tracing::warn!(limit = ?SCAN_LIMIT, "scanning the CLI timed out; this tick is not part of its trial")
+                tracing::warn!(limit = ?SCAN_TIMEOUT, "scanning the CLI timed out; this tick is not part of its trial")
             }
         }
     }
 
-    fn note_sample(&mut self, sample: Sample) {
+    /// Stores `sample`, and notes the time if its files differ from those of the last one.
+    fn note_sample(&mut self, sample: InstallationSample) {
         let is_known = match &self.sample {
             Some(last) => last.has_same_files(&sample),
             None => self.trial.history().is_failing,
@@ -112,8 +118,11 @@ impl CliKeeper {
 
     /// Whether the scanned installation may still be in progress.
     pub fn is_installing(&self) -> bool {
-        let Some(Scan { installed, saved, sample, .. }) = &self.before else { return false };
-        let is_new = saved.as_ref().map_or(sample.is_unfinished, |saved| *saved != installed.id);
+        let Some(CliScan { installed, saved, sample, .. }) = &self.tick_scan else { return false };
+        let is_new = match saved {
+            Some(saved) => *saved != installed.id,
+            None => sample.is_unfinished,
+        };
         let age = self.changed_at.map_or(Duration::MAX, |at| clock::now().saturating_since(at));
         is_new && !sample.is_settled(age)
     }
@@ -122,12 +131,16 @@ impl CliKeeper {
     /// wrapper gets this answer only for [`FATAL_PAUSE`], so that the CLI is tried again if it is not rolled back.
     pub async fn fatal_runs(&mut self) -> Option<u32> {
         let now = clock::now();
-        if now > *self.first_run_due.get_or_insert(now) + FATAL_PAUSE || !self.is_on_trial() {
+        let pause_end = *self.first_run_due.get_or_insert(now) + FATAL_PAUSE;
+        if now > pause_end || !self.is_on_trial() {
             return None;
         }
+
         let installed = self.trial.installed.clone();
-        let runs = self.in_store(move |store| Ok(unfinished::count(store, &installed))).await;
-        let runs = runs.filter(|runs| *runs >= FATAL_RUNS)?;
+        let runs = self.run_in_store(move |store| Ok(unfinished::count(store, &installed))).await?;
+        if runs < FATAL_RUNS {
+            return None;
+        }
 
         // Each of those wrappers found the same files, so they have settled.
         self.changed_at = None;
@@ -138,69 +151,80 @@ impl CliKeeper {
     pub async fn begin_run(&mut self) {
         if self.is_on_trial() {
             let installed = self.trial.installed.clone();
-            self.is_run_counted = self.in_store(move |store| unfinished::add(store, installed)).await.is_some();
+            self.is_run_counted =
+                self.run_in_store(move |store| unfinished::increment(store, installed)).await.is_some();
         }
     }
 
+    /// Clears the count of unfinished runs, because the wrapper has survived this one.
     pub async fn end_run(&mut self) {
         if std::mem::take(&mut self.is_run_counted) {
-            self.in_store(unfinished::clear).await;
+            self.run_in_store(unfinished::clear).await;
         }
     }
 
     /// Learns from a run of the scanned CLI. `is_prompt` says whether its first event came promptly, if that is known.
     pub async fn record_run(&mut self, is_prompt: Option<bool>) {
-        let Some(scan) = &self.before else { return };
-        if let Some((release, is_prompt)) = self.trial.record.release_mut(&scan.installed.id).zip(is_prompt) {
+        let Some(scan) = &self.tick_scan else { return };
+        if let Some(release) = self.trial.record.release_mut(&scan.installed.id)
+            && let Some(is_prompt) = is_prompt
+        {
             release.record_start(is_prompt);
         }
-        let _ = tokio::time::timeout(SCAN_LIMIT, self.spawn(Worker::learn_rewrites)).await;
+        let _ = tokio::time::timeout(SCAN_TIMEOUT, self.spawn_job(CopyWorker::learn_rewrites)).await;
     }
 
     /// Whether the CLI is on trial, and the saved version's last ticks gave their first event promptly.
     pub fn must_start_promptly(&self) -> bool {
         let saved = self.trial.saved.as_ref().and_then(|id| self.trial.record.release(id));
-        self.is_on_trial() && saved.is_some_and(Release::starts_promptly)
+        self.is_on_trial() && saved.is_some_and(CliRelease::starts_promptly)
     }
 
     /// Whether each run of the scanned CLI writes its program's file.
     pub fn rewrites_program(&self) -> bool {
-        self.before.as_ref().is_some_and(|scan| scan.rewrites_program)
+        self.tick_scan.as_ref().is_some_and(|scan| scan.rewrites_program)
     }
 
     /// Whether npm was installing the CLI when it was scanned.
-    pub fn has_installer(&self) -> bool {
-        self.before.as_ref().is_some_and(|scan| scan.sample.has_installer)
+    pub fn was_installer_running(&self) -> bool {
+        self.tick_scan.as_ref().is_some_and(|scan| scan.sample.has_installer)
     }
 
     /// Runs a short file operation in the directory of the saved copy. A failure is only logged.
-    async fn in_store<T: Send + 'static>(
+    async fn run_in_store<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Option<T> {
         let store = self.store.clone()?;
         let done =
-            tokio::time::timeout(SCAN_LIMIT, tokio::task::spawn_blocking(move || job(&store))).await.ok()?.ok()?;
+            tokio::time::timeout(SCAN_TIMEOUT, tokio::task::spawn_blocking(move || job(&store))).await.ok()?.ok()?;
         done.inspect_err(|error| tracing::warn!(%error, "cannot count the CLI's unfinished runs")).ok()
     }
 
     /// Whether the installed CLI is new, so that it must be asked for its version. Ask before the tick, because the CLI
     /// may update itself during the tick.
-    pub fn wants_version(&self) -> bool {
-        self.before.as_ref().is_some_and(|scan| scan.record.release(&scan.installed.id).is_none())
+    pub fn needs_version_probe(&self) -> bool {
+        self.tick_scan.as_ref().is_some_and(|scan| scan.record.release(&scan.installed.id).is_none())
     }
 
     /// Records the result and output of asking the CLI for its version.
     pub fn set_version(&mut self, probe: Probe, output: &str) {
-        let Some(Scan { installed, .. }) = &mut self.before else { return };
+        let Some(CliScan { installed, .. }) = &mut self.tick_scan else { return };
         installed.starts = probe != Probe::Fails;
-        installed.version = version_in(output).filter(|_| probe == Probe::Starts).or(installed.version.take());
+        if probe == Probe::Starts
+            && let Some(version) = find_version(output)
+        {
+            installed.version = Some(version);
+        }
         self.remember_version();
     }
 
+    /// Adds the scanned release to the record, unless it is already there.
     fn remember_version(&mut self) {
-        if let Some(scan) = self.before.as_ref().filter(|_| self.wants_version()) {
-            self.trial.record.remember(scan.installed.clone(), scan.saved.as_deref());
+        if self.needs_version_probe()
+            && let Some(scan) = &self.tick_scan
+        {
+            self.trial.record.remember_release(scan.installed.clone(), scan.saved.as_deref());
         }
     }
 
@@ -215,42 +239,62 @@ impl CliKeeper {
 
     /// Whether the files of a CLI that has a saved copy changed during the tick.
     pub async fn has_changed_since_scan(&self) -> bool {
-        let Some(before) = self.before.as_ref().filter(|scan| scan.saved.is_some()) else { return false };
-        let now = tokio::time::timeout(SCAN_LIMIT, self.spawn(|worker| worker.sample())).await;
-        !matches!(now, Ok(Ok(now)) if now.has_same_files(&before.sample))
+        let Some(before) = &self.tick_scan else { return false };
+        if before.saved.is_none() {
+            return false;
+        }
+
+        let now = tokio::time::timeout(SCAN_TIMEOUT, self.spawn_job(|worker| worker.sample())).await;
+        match now {
+            Ok(Ok(now)) => !now.has_same_files(&before.sample),
+            _ => true,
+        }
     }
 
-    /// The history of the CLI with which the tick began. `persona` takes over what an earlier zeta-bft stored here.
+    /// The history of the CLI with which the tick began. Earlier releases of zeta-bft stored in the CLI's record
+    /// whether tools have worked, so that is copied to `persona`.
     pub fn history(&self, persona: &mut PersonaHistory) -> Option<CliHistory> {
         let worked = self.trial.record.tools_worked;
         persona.inherit(worked.any, worked.shell);
-        self.before.as_ref().map(|_| self.trial.history())
+        self.tick_scan.is_some().then(|| self.trial.history())
     }
 
     /// Stores the history after a tick. If `save` is true, starts saving the CLI as the copy to roll back to.
-    pub fn store(&mut self, history: Option<CliHistory>, save: bool) {
-        let Some((scan, history)) = self.before.take().zip(history) else { return };
-        self.trial.store(history);
+    pub fn store_history(&mut self, history: Option<CliHistory>, save: bool) {
+        let Some(scan) = self.tick_scan.take() else { return };
+        let Some(history) = history else { return };
+
+        self.trial.set_history(history);
         let record = self.trial.record.clone();
-        drop(self.spawn(move |worker| worker.finish(scan, record, save)));
+        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, save)));
     }
 
-    /// Retries or verifies the copy between ticks. Call this only if the last tick succeeded with the scanned installation.
+    /// Retries or verifies the copy between ticks. Call this only if the scanned installation's last tick succeeded.
     pub fn maintain_copy(&mut self) {
         let is_proven = !self.is_on_trial() && !self.is_installing();
-        let Some(scan) = self.before.take().filter(|_| is_proven) else { return };
+        let Some(scan) = self.tick_scan.take() else { return };
+        if !is_proven {
+            return;
+        }
+
         let record = self.trial.record.clone();
-        drop(self.spawn(move |worker| worker.finish(scan, record, true)));
+        drop(self.spawn_job(move |worker| worker.finish_tick(scan, record, true)));
     }
 
-    pub fn note(&self) -> Option<CliChange> {
-        self.trial.note(self.update_switch.is_some())
+    /// What `status` shows about the CLI's trial or rollback.
+    pub fn status_note(&self) -> Option<CliChange> {
+        self.trial.status_note(self.update_switch.is_some())
     }
 
     /// Runs `job` on a thread. If an earlier job is still running, `job` is skipped and the channel closes.
-    fn spawn<T: Send + 'static>(&self, job: impl FnOnce(&mut Worker) -> T + Send + 'static) -> oneshot::Receiver<T> {
+    fn spawn_job<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut CopyWorker) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
-        if let Some(mut worker) = self.worker.clone().and_then(|worker| worker.try_lock_owned().ok()) {
+        if let Some(worker) = self.worker.clone()
+            && let Ok(mut worker) = worker.try_lock_owned()
+        {
             let started = std::thread::Builder::new().name("rollback".into()).spawn(move || {
                 let result = job(&mut worker);
                 drop(worker);

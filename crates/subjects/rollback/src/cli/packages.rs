@@ -6,53 +6,57 @@
 //! module's real path, so these dependencies still load each other, not the versions nested in the package.
 
 use crate::error::{AtPath as _, RollbackError};
-use crate::tree::Tree;
+use crate::tree::FileTree;
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};
 
-const MODULES: &str = "node_modules";
+const NODE_MODULES: &str = "node_modules";
 /// Where the saved copy keeps dependencies that were installed beside the package (hoisted). Relative to the package's
 /// `node_modules`.
-const PRIVATE: &str = ".zeta-bft/node_modules";
+const PRIVATE_MODULES: &str = ".zeta-bft/node_modules";
 const PACKAGE_JSON_MAX: u64 = 4 << 20;
 
 #[derive(Debug)]
-pub(super) struct Package {
+pub(super) struct NpmPackage {
     pub dir: PathBuf,
     /// The `node_modules` directory that contains the package.
     modules: PathBuf,
 }
 
-impl Package {
+impl NpmPackage {
     /// The outermost npm package that contains `file`.
     pub fn containing(file: &Path) -> Option<Self> {
-        let modules = file.ancestors().filter(|dir| dir.ends_with(MODULES)).last()?;
+        let modules = file.ancestors().filter(|dir| dir.ends_with(NODE_MODULES)).last()?;
         let below = file.strip_prefix(modules).ok()?;
         let depth = if below.as_os_str().as_encoded_bytes().starts_with(b"@") { 2 } else { 1 };
         let dir = modules.join(below.iter().take(depth).collect::<PathBuf>());
-        dir.join("package.json").is_file().then(|| Self { dir, modules: modules.to_owned() })
+        if !dir.join("package.json").is_file() {
+            return None;
+        }
+        Some(Self { dir, modules: modules.to_owned() })
     }
 
     /// Adds the package's hoisted dependencies (those installed beside it) to `tree`, in a private `node_modules`
     /// inside the package.
-    pub fn add_hoisted(&self, tree: &mut Tree) -> Result<(), RollbackError> {
-        for name in self.hoisted()? {
-            let private = Path::new(PRIVATE).join(&name);
-            tree.add(&self.modules.join(&name), &Path::new(MODULES).join(&private))?;
+    pub fn add_hoisted(&self, tree: &mut FileTree) -> Result<(), RollbackError> {
+        for name in self.hoisted_dependencies()? {
+            let private = Path::new(PRIVATE_MODULES).join(&name);
+            tree.add(&self.modules.join(&name), &Path::new(NODE_MODULES).join(&private))?;
             let up = if name.contains('/') { ".." } else { "" };
-            tree.add_link_if_absent(&Path::new(MODULES).join(&name), Path::new(up).join(private));
+            tree.add_link_if_absent(&Path::new(NODE_MODULES).join(&name), Path::new(up).join(private));
         }
         Ok(())
     }
 
-    fn hoisted(&self) -> Result<BTreeSet<String>, RollbackError> {
+    /// The names of the package's direct and indirect dependencies that are installed beside it.
+    fn hoisted_dependencies(&self) -> Result<BTreeSet<String>, RollbackError> {
         let mut hoisted = BTreeSet::new();
         let mut seen = BTreeSet::from([self.dir.clone()]);
         let mut pending = vec![self.dir.clone()];
         while let Some(dir) = pending.pop() {
-            for name in dependencies(&dir)? {
-                let places = dir.ancestors().map(|above| above.join(MODULES).join(&name));
+            for name in read_dependency_names(&dir)? {
+                let places = dir.ancestors().map(|above| above.join(NODE_MODULES).join(&name));
                 // Skip a dependency that is not installed, such as an optional one for another platform.
                 let Some(found) = places.filter(|place| place.starts_with(&self.modules)).find(|place| place.is_dir())
                 else {
@@ -77,7 +81,7 @@ impl Package {
 }
 
 /// The content of a package's `package.json`, if it has one.
-pub(super) fn manifest(package: &Path) -> Result<Option<serde_json::Value>, RollbackError> {
+pub(super) fn read_package_json(package: &Path) -> Result<Option<serde_json::Value>, RollbackError> {
     let path = package.join("package.json");
     if !path.exists() {
         return Ok(None);
@@ -89,15 +93,21 @@ pub(super) fn manifest(package: &Path) -> Result<Option<serde_json::Value>, Roll
     serde_json::from_str(text.trim_start_matches('\u{feff}')).at(&path)
 }
 
-fn dependencies(package: &Path) -> Result<Vec<String>, RollbackError> {
-    let json = manifest(package)?.unwrap_or_default();
+fn read_dependency_names(package: &Path) -> Result<Vec<String>, RollbackError> {
+    let json = read_package_json(package)?.unwrap_or_default();
     let tables = ["dependencies", "optionalDependencies", "peerDependencies"].map(|key| json[key].as_object());
-    Ok(tables.into_iter().flatten().flat_map(|table| table.keys()).filter(|name| is_name(name)).cloned().collect())
+    Ok(tables
+        .into_iter()
+        .flatten()
+        .flat_map(|table| table.keys())
+        .filter(|name| is_package_name(name))
+        .cloned()
+        .collect())
 }
 
 /// Whether a dependency's name has the form `name` or `@scope/name`, so that its path cannot escape `node_modules`.
-fn is_name(name: &str) -> bool {
+fn is_package_name(name: &str) -> bool {
     let parts = || Path::new(name).components();
-    parts().all(|part| matches!(part, Component::Normal(_)))
-        && parts().count() == 1 + usize::from(name.starts_with('@'))
+    let expected_parts = if name.starts_with('@') { 2 } else { 1 };
+    parts().all(|part| matches!(part, Component::Normal(_))) && parts().count() == expected_parts
 }

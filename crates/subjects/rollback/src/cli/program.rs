@@ -9,14 +9,14 @@ const LINKS_MAX: usize = 40;
 
 /// A path with its symbolic links followed.
 #[derive(Debug)]
-pub(super) struct Resolved {
+pub(super) struct ResolvedPath {
     pub real: PathBuf,
     /// The links that were followed, in order.
     pub links: Vec<PathBuf>,
 }
 
 /// Looks a program up as execvp(3) does.
-pub(super) fn find(program: &Path, search_path: &[PathBuf]) -> Result<Resolved, RollbackError> {
+pub(super) fn find(program: &Path, search_path: &[PathBuf]) -> Result<ResolvedPath, RollbackError> {
     if program.components().count() > 1 {
         return resolve(program);
     }
@@ -26,22 +26,23 @@ pub(super) fn find(program: &Path, search_path: &[PathBuf]) -> Result<Resolved, 
 }
 
 /// Follows the symbolic links in `path`. Links in its parent directories, such as a relocated home, are left out of
-/// `Resolved::links`, because they do not belong to the CLI.
-pub(super) fn resolve(path: &Path) -> Result<Resolved, RollbackError> {
+/// `ResolvedPath::links`, because they do not belong to the CLI.
+pub(super) fn resolve(path: &Path) -> Result<ResolvedPath, RollbackError> {
     let path = std::path::absolute(path).at(path)?;
-    let mut whole = Resolved::root();
-    let mut parent = Resolved::root();
+    let mut whole = ResolvedPath::root();
+    let mut parent = ResolvedPath::root();
     whole.follow(&path)?;
     parent.follow(path.parent().unwrap_or(&path))?;
     whole.links.retain(|link| !parent.links.contains(link));
     Ok(whole)
 }
 
-impl Resolved {
+impl ResolvedPath {
     fn root() -> Self {
         Self { real: "/".into(), links: Vec::new() }
     }
 
+    /// Appends `path` to `real`, following each symbolic link on the way and adding it to `links`.
     fn follow(&mut self, path: &Path) -> Result<(), RollbackError> {
         for component in path.components() {
             match component {

@@ -2,8 +2,8 @@
 //! is stored beside the saved copy of the CLI.
 
 use super::installation::Installation;
-use super::release::{Release, UNREADABLE};
-use super::store::Store;
+use super::release::{CliRelease, UNREADABLE_ID};
+use super::store::LockedStore;
 use crate::error::{AtPath as _, RollbackError};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -16,35 +16,35 @@ const MAX_RELEASES: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Record {
+pub(super) struct ReleaseRecord {
     /// The recently installed releases of the CLI, oldest first.
-    releases: Vec<Release>,
-    pub rollback: Option<Rollback>,
+    releases: Vec<CliRelease>,
+    pub rollback: Option<LastRollback>,
     /// The id of the CLI update that failed in the latest tick. A `rollback` step does nothing if another update has
     /// replaced that one, because the newer update may work.
     pub failing: Option<String>,
     /// The tools that had worked according to an earlier release of zeta-bft. The judge's history takes this over.
     #[serde(skip_serializing)]
-    pub tools_worked: Worked,
+    pub tools_worked: ToolsWorked,
     /// A checksum of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
-    /// The same for the last tick that counted against an update.
+    /// A checksum of how the last tick that counted against an update failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_failure: Option<String>,
-    /// False until a tick has worked with the saved copy. Release 0.4.0 knew an update by its contents, and may have
-    /// left one on trial.
+    /// Whether updates are identified by their metadata. This is false until a tick has worked with the saved copy,
+    /// because zeta-bft 0.4.0 identified an update by its contents, and may have left one on trial.
     pub has_metadata_ids: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub(super) struct Worked {
+pub(super) struct ToolsWorked {
     pub any: bool,
     pub shell: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Rollback {
+pub(super) struct LastRollback {
     pub at_ms: u64,
     /// The id of the CLI update that was rolled back.
     pub replaced: String,
@@ -53,7 +53,7 @@ pub(super) struct Rollback {
     pub attempt: Attempt,
 }
 
-impl Record {
+impl ReleaseRecord {
     fn file(store: &Path) -> StoredFile<Self> {
         StoredFile::new(store.join("trial.json")).no_follow().pretty()
     }
@@ -66,9 +66,9 @@ impl Record {
         record
     }
 
-    /// Applies `change` to the record on disk. It takes a `Store` for its lock, because both the wrapper and a CLI
-    /// restore write this file.
-    pub fn update(store: &Store<'_>, change: impl FnOnce(&mut Self)) -> Result<(), RollbackError> {
+    /// Applies `change` to the record on disk. It takes a `LockedStore`, because both the wrapper and a CLI restore
+    /// write this file.
+    pub fn update(store: &LockedStore<'_>, change: impl FnOnce(&mut Self)) -> Result<(), RollbackError> {
         let before = Self::read(store.dir, zeta_bft_host::clock::unix_ms());
         let mut record = before.clone();
         change(&mut record);
@@ -80,11 +80,11 @@ impl Record {
     }
 
     /// The id of an installation that differs from the saved copy.
-    pub fn id_of(&self, update: &Installation) -> String {
+    pub fn update_id(&self, update: &Installation) -> String {
         if self.has_metadata_ids { update.metadata_id() } else { update.content_id() }
     }
 
-    /// Whether two installations are of one release. Each reinstallation gives it another id.
+    /// Whether two installation ids belong to the same release. Reinstalling a release gives it another id.
     pub fn is_same_release(&self, one: &str, other: &str) -> bool {
         let version = |id| self.release(id).filter(|release| release.starts)?.version.as_ref();
         one == other || (version(one).is_some() && version(one) == version(other))
@@ -99,32 +99,33 @@ impl Record {
         rollback.replaced = id;
     }
 
-    pub fn release(&self, id: &str) -> Option<&Release> {
+    pub fn release(&self, id: &str) -> Option<&CliRelease> {
         self.releases.iter().find(|release| release.id == id)
     }
 
-    pub fn release_mut(&mut self, id: &str) -> Option<&mut Release> {
+    pub fn release_mut(&mut self, id: &str) -> Option<&mut CliRelease> {
         self.releases.iter_mut().find(|release| release.id == id)
     }
 
     /// Adds or replaces a release in the list of recent installations. A full list drops its oldest entry, but never
     /// `saved`, the ID of the last-known-good copy.
-    pub fn remember(&mut self, release: Release, saved: Option<&str>) {
+    pub fn remember_release(&mut self, release: CliRelease, saved: Option<&str>) {
         self.releases.retain(|known| known.id != release.id);
         if self.releases.len() >= MAX_RELEASES {
-            self.releases.remove(usize::from(Some(self.releases[0].id.as_str()) == saved));
+            let is_oldest_saved = Some(self.releases[0].id.as_str()) == saved;
+            self.releases.remove(if is_oldest_saved { 1 } else { 0 });
         }
         self.releases.push(release);
     }
 
     /// Distinct display names for two installations.
-    pub fn names(&self, new: &str, old: &str) -> (String, String) {
+    pub fn display_names(&self, new: &str, old: &str) -> (String, String) {
         let version = |id| self.release(id).and_then(|release| release.version.clone());
         let build = |id: &str| format!("build {}", id.get(..8).unwrap_or(id));
         let new_name = match version(new) {
             Some(same) if version(old).as_ref() == Some(&same) => format!("{same} (changed files)"),
             Some(version) => version,
-            None if new == UNREADABLE => "an incomplete installation".to_owned(),
+            None if new == UNREADABLE_ID => "an incomplete installation".to_owned(),
             None => build(new),
         };
         (new_name, version(old).unwrap_or_else(|| build(old)))
@@ -133,7 +134,10 @@ impl Record {
     /// The Unix time, in milliseconds, until which the CLI must not update itself. `None` if there was no recent
     /// rollback, or if the restored version keeps failing.
     pub fn updates_held_until(&self) -> Option<u64> {
-        let rollback = self.rollback.as_ref().filter(|rollback| !rollback.attempt.keeps_failing())?;
+        let rollback = self.rollback.as_ref()?;
+        if rollback.attempt.keeps_failing() {
+            return None;
+        }
         Some(rollback.at_ms.saturating_add(HOLD_MS))
     }
 }

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::Digest;
 
 /// The id of an installation with missing or unreadable files.
-pub(super) const UNREADABLE: &str = "unreadable";
+pub(super) const UNREADABLE_ID: &str = "unreadable";
 const STARTS_KEPT: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Release {
+pub(super) struct CliRelease {
     /// A digest of the installation's paths and metadata. The saved copy, and an installation that equals it, have a
     /// digest of their contents instead.
     pub id: String,
@@ -22,7 +22,7 @@ pub(super) struct Release {
     pub prompt_starts: Vec<bool>,
 }
 
-impl Release {
+impl CliRelease {
     pub const fn new(id: String, version: Option<String>) -> Self {
         Self { id, version, starts: true, prompt_starts: Vec::new() }
     }
@@ -37,21 +37,24 @@ impl Release {
     }
 }
 
-/// Computes [`Release::id`]. `parts` lists each top-level path of the installed CLI with its fingerprint or checksum.
-pub(super) fn id_of(parts: &[(PathBuf, String)]) -> String {
+/// Computes [`CliRelease::id`]. `parts` lists each top-level path of the installation with its fingerprint or checksum.
+pub(super) fn release_id(parts: &[(PathBuf, String)]) -> String {
     let bytes = parts.iter().flat_map(|(root, checksum)| [root.as_os_str().as_encoded_bytes(), checksum.as_bytes()]);
     Digest::of(&bytes.collect::<Vec<_>>().join(&0)).to_string()
 }
 
 /// The version in the `package.json` of `root`, or else in the name of the executable.
-pub(super) fn version_at(root: &Path, executable: &Path) -> Option<String> {
-    let package = packages::manifest(root).ok().flatten();
-    let declared = package.and_then(|package| version_in(package["version"].as_str()?));
-    declared.or_else(|| version_in(executable.file_name()?.to_str()?))
+pub(super) fn read_version(root: &Path, executable: &Path) -> Option<String> {
+    if let Ok(Some(package)) = packages::read_package_json(root)
+        && let Some(version) = package["version"].as_str().and_then(find_version)
+    {
+        return Some(version);
+    }
+    find_version(executable.file_name()?.to_str()?)
 }
 
 /// The first word of `text` that looks like a version number, such as `2.1.330` in `2.1.330 (Claude Code)`.
-pub fn version_in(text: &str) -> Option<String> {
+pub fn find_version(text: &str) -> Option<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || ".+-".contains(c)));
     let mut numbers = words.map(|word| word.trim_start_matches(|c: char| !c.is_ascii_digit()).trim_end_matches('.'));
     let is_version = |word: &&str| {

@@ -3,15 +3,15 @@
 
 use super::installation::{Installation, check_scope};
 use super::program;
-use super::record::{Record, Rollback};
-use super::release::{Release, UNREADABLE};
-use super::rewrites::Rewrites;
-use super::settling::{Sample, moved_aside};
-use super::store::{self, Manifest, Store, check_space};
+use super::record::{LastRollback, ReleaseRecord};
+use super::release::{CliRelease, UNREADABLE_ID};
+use super::rewrites::RewrittenFiles;
+use super::settling::{InstallationSample, find_moved_aside};
+use super::store::{self, CopyManifest, LockedStore, check_space};
 use crate::access;
 use crate::error::{AtPath as _, RollbackError};
-use crate::target::{Requester, Target};
-use crate::tree::{self, Tree};
+use crate::target::{RestoreRequester, RollbackTarget};
+use crate::tree::{self, FileTree};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs;
@@ -23,34 +23,40 @@ use zeta_bft_judge::Attempt;
 /// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
 /// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
 /// failed, because that update may work.
-pub fn restore(target: &Target, requester: Requester) -> Result<String, RollbackError> {
+pub fn restore(target: &RollbackTarget, requester: RestoreRequester) -> Result<String, RollbackError> {
     match roll_back(target, requester) {
         // A failed step would make the ladder move on, although the new installation may work.
-        Err(error @ RollbackError::Installing) if requester == Requester::Step => Ok(error.to_string()),
+        Err(error @ RollbackError::Installing) if requester == RestoreRequester::Step => Ok(error.to_string()),
         result => result,
     }
 }
 
-fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackError> {
-    let store = Store::lock(&target.store)?;
-    let (ref target, mut manifest) = open(target)?;
+/// Does the work of [`restore`], but fails with [`RollbackError::Installing`] whoever has asked for it.
+fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<String, RollbackError> {
+    let store = LockedStore::lock(&target.store)?;
+    let (ref target, mut manifest) = open_saved_copy(target)?;
     let saved = manifest.release(store.dir);
     let installation = Installation::scan(target).ok();
-    let mut sample = Sample::of(target, installation.as_ref());
-    let record = Record::read(store.dir, clock::unix_ms());
-    let is_unjudged = requester == Requester::Step && record.failing.is_none();
-    // What the CLI has written into its own files may be why it fails, so they count here.
-    let whole = Installation::scan_with(target, Rewrites::default());
-    let replaced = match &installation {
-        _ if whole.is_ok_and(|whole| manifest.equals(store.dir, &whole)) => saved.id.clone(),
-        Some(found) => record.id_of(found),
-        None => UNREADABLE.to_owned(),
+    let mut sample = InstallationSample::from_scan(target, installation.as_ref());
+    let record = ReleaseRecord::read(store.dir, clock::unix_ms());
+    let is_unjudged = requester == RestoreRequester::Step && record.failing.is_none();
+
+    // Compare the files that the CLI rewrites too, because what it has written there may be why it fails.
+    let whole = Installation::scan_with_rewrites(target, RewrittenFiles::default());
+    let replaced = if whole.is_ok_and(|whole| manifest.matches_installation(store.dir, &whole)) {
+        saved.id.clone()
+    } else if let Some(found) = &installation {
+        record.update_id(found)
+    } else {
+        UNREADABLE_ID.to_owned()
     };
-    if requester == Requester::Operator {
-        tree::remove(&target.for_replaced().store)?;
+
+    if requester == RestoreRequester::Operator {
+        tree::remove(&target.with_replaced_store().store)?;
     }
-    let failing = record.failing.filter(|_| requester == Requester::Step);
-    if replaced != saved.id && failing.is_some_and(|failing| failing != replaced) {
+
+    let has_changed_again = record.failing.is_some_and(|failing| failing != replaced);
+    if requester == RestoreRequester::Step && replaced != saved.id && has_changed_again {
         return Ok("the CLI has changed again since its last tick, and gets its own trial; nothing was changed".into());
     }
     if replaced == saved.id {
@@ -61,22 +67,23 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     }
 
     if restore_access(&manifest) {
-        sample = Sample::take(target);
+        sample = InstallationSample::take(target);
     }
 
     let mut releases = vec![saved.clone()];
     // In an automatic rollback, first save the installation that is being replaced, so that the rollback can be undone.
     // Ignore errors, such as a full disk, because they must not stop the restore.
-    let _ = tree::remove(&target.for_replaced().store);
+    let _ = tree::remove(&target.with_replaced_store().store);
     if let Some(installation) = installation {
-        releases.push(Release::new(replaced.clone(), installation.version()));
-        if requester == Requester::Step {
-            let kept = target.for_replaced();
+        releases.push(CliRelease::new(replaced.clone(), installation.version()));
+        if requester == RestoreRequester::Step {
+            let kept = target.with_replaced_store();
             let _ = store::set_aside(&kept, &installation).or_else(|_| tree::remove(&kept.store));
         }
     }
-    let mut warning = install(target, &store, &manifest, &sample)?;
-    // Spare the wrapper a comparison of the restored files with the copy.
+
+    let mut warning = install_copy(target, &store, &manifest, &sample)?;
+    // Store the fingerprint of the restored files, so that the wrapper need not compare them with the copy.
     if let Ok(restored) = Installation::scan(target)
         && restored.parts.iter().map(|(root, _)| root).eq(manifest.parts.iter().map(|(root, _)| root))
     {
@@ -85,87 +92,94 @@ fn roll_back(target: &Target, requester: Requester) -> Result<String, RollbackEr
     }
 
     let mut names = None;
-    let recorded = Record::update(&store, |record| {
+    let recorded = ReleaseRecord::update(&store, |record| {
         for release in releases {
             if record.release(&release.id).is_none() {
-                record.remember(release, Some(&saved.id));
+                record.remember_release(release, Some(&saved.id));
             }
         }
-        names = Some(record.names(&replaced, &saved.id));
+        names = Some(record.display_names(&replaced, &saved.id));
         let earlier = record.rollback.as_ref().filter(|earlier| record.is_same_release(&earlier.replaced, &replaced));
         let attempt = Attempt { failures: 0, helped: earlier.is_some_and(|earlier| earlier.attempt.helped) };
-        record.rollback = Some(Rollback { at_ms: clock::unix_ms(), replaced, attempt });
+        record.rollback = Some(LastRollback { at_ms: clock::unix_ms(), replaced, attempt });
         record.failing = None;
     });
-    warning += &recorded.err().map(|error| format!("; self-update stays on: {error}")).unwrap_or_default();
+    if let Err(error) = recorded {
+        warning += &format!("; self-update stays on: {error}");
+    }
+
     let (new, old) = names.unwrap_or_default();
     let root = manifest.parts.first().map(|(root, _)| root);
     Ok(format!("{ROLLBACK_OUTPUT} of {:?}: {old} replaces {new}{warning}", root.unwrap_or(&manifest.executable)))
 }
 
-/// Opens the persona's own directories in and above the installation. Returns whether one was closed.
-fn restore_access(manifest: &Manifest) -> bool {
-    let mut was_closed = false;
+/// Gives the persona access to its own directories in and above the installation. Returns whether it lacked any.
+fn restore_access(manifest: &CopyManifest) -> bool {
+    let mut lacked_access = false;
     for (root, _) in &manifest.parts {
-        was_closed |= access::open_parents(root);
-        was_closed |= access::open_tree(root);
+        lacked_access |= access::grant_access_to_parents(root);
+        lacked_access |= access::grant_access_to_tree(root);
     }
-    was_closed
+    lacked_access
 }
 
 /// Reinstalls the CLI version that the last `rollback` step replaced. Its saved copy is then deleted, even if
 /// reinstalling failed. Returns false if there is no such copy.
-pub(super) fn undo_rollback(target: &Target) -> Result<bool, RollbackError> {
-    let store = Store::lock(&target.store)?;
-    let kept = target.for_replaced();
-    let sample = Sample::take(&kept);
-    let installed = match open(&kept) {
+pub(super) fn undo_rollback(target: &RollbackTarget) -> Result<bool, RollbackError> {
+    let store = LockedStore::lock(&target.store)?;
+    let kept = target.with_replaced_store();
+    let sample = InstallationSample::take(&kept);
+    let installed = match open_saved_copy(&kept) {
         Err(RollbackError::NoCopy(_)) => return Ok(false),
-        opened => opened.and_then(|(kept, manifest)| install(&kept, &Store::lock(&kept.store)?, &manifest, &sample)),
+        opened => opened
+            .and_then(|(kept, manifest)| install_copy(&kept, &LockedStore::lock(&kept.store)?, &manifest, &sample)),
     };
     tree::remove(&kept.store)?;
     installed?;
 
     // The update has new files now, and so a new id.
     let update = Installation::scan(target)?;
-    Record::update(&store, |record| record.rename_replaced(record.id_of(&update)))?;
+    ReleaseRecord::update(&store, |record| record.rename_replaced(record.update_id(&update)))?;
     Ok(true)
 }
 
 /// Reads the saved copy's manifest. Also returns `target` with the `PATH` that was in use when the copy was saved.
-fn open(target: &Target) -> Result<(Target, Manifest), RollbackError> {
-    let manifest = Manifest::read(&target.store)?;
+fn open_saved_copy(target: &RollbackTarget) -> Result<(RollbackTarget, CopyManifest), RollbackError> {
+    let manifest = CopyManifest::read(&target.store)?;
     if manifest.cli != target.cli {
         return Err(RollbackError::Reconfigured);
     }
-    Ok((Target { search_path: manifest.search_path.clone(), ..target.clone() }, manifest))
+    Ok((RollbackTarget { search_path: manifest.search_path.clone(), ..target.clone() }, manifest))
 }
 
 /// Installs the saved copy, unless the installation has changed since `judged`. Returns a warning to append to the
 /// receipt, or an empty string.
-pub(super) fn install(
-    target: &Target,
-    store: &Store<'_>,
-    manifest: &Manifest,
-    judged: &Sample,
+pub(super) fn install_copy(
+    target: &RollbackTarget,
+    store: &LockedStore<'_>,
+    manifest: &CopyManifest,
+    judged: &InstallationSample,
 ) -> Result<String, RollbackError> {
     let roots: Vec<_> = manifest.parts.iter().map(|(root, _)| root).collect();
     roots.iter().try_for_each(|root| check_scope(target, root))?;
-    let trees = store.verified(manifest)?;
+    let trees = store.read_verified_trees(manifest)?;
 
     let staged = roots.iter().zip(&trees).try_for_each(|(root, tree)| stage(root, tree));
-    // What a killed npm has moved aside fails its next installation with ENOTEMPTY.
+
+    // Remove what a killed npm has moved aside, because it would make npm's next installation fail with ENOTEMPTY.
     let packages = roots.iter().filter(|root| root.iter().any(|name| name == "node_modules"));
-    let abandoned: Vec<_> = packages.flat_map(|root| moved_aside(root)).collect();
+    let abandoned: Vec<_> = packages.flat_map(|root| find_moved_aside(root)).collect();
+
     // Verifying and staging take seconds, in which an installer may have started.
-    let swapped = if Sample::take(target) == *judged {
-        staged.and_then(|()| roots.iter().try_for_each(|root| swap(root)))
+    let swapped = if InstallationSample::take(target) == *judged {
+        staged.and_then(|()| roots.iter().try_for_each(|root| swap_in_staged(root)))
     } else {
         Err(RollbackError::Installing)
     };
-    let abandoned = abandoned.into_iter().filter(|_| swapped.is_ok() && !judged.has_installer);
-    let needless = abandoned.chain(roots.iter().map(|root| staging(root)));
-    let leftovers: Vec<_> = needless.filter_map(|path| tree::remove(&path).err()).collect();
+
+    let mut needless = if swapped.is_ok() && !judged.has_installer { abandoned } else { Vec::new() };
+    needless.extend(roots.iter().map(|root| staging_path(root)));
+    let leftovers: Vec<_> = needless.iter().filter_map(|path| tree::remove(path).err()).collect();
     swapped?;
 
     if roots.iter().any(|root| manifest.executable.starts_with(root)) {
@@ -178,17 +192,19 @@ pub(super) fn install(
 }
 
 /// The staging path for `root`. It is in the same directory, so that the rename stays on one file system.
-fn staging(root: &Path) -> PathBuf {
+fn staging_path(root: &Path) -> PathBuf {
     root.with_file_name(format!(".{}.zeta-bft-restore", root.file_name().unwrap_or_default().display()))
 }
 
-fn stage(root: &Path, tree: &Tree) -> Result<(), RollbackError> {
-    let staged = staging(root);
+/// Copies `tree` to the staging path of `root`, with the installed directory's mode and credentials.
+fn stage(root: &Path, tree: &FileTree) -> Result<(), RollbackError> {
+    let staged = staging_path(root);
     let parent = root.parent().unwrap_or(root);
     fs::create_dir_all(parent).at(parent)?;
     tree::remove(&staged)?;
     check_space(parent, tree::check_size([tree])?)?;
     tree.copy_to(&staged)?;
+
     let is_dir = |path: &Path| path.symlink_metadata().is_ok_and(|meta| meta.is_dir());
     if is_dir(root) && is_dir(&staged) {
         // Keep the installed directory's mode, so that a private directory stays private.
@@ -208,7 +224,7 @@ fn keep_credentials(installed: &Path, staged: &Path) -> Result<(), RollbackError
         let to = staged.join(entry.file_name());
         if tree::is_credential(&from) {
             fs::create_dir_all(staged).at(staged)?;
-            Tree::of_copy(&from)?.copy_to(&to)?;
+            FileTree::scan_copy(&from)?.copy_to(&to)?;
             if !to.is_symlink() && to.is_dir() {
                 fs::set_permissions(&to, entry.metadata().at(&from)?.permissions()).at(&to)?;
             }
@@ -219,8 +235,9 @@ fn keep_credentials(installed: &Path, staged: &Path) -> Result<(), RollbackError
     Ok(())
 }
 
-fn swap(root: &Path) -> Result<(), RollbackError> {
-    let staged = staging(root);
+/// Replaces `root` with its staged copy, atomically if the file system can.
+fn swap_in_staged(root: &Path) -> Result<(), RollbackError> {
+    let staged = staging_path(root);
     match renameat_with(CWD, &staged, CWD, root, RenameFlags::EXCHANGE) {
         // Fall back to removing and renaming if `root` is missing, or if the file system cannot swap two paths
         // atomically (NFS, a lower layer of overlayfs).

@@ -1,7 +1,8 @@
 //! Learns which of its own files a CLI rewrites in each run, so that they do not make it a new release.
 //!
 //! A file counts once two runs in a row have written it, and until a run does not. So a self-update, or damage that
-//! keeps the CLI from starting, still shows. The list is stored, because the `rollback` step must identify the release too.
+//! keeps the CLI from starting, still shows. The list is stored, because the `rollback` step must identify the release
+//! too.
 
 use crate::error::{AtPath as _, RollbackError};
 use serde::{Deserialize, Serialize};
@@ -12,32 +13,34 @@ use zeta_bft_host::stored::StoredFile;
 /// A run that writes more files has installed something.
 const MAX_FILES: usize = 1000;
 
-/// Paths, and the [`pattern`] of each file that gets a new name in each run.
+/// The files that a CLI rewrites in each run. A file that gets a new name each time is listed by its [`name_pattern`].
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Rewrites(BTreeSet<PathBuf>);
+pub(super) struct RewrittenFiles(BTreeSet<PathBuf>);
 
-impl Rewrites {
+impl RewrittenFiles {
     fn file(store: &Path) -> StoredFile<Self> {
         StoredFile::new(store.join("rewrites.json")).no_follow()
     }
 
-    /// A missing or damaged file gives an empty list.
+    /// Reads the stored list. A missing or damaged file gives an empty list.
     pub fn read(store: &Path) -> Self {
         Self::file(store).read().unwrap_or_default()
     }
 
     pub fn contains(&self, path: &Path) -> bool {
-        !self.0.is_empty() && (self.0.contains(path) || self.0.contains(&pattern(path)))
+        !self.0.is_empty() && (self.0.contains(path) || self.0.contains(&name_pattern(path)))
     }
 
-    /// Stores those of the files that a run has `written` which are listed, or which the run `before` it wrote too.
+    /// Updates the stored list after a run. A file that the run has `written` is listed if it was listed already, or if
+    /// the run `before` it wrote that file too. All other files are dropped.
     pub fn learn(store: &Path, before: &BTreeSet<PathBuf>, written: &BTreeSet<PathBuf>) -> Result<(), RollbackError> {
         let known = Self::read(store);
-        let earlier = before.iter().flat_map(|path| [path.clone(), pattern(path)]);
+        let earlier = before.iter().flat_map(|path| [path.clone(), name_pattern(path)]);
         let earlier: BTreeSet<_> = earlier.chain(known.0.iter().cloned()).collect();
 
-        let repeated = |path: &PathBuf| earlier.get(path).or_else(|| earlier.get(&pattern(path))).cloned();
-        let learned = Self(written.iter().filter(|_| written.len() <= MAX_FILES).filter_map(repeated).collect());
+        let repeated = |path: &PathBuf| earlier.get(path).or_else(|| earlier.get(&name_pattern(path))).cloned();
+        let has_installed = written.len() > MAX_FILES;
+        let learned = if has_installed { Self::default() } else { Self(written.iter().filter_map(repeated).collect()) };
         if learned == known {
             return Ok(());
         }
@@ -48,7 +51,7 @@ impl Rewrites {
 }
 
 /// The path with `*` for each word that has a digit, such as a date or a process id.
-fn pattern(path: &Path) -> PathBuf {
+fn name_pattern(path: &Path) -> PathBuf {
     let path = path.to_string_lossy();
     let mut pattern = String::new();
     for word in path.split_inclusive(|c: char| !c.is_alphanumeric()) {

@@ -4,9 +4,9 @@
 //! downloads, no file changes, so an unfinished installation gets more time than a complete one.
 
 use super::installation::Installation;
-use super::store::Manifest;
-use crate::target::Target;
-use crate::tree::Tree;
+use super::store::CopyManifest;
+use crate::target::RollbackTarget;
+use crate::tree::FileTree;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,16 +15,17 @@ use std::time::Duration;
 
 /// How long the files of a complete update must stay the same.
 const SETTLES_IN: Duration = Duration::from_secs(10);
-/// The same for an unfinished one. With the default `tick_interval`, it is still rolled back within 3 minutes.
+/// How long the files of an unfinished update must stay the same. With the default `tick_interval`, it is still rolled
+/// back within 3 minutes.
 const ABANDONED_AFTER: Duration = Duration::from_secs(80);
 /// The length of the suffix that npm gives a path which it moves aside.
-const NPM_SUFFIX: usize = 8;
+const NPM_SUFFIX_LENGTH: usize = 8;
 /// How npm's process title begins while it installs.
 const NPM_TITLES: [&str; 3] = ["npm i", "npm up", "npm add"];
 
 /// An installation's files at one moment, even if its program is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Sample {
+pub(super) struct InstallationSample {
     /// The stamp of each path that can be read.
     stamps: BTreeMap<PathBuf, String>,
     /// Whether the program is missing or unreadable, or npm has not yet removed the previous version.
@@ -33,26 +34,27 @@ pub(super) struct Sample {
     pub has_installer: bool,
 }
 
-impl Sample {
-    pub fn take(target: &Target) -> Self {
-        Self::of(target, Installation::scan(target).ok().as_ref())
+impl InstallationSample {
+    pub fn take(target: &RollbackTarget) -> Self {
+        Self::from_scan(target, Installation::scan(target).ok().as_ref())
     }
 
-    /// `found` is `None` if the installation cannot be scanned. The paths of its saved copy are then read.
-    pub fn of(target: &Target, found: Option<&Installation>) -> Self {
-        let saved = Manifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
+    /// Samples the installation that a scan has `found`. If the scan has failed, this reads the installed paths that
+    /// the saved copy lists.
+    pub fn from_scan(target: &RollbackTarget, found: Option<&Installation>) -> Self {
+        let saved = CopyManifest::read(&target.store).map(|manifest| manifest.parts).unwrap_or_default();
         let stamps: BTreeMap<_, _> = match found {
             Some(found) => found.parts.iter().map(|(root, tree)| (root.clone(), tree.stamp())).collect(),
             None => saved
                 .iter()
-                .filter_map(|(root, _)| Some((root.clone(), Tree::of_installed(root).ok()?.stamp())))
+                .filter_map(|(root, _)| Some((root.clone(), FileTree::scan_installed(root).ok()?.stamp())))
                 .collect(),
         };
 
-        // What a killed npm has left behind says nothing once the CLI has been restored or saved since.
-        let settled_at = Manifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
+        // Ignore what a killed npm has left behind, if the CLI has been restored or saved since then.
+        let settled_at = CopyManifest::path(&target.store).metadata().ok().as_ref().map(changed_at);
         let is_fresh = |old: PathBuf| old.symlink_metadata().is_ok_and(|meta| Some(changed_at(&meta)) >= settled_at);
-        let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| moved_aside(root)).any(is_fresh);
+        let is_unfinished = found.is_none() || stamps.keys().flat_map(|root| find_moved_aside(root)).any(is_fresh);
         let lacks_part = stamps.len() < saved.len();
         Self { stamps, is_unfinished, has_installer: (is_unfinished || lacks_part) && is_npm_running(target.uid) }
     }
@@ -63,19 +65,21 @@ impl Sample {
 
     /// Whether an installation whose files have stayed the same for `age` may be judged.
     pub fn is_settled(&self, age: Duration) -> bool {
-        !self.has_installer && age >= if self.is_unfinished { ABANDONED_AFTER } else { SETTLES_IN }
+        let min_age = if self.is_unfinished { ABANDONED_AFTER } else { SETTLES_IN };
+        !self.has_installer && age >= min_age
     }
 }
 
-/// In seconds and nanoseconds. A rename counts as a change.
+/// The file's change time, in seconds and nanoseconds. A rename counts as a change.
 fn changed_at(meta: &fs::Metadata) -> (i64, i64) {
     (meta.ctime(), meta.ctime_nsec())
 }
 
 /// Each `.NAME-SUFFIX` that npm has put beside `root`.
-pub(super) fn moved_aside(root: &Path) -> Vec<PathBuf> {
+pub(super) fn find_moved_aside(root: &Path) -> Vec<PathBuf> {
     let prefix = format!(".{}-", root.file_name().unwrap_or_default().display());
-    let is_suffix = |text: &str| text.len() == NPM_SUFFIX && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_suffix =
+        |text: &str| text.len() == NPM_SUFFIX_LENGTH && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let is_old_version = |name: &str| name.strip_prefix(&prefix).is_some_and(is_suffix);
 
     let siblings = root.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();

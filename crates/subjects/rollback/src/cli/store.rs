@@ -4,26 +4,27 @@
 //! complete copy, and the next save removes the other slot.
 
 use super::installation::Installation;
-use super::release::{Release, id_of, version_at};
+use super::release::{CliRelease, read_version, release_id};
 use crate::error::{AtPath as _, RollbackError};
-use crate::target::{Cli, Target};
-use crate::tree::{self, Tree};
+use crate::target::{CliLocation, RollbackTarget};
+use crate::tree::{self, FileTree};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 
-const VERSION: u32 = 1;
+const MANIFEST_VERSION: u32 = 1;
 const MANIFEST: &str = "manifest.json";
 /// The disk space, in bytes, that must remain free after saving a copy of the CLI and later restoring it.
-const RESERVE: u64 = 64 << 20;
+const RESERVE_BYTES: u64 = 64 << 20;
 
+/// Describes the saved copy of a CLI: where it is, and which paths it restores.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Manifest {
+pub(super) struct CopyManifest {
     version: u32,
     second_slot: bool,
-    pub cli: Cli,
+    pub cli: CliLocation,
     /// The wrapper's `PATH` when the copy was saved. It is stored because the process that restores the copy has its
     /// own `PATH`.
     pub search_path: Vec<PathBuf>,
@@ -36,11 +37,11 @@ pub(super) struct Manifest {
     has_outlines: bool,
 }
 
-impl Manifest {
+impl CopyManifest {
     /// The manifest of a copy that has no parts yet.
-    fn empty(target: &Target, installation: &Installation) -> Self {
+    fn empty(target: &RollbackTarget, installation: &Installation) -> Self {
         Self {
-            version: VERSION,
+            version: MANIFEST_VERSION,
             second_slot: false,
             cli: target.cli.clone(),
             search_path: target.search_path.clone(),
@@ -52,20 +53,24 @@ impl Manifest {
     }
 
     /// Writes the installation into the copy's slot, which must not exist, and lists its parts.
-    fn fill(&mut self, store: &Path, installation: &Installation) -> Result<(), RollbackError> {
-        let slot = slot(store, self.second_slot);
+    fn copy_installation(&mut self, store: &Path, installation: &Installation) -> Result<(), RollbackError> {
+        let slot = slot_dir(store, self.second_slot);
         fs::create_dir(&slot).at(&slot)?;
 
         for (index, (root, tree)) in installation.parts.iter().enumerate() {
             let part = slot.join(index.to_string());
-            if self.has_outlines { tree.link_to(&part) } else { tree.copy_to(&part) }?;
+            if self.has_outlines {
+                tree.link_to(&part)?;
+            } else {
+                tree.copy_to(&part)?;
+            }
             self.parts.push((root.clone(), self.checksum(tree)?));
         }
         Ok(())
     }
 
-    fn checksum(&self, tree: &Tree) -> Result<String, RollbackError> {
-        if self.has_outlines { tree.outline() } else { tree.checksum() }
+    fn checksum(&self, tree: &FileTree) -> Result<String, RollbackError> {
+        if self.has_outlines { tree.outline_hash() } else { tree.checksum() }
     }
 
     pub fn path(store: &Path) -> PathBuf {
@@ -79,9 +84,14 @@ impl Manifest {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(RollbackError::NoCopy(store.into())),
             opened => opened.at(&path)?,
         };
-        let manifest = files::read_limited(file, files::SMALL_FILE).ok();
-        let manifest = manifest.and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
-        manifest.filter(|manifest| manifest.version == VERSION).ok_or_else(|| RollbackError::Damaged(store.into()))
+
+        if let Ok(bytes) = files::read_limited(file, files::SMALL_FILE)
+            && let Ok(manifest) = serde_json::from_slice::<Self>(&bytes)
+            && manifest.version == MANIFEST_VERSION
+        {
+            return Ok(manifest);
+        }
+        Err(RollbackError::Damaged(store.into()))
     }
 
     pub fn write(&self, store: &Path) -> Result<(), RollbackError> {
@@ -89,10 +99,10 @@ impl Manifest {
         files::replace(&path, &serde_json::to_vec_pretty(self).at(&path)?, 0o600).at(&path)
     }
 
-    /// Whether `installation` has the copy's files. Their metadata nearly always decides.
+    /// Whether `installation` has the same files as the copy. Comparing their metadata is nearly always enough.
     ///
     /// An interpreter that the copy lacks is no difference, because a restore would not touch it.
-    pub fn equals(&self, store: &Path, installation: &Installation) -> bool {
+    pub fn matches_installation(&self, store: &Path, installation: &Installation) -> bool {
         let is_saved = |root: &PathBuf| self.parts.iter().any(|(saved, _)| saved == root);
         let is_compared = |root: &PathBuf| is_saved(root) || !installation.interpreter.contains(root);
         let parts: Vec<_> = installation.parts.iter().filter(|(root, _)| is_compared(root)).collect();
@@ -101,69 +111,77 @@ impl Manifest {
 
         let is_same = |index: usize| {
             let (root, tree) = parts[index];
-            let Ok(mut copy) = self.part(store, index) else { return false };
+            let Ok(mut copy) = self.read_part(store, index) else { return false };
             copy.disregard(|name| installation.rewrites.contains(&root.join(name)));
-            *root == self.parts[index].0 && copy.equals(tree)
+            *root == self.parts[index].0 && copy.has_same_files(tree)
         };
         fingerprint == self.fingerprint || (parts.len() == self.parts.len() && (0..self.parts.len()).all(is_same))
     }
 
-    fn part(&self, store: &Path, index: usize) -> Result<Tree, RollbackError> {
-        Tree::of_copy(&slot(store, self.second_slot).join(index.to_string()))
+    fn read_part(&self, store: &Path, index: usize) -> Result<FileTree, RollbackError> {
+        FileTree::scan_copy(&slot_dir(store, self.second_slot).join(index.to_string()))
     }
 
     /// The id and version of the saved copy. The version comes from its `package.json` or the executable's name.
-    pub fn release(&self, store: &Path) -> Release {
-        let version = version_at(&slot(store, self.second_slot).join("0"), &self.executable);
-        Release::new(id_of(&self.parts), version)
+    pub fn release(&self, store: &Path) -> CliRelease {
+        let version = read_version(&slot_dir(store, self.second_slot).join("0"), &self.executable);
+        CliRelease::new(release_id(&self.parts), version)
     }
 }
 
-fn slot(store: &Path, second: bool) -> PathBuf {
+fn slot_dir(store: &Path, second: bool) -> PathBuf {
     store.join(if second { "copy-1" } else { "copy-0" })
 }
 
 /// The directory that holds a persona's saved CLI copy, locked against a concurrent save or restore.
-pub(super) struct Store<'a> {
+pub(super) struct LockedStore<'a> {
     pub dir: &'a Path,
     _lock: File,
 }
 
-impl<'a> Store<'a> {
+impl<'a> LockedStore<'a> {
     /// Creates the store if needed, and waits for its lock.
     pub fn lock(dir: &'a Path) -> Result<Self, RollbackError> {
         Ok(Self { dir, _lock: tree::lock(dir)? })
     }
 
-    /// Returns the saved `Tree` for each of `manifest.parts`. Fails if a tree is unreadable or does not match its
+    /// Returns the saved `FileTree` for each of `manifest.parts`. Fails if a tree is unreadable or does not match its
     /// checksum.
-    pub fn verified(&self, manifest: &Manifest) -> Result<Vec<Tree>, RollbackError> {
-        let part = |(index, (_, checksum)): (usize, &(PathBuf, String))| {
-            let tree = manifest.part(self.dir, index).ok()?;
-            (manifest.checksum(&tree).ok()? == *checksum).then_some(tree)
-        };
-        let trees = manifest.parts.iter().enumerate().map(part).collect::<Option<_>>();
-        trees.ok_or_else(|| RollbackError::Damaged(self.dir.into()))
+    pub fn read_verified_trees(&self, manifest: &CopyManifest) -> Result<Vec<FileTree>, RollbackError> {
+        let mut trees = Vec::new();
+        for (index, (_, expected)) in manifest.parts.iter().enumerate() {
+            match manifest.read_part(self.dir, index) {
+                Ok(tree) if manifest.checksum(&tree).is_ok_and(|checksum| checksum == *expected) => trees.push(tree),
+                _ => return Err(RollbackError::Damaged(self.dir.into())),
+            }
+        }
+        Ok(trees)
     }
 }
 
 /// Saves the installed CLI as the last-known-good copy. `ticked` is the CLI's fingerprint from the start of a
 /// successful tick; saving fails if the CLI has changed since. Returns the bytes used, or `None` if an intact copy
 /// already exists.
-pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
-    let store = Store::lock(&target.store)?;
-    let previous = match Manifest::read(store.dir) {
+pub(super) fn save(target: &RollbackTarget, ticked: &[(PathBuf, String)]) -> Result<Option<u64>, RollbackError> {
+    let store = LockedStore::lock(&target.store)?;
+    let previous = match CopyManifest::read(store.dir) {
         Err(RollbackError::NoCopy(_) | RollbackError::Damaged(_)) => None,
         manifest => Some(manifest?),
     };
+
     let second_slot = previous.as_ref().is_some_and(|manifest| !manifest.second_slot);
-    let other_slot = slot(store.dir, !second_slot);
-    let slot = slot(store.dir, second_slot);
+    let other_slot = slot_dir(store.dir, !second_slot);
+    let slot = slot_dir(store.dir, second_slot);
     tree::remove(&slot)?;
-    let is_current =
-        |old: &Manifest| old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path;
-    let intact = previous.filter(is_current).and_then(|old| store.verified(&old).ok());
-    if intact.is_some_and(|trees| !can_shrink(target, &trees)) {
+
+    let is_current = |old: &CopyManifest| {
+        old.fingerprint == ticked && old.cli == target.cli && old.search_path == target.search_path
+    };
+    if let Some(old) = &previous
+        && is_current(old)
+        && let Ok(trees) = store.read_verified_trees(old)
+        && !has_duplicated_hard_links(target, &trees)
+    {
         return Ok(None);
     }
 
@@ -173,36 +191,42 @@ pub(super) fn save(target: &Target, ticked: &[(PathBuf, String)]) -> Result<Opti
     }
 
     let bytes = tree::check_size(installation.parts.iter().map(|(_, tree)| tree))?;
-    check_space(store.dir, 2 * bytes + RESERVE)?;
+    check_space(store.dir, 2 * bytes + RESERVE_BYTES)?;
 
-    let mut manifest = Manifest { second_slot, fingerprint: ticked.to_vec(), ..Manifest::empty(target, &installation) };
-    let copied = manifest.fill(store.dir, &installation).and_then(|()| {
+    let mut manifest =
+        CopyManifest { second_slot, fingerprint: ticked.to_vec(), ..CopyManifest::empty(target, &installation) };
+    let copied = manifest.copy_installation(store.dir, &installation).and_then(|()| {
         // Even a file that the CLI always rewrites must be copied whole.
         let now = Installation::scan(target)?;
-        let is_unchanged = now.fingerprint() == ticked && now.writes() == installation.writes();
+        let is_unchanged = now.fingerprint() == ticked && now.write_stamps() == installation.write_stamps();
         if is_unchanged { Ok(()) } else { Err(RollbackError::Changed) }
     });
-    copied.inspect_err(|_| _ = tree::remove(&slot))?;
+    if let Err(error) = copied {
+        let _ = tree::remove(&slot);
+        return Err(error);
+    }
 
     manifest.write(store.dir)?;
     tree::remove(&other_slot)?;
     Ok(Some(bytes))
 }
 
-/// Keeps an installation that is about to be replaced in `target`'s empty store. On one file system, it reads no file.
-pub(super) fn set_aside(target: &Target, installation: &Installation) -> Result<(), RollbackError> {
-    let store = Store::lock(&target.store)?;
-    let mut manifest = Manifest { has_outlines: true, ..Manifest::empty(target, installation) };
-    manifest.fill(store.dir, installation)?;
+/// Saves an installation that is about to be replaced in `target`'s empty store. If both are on the same file system,
+/// this makes hard links and reads no file.
+pub(super) fn set_aside(target: &RollbackTarget, installation: &Installation) -> Result<(), RollbackError> {
+    let store = LockedStore::lock(&target.store)?;
+    let mut manifest = CopyManifest { has_outlines: true, ..CopyManifest::empty(target, installation) };
+    manifest.copy_installation(store.dir, installation)?;
     manifest.write(store.dir)
 }
 
 /// Whether the copy holds a hard-linked file more than once, as copies from earlier releases of zeta-bft do.
-fn can_shrink(target: &Target, copy: &[Tree]) -> bool {
+fn has_duplicated_hard_links(target: &RollbackTarget, copy: &[FileTree]) -> bool {
     let Ok(installation) = Installation::scan(target) else { return false };
     installation.parts.iter().zip(copy).any(|((_, installed), saved)| saved.shared_bytes < installed.shared_bytes)
 }
 
+/// Fails unless the file system of `dir` has `needed` bytes free.
 pub(super) fn check_space(dir: &Path, needed: u64) -> Result<(), RollbackError> {
     let stats = rustix::fs::statvfs(dir).at(dir)?;
     let free = stats.f_bavail.saturating_mul(stats.f_frsize);

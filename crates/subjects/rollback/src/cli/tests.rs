@@ -10,8 +10,8 @@ mod rewrites;
 use super::installation::Installation;
 use super::{CliKeeper, record, store};
 use crate::error::RollbackError as Error;
-use crate::target::{Cli, Target};
-use crate::{Requester, tree};
+use crate::target::{CliLocation, RollbackTarget};
+use crate::{RestoreRequester, tree};
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
@@ -51,27 +51,30 @@ pub(crate) fn run_with(reading: Reading) -> Run<'static> {
     }
 }
 
-fn restore(target: &Target) -> Result<String, Error> {
-    super::restore(target, Requester::Operator)
+fn restore(target: &RollbackTarget) -> Result<String, Error> {
+    super::restore(target, RestoreRequester::Operator)
 }
 
 struct Home {
     dir: tempfile::TempDir,
-    target: Target,
+    target: RollbackTarget,
 }
 
 impl Home {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let target = Target {
-            cli: Cli { program: "cli".into(), install_paths: Vec::new() },
+        let target = RollbackTarget {
+            cli: CliLocation { program: "cli".into(), install_paths: Vec::new() },
             uid: rustix::process::geteuid().as_raw(),
             home: Some(dir.path().into()),
             store: dir.path().join("store"),
             search_path: vec![dir.path().join("first"), dir.path().join("bin")],
             protected: vec![dir.path().into()],
             other_users: Vec::new(),
-            peers: vec![(PersonaId::new("vera").unwrap(), Cli { program: "other".into(), install_paths: Vec::new() })],
+            peers: vec![(
+                PersonaId::new("vera").unwrap(),
+                CliLocation { program: "other".into(), install_paths: Vec::new() },
+            )],
         };
         Self { dir, target }
     }
@@ -218,7 +221,7 @@ struct Wrapper<'a>(&'a Home, CliKeeper);
 
 impl<'a> Wrapper<'a> {
     fn start(home: &'a Home) -> Self {
-        Self(home, CliKeeper::of(home.target.clone(), Some(("NO_UPDATE", "1"))))
+        Self(home, CliKeeper::new(home.target.clone(), Some(("NO_UPDATE", "1"))))
     }
 
     /// Runs a good tick on CLI version 1.0, so that it is saved for rollback. Then installs `update`.
@@ -235,7 +238,7 @@ impl<'a> Wrapper<'a> {
         self.1.before_tick(self.1.wants_update_back()).await;
         self.1.changed_at = None;
         let output = fs::read_to_string(self.0.path("bin/cli")).unwrap_or_default();
-        if self.1.wants_version() {
+        if self.1.needs_version_probe() {
             self.1.set_version(if output.contains('.') { Probe::Starts } else { Probe::Fails }, &output);
         }
     }
@@ -259,17 +262,17 @@ impl<'a> Wrapper<'a> {
         let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
 
         let (verdict, history) = judge(&history, &Observed { run: Some(run), is_installing, ..Observed::default() });
-        self.1.store(history.cli, verdict.saves_cli);
+        self.1.store_history(history.cli, verdict.saves_cli);
         self.1.idle().await;
         verdict.asks_for_rollback
     }
 
     fn roll_back(&self) -> String {
-        super::restore(&self.0.target, Requester::Step).unwrap()
+        super::restore(&self.0.target, RestoreRequester::Step).unwrap()
     }
 
     async fn holds_updates(&self) -> bool {
-        self.1.update_hold().await.is_some()
+        self.1.update_hold_variable().await.is_some()
     }
 }
 
@@ -395,18 +398,18 @@ async fn a_rollback_blocks_self_update_for_a_day_or_until_a_later_release_has_en
     let mut wrapper = Wrapper::start(&home);
     wrapper.tick(GOOD).await;
     assert!(wrapper.holds_updates().await);
-    let note = wrapper.1.note().unwrap().to_string();
+    let note = wrapper.1.status_note().unwrap().to_string();
     assert!(note.starts_with("a rollback replaced 2.0 with 1.0; self-update is off until 2"), "{note}");
     let now = zeta_bft_host::clock::unix_ms();
     for then in [now + record::HOLD_MS, now - record::HOLD_MS] {
-        assert_eq!(record::Record::read(&home.target.store, then).updates_held_until(), None);
+        assert_eq!(record::ReleaseRecord::read(&home.target.store, then).updates_held_until(), None);
     }
 
     home.write("bin/cli", "3.0");
     for _ in 0..4 {
         wrapper.tick(GOOD).await;
     }
-    assert_eq!((wrapper.holds_updates().await, wrapper.1.note()), (false, None));
+    assert_eq!((wrapper.holds_updates().await, wrapper.1.status_note()), (false, None));
     assert!(!home.path("store/replaced").exists());
 }
 
@@ -419,11 +422,11 @@ async fn if_the_old_version_fails_too_the_update_is_put_back_and_not_blamed_agai
     assert!(!wrapper.tick(REFUSED).await);
     assert!(wrapper.holds_updates().await, "one failure may be chance");
     wrapper.tick(REFUSED).await;
-    assert_eq!(wrapper.1.note().unwrap().stage, Stage::OldFailsToo { runs_new: false });
+    assert_eq!(wrapper.1.status_note().unwrap().stage, Stage::OldFailsToo { runs_new: false });
     assert!(!wrapper.holds_updates().await);
     assert!(!wrapper.tick(REFUSED).await);
     assert_eq!(
-        (home.read("bin/cli").as_str(), wrapper.1.note().unwrap().stage),
+        (home.read("bin/cli").as_str(), wrapper.1.status_note().unwrap().stage),
         ("2.0", Stage::OldFailsToo { runs_new: true })
     );
     assert!(!Wrapper::start(&home).tick(REFUSED).await);
@@ -433,7 +436,7 @@ async fn if_the_old_version_fails_too_the_update_is_put_back_and_not_blamed_agai
 
 #[tokio::test]
 async fn an_update_that_does_not_start_or_that_the_operator_removed_is_not_put_back() {
-    for (update, requester) in [("crash", Requester::Step), ("2.0", Requester::Operator)] {
+    for (update, requester) in [("crash", RestoreRequester::Step), ("2.0", RestoreRequester::Operator)] {
         let home = Home::npm();
         let mut wrapper = Wrapper::updated(&home, update).await;
         wrapper.tick(REFUSED).await;
@@ -499,9 +502,11 @@ fn an_update_that_an_older_wrapper_knows_by_its_contents_is_rolled_back() {
     home.write("bin/cli", "newer");
 
     let id = Installation::scan(&home.target).unwrap().content_id();
-    record::Record::update(&store::Store::lock(&home.target.store).unwrap(), |record| record.failing = Some(id))
-        .unwrap();
-    assert!(super::restore(&home.target, Requester::Step).unwrap().starts_with("restored"));
+    record::ReleaseRecord::update(&store::LockedStore::lock(&home.target.store).unwrap(), |record| {
+        record.failing = Some(id)
+    })
+    .unwrap();
+    assert!(super::restore(&home.target, RestoreRequester::Step).unwrap().starts_with("restored"));
 }
 
 #[test]
@@ -540,21 +545,21 @@ fn the_version_is_parsed_from_cli_output() {
         ("k3 tool v1.2.0-rc.1.", Some("1.2.0-rc.1")),
         ("claude.exe", None),
     ] {
-        assert_eq!(super::release::version_in(output).as_deref(), version);
+        assert_eq!(super::release::find_version(output).as_deref(), version);
     }
 }
 
 #[tokio::test]
 async fn a_stalled_save_of_the_cli_does_not_block_later_ticks() {
     let home = Home::npm();
-    let mut keeper = CliKeeper::of(home.target.clone(), None);
-    let locked = store::Store::lock(&home.target.store).unwrap();
+    let mut keeper = CliKeeper::new(home.target.clone(), None);
+    let locked = store::LockedStore::lock(&home.target.store).unwrap();
     for _ in 0..3 {
         keeper.before_tick(false).await;
-        keeper.store(keeper.history(&mut Default::default()), true);
+        keeper.store_history(keeper.history(&mut Default::default()), true);
     }
     assert!(keeper.is_scan_late());
-    assert!(matches!(store::Manifest::read(&home.target.store), Err(Error::NoCopy(_))));
+    assert!(matches!(store::CopyManifest::read(&home.target.store), Err(Error::NoCopy(_))));
     drop(locked);
     keeper.idle().await;
     assert_eq!(home.save().unwrap(), None);

@@ -1,83 +1,110 @@
 //! Connects the record of a CLI's releases to the judge's history, and describes a recent update. No I/O.
 
-use super::record::Record;
+use super::record::{LastRollback, ReleaseRecord};
 use zeta_bft_judge::{CliHistory, GOOD_TICKS};
 use zeta_bft_published::wrapper_notes::{CliChange, Stage};
 
+/// How the installed CLI relates to its saved copy, and how many good ticks it has had.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Trial {
+pub(super) struct CliTrial {
+    /// The id of the installed CLI.
     pub installed: String,
     /// The id of the CLI's saved last-known-good copy, if there is one.
     pub saved: Option<String>,
-    pub record: Record,
+    pub record: ReleaseRecord,
     good_ticks: u32,
 }
 
-impl Trial {
+impl CliTrial {
     /// Records a scan of the installation. If the installation has changed, its count of good ticks starts again.
-    pub fn observe(&mut self, installed: String, saved: Option<String>, record: Record) {
+    pub fn observe(&mut self, installed: String, saved: Option<String>, record: ReleaseRecord) {
         let good_ticks = if installed == self.installed { self.good_ticks } else { 0 };
         *self = Self { installed, saved, record, good_ticks };
     }
 
+    /// The trial in the form that the judge takes.
     pub fn history(&self) -> CliHistory {
         CliHistory {
             installed: self.installed.clone(),
-            is_update: self.saved.is_some() && !self.is_saved(),
-            is_cleared: self.cleared().is_some_and(|cleared| self.record.is_same_release(cleared, &self.installed)),
+            is_update: self.saved.is_some() && !self.is_saved_copy_installed(),
+            is_cleared: self
+                .cleared_update()
+                .is_some_and(|cleared| self.record.is_same_release(cleared, &self.installed)),
             good_ticks: self.good_ticks,
             is_failing: self.record.failing.as_ref() == Some(&self.installed),
             earlier_failure: self.record.earlier_failure.clone(),
             update_failure: self.record.update_failure.clone(),
-            rollback: self.record.rollback.as_ref().filter(|_| self.is_saved()).map(|rollback| rollback.attempt),
+            rollback: self.rollback_in_effect().map(|rollback| rollback.attempt),
         }
     }
 
-    pub fn store(&mut self, history: CliHistory) {
+    /// Takes over the history that the judge has returned.
+    pub fn set_history(&mut self, history: CliHistory) {
         self.good_ticks = history.good_ticks;
         self.record.failing = history.is_failing.then_some(history.installed);
         self.record.earlier_failure = history.earlier_failure;
         self.record.update_failure = history.update_failure;
-        if let Some((rollback, attempt)) = self.record.rollback.as_mut().zip(history.rollback) {
+        if let Some(rollback) = &mut self.record.rollback
+            && let Some(attempt) = history.rollback
+        {
             rollback.attempt = attempt;
         }
     }
 
-    fn is_saved(&self) -> bool {
+    fn is_saved_copy_installed(&self) -> bool {
         self.saved.as_ref() == Some(&self.installed)
     }
 
+    /// The last rollback, if the copy that it has restored is still installed.
+    fn rollback_in_effect(&self) -> Option<&LastRollback> {
+        if self.is_saved_copy_installed() { self.record.rollback.as_ref() } else { None }
+    }
+
     /// The id of the update that was last rolled back, if it is able to start and the restored version fails too.
-    fn cleared(&self) -> Option<&str> {
-        let replaced = &self.record.rollback.as_ref().filter(|rollback| rollback.attempt.has_failed())?.replaced;
-        self.record.release(replaced).is_none_or(|release| release.starts).then_some(replaced)
+    fn cleared_update(&self) -> Option<&str> {
+        let rollback = self.record.rollback.as_ref()?;
+        let can_start = self.record.release(&rollback.replaced).is_none_or(|release| release.starts);
+        if rollback.attempt.has_failed() && can_start { Some(rollback.replaced.as_str()) } else { None }
     }
 
     /// Whether a CLI update that was rolled back should be installed again, because the old version fails too.
     pub fn wants_update_back(&self) -> bool {
-        self.is_saved() && self.cleared().is_some()
+        self.is_saved_copy_installed() && self.cleared_update().is_some()
     }
 
-    pub fn note(&self, has_update_switch: bool) -> Option<CliChange> {
+    /// What `status` shows about an update that is on trial or was rolled back.
+    pub fn status_note(&self, has_update_switch: bool) -> Option<CliChange> {
         let saved = self.saved.as_ref()?;
         let cli = self.history();
-        let on_trial = cli.is_on_trial();
-        let (new, stage) = match &self.record.rollback {
-            _ if on_trial && cli.good_ticks == 0 && cli.is_cleared => {
-                (&self.installed, Stage::OldFailsToo { runs_new: true })
-            }
-            _ if on_trial && cli.is_failing => (&self.installed, Stage::FailsOnTrial),
-            _ if on_trial => (&self.installed, Stage::OnTrial { good_ticks: cli.good_ticks, needed: GOOD_TICKS }),
-            Some(rollback) if self.is_saved() && rollback.attempt.has_failed() => {
-                (&rollback.replaced, Stage::OldFailsToo { runs_new: false })
-            }
-            Some(rollback) if self.is_saved() => {
-                let held_until = self.record.updates_held_until().filter(|_| has_update_switch).map(|ms| ms / 1000);
-                (&rollback.replaced, Stage::RolledBack { held_until })
-            }
-            _ => return None,
+        let (new, stage) = if cli.is_on_trial() {
+            (&self.installed, trial_stage(&cli))
+        } else {
+            let rollback = self.rollback_in_effect()?;
+            (&rollback.replaced, self.rollback_stage(rollback, has_update_switch))
         };
-        let (new_version, old_version) = self.record.names(new, saved);
+
+        let (new_version, old_version) = self.record.display_names(new, saved);
         Some(CliChange { stage, new_version, old_version })
+    }
+
+    /// The stage of an update that was rolled back.
+    fn rollback_stage(&self, rollback: &LastRollback, has_update_switch: bool) -> Stage {
+        if rollback.attempt.has_failed() {
+            return Stage::OldFailsToo { runs_new: false };
+        }
+
+        let held_until_ms = if has_update_switch { self.record.updates_held_until() } else { None };
+        Stage::RolledBack { held_until: held_until_ms.map(|ms| ms / 1000) }
+    }
+}
+
+/// The stage of an update that is on trial.
+fn trial_stage(cli: &CliHistory) -> Stage {
+    if cli.good_ticks == 0 && cli.is_cleared {
+        Stage::OldFailsToo { runs_new: true }
+    } else if cli.is_failing {
+        Stage::FailsOnTrial
+    } else {
+        Stage::OnTrial { good_ticks: cli.good_ticks, needed: GOOD_TICKS }
     }
 }

@@ -12,7 +12,7 @@ use zeta_bft_host::stored::StoredFile;
 const FILE: &str = "unfinished.json";
 
 #[derive(Default, Serialize, Deserialize)]
-struct Unfinished {
+struct UnfinishedRuns {
     /// The id of the installation that ran.
     installed: String,
     runs: u32,
@@ -20,13 +20,14 @@ struct Unfinished {
 
 /// The number of unfinished runs in a row of this installation. A missing or damaged file counts as none.
 pub(super) fn count(store: &Path, installed: &str) -> u32 {
-    let saved: Unfinished = StoredFile::new(store.join(FILE)).read().unwrap_or_default();
+    let saved: UnfinishedRuns = StoredFile::new(store.join(FILE)).read().unwrap_or_default();
     if saved.installed == installed { saved.runs } else { 0 }
 }
 
-pub(super) fn add(store: &Path, installed: String) -> io::Result<()> {
+/// Counts one more unfinished run of this installation.
+pub(super) fn increment(store: &Path, installed: String) -> io::Result<()> {
     let runs = count(store, &installed).saturating_add(1);
-    StoredFile::new(store.join(FILE)).write(&Unfinished { installed, runs })
+    StoredFile::new(store.join(FILE)).write(&UnfinishedRuns { installed, runs })
 }
 
 pub(super) fn clear(store: &Path) -> io::Result<()> {

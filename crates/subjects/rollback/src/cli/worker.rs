@@ -1,14 +1,14 @@
 //! File access for CLI rollback: scans the installed CLI, saves a copy to roll back to, and updates `trial.json`.
 
 use super::installation::Installation;
-use super::record::Record;
-use super::release::{Release, UNREADABLE, id_of};
+use super::record::ReleaseRecord;
+use super::release::{CliRelease, UNREADABLE_ID, release_id};
 use super::restore;
-use super::rewrites::Rewrites;
-use super::settling::Sample;
-use super::store::{self, Manifest, Store};
+use super::rewrites::RewrittenFiles;
+use super::settling::InstallationSample;
+use super::store::{self, CopyManifest, LockedStore};
 use crate::error::RollbackError;
-use crate::target::Target;
+use crate::target::RollbackTarget;
 use crate::tree;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -17,48 +17,57 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
 /// How long to wait before trying again to save a copy of the CLI, unless the installed CLI changes first.
-const RETRY: Duration = Duration::from_mins(10);
+const RETRY_INTERVAL: Duration = Duration::from_mins(10);
 /// How long to wait before verifying the saved copy's checksums again, while the installation is unchanged.
-const VERIFY: Duration = Duration::from_hours(24);
+const VERIFY_INTERVAL: Duration = Duration::from_hours(24);
 
-pub(crate) type Fingerprint = Vec<(PathBuf, String)>;
+/// Each top-level path of an installation, with the fingerprint of its files.
+pub(crate) type InstallationFingerprint = Vec<(PathBuf, String)>;
 
 /// The state of the installed CLI and of its saved copy before a tick.
 #[derive(Debug)]
-pub(super) struct Scan {
-    pub installed: Release,
+pub(super) struct CliScan {
+    pub installed: CliRelease,
     /// The id of the copy of the CLI that is saved for rollback, if there is one.
     pub saved: Option<String>,
-    pub record: Record,
-    pub sample: Sample,
+    pub record: ReleaseRecord,
+    pub sample: InstallationSample,
     pub rewrites_program: bool,
-    pub fingerprint: Result<Fingerprint, RollbackError>,
+    pub fingerprint: Result<InstallationFingerprint, RollbackError>,
 }
 
+/// The id that an installation got in the last scan. It is valid while the installation and the copy stay the same.
+#[derive(Debug, Default)]
+struct CachedId {
+    fingerprint: InstallationFingerprint,
+    /// The id of the saved copy at that time.
+    saved: Option<String>,
+    id: String,
+}
+
+/// Does the blocking file work of a `CliKeeper`.
 #[derive(Debug)]
-pub(super) struct Worker {
-    target: Target,
-    /// The last installation's fingerprint and the copy's id at that time, and the id that the installation then got.
-    identified: ((Fingerprint, Option<String>), String),
+pub(super) struct CopyWorker {
+    target: RollbackTarget,
+    cached: CachedId,
     /// The installation's id at the last save attempt. The same installation is not saved again before `due`.
     handled: String,
     due: Timestamp,
     last_error: String,
-    /// The [`Installation::writes`] and the version in the last scan. `None` if the installation was unfinished.
+    /// The [`Installation::write_stamps`] and the version in the last scan. `None` if the installation was unfinished.
     before_run: Option<(BTreeSet<u64>, Option<String>)>,
     /// The paths that the last run wrote.
     written: BTreeSet<PathBuf>,
 }
 
-impl Worker {
-    pub fn new(target: Target) -> Self {
-        let (identified, handled, last_error) = Default::default();
+impl CopyWorker {
+    pub fn new(target: RollbackTarget) -> Self {
         Self {
             target,
-            identified,
-            handled,
+            cached: CachedId::default(),
+            handled: String::new(),
             due: Timestamp::ZERO,
-            last_error,
+            last_error: String::new(),
             before_run: None,
             written: BTreeSet::new(),
         }
@@ -66,8 +75,8 @@ impl Worker {
 
     /// Scans the CLI's installation. Returns `None` if it can be neither copied nor restored. If `undo_rollback` is set
     /// and the old version restored by a rollback fails too, first puts the newer version back.
-    pub fn scan(&mut self, undo_rollback: bool) -> Option<Scan> {
-        let mut scan = self.read()?;
+    pub fn scan(&mut self, undo_rollback: bool) -> Option<CliScan> {
+        let mut scan = self.read_state()?;
         // Undo the rollback only if the restored version is still installed. The operator may have installed another
         // one since the last tick.
         let is_restored = scan.saved.as_ref() == Some(&scan.installed.id);
@@ -78,63 +87,65 @@ impl Worker {
                 Ok(true) => tracing::warn!("the old version of the CLI fails too; put the newer one back"),
                 Err(error) => tracing::warn!(%error, "cannot put the newer version of the CLI back"),
             }
-            scan = self.read()?;
+            scan = self.read_state()?;
         }
         Some(scan)
     }
 
-    fn read(&mut self) -> Option<Scan> {
+    /// Reads the state of the installation and of its saved copy. Returns `None` if rollback cannot work for this CLI.
+    fn read_state(&mut self) -> Option<CliScan> {
         let store = &self.target.store;
-        let manifest = Manifest::read(store).ok().filter(|manifest| manifest.cli == self.target.cli);
+        let manifest = CopyManifest::read(store).ok().filter(|manifest| manifest.cli == self.target.cli);
         let saved = manifest.as_ref().map(|manifest| manifest.release(store));
-        let mut record = Record::read(store, clock::unix_ms());
+        let mut record = ReleaseRecord::read(store, clock::unix_ms());
 
-        let mut installed = Release::new(UNREADABLE.to_owned(), None);
+        let mut installed = CliRelease::new(UNREADABLE_ID.to_owned(), None);
         let found = Installation::scan(&self.target);
-        let sample = Sample::of(&self.target, found.as_ref().ok());
-        let complete = found.as_ref().ok().filter(|_| !sample.is_unfinished);
+        let sample = InstallationSample::from_scan(&self.target, found.as_ref().ok());
+        let complete = if sample.is_unfinished { None } else { found.as_ref().ok() };
         let rewrites_program = complete.is_some_and(|found| found.rewrites.contains(&found.executable));
-        self.before_run = complete.map(|found| (found.writes(), found.version()));
+        self.before_run = complete.map(|found| (found.write_stamps(), found.version()));
 
         let fingerprint = match found {
             Ok(found) => {
                 let fingerprint = found.fingerprint();
-                let scanned = (fingerprint.clone(), saved.as_ref().map(|saved| saved.id.clone()));
-                if self.identified.0 != scanned {
-                    let id = match scanned.1.clone() {
-                        Some(id) if manifest.is_some_and(|copy| copy.equals(store, &found)) => id,
-                        Some(_) => record.id_of(&found),
-                        None => id_of(&fingerprint),
+                let saved_id = saved.as_ref().map(|saved| saved.id.clone());
+                if self.cached.fingerprint != fingerprint || self.cached.saved != saved_id {
+                    let id = match saved_id.clone() {
+                        Some(id) if manifest.is_some_and(|copy| copy.matches_installation(store, &found)) => id,
+                        Some(_) => record.update_id(&found),
+                        None => release_id(&fingerprint),
                     };
-                    self.identified = (scanned, id);
+                    self.cached = CachedId { fingerprint: fingerprint.clone(), saved: saved_id, id };
                 }
-                installed.id.clone_from(&self.identified.1);
+                installed.id.clone_from(&self.cached.id);
                 installed.version = found.version();
                 Ok(fingerprint)
             }
             Err(error) if error.is_damage() && saved.is_some() => Err(error),
             Err(error) => {
-                self.report(Err(error));
+                self.log_new_error(Err(error));
                 return None;
             }
         };
 
         // Add the CLI version that is saved for rollback to `record`, if it is missing there. That happens when an
         // older zeta-bft saved it.
-        if let Some(saved) =
-            saved.as_ref().filter(|saved| saved.id != installed.id && record.release(&saved.id).is_none())
+        if let Some(saved) = &saved
+            && saved.id != installed.id
+            && record.release(&saved.id).is_none()
         {
-            record.remember(saved.clone(), None);
+            record.remember_release(saved.clone(), None);
         }
-        Some(Scan { installed, saved: saved.map(|saved| saved.id), record, sample, rewrites_program, fingerprint })
+        Some(CliScan { installed, saved: saved.map(|saved| saved.id), record, sample, rewrites_program, fingerprint })
     }
 
     /// Writes the rollback record after a tick. If `save` is true, first saves the CLI that ran the tick as the
     /// last-known-good copy.
-    pub fn finish(&mut self, scan: Scan, mut record: Record, save: bool) {
+    pub fn finish_tick(&mut self, scan: CliScan, mut record: ReleaseRecord, save: bool) {
         let is_new = scan.saved.as_ref() != Some(&scan.installed.id);
         let saved = if save {
-            scan.fingerprint.and_then(|ticked| self.save(scan.installed.id.clone(), &ticked))
+            scan.fingerprint.and_then(|ticked| self.save_if_due(scan.installed.id.clone(), &ticked))
         } else {
             Ok(false)
         };
@@ -143,38 +154,44 @@ impl Worker {
             record.rollback = None;
             // From now on, the release has the id of its copy.
             let release = record.release(&scan.installed.id).cloned().unwrap_or(scan.installed);
-            record.remember(Release { id: self.handled.clone(), ..release }, None);
+            record.remember_release(CliRelease { id: self.handled.clone(), ..release }, None);
         }
-        let recorded = self.write(&scan.record, record);
+
+        let recorded = self.write_record(&scan.record, record);
         if save || recorded.is_err() {
-            self.report(saved.and(recorded));
+            self.log_new_error(saved.and(recorded));
         }
     }
 
-    /// Learns from a run that has just ended. One during which the version changed has rewritten nothing.
+    /// Learns which of the CLI's files the run that has just ended has rewritten. If the version changed during the
+    /// run, its writes were an update, and do not count.
     pub fn learn_rewrites(&mut self) {
         let written = match (self.before_run.take(), Installation::scan(&self.target)) {
             (Some((writes, version)), Ok(found)) if found.version() == version => found.written_since(&writes),
             _ => BTreeSet::new(),
         };
-        if let Err(error) = Rewrites::learn(&self.target.store, &self.written, &written) {
-            self.report(Err(error));
+        if let Err(error) = RewrittenFiles::learn(&self.target.store, &self.written, &written) {
+            self.log_new_error(Err(error));
         }
         self.written = written;
     }
 
-    pub fn sample(&self) -> Sample {
-        Sample::take(&self.target)
+    pub fn sample(&self) -> InstallationSample {
+        InstallationSample::take(&self.target)
     }
 
-    fn write(&self, before: &Record, record: Record) -> Result<(), RollbackError> {
-        let replaced = self.target.for_replaced().store;
-        if record == *before && (record.rollback.is_some() || !replaced.exists()) {
+    /// Stores `record`, which was `before` at the tick's start. Once no rollback is recorded, this also removes the
+    /// copy of the update that was rolled back.
+    fn write_record(&self, before: &ReleaseRecord, record: ReleaseRecord) -> Result<(), RollbackError> {
+        let replaced = self.target.with_replaced_store().store;
+        let has_needless_copy = || record.rollback.is_none() && replaced.exists();
+        if record == *before && !has_needless_copy() {
             return Ok(());
         }
-        let store = Store::lock(&self.target.store)?;
+
+        let store = LockedStore::lock(&self.target.store)?;
         let mut has_rollback = true;
-        Record::update(&store, |stored| {
+        ReleaseRecord::update(&store, |stored| {
             // If the CLI was rolled back during the tick, `record` is out of date, so keep the stored record.
             if stored.rollback == before.rollback {
                 *stored = record;
@@ -185,26 +202,30 @@ impl Worker {
     }
 
     /// Saves a copy of the installation if one is needed. Returns whether a copy was written.
-    fn save(&mut self, id: String, ticked: &Fingerprint) -> Result<bool, RollbackError> {
+    fn save_if_due(&mut self, id: String, ticked: &InstallationFingerprint) -> Result<bool, RollbackError> {
         if id == self.handled && clock::now() < self.due && self.target.store.exists() {
             return Ok(false);
         }
+
         let saved = store::save(&self.target, ticked);
-        let copy = Manifest::read(&self.target.store).ok().filter(|_| saved.is_ok());
-        self.handled = copy.map_or(id, |manifest| id_of(&manifest.parts));
+        self.handled = match CopyManifest::read(&self.target.store) {
+            Ok(manifest) if saved.is_ok() => release_id(&manifest.parts),
+            _ => id,
+        };
         let wait = match saved {
-            Ok(_) => VERIFY,
+            Ok(_) => VERIFY_INTERVAL,
             Err(RollbackError::Changed) => Duration::ZERO,
-            Err(_) => RETRY,
+            Err(_) => RETRY_INTERVAL,
         };
         self.due = clock::now() + wait;
+
         let Some(bytes) = saved? else { return Ok(false) };
         tracing::info!(store = %self.target.store.display(), bytes, "saved a last-known-good copy of the CLI");
         Ok(true)
     }
 
     /// Logs an error once, not after every tick.
-    fn report(&mut self, result: Result<(), RollbackError>) {
+    fn log_new_error(&mut self, result: Result<(), RollbackError>) {
         let error = result.err().map(|error| error.to_string()).unwrap_or_default();
         if !error.is_empty() && error != self.last_error {
             tracing::warn!(program = %self.target.cli.program.display(), %error, "the CLI was not copied for rollback");

@@ -3,17 +3,17 @@
 use serde_json::{Map, Value};
 use std::path::Path;
 
-pub(super) type Table = Map<String, Value>;
+pub(super) type SettingsTable = Map<String, Value>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum SettingsFormat {
     Json,
     Toml,
     Other,
 }
 
-impl Format {
-    pub fn of(path: &Path) -> Self {
+impl SettingsFormat {
+    pub fn from_path(path: &Path) -> Self {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("json" | "jsonc") => Self::Json,
             Some("toml") => Self::Toml,
@@ -22,23 +22,23 @@ impl Format {
     }
 
     /// The content that means the same as a missing file.
-    pub const fn empty(self) -> &'static [u8] {
+    pub const fn empty_content(self) -> &'static [u8] {
         match self {
             Self::Json => b"{}\n",
             Self::Toml | Self::Other => b"",
         }
     }
 
-    pub fn parse(self, bytes: &[u8]) -> Option<Table> {
+    pub fn parse(self, bytes: &[u8]) -> Option<SettingsTable> {
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         match self {
-            Self::Json => serde_json::from_str(&strict_json(&String::from_utf8_lossy(bytes))).ok(),
+            Self::Json => serde_json::from_str(&to_strict_json(&String::from_utf8_lossy(bytes))).ok(),
             Self::Toml => toml::from_slice(bytes).ok(),
             Self::Other => None,
         }
     }
 
-    pub fn print(self, table: Table) -> Option<Vec<u8>> {
+    pub fn serialize(self, table: SettingsTable) -> Option<Vec<u8>> {
         let text = match self {
             Self::Json => serde_json::to_string_pretty(&table).ok()? + "\n",
             Self::Toml => toml::to_string(&serde_json::from_value::<toml::Table>(table.into()).ok()?).ok()?,
@@ -65,7 +65,7 @@ pub(super) fn quoted_length(text: &str) -> Option<usize> {
 }
 
 /// Removes what some CLIs accept and `serde_json` does not: comments, and half of a UTF-16 surrogate pair.
-fn strict_json(mut rest: &str) -> String {
+fn to_strict_json(mut rest: &str) -> String {
     let mut strict = String::with_capacity(rest.len());
 
     while let Some(first) = rest.chars().next() {

@@ -7,20 +7,29 @@ use std::process::{Command, Output, Stdio};
 /// The exit status of `git ls-files --error-unmatch` for a file that git does not track.
 const UNTRACKED: i32 = 1;
 
-/// A file in a checkout counts as tracked unless git says that it is not.
+/// Whether git tracks the file. A file in a checkout counts as tracked unless git says that it is not.
 pub(super) fn is_tracked(path: &Path) -> bool {
-    git(&["ls-files", "--error-unmatch"], path)
-        .is_some_and(|ran| !ran.is_ok_and(|it| it.status.code() == Some(UNTRACKED)))
+    match run_git(&["ls-files", "--error-unmatch"], path) {
+        Some(Ok(output)) => output.status.code() != Some(UNTRACKED),
+        Some(Err(_)) => true,
+        None => false,
+    }
 }
 
-/// Whether the file is as HEAD has it, or is missing from both. git knows nothing about the target of a link.
-pub(super) fn is_as_head(path: &Path) -> bool {
+/// Whether the file equals its version in HEAD, or is missing from both. This is false for a symbolic link, because git
+/// knows nothing about its target.
+pub(super) fn matches_head(path: &Path) -> bool {
+    if path.is_symlink() {
+        return false;
+    }
+
     let status = ["--no-optional-locks", "status", "--porcelain", "--ignored", "--untracked-files=all"];
-    !path.is_symlink() && matches!(git(&status, path), Some(Ok(ran)) if ran.status.success() && ran.stdout.is_empty())
+    let Some(Ok(output)) = run_git(&status, path) else { return false };
+    output.status.success() && output.stdout.is_empty()
 }
 
 /// Asks git about a file. `None` if it is not in a checkout.
-fn git(arguments: &[&str], path: &Path) -> Option<io::Result<Output>> {
+fn run_git(arguments: &[&str], path: &Path) -> Option<io::Result<Output>> {
     // The file may be missing, and any directory above it may be a symbolic link.
     let resolve = |known: &Path| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?));
     let real = path.ancestors().skip(1).find_map(resolve)?;

@@ -1,18 +1,19 @@
 //! The settings whose loss halts a persona or is reported: deny rules, tool restrictions, sandbox and approval modes,
 //! and hooks that run before a tool.
 //!
-//! Each is listed by its full name, so a setting that is not listed can stop nothing. A restore keeps more than these
-//! ([`super::restrictions`]).
+//! Each is listed by its full name, so the loss of a setting that is not listed never halts a persona. A restore keeps
+//! more than these ([`super::restrictions`]).
 
-use super::document::Format;
+use super::document::SettingsFormat;
 use super::hooks::{self, GUARD_EVENTS};
 use super::keys::{self, MCP_TABLES};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// How a setting restricts the model.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum RestrictionKind {
     /// A list in which each item forbids something.
     Denies,
     /// gemini's list of rules, each with its own decision.
@@ -23,33 +24,37 @@ enum Kind {
     On,
     /// A switch that restricts while it is `false`.
     Off,
+    /// A permission or sandbox mode, whose values range from strict to loose.
     Mode,
 }
 
-/// Each setting has all of its names, because a CLI may migrate it from one to another.
-const SETTINGS: &[(Kind, &[&str])] = &[
-    (Kind::Denies, &["permissions.deny", "permission.deny", "tools.exclude", "excludeTools"]),
-    (Kind::Denies, &["permissions.ask"]),
-    (Kind::Denies, &["mcp.excluded", "deniedMcpServers"]),
-    (Kind::Denies, &["disabledMcpjsonServers"]),
-    (Kind::Denies, &["sandbox.filesystem.denyRead"]),
-    (Kind::Denies, &["sandbox.filesystem.denyWrite"]),
-    (Kind::Denies, &["sandbox.network.deniedDomains"]),
-    (Kind::Denies, &["rules.prefix_rules"]),
-    (Kind::Policy, &["rule"]),
-    (Kind::AllowsOnly, &["tools.core", "coreTools"]),
-    (Kind::AllowsOnly, &["mcp.allowed", "allowedMcpServers"]),
-    (Kind::On, &["sandbox.enabled", "tools.sandbox.enabled", "tools.sandbox"]),
-    (Kind::On, &["permissions.disableBypassPermissionsMode", "security.disableYoloMode"]),
-    (Kind::Off, &["sandbox.allowUnsandboxedCommands"]),
-    (Kind::Off, &["features.shell_tool"]),
-    (Kind::Mode, &["permissions.defaultMode", "general.defaultApprovalMode", "tools.approvalMode", "approval_policy"]),
-    (Kind::Mode, &["sandbox_mode"]),
+/// The guard rails of a file. Each is listed with all of its names, because a CLI may migrate it from one to another.
+const SETTINGS: &[(RestrictionKind, &[&str])] = &[
+    (RestrictionKind::Denies, &["permissions.deny", "permission.deny", "tools.exclude", "excludeTools"]),
+    (RestrictionKind::Denies, &["permissions.ask"]),
+    (RestrictionKind::Denies, &["mcp.excluded", "deniedMcpServers"]),
+    (RestrictionKind::Denies, &["disabledMcpjsonServers"]),
+    (RestrictionKind::Denies, &["sandbox.filesystem.denyRead"]),
+    (RestrictionKind::Denies, &["sandbox.filesystem.denyWrite"]),
+    (RestrictionKind::Denies, &["sandbox.network.deniedDomains"]),
+    (RestrictionKind::Denies, &["rules.prefix_rules"]),
+    (RestrictionKind::Policy, &["rule"]),
+    (RestrictionKind::AllowsOnly, &["tools.core", "coreTools"]),
+    (RestrictionKind::AllowsOnly, &["mcp.allowed", "allowedMcpServers"]),
+    (RestrictionKind::On, &["sandbox.enabled", "tools.sandbox.enabled", "tools.sandbox"]),
+    (RestrictionKind::On, &["permissions.disableBypassPermissionsMode", "security.disableYoloMode"]),
+    (RestrictionKind::Off, &["sandbox.allowUnsandboxedCommands"]),
+    (RestrictionKind::Off, &["features.shell_tool"]),
+    (
+        RestrictionKind::Mode,
+        &["permissions.defaultMode", "general.defaultApprovalMode", "tools.approvalMode", "approval_policy"],
+    ),
+    (RestrictionKind::Mode, &["sandbox_mode"]),
 ];
-/// The same for the table of one MCP server.
-const SERVER_SETTINGS: &[(Kind, &[&str])] = &[
-    (Kind::Denies, &["excludeTools", "disabled_tools", "disabledTools"]),
-    (Kind::AllowsOnly, &["includeTools", "enabled_tools"]),
+/// The guard rails in the table of one MCP server.
+const SERVER_SETTINGS: &[(RestrictionKind, &[&str])] = &[
+    (RestrictionKind::Denies, &["excludeTools", "disabled_tools", "disabledTools"]),
+    (RestrictionKind::AllowsOnly, &["includeTools", "enabled_tools"]),
 ];
 /// The settings that turn all hooks off, each with the value that does so.
 const HOOK_SWITCHES: [(&str, bool); 4] = [
@@ -65,13 +70,13 @@ pub(super) fn is_codex_rules(path: &Path) -> bool {
 }
 
 /// Names the guard rails that the version `old` of a file has, and that `new` lacks. Empty if either does not parse.
-pub(super) fn lost(path: &Path, old: &[u8], new: &[u8]) -> Vec<String> {
+pub(super) fn find_lost(path: &Path, old: &[u8], new: &[u8]) -> Vec<String> {
     if is_codex_rules(path) {
         let is_lost = !codex_denials(old).is_subset(&codex_denials(new));
-        return Vec::from_iter(is_lost.then(|| "prefix_rule".to_owned()));
+        return if is_lost { vec!["prefix_rule".to_owned()] } else { Vec::new() };
     }
 
-    let Some((old, new)) = parse(path, old).zip(parse(path, new)) else { return Vec::new() };
+    let (Some(old), Some(new)) = (parse(path, old), parse(path, new)) else { return Vec::new() };
     let mut names: Vec<_> = lost_among(SETTINGS, &old, &new).map(|(_, name)| name.to_owned()).collect();
 
     for table in MCP_TABLES {
@@ -93,60 +98,66 @@ pub(super) fn has_deny_rule(path: &Path, content: &[u8]) -> bool {
     }
 
     let settings = parse(path, content).unwrap_or_default();
-    lost_among(SETTINGS, &settings, &Value::Null).any(|(kind, _)| matches!(kind, Kind::Denies | Kind::Policy))
+    // Every restriction that the file has is lost in comparison with no settings at all.
+    lost_among(SETTINGS, &settings, &Value::Null)
+        .any(|(kind, _)| matches!(kind, RestrictionKind::Denies | RestrictionKind::Policy))
 }
 
 fn parse(path: &Path, content: &[u8]) -> Option<Value> {
-    Format::of(path).parse(content).map(Value::Object)
+    SettingsFormat::from_path(path).parse(content).map(Value::Object)
 }
 
+/// The kind and name of each of `settings` that is looser in `new` than in `old`.
 fn lost_among<'a>(
-    settings: &'a [(Kind, &'a [&'a str])],
+    settings: &'a [(RestrictionKind, &'a [&'a str])],
     old: &'a Value,
     new: &'a Value,
-) -> impl Iterator<Item = (Kind, &'a str)> {
+) -> impl Iterator<Item = (RestrictionKind, &'a str)> {
     settings.iter().filter_map(|(kind, names)| {
-        let name = names.iter().find(|name| !at(old, name).is_null())?;
-        let current = names.iter().map(|name| at(new, name)).find(|value| !value.is_null());
-        kind.is_loosened(at(old, name), current.unwrap_or(&Value::Null)).then_some((*kind, *name))
+        let name = names.iter().find(|name| !value_at(old, name).is_null())?;
+        let current = names.iter().map(|name| value_at(new, name)).find(|value| !value.is_null());
+        let is_loosened = kind.is_loosened(value_at(old, name), current.unwrap_or(&Value::Null));
+        is_loosened.then_some((*kind, *name))
     })
 }
 
-impl Kind {
+impl RestrictionKind {
     fn is_loosened(self, old: &Value, new: &Value) -> bool {
         match self {
-            Self::Denies => !includes(new, old),
+            Self::Denies => !includes_all(new, old),
             Self::Policy => {
                 let mut denials =
-                    items(old).iter().filter(|it| it["decision"] == "deny" || it["decision"] == "ask_user");
-                denials.any(|denial| !items(new).iter().any(|rule| covers(rule, denial)))
+                    list_items(old).iter().filter(|rule| rule["decision"] == "deny" || rule["decision"] == "ask_user");
+                denials.any(|denial| !list_items(new).iter().any(|rule| covers_denial(rule, denial)))
             }
-            Self::AllowsOnly => new.is_null() || !includes(old, new),
+            Self::AllowsOnly => new.is_null() || !includes_all(old, new),
             Self::On => *old != false && (new.is_null() || *new == false),
             Self::Off => *old == false && *new != false,
-            Self::Mode => freedom(new) > freedom(old),
+            Self::Mode => mode_permissiveness(new) > mode_permissiveness(old),
         }
     }
 }
 
-fn freedom(mode: &Value) -> i8 {
+/// How much more than the default a mode permits. An unknown mode counts as the default, unless it never asks.
+fn mode_permissiveness(mode: &Value) -> i8 {
     let never_asks = mode == "never" || mode == "auto";
-    keys::freedom("", "", mode).unwrap_or(never_asks.into())
+    keys::permissiveness("", "", mode).unwrap_or(never_asks.into())
 }
 
-/// Whether gemini's `rule` has no condition that `denial` lacks.
-fn covers(rule: &Value, denial: &Value) -> bool {
+/// Whether gemini's `rule` forbids all that `denial` does: it is as strict, and has no condition that `denial` lacks.
+fn covers_denial(rule: &Value, denial: &Value) -> bool {
     let mut fields = rule.as_object().into_iter().flatten();
     let is_as_strict = rule["decision"] == "deny" || rule["decision"] == denial["decision"];
 
-    is_as_strict
-        && rule["priority"].as_i64() >= denial["priority"].as_i64()
-        && fields.all(|(key, value)| {
-            ["decision", "priority", "denyMessage", "deny_message"].contains(&key.as_str())
-                || (!denial[key].is_null() && includes(value, &denial[key]))
-        })
+    let has_priority = rule["priority"].as_i64() >= denial["priority"].as_i64();
+    let is_as_broad = fields.all(|(key, value)| {
+        let is_condition = !["decision", "priority", "denyMessage", "deny_message"].contains(&key.as_str());
+        !is_condition || (!denial[key].is_null() && includes_all(value, &denial[key]))
+    });
+    is_as_strict && has_priority && is_as_broad
 }
 
+/// Whether a hook that ran for some tool at `event` in `old` no longer runs for that tool in `new`.
 fn has_lost_hook(event: &str, old: &Value, new: &Value) -> bool {
     let current = active_hooks(event, new);
     active_hooks(event, old).into_iter().any(|(tool, hook)| {
@@ -157,15 +168,18 @@ fn has_lost_hook(event: &str, old: &Value, new: &Value) -> bool {
 
 /// An event's hooks that are not turned off, once for each tool in their matcher.
 fn active_hooks<'a>(event: &str, settings: &'a Value) -> Vec<(&'a str, &'a Value)> {
-    if HOOK_SWITCHES.iter().any(|(name, off)| at(settings, name) == off) {
+    if HOOK_SWITCHES.iter().any(|(name, off)| value_at(settings, name) == off) {
         return Vec::new();
     }
 
-    let disabled = items(at(settings, "hooksConfig.disabled"));
+    let disabled = list_items(value_at(settings, "hooksConfig.disabled"));
     let mut active = Vec::new();
-    for entry in items(&settings["hooks"][event]) {
-        let group = items(entry.get("hooks").unwrap_or(entry));
-        for hook in group.iter().filter(|it| !disabled.contains(&it["name"]) && !disabled.contains(&it["command"])) {
+    for entry in list_items(&settings["hooks"][event]) {
+        let group = list_items(entry.get("hooks").unwrap_or(entry));
+        for hook in group {
+            if disabled.contains(&hook["name"]) || disabled.contains(&hook["command"]) {
+                continue;
+            }
             active.extend(entry["matcher"].as_str().unwrap_or_default().split('|').map(|tool| (tool, hook)));
         }
     }
@@ -183,12 +197,12 @@ fn codex_denials(content: &[u8]) -> BTreeSet<String> {
     code.split("prefix_rule(").filter(denies).map(str::to_owned).collect()
 }
 
-fn at<'a>(settings: &'a Value, dotted_name: &str) -> &'a Value {
+fn value_at<'a>(settings: &'a Value, dotted_name: &str) -> &'a Value {
     dotted_name.split('.').fold(settings, |table, key| &table[key])
 }
 
-/// A single value counts as a list of one.
-fn items(value: &Value) -> &[Value] {
+/// The items of a list. A single value counts as a list of one.
+fn list_items(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
         Value::Array(items) => items,
@@ -196,8 +210,8 @@ fn items(value: &Value) -> &[Value] {
     }
 }
 
-fn includes(list: &Value, part: &Value) -> bool {
-    items(part).iter().all(|item| items(list).contains(item))
+fn includes_all(list: &Value, part: &Value) -> bool {
+    list_items(part).iter().all(|item| list_items(list).contains(item))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! pipes, `&&` or unknown variables.
 
 use super::content::{checksum, read_settings};
-use super::document::Table;
+use super::document::SettingsTable;
 use super::{keys, syntax};
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub(super) const GUARD_EVENTS: [&str; 4] = ["PreToolUse", "preToolUse", "BeforeT
 
 /// The directories against which a hook's command is resolved.
 #[derive(Clone, Debug)]
-pub(super) struct Directories {
+pub(super) struct HookDirectories {
     pub home: PathBuf,
     /// `None` if a script starts the CLI, and so may change the directory.
     pub working: Option<PathBuf>,
@@ -33,7 +33,7 @@ pub(super) struct Directories {
 
 /// A file that a hook needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Script {
+pub(super) enum ScriptFile {
     Executed(PathBuf),
     Interpreted(PathBuf),
     /// A script that has a syntax error while it has this checksum.
@@ -43,7 +43,7 @@ pub(super) enum Script {
     },
 }
 
-impl Script {
+impl ScriptFile {
     pub fn can_start(&self) -> bool {
         match self {
             Self::Executed(path) => access(path, Access::EXEC_OK).is_ok(),
@@ -63,7 +63,7 @@ impl Script {
 
 #[derive(Clone, Debug)]
 pub(super) struct HookScript {
-    pub file: Script,
+    pub file: ScriptFile,
     /// The program that the hook's command gives the script to.
     pub interpreter: Option<String>,
     /// Whether the hook runs before a tool.
@@ -71,7 +71,8 @@ pub(super) struct HookScript {
 }
 
 impl HookScript {
-    /// Only shell scripts are checked. Other interpreters end with status 1, which blocks no tool.
+    /// Whether the script's shell rejects `content`. Only shell scripts are checked, because other interpreters end a
+    /// syntax error with status 1, which blocks no tool.
     pub fn has_syntax_error(&self, content: &[u8]) -> bool {
         let text = String::from_utf8_lossy(content);
         let interpreter = self.interpreter.as_deref().or_else(|| script_interpreter(&text));
@@ -81,58 +82,70 @@ impl HookScript {
 
 /// How closely a hook is examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Check {
+pub(super) enum HookCheck {
+    /// Its script must exist and be usable.
     Presence,
-    /// Also its syntax. That proves nothing while tools work, because a shell may exit before it reads the error.
+    /// Its syntax must be valid too. An error proves nothing while tools work, because a shell may exit before it
+    /// reaches the error.
     Syntax,
 }
 
 /// Removes the new hooks that cannot start. Returns the scripts at fault, or `None` if no hook was removed.
 pub(super) fn remove_broken(
-    good: &Table,
-    current: &mut Table,
-    directories: &Directories,
-    check: Check,
-) -> Option<Vec<Script>> {
+    good: &SettingsTable,
+    current: &mut SettingsTable,
+    directories: &HookDirectories,
+    check: HookCheck,
+) -> Option<Vec<ScriptFile>> {
     let Some(Value::Object(events)) = current.get_mut("hooks") else { return None };
-    let mut broken = Vec::new();
+    let mut removed_hooks = 0_usize;
+    let mut broken_scripts = Vec::new();
 
     events.retain(|event, entries| {
         let Value::Array(entries) = entries else { return true };
-        let old = good.get("hooks").and_then(|events| events[event].as_array()).map_or(&[][..], Vec::as_slice);
+        let old = good.get("hooks").and_then(|events| events[event].as_array());
 
-        let before = broken.len();
-        retain(entries, &mut |hook| {
-            if contains(old, hook) {
+        let removed_before = removed_hooks;
+        retain_hooks(entries, &mut |hook| {
+            if old.is_some_and(|old| contains_hook(old, hook)) {
                 return true;
             }
             let script = directories.broken_script(hook, check);
-            let is_broken = script.is_some() || (check == Check::Syntax && has_invalid_command(hook));
-            broken.extend(is_broken.then_some(script));
+            let is_broken = script.is_some() || (check == HookCheck::Syntax && has_invalid_command(hook));
+            if is_broken {
+                removed_hooks += 1;
+                broken_scripts.extend(script);
+            }
             !is_broken
         });
-        broken.len() == before || !entries.is_empty()
+
+        // Drop the event only if removing hooks has emptied it.
+        removed_hooks == removed_before || !entries.is_empty()
     });
 
-    if !broken.is_empty() && events.is_empty() {
+    if removed_hooks == 0 {
+        return None;
+    }
+    if events.is_empty() {
         current.remove("hooks");
     }
-    (!broken.is_empty()).then(|| broken.into_iter().flatten().collect())
+    Some(broken_scripts)
 }
 
+/// Whether the hook's command has a shell syntax error. A command with `args` is not run by a shell.
 fn has_invalid_command(hook: &Value) -> bool {
     // The CLIs use either shell, and bash accepts more.
     let shell = if files::is_installed("bash") { "bash" } else { "sh" };
-    let command = hook["command"].as_str().filter(|_| hook["args"].is_null());
-    command.is_some_and(|command| syntax::is_rejected_by(shell, command.as_bytes()))
+    let Some(command) = hook["command"].as_str() else { return false };
+    hook["args"].is_null() && syntax::is_rejected_by(shell, command.as_bytes())
 }
 
-/// Adds those of an event's `old` hooks that `entries` lacks. A hook with another matcher or time limit is another hook.
+/// Adds those of an event's `old` hooks that `entries` lacks. Hooks that differ in matcher or time limit are distinct.
 pub(super) fn add_missing(old: &[Value], entries: &mut Vec<Value>) {
-    let current: Vec<_> = entries.iter().flat_map(single_hooks).collect();
+    let current: Vec<_> = entries.iter().flat_map(split_group).collect();
 
     for entry in old {
-        let hooks = single_hooks(entry);
+        let hooks = split_group(entry);
         let missing: Vec<_> = hooks.iter().filter(|hook| !current.contains(hook)).cloned().collect();
         if missing.len() == hooks.len() {
             entries.push(entry.clone());
@@ -143,7 +156,7 @@ pub(super) fn add_missing(old: &[Value], entries: &mut Vec<Value>) {
 }
 
 /// Splits a group into groups of one hook.
-fn single_hooks(entry: &Value) -> Vec<Value> {
+fn split_group(entry: &Value) -> Vec<Value> {
     let Some(group) = entry["hooks"].as_array().filter(|group| !group.is_empty()) else { return vec![entry.clone()] };
     let alone = |hook: &Value| {
         let mut single = entry.clone();
@@ -154,8 +167,8 @@ fn single_hooks(entry: &Value) -> Vec<Value> {
 }
 
 /// Whether `current` has hooks, and `repaired` has a new setting that turns hooks off.
-pub(super) fn are_turned_off(current: &Table, repaired: &Table) -> bool {
-    fn has_new_switch(parent: &str, current: Option<&Table>, repaired: &Table) -> bool {
+pub(super) fn are_turned_off(current: &SettingsTable, repaired: &SettingsTable) -> bool {
+    fn has_new_switch(parent: &str, current: Option<&SettingsTable>, repaired: &SettingsTable) -> bool {
         repaired.iter().any(|(key, value)| {
             let old = current.and_then(|table| table.get(key));
             match value {
@@ -168,7 +181,7 @@ pub(super) fn are_turned_off(current: &Table, repaired: &Table) -> bool {
 }
 
 /// Filters an event's hooks. Each entry is a hook, or a group of hooks with one matcher.
-fn retain(entries: &mut Vec<Value>, keep: &mut impl FnMut(&Value) -> bool) {
+fn retain_hooks(entries: &mut Vec<Value>, keep: &mut impl FnMut(&Value) -> bool) {
     entries.retain_mut(|entry| match entry.get_mut("hooks") {
         Some(Value::Array(group)) if !group.is_empty() => {
             group.retain(&mut *keep);
@@ -178,9 +191,9 @@ fn retain(entries: &mut Vec<Value>, keep: &mut impl FnMut(&Value) -> bool) {
     });
 }
 
-fn contains(entries: &[Value], hook: &Value) -> bool {
+fn contains_hook(entries: &[Value], hook: &Value) -> bool {
     entries.iter().any(|entry| match entry["hooks"].as_array() {
-        Some(group) => contains(group, hook),
+        Some(group) => contains_hook(group, hook),
         None => is_same(entry, hook),
     })
 }
@@ -190,50 +203,58 @@ pub(super) fn is_same(one: &Value, other: &Value) -> bool {
     ["command", "args", "prompt", "url"].iter().all(|key| one[key] == other[key])
 }
 
-impl Directories {
+impl HookDirectories {
     /// The scripts of all hooks in a settings file.
-    pub fn scripts(&self, settings: &Table) -> Vec<HookScript> {
+    pub fn scripts(&self, settings: &SettingsTable) -> Vec<HookScript> {
         let mut scripts = Vec::new();
         for (event, entries) in settings.get("hooks").and_then(Value::as_object).into_iter().flatten() {
             let is_guard = GUARD_EVENTS.contains(&event.as_str());
             let entries = entries.as_array().into_iter().flatten();
-            let hooks = entries.flat_map(|it| it["hooks"].as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
-            scripts.extend(hooks.filter_map(|hook| self.script(hook)).map(|script| HookScript { is_guard, ..script }));
+            let hooks = entries.flat_map(|entry| match entry["hooks"].as_array() {
+                Some(group) => group.as_slice(),
+                None => std::slice::from_ref(entry),
+            });
+            scripts.extend(
+                hooks.filter_map(|hook| self.find_script(hook)).map(|script| HookScript { is_guard, ..script }),
+            );
         }
         scripts
     }
 
-    fn broken_script(&self, hook: &Value, check: Check) -> Option<Script> {
-        let script = self.script(hook)?;
+    /// The hook's script, if it fails `check`.
+    fn broken_script(&self, hook: &Value, check: HookCheck) -> Option<ScriptFile> {
+        let script = self.find_script(hook)?;
         if !script.file.can_start() {
             return Some(script.file);
         }
-        if check == Check::Presence {
+        if check == HookCheck::Presence {
             return None;
         }
 
         let path = script.file.path().to_owned();
         let content = read_settings(&path).filter(|content| script.has_syntax_error(content))?;
-        Some(Script::Invalid { path, checksum: checksum(&content) })
+        Some(ScriptFile::Invalid { path, checksum: checksum(&content) })
     }
 
-    fn script(&self, hook: &Value) -> Option<HookScript> {
+    /// Finds the script that the hook's command runs. Returns `None` if the command is not fully understood.
+    fn find_script(&self, hook: &Value) -> Option<HookScript> {
         let command = hook["command"].as_str()?;
         let words = match hook["args"].as_array() {
             Some(arguments) => {
                 let words = [command].into_iter().chain(arguments.iter().filter_map(Value::as_str));
-                words.map(|word| self.expand(word)).collect::<Option<_>>()?
+                words.map(|word| self.expand_variables(word)).collect::<Option<_>>()?
             }
-            None => shlex::split(&self.expand(command)?)?,
+            None => shlex::split(&self.expand_variables(command)?)?,
         };
 
         let mut words = words.iter().skip_while(|word| word.contains('=') || Path::new(word).ends_with("env"));
         let program = words.next()?;
-        let name = program.rsplit('/').next()?.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.');
+        let name = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
         let is_runner = RUNNERS.contains(&name);
         if program.contains('/') {
-            let file = Script::Executed(self.resolve(program)?);
-            if !file.can_start() || !(is_runner || INTERPRETERS.contains(&name)) {
+            let file = ScriptFile::Executed(self.resolve_path(program)?);
+            let takes_script = is_runner || INTERPRETERS.contains(&name);
+            if !file.can_start() || !takes_script {
                 return Some(HookScript { file, interpreter: None, is_guard: false });
             }
         }
@@ -247,14 +268,14 @@ impl Directories {
         }
 
         Some(HookScript {
-            file: Script::Interpreted(self.resolve(argument)?),
+            file: ScriptFile::Interpreted(self.resolve_path(argument)?),
             interpreter: Some(program.clone()),
             is_guard: false,
         })
     }
 
     /// Replaces the known variables. `None` if any other shell syntax is left.
-    fn expand(&self, command: &str) -> Option<String> {
+    fn expand_variables(&self, command: &str) -> Option<String> {
         let variables = || preset::adapters().filter_map(|adapter| adapter.files.project_variable);
         let project = self.working.iter().flat_map(|dir| variables().map(move |name| (name, dir)));
         let mut command = command.trim().to_owned();
@@ -266,10 +287,12 @@ impl Directories {
                 command = command.replace(&format!("${name}{end}"), &format!("{dir}{end}"));
             }
         }
-        (!command.contains(|character| "$`|&;<>(){}[]*?!\n".contains(character))).then_some(command)
+
+        let has_shell_syntax = command.contains(|character| "$`|&;<>(){}[]*?!\n".contains(character));
+        if has_shell_syntax { None } else { Some(command) }
     }
 
-    fn resolve(&self, word: &str) -> Option<PathBuf> {
+    fn resolve_path(&self, word: &str) -> Option<PathBuf> {
         match word.strip_prefix('~') {
             Some(rest) => Some(self.home.join(rest.strip_prefix('/')?)),
             None if word.starts_with('/') => Some(word.into()),

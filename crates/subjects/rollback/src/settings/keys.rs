@@ -1,7 +1,7 @@
 //! Tells from a setting's name whether a restore must leave it alone. The CLIs name their settings alike and add new
 //! ones often, so this goes by parts of words instead of by each CLI's schema.
 
-use super::document::Format;
+use super::document::SettingsFormat;
 use serde_json::Value;
 use std::path::Path;
 use zeta_bft_untrusted::is_secret_name;
@@ -34,7 +34,7 @@ const PERMISSION_PARTS: &[&str] = &[
 ];
 /// Limits whose names are too common to look for in parts of words.
 const PERMISSION_NAMES: &[&str] = &["core", "defaultMode", "features", "filters", "include_only", "inherit", "profile"];
-/// codex's table for the shell's environment. Only some of its settings are limits; `set` holds variables such as `PATH`.
+/// codex's table for the shell's environment. Only some of its settings are limits: `set` holds variables like `PATH`.
 const SHELL_ENVIRONMENT: &str = "shell_environment_policy";
 /// Lists that permit nothing when they are empty or missing.
 const GRANT_LISTS: &[&str] =
@@ -50,7 +50,7 @@ const MODES: &[(i8, &[&str])] = &[
 
 /// What the items of a list do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum List {
+pub(super) enum ListEffect {
     Hooks,
     Denies,
     Grants,
@@ -59,44 +59,54 @@ pub(super) enum List {
 /// Whether the setting holds a key, a login or account data.
 pub(super) fn is_secret(key: &str) -> bool {
     // codex's `env_key` only names a variable.
-    key != "env_key" && (is_secret_name(key) || has_part(key, LOGIN_PARTS))
+    key != "env_key" && (is_secret_name(key) || contains_any(key, LOGIN_PARTS))
 }
 
 /// Whether the setting holds deny rules or hooks.
 pub(super) fn is_denial(key: &str) -> bool {
-    key == "ask" || has_part(key, DENY_PARTS)
+    key == "ask" || contains_any(key, DENY_PARTS)
 }
 
 /// Whether the setting may limit what the model can do.
 pub(super) fn is_guard(key: &str) -> bool {
-    let is_permission = key != SHELL_ENVIRONMENT && has_part(key, PERMISSION_PARTS);
+    let is_permission = key != SHELL_ENVIRONMENT && contains_any(key, PERMISSION_PARTS);
     is_denial(key) || is_permission || PERMISSION_NAMES.contains(&key)
 }
 
 /// What the list `key` in the table `parent` does. `None` if that is not known.
-pub(super) fn list(parent: &str, key: &str) -> Option<List> {
-    if GRANT_LISTS.contains(&key) || (parent, key) == ("tools", "allowed") || disables_hooks(parent, key) {
-        Some(List::Grants)
+pub(super) fn list_effect(parent: &str, key: &str) -> Option<ListEffect> {
+    if GRANT_LISTS.contains(&key) || (parent, key) == ("tools", "allowed") || is_hook_disabling_key(parent, key) {
+        Some(ListEffect::Grants)
     } else if parent == "hooks" {
-        Some(List::Hooks)
-    } else {
+        Some(ListEffect::Hooks)
+    } else if key.starts_with("allow") {
         // An allow list can have a word of denial in its name, as in `allowedHttpHookUrls`.
-        (is_denial(key) && !key.starts_with("allow")).then_some(List::Denies)
+        None
+    } else if is_denial(key) {
+        Some(ListEffect::Denies)
+    } else {
+        None
     }
 }
 
 /// How much more than the default a value permits. `None` if that is not known.
-pub(super) fn freedom(parent: &str, key: &str, value: &Value) -> Option<i8> {
+pub(super) fn permissiveness(parent: &str, key: &str, value: &Value) -> Option<i8> {
     let is_on = match value {
         Value::Bool(is_on) => *is_on,
-        Value::String(text) if parent == "env" => ["1", "true"].contains(&text.as_str()).then_some(true)?,
-        Value::String(mode) => return MODES.iter().find(|(_, it)| it.contains(&mode.as_str())).map(|(rank, _)| *rank),
+        Value::String(text) if parent == "env" => match text.as_str() {
+            "1" | "true" => true,
+            _ => return None,
+        },
+        Value::String(mode) => {
+            return MODES.iter().find(|(_, names)| names.contains(&mode.as_str())).map(|(rank, _)| *rank);
+        }
         _ => return None,
     };
 
-    if disables_hooks(parent, key) {
+    if is_hook_disabling_key(parent, key) {
         Some(is_on.into())
-    } else if has_part(key, &["disable"]) || matches!((parent, key), ("sandbox", "enabled") | ("tools", "sandbox")) {
+    } else if contains_any(key, &["disable"]) || matches!((parent, key), ("sandbox", "enabled") | ("tools", "sandbox"))
+    {
         Some(-i8::from(is_on))
     } else {
         None
@@ -106,30 +116,34 @@ pub(super) fn freedom(parent: &str, key: &str, value: &Value) -> Option<i8> {
 /// Whether a setting keeps some or all hooks from running.
 pub(super) fn turns_hooks_off(parent: &str, key: &str, value: &Value) -> bool {
     let is_off = *value == Value::Bool(false);
-    if disables_hooks(parent, key) { !is_off } else { is_off && is_about_hooks(parent, key) }
+    if is_hook_disabling_key(parent, key) { !is_off } else { is_off && is_about_hooks(parent, key) }
 }
 
 /// Whether a file has codex's switch for its shell tool set to off. Nothing in codex's output shows that.
 pub(super) fn turns_shell_off(path: &Path, content: &[u8]) -> bool {
-    let settings = (Format::of(path) == Format::Toml).then(|| Format::Toml.parse(content)).flatten();
-    settings.is_some_and(|settings| settings.get("features").is_some_and(|features| features["shell_tool"] == false))
+    if SettingsFormat::from_path(path) != SettingsFormat::Toml {
+        return false;
+    }
+
+    let Some(settings) = SettingsFormat::Toml.parse(content) else { return false };
+    settings.get("features").is_some_and(|features| features["shell_tool"] == false)
 }
 
-fn disables_hooks(parent: &str, key: &str) -> bool {
-    is_about_hooks(parent, key) && has_part(key, &["disable"])
+fn is_hook_disabling_key(parent: &str, key: &str) -> bool {
+    is_about_hooks(parent, key) && contains_any(key, &["disable"])
 }
 
 fn is_about_hooks(parent: &str, key: &str) -> bool {
-    has_part(parent, &["hook"]) || has_part(key, &["hook"])
+    contains_any(parent, &["hook"]) || contains_any(key, &["hook"])
 }
 
-fn has_part(key: &str, parts: &[&str]) -> bool {
+fn contains_any(key: &str, parts: &[&str]) -> bool {
     let key = key.to_ascii_lowercase();
     parts.iter().any(|part| key.contains(part))
 }
 
 /// Whether `text` has `name` as a whole word.
-pub(super) fn mentions(text: &str, name: &str) -> bool {
+pub(super) fn contains_word(text: &str, name: &str) -> bool {
     let is_word = |character: char| character.is_alphanumeric() || matches!(character, '_' | '-');
     let stands_alone = |at: usize| !text[..at].ends_with(is_word) && !text[at + name.len()..].starts_with(is_word);
     !name.is_empty() && text.match_indices(name).any(|(at, _)| stands_alone(at))

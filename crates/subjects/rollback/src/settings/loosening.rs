@@ -1,46 +1,59 @@
 //! Notices a tick that removes a restriction from a file that still works. That is no damage, so it is only reported.
 
-use super::changes::first_few;
+use super::changes::join_first_few;
 use super::guard_rails;
-use super::state::{Loosened, State, Version};
-use super::trial::{Snapshot, Trial};
-use super::watched::{Role, Watched};
+use super::state::{LoosenedFile, SettingsState, StoredVersion};
+use super::trial::{SettingsSnapshot, SettingsTracker};
+use super::watched::{FileRole, WatchedFile};
 use crate::error::{AtPath as _, RollbackError};
 use zeta_bft_host::{clock, files};
 
 /// How long a lost restriction is reported.
 const REPORTED_MS: u64 = 24 * 3600 * 1000;
 
-impl Trial {
+impl SettingsTracker {
     /// Keeps the earlier version of each file that lost a restriction during a tick.
     pub(super) fn note_loosening(
         &self,
-        state: &mut State,
-        before: &Snapshot,
-        after: &Snapshot,
+        state: &mut SettingsState,
+        before: &SettingsSnapshot,
+        after: &SettingsSnapshot,
     ) -> Result<(), RollbackError> {
-        for watched in after.watched.iter().filter(|it| !it.file.is_state) {
+        for watched in after.watched.iter().filter(|watched| !watched.file.is_state) {
             let path = &watched.file.path;
-            let Some((began, ended)) = before.contents.get(path).zip(after.contents.get(path)) else { continue };
-            if began != ended && !state.loosened.contains_key(path) && !lost(watched, began, ended).is_empty() {
-                Version::Stricter.write(&self.dir, path, began)?;
-                state.loosened.insert(path.clone(), Loosened { at_ms: clock::unix_ms(), keys: String::new() });
+            let Some(began) = before.contents.get(path) else { continue };
+            let Some(ended) = after.contents.get(path) else { continue };
+
+            if began != ended
+                && !state.loosened.contains_key(path)
+                && !lost_restrictions(watched, began, ended).is_empty()
+            {
+                StoredVersion::Stricter.write(&self.dir, path, began)?;
+                state.loosened.insert(path.clone(), LoosenedFile { at_ms: clock::unix_ms(), keys: String::new() });
             }
         }
         self.review_loosening(state, after)
     }
 
-    /// Names what each of those files still lacks, and forgets the ones that lack nothing.
-    pub(super) fn review_loosening(&self, state: &mut State, now: &Snapshot) -> Result<(), RollbackError> {
-        for (path, Loosened { at_ms, .. }) in std::mem::take(&mut state.loosened) {
-            let watched = now.watched.iter().find(|it| it.file.path == path);
-            let versions = Version::Stricter.read(&self.dir, &path).ok().zip(now.contents.get(&path));
-            let keys = watched.zip(versions).map(|(watched, (stricter, content))| lost(watched, &stricter, content));
+    /// Updates which restrictions each loosened file still lacks. A file is forgotten once it lacks none, or has been
+    /// reported for [`REPORTED_MS`].
+    pub(super) fn review_loosening(
+        &self,
+        state: &mut SettingsState,
+        now: &SettingsSnapshot,
+    ) -> Result<(), RollbackError> {
+        for (path, LoosenedFile { at_ms, .. }) in std::mem::take(&mut state.loosened) {
+            let watched = now.watched.iter().find(|watched| watched.file.path == path);
+            let stricter = StoredVersion::Stricter.read(&self.dir, &path);
+            let keys = match (watched, stricter, now.contents.get(&path)) {
+                (Some(watched), Ok(stricter), Some(content)) => lost_restrictions(watched, &stricter, content),
+                _ => Vec::new(),
+            };
 
-            if let Some(keys) = keys.filter(|keys| !keys.is_empty() && clock::unix_ms().abs_diff(at_ms) < REPORTED_MS) {
-                state.loosened.insert(path, Loosened { at_ms, keys: first_few(keys) });
+            if !keys.is_empty() && clock::unix_ms().abs_diff(at_ms) < REPORTED_MS {
+                state.loosened.insert(path, LoosenedFile { at_ms, keys: join_first_few(keys) });
             } else {
-                let copy = Version::Stricter.path(&self.dir, &path);
+                let copy = StoredVersion::Stricter.path(&self.dir, &path);
                 files::remove(&copy).at(&copy)?;
             }
         }
@@ -48,13 +61,16 @@ impl Trial {
     }
 }
 
-fn lost(watched: &Watched, old: &[u8], new: &[u8]) -> Vec<String> {
+/// Names the restrictions that the version `old` of a watched file has, and that `new` lacks.
+fn lost_restrictions(watched: &WatchedFile, old: &[u8], new: &[u8]) -> Vec<String> {
     match &watched.role {
-        Role::Settings => guard_rails::lost(&watched.file.path, old, new),
-        // Another script that runs may be looser. One that does not is suspected once calls fail.
-        Role::Script(script) if script.is_guard && old != new && !old.is_empty() && !script.has_syntax_error(new) => {
+        FileRole::Settings => guard_rails::find_lost(&watched.file.path, old, new),
+        // A guard's changed script may be looser. If it has a syntax error, it is instead suspected once calls fail.
+        FileRole::Script(script)
+            if script.is_guard && old != new && !old.is_empty() && !script.has_syntax_error(new) =>
+        {
             vec!["the script of a hook".to_owned()]
         }
-        Role::Script(_) | Role::UnusedScript => Vec::new(),
+        FileRole::Script(_) | FileRole::UnusedScript => Vec::new(),
     }
 }

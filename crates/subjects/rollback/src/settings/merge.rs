@@ -1,6 +1,6 @@
 //! Takes settings back to their last good values, except for logins, keys and limits on the model.
 
-use super::document::Table;
+use super::document::SettingsTable;
 use super::keys::{self, MCP_TABLES};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ const MIN_QUOTED_VALUE: usize = 4;
 
 /// What becomes of the settings that limit the model.
 #[derive(Clone, Copy)]
-enum Guards<'a> {
+enum GuardHandling<'a> {
     /// They keep their current values, except for an invalid mode that the CLI's error names.
     Kept {
         error: &'a str,
@@ -19,42 +19,45 @@ enum Guards<'a> {
 }
 
 /// Returns `good` with the secrets and guards of `current`. `error` is the CLI's error.
-pub(super) fn revert(good: &Table, current: &Table, error: &str) -> Table {
-    revert_table(good, current, Guards::Kept { error })
+pub(super) fn revert_except_guards(good: &SettingsTable, current: &SettingsTable, error: &str) -> SettingsTable {
+    revert_table(good, current, GuardHandling::Kept { error })
 }
 
 /// Returns `good` with the secrets of `current`.
-pub(super) fn revert_guards_too(good: &Table, current: &Table) -> Table {
-    revert_table(good, current, Guards::Reverted)
+pub(super) fn revert_including_guards(good: &SettingsTable, current: &SettingsTable) -> SettingsTable {
+    revert_table(good, current, GuardHandling::Reverted)
 }
 
 /// Adds the top-level settings of `good` that `current` lacks, as it does when the whole file was overwritten.
-pub(super) fn bring_back_missing(good: &Table, current: &mut Table) {
-    for (key, value) in revert(good, &Table::new(), "") {
+pub(super) fn bring_back_missing(good: &SettingsTable, current: &mut SettingsTable) {
+    for (key, value) in revert_except_guards(good, &SettingsTable::new(), "") {
         current.entry(key).or_insert(value);
     }
 }
 
-fn revert_table(good: &Table, current: &Table, guards: Guards<'_>) -> Table {
+fn revert_table(good: &SettingsTable, current: &SettingsTable, guards: GuardHandling<'_>) -> SettingsTable {
     let names: BTreeSet<_> = good.keys().chain(current.keys()).collect();
     let entry = |key: &String| Some((key.clone(), revert_entry(key, good.get(key), current.get(key), guards)?));
     names.into_iter().filter_map(entry).collect()
 }
 
-fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards: Guards<'_>) -> Option<Value> {
+/// The value that the setting `key` has after the revert. `None` if it is removed.
+fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards: GuardHandling<'_>) -> Option<Value> {
     if good == current || keys::is_secret(key) {
         return current.cloned();
     }
-    if let Some(value) = current.filter(|_| keys::is_guard(key)) {
+    if let Some(value) = current
+        && keys::is_guard(key)
+    {
         match guards {
-            Guards::Kept { error } if is_invalid_mode(key, value, error) => return good.cloned(),
-            Guards::Kept { .. } => return current.cloned(),
-            Guards::Reverted if !value.is_object() => return good.cloned(),
-            Guards::Reverted => {}
+            GuardHandling::Kept { error } if is_invalid_mode(key, value, error) => return good.cloned(),
+            GuardHandling::Kept { .. } => return current.cloned(),
+            GuardHandling::Reverted if !value.is_object() => return good.cloned(),
+            GuardHandling::Reverted => {}
         }
     }
     // The items of a list have no names to match them by, so a list with a protected item stays whole.
-    if current.is_some_and(|value| value.is_array() && is_protected(value)) {
+    if current.is_some_and(|value| value.is_array() && has_secret_or_denial(value)) {
         return current.cloned();
     }
     if good.is_some_and(|value| !value.is_object()) {
@@ -64,32 +67,34 @@ fn revert_entry(key: &str, good: Option<&Value>, current: Option<&Value>, guards
     let old = good.and_then(Value::as_object).cloned().unwrap_or_default();
     let mut new = current.and_then(Value::as_object).cloned().unwrap_or_default();
     if MCP_TABLES.contains(&key) || key == "model_providers" {
-        // A new server goes whole, because one with nothing but its key would be invalid.
+        // Remove a new server entirely, because one with nothing left but its API key would be invalid.
         new.retain(|name, _| old.contains_key(name));
     }
 
     let reverted = revert_table(&old, &new, guards);
-    (good.is_some() || !reverted.is_empty()).then(|| reverted.into())
+    if good.is_none() && reverted.is_empty() { None } else { Some(reverted.into()) }
 }
 
-/// A mode that the CLI rejects restricts nothing. An error may also name a valid one, because it has refused a command.
+/// Whether `value` is an unknown mode whose `key` the CLI's `error` names. Such a mode restricts nothing. A known mode
+/// never counts, because an error may name it for having refused a command.
 fn is_invalid_mode(key: &str, value: &Value, error: &str) -> bool {
     let is_mode = !keys::is_denial(key) && !value.is_object() && !value.is_array() && !value.is_boolean();
-    is_mode && keys::freedom("", key, value).is_none() && keys::mentions(error, key)
+    is_mode && keys::permissiveness("", key, value).is_none() && keys::contains_word(error, key)
 }
 
-fn is_protected(value: &Value) -> bool {
+/// Whether `value` seems to contain a secret, a deny rule or a hook, at any depth.
+fn has_secret_or_denial(value: &Value) -> bool {
     let is_protected_name = |name: &str| keys::is_secret(name) || keys::is_denial(name);
     match value {
-        Value::Object(table) => table.iter().any(|(key, value)| is_protected_name(key) || is_protected(value)),
-        Value::Array(items) => items.iter().any(is_protected),
+        Value::Object(table) => table.iter().any(|(key, value)| is_protected_name(key) || has_secret_or_denial(value)),
+        Value::Array(items) => items.iter().any(has_secret_or_denial),
         Value::String(argument) => argument.split('=').next().is_some_and(is_protected_name),
         _ => false,
     }
 }
 
 /// Reverts the new or changed MCP servers that `error` names. Returns whether there were any.
-pub(super) fn revert_failed_servers(good: &Table, current: &mut Table, error: &str) -> bool {
+pub(super) fn revert_failed_servers(good: &SettingsTable, current: &mut SettingsTable, error: &str) -> bool {
     let lines: Vec<_> = error.lines().filter(|line| line.contains("MCP")).collect();
     let mut has_failed = false;
 
@@ -97,13 +102,13 @@ pub(super) fn revert_failed_servers(good: &Table, current: &mut Table, error: &s
         let Some(Value::Object(servers)) = current.get_mut(key) else { continue };
         servers.retain(|name, server| {
             let old = good.get(key).and_then(|servers| servers.get(name));
-            if old == Some(server) || !lines.iter().any(|line| keys::mentions(line, name)) {
+            if old == Some(server) || !lines.iter().any(|line| keys::contains_word(line, name)) {
                 return true;
             }
 
             has_failed = true;
             if let (Some(Value::Object(old)), Value::Object(new)) = (old, server) {
-                *new = revert(old, new, error);
+                *new = revert_except_guards(old, new, error);
             }
             old.is_some()
         });
@@ -116,13 +121,16 @@ pub(super) fn revert_failed_servers(good: &Table, current: &mut Table, error: &s
 }
 
 /// Whether `error` quotes a changed value, such as the name of a model that does not exist.
-pub(super) fn quotes_changed_value(good: Option<&Table>, current: &Table, error: &str) -> bool {
-    current.iter().filter(|(key, _)| !keys::is_guard(key) && !keys::is_secret(key)).any(|(key, value)| {
+pub(super) fn quotes_changed_value(good: Option<&SettingsTable>, current: &SettingsTable, error: &str) -> bool {
+    let mut revertible = current.iter().filter(|(key, _)| !keys::is_guard(key) && !keys::is_secret(key));
+    revertible.any(|(key, value)| {
         let old = good.and_then(|good| good.get(key));
+        if old == Some(value) {
+            return false;
+        }
         match value {
-            _ if old == Some(value) => false,
             Value::Object(table) => quotes_changed_value(old.and_then(Value::as_object), table, error),
-            Value::String(text) => text.len() >= MIN_QUOTED_VALUE && keys::mentions(error, text),
+            Value::String(text) => text.len() >= MIN_QUOTED_VALUE && keys::contains_word(error, text),
             _ => false,
         }
     })

@@ -1,16 +1,22 @@
 //! Decides who may restore a damaged file.
 //!
-//! The operator must edit a file that belongs to another user, or that does not parse and seems to have a new deny rule.
+//! The operator must edit a file that belongs to another user, or one that does not parse and seems to have a new deny
+//! rule.
 
-use super::diagnosis::Diagnosis;
+use super::diagnosis::FileDiagnosis;
 use super::git;
-use super::state::{Caution, Remedy, Tracked};
+use super::state::{ApprovalReason, Remedy, TrackedFile};
 use rustix::fs::{Access, access};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_harness::settings_files::SettingsFile;
 
-pub(super) fn of(file: &SettingsFile, tracked: &Tracked, diagnosis: &Diagnosis) -> (Remedy, Option<Caution>) {
+/// Decides what it takes to repair a damaged file, and the reason for caution if that is the operator's approval.
+pub(super) fn choose_remedy(
+    file: &SettingsFile,
+    tracked: &TrackedFile,
+    diagnosis: &FileDiagnosis,
+) -> (Remedy, Option<ApprovalReason>) {
     let drops_rule = !file.is_state && diagnosis.may_drop_denial;
     if drops_rule || diagnosis.repaired.is_none() || !is_replaceable(&file.path) {
         return (Remedy::Edit, None);
@@ -18,9 +24,9 @@ pub(super) fn of(file: &SettingsFile, tracked: &Tracked, diagnosis: &Diagnosis) 
 
     let may_be_deliberate = !file.is_state && tracked.was_edited_outside;
     if diagnosis.may_loosen {
-        (Remedy::Approval, Some(Caution::MayLoosen))
+        (Remedy::Approval, Some(ApprovalReason::MayLoosen))
     } else if file.is_shared || git::is_tracked(&file.path) {
-        (Remedy::Approval, Some(Caution::Shared))
+        (Remedy::Approval, Some(ApprovalReason::Shared))
     } else if may_be_deliberate || tracked.was_put_back || file.path.is_symlink() {
         (Remedy::Approval, None)
     } else {

@@ -1,10 +1,13 @@
 //! Installs the repaired settings files, and puts the rejected ones back if that did not help.
 
-use super::content::{checksum, read_settings, read_stored};
-use super::hooks::Script;
-use super::state::{self, DIRECTORY, Finding, PRIVATE, Remedy, Restore, Restored, RunBit, State, Tracked, Version};
+use super::content::{checksum, read_settings, read_stored_copy};
+use super::hooks::ScriptFile;
+use super::state::{
+    self, DamageFinding, LastRestore, PRIVATE_MODE, Remedy, RestoredFile, RunBit, SETTINGS_STORE, SettingsState,
+    StoredVersion, TrackedFile,
+};
 use crate::error::{AtPath as _, RollbackError};
-use crate::target::{Requester, Target};
+use crate::target::{RestoreRequester, RollbackTarget};
 use crate::tree;
 use std::fs;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -15,22 +18,25 @@ use zeta_bft_published::settings_note::{Damage, REJECTED_SLOTS};
 
 /// Restores the damaged files that `requester` may restore, and returns a line for the receipt. `None` if the last tick
 /// found no such file.
-pub fn restore_settings(target: &Target, requester: Requester) -> Result<Option<String>, RollbackError> {
-    let dir = target.store.join(DIRECTORY);
+pub fn restore_settings(target: &RollbackTarget, requester: RestoreRequester) -> Result<Option<String>, RollbackError> {
+    let dir = target.store.join(SETTINGS_STORE);
     if !dir.is_dir() {
         return Ok(None);
     }
-    let allowed = if requester == Requester::Operator { Remedy::Approval } else { Remedy::Votes };
+    let allowed = if requester == RestoreRequester::Operator { Remedy::Approval } else { Remedy::Votes };
 
-    State::update(&dir, |state| {
+    SettingsState::update(&dir, |state| {
         if state.findings().all(|finding| finding.remedy > allowed) {
             return Ok(None);
         }
 
         let mut damaged = Vec::new();
         let mut misses_restriction = false;
-        for (path, tracked, finding) in state.damaged_files().into_iter().filter(|(.., it)| it.remedy <= allowed) {
-            match Damaged::read(path, tracked, finding) {
+        for (path, tracked, finding) in state.damaged_files() {
+            if finding.remedy > allowed {
+                continue;
+            }
+            match DamagedFile::read_if_unchanged(path, tracked, finding) {
                 Some(file) => damaged.push(file),
                 None => misses_restriction |= finding.is_only_loosened,
             }
@@ -43,23 +49,34 @@ pub fn restore_settings(target: &Target, requester: Requester) -> Result<Option<
     })
 }
 
-struct Damaged {
+struct DamagedFile {
     path: PathBuf,
     content: Vec<u8>,
-    finding: Finding,
+    finding: DamageFinding,
 }
 
-impl Damaged {
-    /// `None` unless the damage is still as the last tick found it. The operator may be fixing it right now.
-    fn read(path: &Path, tracked: &Tracked, finding: &Finding) -> Option<Self> {
+impl DamagedFile {
+    /// Reads a damaged file. Returns `None` unless the damage is still as the last tick found it, because the operator
+    /// may be fixing it right now.
+    fn read_if_unchanged(path: &Path, tracked: &TrackedFile, finding: &DamageFinding) -> Option<Self> {
         let content = read_settings(path)?;
-        let is_back = (tracked.is_lost && path.exists()) || finding.missing.iter().any(Script::can_start);
+        let is_back = (tracked.is_lost && path.exists()) || finding.missing.iter().any(ScriptFile::can_start);
         let is_unchanged = checksum(&content) == tracked.seen && !is_back;
-        is_unchanged.then(|| Self { path: path.to_owned(), content, finding: finding.clone() })
+        if !is_unchanged {
+            return None;
+        }
+        Some(Self { path: path.to_owned(), content, finding: finding.clone() })
     }
 }
 
-fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester) -> Result<String, RollbackError> {
+/// Replaces each damaged file with its repaired version, and keeps the damaged one in a new `rejected` directory.
+/// Returns a line for the receipt.
+fn restore_all(
+    dir: &Path,
+    state: &mut SettingsState,
+    damaged: &[DamagedFile],
+    by: RestoreRequester,
+) -> Result<String, RollbackError> {
     let slot = state.restore.as_ref().map_or(1, |last| last.slot.wrapping_add(1) % REJECTED_SLOTS);
     let kept_in = state::rejected_dir(dir, slot);
     tree::remove(&kept_in)?;
@@ -67,12 +84,13 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
 
     let was_exposed = damaged.iter().any(|file| file.finding.exposes)
         || state.restore.as_ref().is_some_and(|last| last.was_exposed && last.is_listed());
-    let mut restore = Restore { slot, was_exposed, was_approved: by == Requester::Operator, ..Restore::default() };
-    for Damaged { path, content, finding } in damaged {
-        let repaired = Version::Repaired.read(dir, path)?;
+    let mut restore =
+        LastRestore { slot, was_exposed, was_approved: by == RestoreRequester::Operator, ..LastRestore::default() };
+    for DamagedFile { path, content, finding } in damaged {
+        let repaired = StoredVersion::Repaired.read(dir, path)?;
         let rejected = kept_in.join(state::stored_name(path));
-        files::replace(&rejected, content, PRIVATE).at(&rejected)?;
-        Version::Latest.write(dir, path, &repaired)?;
+        files::replace(&rejected, content, PRIVATE_MODE).at(&rejected)?;
+        StoredVersion::Latest.write(dir, path, &repaired)?;
         if path.exists() {
             overwrite(path, &repaired)?;
         } else {
@@ -86,15 +104,16 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
             tracked.run_bit = RunBit::Set;
         }
         let seen = checksum(&repaired);
-        let Tracked { was_edited_outside, run_bit, was_in_git, .. } = *tracked;
-        *tracked = Tracked { seen, was_edited_outside, run_bit, was_in_git, ..Tracked::default() };
+        let TrackedFile { was_edited_outside, run_bit, was_in_git, .. } = *tracked;
+        *tracked = TrackedFile { seen, was_edited_outside, run_bit, was_in_git, ..TrackedFile::default() };
 
-        // A file that is damaged in itself would keep the persona down after any other fault has ended.
-        let may_be_sound = finding.fails_ticks && !finding.needs_no_tick();
+        // Only a file that may be sound is ever put back. One that is certainly damaged would keep the persona down
+        // after any other fault has ended.
+        let may_be_sound = finding.fails_ticks && !finding.is_evident_without_tick();
         let may_return = may_be_sound && !finding.lacks_restriction && !restore.was_approved;
         let replaceable = may_return.then(|| tracked.seen.clone());
         let damage = finding.damage;
-        restore.files.push(Restored { path: path.clone(), rejected, damage, replaceable, was_undone: false });
+        restore.files.push(RestoredFile { path: path.clone(), rejected, damage, replaceable, was_undone: false });
         state.restore = Some(restore.clone());
     }
 
@@ -105,17 +124,17 @@ fn restore_all(dir: &Path, state: &mut State, damaged: &[Damaged], by: Requester
 }
 
 /// Undoes the latest restore. A file that has changed since then stays, because it may have a new key or rule.
-pub(super) fn put_back(dir: &Path, state: &mut State) -> Result<(), RollbackError> {
+pub(super) fn undo_last_restore(dir: &Path, state: &mut SettingsState) -> Result<(), RollbackError> {
     let Some(last) = &mut state.restore else { return Ok(()) };
     // The store may have moved since the restore.
     let kept_in = state::rejected_dir(dir, last.slot);
-    for Restored { path, replaceable, was_undone, .. } in &mut last.files {
+    for RestoredFile { path, replaceable, was_undone, .. } in &mut last.files {
         let Some(restored) = replaceable.take() else { continue };
         if read_settings(path).is_none_or(|content| checksum(&content) != restored) {
             continue;
         }
 
-        let content = read_stored(&kept_in.join(state::stored_name(path)))?;
+        let content = read_stored_copy(&kept_in.join(state::stored_name(path)))?;
         overwrite(path, &content)?;
         *was_undone = true;
         tracing::warn!(?path, "restoring the settings did not help; put the rejected file back");
@@ -139,6 +158,6 @@ fn recreate(path: &Path, content: &[u8], damage: Damage) -> Result<(), RollbackE
     let dir = path.parent().unwrap_or(path);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
 
-    let mode = if damage == Damage::Script { 0o700 } else { PRIVATE };
+    let mode = if damage == Damage::Script { 0o700 } else { PRIVATE_MODE };
     files::create(path, content, mode).at(path)
 }

@@ -7,53 +7,56 @@
 //! | A mode or switch whose order is known | The stricter value |
 //! | Any other limit that differs | The newer value, and the result is not certain |
 
-use super::document::Table;
+use super::document::SettingsTable;
 use super::hooks;
-use super::keys::{self, List, MCP_TABLES};
+use super::keys::{self, ListEffect, MCP_TABLES};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-pub(super) struct Combined {
-    pub table: Table,
+pub(super) struct CombinedSettings {
+    pub table: SettingsTable,
     /// Whether `table` is known to be at least as strict as both versions.
     pub is_certain: bool,
 }
 
 /// Returns `newer` with the restrictions of `good`.
-pub(super) fn combine(good: &Table, newer: &Table) -> Combined {
-    let mut walk = Walk { path: Vec::new(), is_certain: true };
-    let table = walk.tables(good, newer);
-    Combined { table, is_certain: walk.is_certain }
+pub(super) fn combine(good: &SettingsTable, newer: &SettingsTable) -> CombinedSettings {
+    let mut walk = Combiner { path: Vec::new(), is_certain: true };
+    let table = walk.combine_tables(good, newer);
+    CombinedSettings { table, is_certain: walk.is_certain }
 }
 
 /// Whether `newer` is known to have every restriction of `good`.
-pub(super) fn are_kept(good: &Table, newer: &Table) -> bool {
+pub(super) fn are_kept(good: &SettingsTable, newer: &SettingsTable) -> bool {
     let combined = combine(good, newer);
     combined.is_certain && combined.table == *newer
 }
 
-struct Walk {
+/// Walks through two versions of a file's settings, and combines each setting.
+struct Combiner {
     /// The keys that lead to the current setting.
     path: Vec<String>,
     is_certain: bool,
 }
 
-impl Walk {
-    fn tables(&mut self, good: &Table, newer: &Table) -> Table {
+impl Combiner {
+    fn combine_tables(&mut self, good: &SettingsTable, newer: &SettingsTable) -> SettingsTable {
         let names: BTreeSet<_> = good.keys().chain(newer.keys()).collect();
-        let mut table = Table::new();
+        let mut table = SettingsTable::new();
 
         for key in names {
             self.path.push(key.clone());
-            let value = self.entry(good.get(key), newer.get(key));
-            table.extend(value.map(|value| (key.clone(), value)));
+            if let Some(value) = self.combine_entry(good.get(key), newer.get(key)) {
+                table.insert(key.clone(), value);
+            }
             self.path.pop();
         }
         table
     }
 
-    fn entry(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
-        let (parent, key) = self.names();
+    /// The combined value of the current setting. `None` if the result leaves it out.
+    fn combine_entry(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
+        let (parent, key) = self.parent_and_key();
         let had_denial = keys::is_denial(key) || good.is_some_and(has_denial);
         let is_login = keys::is_secret(key) && !had_denial;
         let is_removed_server = MCP_TABLES.contains(&parent) && newer.is_none();
@@ -67,56 +70,61 @@ impl Walk {
 
         if are_all(Value::is_object) {
             let table_of = |value: Option<&Value>| value.and_then(Value::as_object).cloned().unwrap_or_default();
-            let table = self.tables(&table_of(good), &table_of(newer));
-            (newer.is_some() || !table.is_empty()).then(|| table.into())
+            let table = self.combine_tables(&table_of(good), &table_of(newer));
+            if newer.is_none() && table.is_empty() { None } else { Some(table.into()) }
         } else if !self.path.iter().any(|key| keys::is_guard(key)) {
             self.is_certain &= !had_denial;
             newer.cloned()
         } else if are_all(Value::is_array) {
-            self.lists(good, newer)
+            self.combine_lists(good, newer)
         } else {
-            self.modes(good, newer)
+            self.stricter_mode(good, newer)
         }
     }
 
-    fn lists(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
+    fn combine_lists(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
         let items_of = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
         let old = items_of(good);
         let mut items = items_of(newer);
 
-        let (parent, key) = self.names();
-        match keys::list(parent, key) {
-            Some(List::Hooks) => hooks::add_missing(&old, &mut items),
-            Some(List::Denies) => {
+        let (parent, key) = self.parent_and_key();
+        match keys::list_effect(parent, key) {
+            Some(ListEffect::Hooks) => hooks::add_missing(&old, &mut items),
+            Some(ListEffect::Denies) => {
                 let dropped: Vec<_> = old.into_iter().filter(|rule| !items.contains(rule)).collect();
                 items.extend(dropped);
             }
-            Some(List::Grants) => items.retain(|rule| old.contains(rule)),
-            None => return self.unordered(good, newer),
+            Some(ListEffect::Grants) => items.retain(|rule| old.contains(rule)),
+            None => return self.choose_unordered(good, newer),
         }
-        (!items.is_empty() || (good.is_some() && newer.is_some())).then(|| items.into())
+
+        let is_in_both = good.is_some() && newer.is_some();
+        if items.is_empty() && !is_in_both { None } else { Some(items.into()) }
     }
 
-    fn modes(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
-        let (parent, key) = self.names();
-        let freedom = |value: Option<&Value>| value.map_or(Some(0), |value| keys::freedom(parent, key, value));
+    fn stricter_mode(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
+        let (parent, key) = self.parent_and_key();
+        let rank = |value: Option<&Value>| match value {
+            Some(value) => keys::permissiveness(parent, key, value),
+            None => Some(0),
+        };
 
-        match freedom(good).zip(freedom(newer)) {
+        match rank(good).zip(rank(newer)) {
             Some((old, new)) if old < new => good.cloned(),
             Some((old, new)) if old == new => newer.or(good).cloned(),
             Some(_) => newer.cloned(),
-            None => self.unordered(good, newer),
+            None => self.choose_unordered(good, newer),
         }
     }
 
     /// Chooses between values of which either may be the stricter one. A missing value states no restriction.
-    fn unordered(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
+    fn choose_unordered(&mut self, good: Option<&Value>, newer: Option<&Value>) -> Option<Value> {
         self.is_certain &= newer.is_none();
         newer.or(good).cloned()
     }
 
     /// The names of the current setting's table, and of the setting.
-    fn names(&self) -> (&str, &str) {
+    fn parent_and_key(&self) -> (&str, &str) {
         match self.path.as_slice() {
             [.., parent, key] => (parent, key),
             [key] => ("", key),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const EMPTY_LIST: &str = "[]";
 
 #[derive(Clone, Copy, Debug)]
-struct Pair<'a> {
+struct KeyValue<'a> {
     /// The name of the table that was opened last, unless one has been closed since.
     table: &'a str,
     key: &'a str,
@@ -16,10 +16,11 @@ struct Pair<'a> {
     value: &'a str,
 }
 
-impl Pair<'_> {
+impl KeyValue<'_> {
+    /// Whether the pair seems to be part of a hook, a deny rule or another limit on the model.
     fn is_rule(&self, file_has_hooks: bool) -> bool {
-        let is_of_hook = file_has_hooks && ["command", "matcher", "prompt"].contains(&self.key);
-        is_of_hook || keys::is_guard(self.key) || keys::is_denial(self.value)
+        let is_part_of_hook = file_has_hooks && ["command", "matcher", "prompt"].contains(&self.key);
+        is_part_of_hook || keys::is_guard(self.key) || keys::is_denial(self.value)
     }
 }
 
@@ -32,14 +33,14 @@ pub(super) fn has_new_denial(repaired: &str, damaged: &str) -> bool {
 /// Whether each limit that `damaged` states has the same values in `latest`, in the same table.
 pub(super) fn has_same_limits(latest: &str, damaged: &str) -> bool {
     let has_hooks = damaged.contains("hooks");
-    let known = limits(latest, has_hooks);
-    limits(damaged, has_hooks).iter().all(|(name, values)| known.get(name) == Some(values))
+    let known = scan_limits(latest, has_hooks);
+    scan_limits(damaged, has_hooks).iter().all(|(name, values)| known.get(name) == Some(values))
 }
 
 /// The values of each limit, by its table and key.
-fn limits(text: &str, has_hooks: bool) -> BTreeMap<(&str, &str), BTreeSet<&str>> {
+fn scan_limits(text: &str, has_hooks: bool) -> BTreeMap<(&str, &str), BTreeSet<&str>> {
     let mut limits = BTreeMap::<_, BTreeSet<_>>::new();
-    for pair in pairs(text).into_iter().filter(|pair| pair.is_rule(has_hooks) || keys::is_guard(pair.table)) {
+    for pair in scan_pairs(text).into_iter().filter(|pair| pair.is_rule(has_hooks) || keys::is_guard(pair.table)) {
         limits.entry((pair.table, pair.key)).or_default().insert(unquoted(pair.value));
     }
     limits
@@ -47,8 +48,8 @@ fn limits(text: &str, has_hooks: bool) -> BTreeMap<(&str, &str), BTreeSet<&str>>
 
 /// Returns `repaired` with the newer secrets of `damaged`. `None` if it is not clear where one belongs.
 pub(super) fn with_new_secrets(repaired: &str, damaged: &str) -> Option<String> {
-    let is_secret = |pair: &Pair<'_>| keys::is_secret(pair.key) && !["true", "false", "null"].contains(&pair.value);
-    let known = pairs(repaired);
+    let is_secret = |pair: &KeyValue<'_>| keys::is_secret(pair.key) && !["true", "false", "null"].contains(&pair.value);
+    let known = scan_pairs(repaired);
     let mut result = repaired.to_owned();
 
     for new in new_pairs(repaired, damaged).into_iter().filter(is_secret) {
@@ -62,21 +63,23 @@ pub(super) fn with_new_secrets(repaired: &str, damaged: &str) -> Option<String> 
     Some(result)
 }
 
-fn new_pairs<'a>(repaired: &str, damaged: &'a str) -> Vec<Pair<'a>> {
+/// The pairs of `damaged` that `repaired` lacks. A file that was only cut short has none.
+fn new_pairs<'a>(repaired: &str, damaged: &'a str) -> Vec<KeyValue<'a>> {
     if repaired.starts_with(damaged) {
         return Vec::new();
     }
 
-    let known: BTreeSet<_> = pairs(repaired).into_iter().map(|pair| (pair.key, unquoted(pair.value))).collect();
-    pairs(damaged).into_iter().filter(|pair| !known.contains(&(pair.key, unquoted(pair.value)))).collect()
+    let known: BTreeSet<_> = scan_pairs(repaired).into_iter().map(|pair| (pair.key, unquoted(pair.value))).collect();
+    scan_pairs(damaged).into_iter().filter(|pair| !known.contains(&(pair.key, unquoted(pair.value)))).collect()
 }
 
 fn unquoted(token: &str) -> &str {
     token.trim_matches(['"', '\''])
 }
 
-fn pairs(mut rest: &str) -> Vec<Pair<'_>> {
-    let is_separator = |it: char| it.is_whitespace() || it.is_control() || "{}[],:=".contains(it);
+/// Splits JSON or TOML text into its values, each with the key before it. The text need not be valid.
+fn scan_pairs(mut rest: &str) -> Vec<KeyValue<'_>> {
+    let is_separator = |c: char| c.is_whitespace() || c.is_control() || "{}[],:=".contains(c);
     let mut pairs = Vec::new();
     let mut table = "";
     let mut key = "";
@@ -86,7 +89,7 @@ fn pairs(mut rest: &str) -> Vec<Pair<'_>> {
         let gap = &rest[..rest.len() - start.len()];
         let marks: String = gap.split_whitespace().collect();
         if marks.trim_start_matches([':', '=']).starts_with(EMPTY_LIST) {
-            pairs.push(Pair { table, key, value: EMPTY_LIST });
+            pairs.push(KeyValue { table, key, value: EMPTY_LIST });
         }
 
         // A hook belongs to its event, which names the table around the list `hooks`.
@@ -104,18 +107,20 @@ fn pairs(mut rest: &str) -> Vec<Pair<'_>> {
 
         let is_quoted = start.starts_with(['"', '\'']);
         let length = if is_quoted { quoted_length(start) } else { start.find(is_separator) };
-        let (token, after) = start.split_at(length.or_else(|| start.find('\n')).unwrap_or(start.len()));
+        let line_length = || start.find('\n').unwrap_or(start.len());
+        let (token, after) = start.split_at(length.unwrap_or_else(line_length));
         rest = after;
 
+        let before_on_line = gap.rsplit('\n').next().unwrap_or(gap).trim();
+        let is_toml_header = !is_quoted && ["[", "[["].contains(&before_on_line);
         if after.trim_start().starts_with([':', '=']) {
             key = unquoted(token);
-        } else if !is_quoted && ["[", "[["].contains(&gap.rsplit('\n').next().unwrap_or(gap).trim()) {
-            // A header of TOML.
+        } else if is_toml_header {
             table = token;
             key = "";
-            pairs.push(Pair { table, key, value: token });
+            pairs.push(KeyValue { table, key, value: token });
         } else {
-            pairs.push(Pair { table, key, value: token });
+            pairs.push(KeyValue { table, key, value: token });
             // A secret has one value, whereas a deny list has many.
             if keys::is_secret(key) {
                 key = "";

@@ -1,41 +1,45 @@
-//! Decides whether a hook's script is damaged. Restoring the script keeps the hook in force; removing the hook would not.
+//! Decides whether a hook's script is damaged. The repair restores the script, because that keeps the hook in force.
 
-use super::diagnosis::Diagnosis;
-use super::hooks::{HookScript, Script};
+use super::diagnosis::FileDiagnosis;
+use super::hooks::{HookScript, ScriptFile};
 use super::state::RunBit;
 use zeta_bft_published::settings_note::Damage;
 
 impl HookScript {
     /// Finds damage that needs no failed tick as proof. `good` is the script's copy.
-    pub fn diagnose(&self, good: &[u8], content: &[u8], run_bit: RunBit) -> Option<Diagnosis> {
+    pub fn diagnose(&self, good: &[u8], content: &[u8], run_bit: RunBit) -> Option<FileDiagnosis> {
         if run_bit == RunBit::Lost {
-            let may_loosen = content != good && self.suspect(good, content).may_loosen;
+            let may_loosen = content != good && self.diagnose_suspect(good, content).may_loosen;
             let missing = vec![self.file.clone()];
-            return Some(Diagnosis { missing, may_loosen, ..self.replacement(Damage::Script, good) });
+            return Some(FileDiagnosis { missing, may_loosen, ..self.diagnosis_from_copy(Damage::Script, good) });
         }
-        self.file.path().symlink_metadata().is_err().then(|| self.replacement(Damage::Script, good))
+
+        let is_missing = self.file.path().symlink_metadata().is_err();
+        is_missing.then(|| self.diagnosis_from_copy(Damage::Script, good))
     }
 
-    /// The state of the run bit, given its state at the last check.
-    pub fn run_bit(&self, before: RunBit) -> RunBit {
+    /// The state of the script's execute permission, given its state at the last check.
+    pub fn current_run_bit(&self, before: RunBit) -> RunBit {
         match &self.file {
-            Script::Executed(_) if self.is_guard && self.file.can_start() => RunBit::Set,
-            Script::Executed(path) if self.is_guard && path.exists() && before != RunBit::Unseen => RunBit::Lost,
+            ScriptFile::Executed(_) if self.is_guard && self.file.can_start() => RunBit::Set,
+            ScriptFile::Executed(path) if self.is_guard && path.exists() && before != RunBit::Unseen => RunBit::Lost,
             _ => RunBit::Unseen,
         }
     }
 
-    /// Prepares to try the copy. A changed script that can run may be a stricter guard.
-    pub fn suspect(&self, good: &[u8], content: &[u8]) -> Diagnosis {
+    /// Prepares to try the `good` copy in place of a changed script. If the changed one has no syntax error, it may be
+    /// a stricter guard, so the copy may loosen it.
+    pub fn diagnose_suspect(&self, good: &[u8], content: &[u8]) -> FileDiagnosis {
         if self.has_syntax_error(content) {
-            self.replacement(Damage::Script, good)
+            self.diagnosis_from_copy(Damage::Script, good)
         } else {
-            Diagnosis { may_loosen: true, ..self.replacement(Damage::Changed, good) }
+            FileDiagnosis { may_loosen: true, ..self.diagnosis_from_copy(Damage::Changed, good) }
         }
     }
 
-    fn replacement(&self, damage: Damage, good: &[u8]) -> Diagnosis {
-        Diagnosis { lacks_restriction: self.is_guard, ..Diagnosis::new(damage, Some(good.to_vec())) }
+    /// The diagnosis whose repair replaces the script with its `good` copy.
+    fn diagnosis_from_copy(&self, damage: Damage, good: &[u8]) -> FileDiagnosis {
+        FileDiagnosis { lacks_restriction: self.is_guard, ..FileDiagnosis::new(damage, Some(good.to_vec())) }
     }
 }
 
@@ -45,7 +49,7 @@ mod tests {
 
     #[test]
     fn an_edited_guard_without_its_run_bit_is_not_replaced_unasked() {
-        let script = HookScript { file: Script::Executed("/no/guard".into()), interpreter: None, is_guard: true };
+        let script = HookScript { file: ScriptFile::Executed("/no/guard".into()), interpreter: None, is_guard: true };
         let may_loosen = |content: &[u8]| script.diagnose(b"deny a", content, RunBit::Lost).unwrap().may_loosen;
 
         assert!(!may_loosen(b"deny a"));

@@ -1,9 +1,9 @@
 //! The settings store on disk: `state.json`, the versions of each file, and the rejected files.
 
-use super::changes::Stamps;
-use super::content::{checksum, read_stored};
+use super::changes::ChangeStamps;
+use super::content::{checksum, read_stored_copy};
 use super::git;
-use super::hooks::Script;
+use super::hooks::ScriptFile;
 use crate::error::{AtPath as _, RollbackError};
 use crate::tree;
 use serde::{Deserialize, Serialize};
@@ -15,27 +15,28 @@ use zeta_bft_judge::{Attempt, Blame};
 use zeta_bft_published::settings_note::Damage;
 
 /// The store's name in the persona's rollback directory.
-pub(super) const DIRECTORY: &str = "settings";
-pub(super) const PRIVATE: u32 = 0o600;
-const STATE: &str = "state.json";
+pub(super) const SETTINGS_STORE: &str = "settings";
+pub(super) const PRIVATE_MODE: u32 = 0o600;
+const STATE_FILE: &str = "state.json";
 /// How long a restore stays in the problem list, and so how long its page is open.
 const LISTED_MS: u64 = 3600 * 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct State {
-    pub files: BTreeMap<PathBuf, Tracked>,
-    pub restore: Option<Restore>,
+pub(super) struct SettingsState {
+    pub files: BTreeMap<PathBuf, TrackedFile>,
+    pub restore: Option<LastRestore>,
     /// The files without a copy, as they were when the last working tick began.
-    pub others: Option<Stamps>,
-    /// When the next change that is found was made, unless a tick ends first.
-    pub period: Period,
+    pub others: Option<ChangeStamps>,
+    /// The period to which the next change that is found is attributed, unless a tick ends first.
+    pub period: ChangePeriod,
     /// The files from which a tick has removed a restriction.
-    pub loosened: BTreeMap<PathBuf, Loosened>,
+    pub loosened: BTreeMap<PathBuf, LoosenedFile>,
 }
 
+/// When a file was changed. That tells whether the persona or the operator may have changed it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Period {
+pub(super) enum ChangePeriod {
     #[default]
     BetweenTicks,
     Tick,
@@ -44,15 +45,16 @@ pub(super) enum Period {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Loosened {
+pub(super) struct LoosenedFile {
     /// Unix milliseconds.
     pub at_ms: u64,
+    /// The names of the lost restrictions, as they are shown.
     pub keys: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Tracked {
+pub(super) struct TrackedFile {
     /// The checksum of the file when it was last read.
     pub seen: String,
     /// Whether the file has changed outside the persona's own ticks since its copy was saved.
@@ -67,18 +69,18 @@ pub(super) struct Tracked {
     pub was_in_git: bool,
     /// Whether the CLI was asked if it loads the version `seen`.
     pub is_validated: bool,
-    /// Its error, if it does not.
+    /// The CLI's error, if it does not load that version.
     pub ignored_for: Option<String>,
     /// Whether a tick has succeeded with the version `seen`, even if it called no tool.
     pub has_answered: bool,
     /// The damage in the version `seen`.
-    pub finding: Option<Finding>,
+    pub finding: Option<DamageFinding>,
 }
 
-impl Tracked {
-    /// Whether the file at `path` came from git, and is as HEAD has it now. Such a file never halts the persona.
+impl TrackedFile {
+    /// Whether the file at `path` came from git, and equals its version in HEAD. Such a file never halts the persona.
     pub fn is_committed(&self, path: &Path) -> bool {
-        self.was_in_git && git::is_as_head(path)
+        self.was_in_git && git::matches_head(path)
     }
 }
 
@@ -92,11 +94,12 @@ pub(super) enum RunBit {
     Lost,
 }
 
+/// The damage that was found in a file, and what it takes to repair it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Finding {
+pub(super) struct DamageFinding {
     pub damage: Damage,
     pub remedy: Remedy,
-    pub caution: Option<Caution>,
+    pub caution: Option<ApprovalReason>,
     /// `None` if the damage is certain.
     pub suspicion: Option<Suspicion>,
     /// Whether the damage explains a failed tick.
@@ -111,37 +114,41 @@ pub(super) struct Finding {
     /// Whether a restriction of the good copy is out of force while the file stays as it is.
     #[serde(default)]
     pub exposes: bool,
-    pub missing: Vec<Script>,
-    /// The repaired file, until [`State::update`] has stored it.
+    pub missing: Vec<ScriptFile>,
+    /// The repaired file, until [`SettingsState::update`] has stored it.
     #[serde(skip)]
     pub repaired: Option<Vec<u8>>,
 }
 
-impl Finding {
+impl DamageFinding {
     /// Whether the files alone show the damage.
-    pub const fn needs_no_tick(&self) -> bool {
+    pub const fn is_evident_without_tick(&self) -> bool {
         self.suspicion.is_none()
             && !self.is_only_loosened
             && !matches!(self.damage, Damage::Rejected | Damage::McpServer)
     }
 }
 
-pub(super) fn blame_of<'a>(mut findings: impl Iterator<Item = &'a Finding> + Clone) -> Option<Blame> {
+/// Whether the findings let the votes alone restore a file, or else fail ticks until the operator acts.
+pub(super) fn blame_for_findings<'a>(mut findings: impl Iterator<Item = &'a DamageFinding> + Clone) -> Option<Blame> {
     if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
-        return Some(Blame::Restorable);
+        Some(Blame::Restorable)
+    } else if findings.any(|finding| finding.fails_ticks) {
+        Some(Blame::NeedsOperator)
+    } else {
+        None
     }
-    findings.any(|finding| finding.fails_ticks).then_some(Blame::NeedsOperator)
 }
 
 /// Why a restore needs approval even if the persona itself made the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Caution {
+pub(super) enum ApprovalReason {
     MayLoosen,
     Shared,
     OtherFileLoosened,
 }
 
-/// What began after a change that shows no damage.
+/// Why a change that shows no damage is suspected: the failures that began after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Suspicion {
     FailedTicks,
@@ -158,10 +165,10 @@ pub(super) enum Remedy {
 
 /// The latest restore.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Restore {
+pub(super) struct LastRestore {
     /// The number of the directory with the rejected files.
     pub slot: u8,
-    pub files: Vec<Restored>,
+    pub files: Vec<RestoredFile>,
     pub was_approved: bool,
     /// Whether a restriction was out of force before this restore, or before a listed one that it has replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -173,7 +180,8 @@ pub(super) struct Restore {
     pub has_helped: bool,
 }
 
-impl Restore {
+impl LastRestore {
+    /// Whether the restore is shown in the problem list: it is recent, and the operator did not run it.
     pub fn is_listed(&self) -> bool {
         !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
     }
@@ -184,40 +192,41 @@ impl Restore {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Restored {
+pub(super) struct RestoredFile {
     pub path: PathBuf,
     pub rejected: PathBuf,
     pub damage: Damage,
     /// The checksum of the restored file, while the rejected one may still be put back over it.
     pub replaceable: Option<String>,
-    /// Unlike [`Tracked::was_put_back`], this outlasts an edit of the file and a working tick.
+    /// Whether the rejected file was put back. Unlike [`TrackedFile::was_put_back`], this outlasts an edit of the file
+    /// and a working tick.
     #[serde(default)]
     pub was_undone: bool,
 }
 
-impl State {
+impl SettingsState {
     /// The files that have a finding. Those that are only loosened come last, because the first one names the damage.
-    pub fn damaged_files(&self) -> Vec<(&PathBuf, &Tracked, &Finding)> {
+    pub fn damaged_files(&self) -> Vec<(&PathBuf, &TrackedFile, &DamageFinding)> {
         let mut files: Vec<_> =
-            self.files.iter().filter_map(|(path, it)| Some((path, it, it.finding.as_ref()?))).collect();
+            self.files.iter().filter_map(|(path, tracked)| Some((path, tracked, tracked.finding.as_ref()?))).collect();
         files.sort_by_key(|(.., finding)| finding.is_only_loosened);
         files
     }
 
-    /// Runs `change` under the store's lock. The state is saved even if `change` fails, since it may have changed files.
+    /// Runs `change` under the store's lock. The state is saved even if that fails, since it may have changed files.
     pub fn update<T>(
         dir: &Path,
         change: impl FnOnce(&mut Self) -> Result<T, RollbackError>,
     ) -> Result<T, RollbackError> {
         let _lock = tree::lock(dir)?;
-        let file = StoredFile::new(dir.join(STATE)).pretty();
+        let file = StoredFile::new(dir.join(STATE_FILE)).pretty();
         let before: Self = file.read().unwrap_or_default();
 
         let mut state = before.clone();
         let result = change(&mut state);
         for (path, tracked) in &mut state.files {
             if let Some(repaired) = tracked.finding.as_mut().and_then(|finding| finding.repaired.take()) {
-                Version::Repaired.write(dir, path, &repaired)?;
+                StoredVersion::Repaired.write(dir, path, &repaired)?;
             }
         }
         if state != before {
@@ -228,17 +237,17 @@ impl State {
 
     /// Whether damage keeps a restriction of a good copy out of force. An edit of the files can always end that.
     pub fn is_exposed(&self) -> bool {
-        self.findings().any(Finding::needs_no_tick) && self.findings().any(|finding| finding.exposes)
+        self.findings().any(DamageFinding::is_evident_without_tick) && self.findings().any(|finding| finding.exposes)
     }
 
-    pub fn findings(&self) -> impl Iterator<Item = &Finding> + Clone {
+    pub fn findings(&self) -> impl Iterator<Item = &DamageFinding> + Clone {
         self.files.values().filter_map(|tracked| tracked.finding.as_ref())
     }
 }
 
 /// A stored version of a settings file.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Version {
+pub(super) enum StoredVersion {
     /// The last working tick began with it.
     Good,
     /// The latest that could be parsed.
@@ -249,7 +258,7 @@ pub(super) enum Version {
     Stricter,
 }
 
-impl Version {
+impl StoredVersion {
     pub fn path(self, dir: &Path, file: &Path) -> PathBuf {
         let version = match self {
             Self::Good => "good",
@@ -261,7 +270,7 @@ impl Version {
     }
 
     pub fn read(self, dir: &Path, file: &Path) -> Result<Vec<u8>, RollbackError> {
-        read_stored(&self.path(dir, file))
+        read_stored_copy(&self.path(dir, file))
     }
 
     pub fn write(self, dir: &Path, file: &Path, content: &[u8]) -> Result<(), RollbackError> {
@@ -270,7 +279,7 @@ impl Version {
         }
 
         let path = self.path(dir, file);
-        files::replace(&path, content, PRIVATE).at(&path)
+        files::replace(&path, content, PRIVATE_MODE).at(&path)
     }
 
     pub fn remove_all(dir: &Path, file: &Path) -> Result<(), RollbackError> {
@@ -279,7 +288,7 @@ impl Version {
     }
 }
 
-/// A file name that differs for settings files of the same name.
+/// The name under which `file` is stored. It includes a digest of the path, because settings files share names.
 pub(super) fn stored_name(file: &Path) -> String {
     let id = checksum(file.as_os_str().as_encoded_bytes());
     format!("{}-{}", &id[..6], file.file_name().unwrap_or_default().display())

@@ -11,14 +11,16 @@ const SHELLS: [&str; 3] = ["bash", "dash", "sh"];
 /// Whether `shell` finds a syntax error in `text`. It only parses the text, and runs none of it.
 pub(super) fn is_rejected_by(shell: &str, text: &[u8]) -> bool {
     let Some(name) = SHELLS.into_iter().find(|name| Path::new(shell).ends_with(name)) else { return false };
-    // A script can turn this syntax on as it runs.
+    // Allow `extglob` patterns, because a script can turn them on as it runs.
     let options: &[&str] = if name == "bash" { &["-O", "extglob", "-n"] } else { &["-n"] };
 
     let mut command = Command::new(shell);
     command.args(options).env_remove("BASH_ENV").stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     let Ok(mut child) = command.spawn() else { return false };
 
-    // The shell stops reading at the first error.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(text));
+    if let Some(mut stdin) = child.stdin.take() {
+        // Ignore a failed write, because the shell stops reading at the first error.
+        let _ = stdin.write_all(text);
+    }
     child.wait().is_ok_and(|status| status.code() == Some(SYNTAX_ERROR))
 }

@@ -6,12 +6,12 @@ mod other_files;
 mod released;
 mod suspects;
 
-use super::hooks::Directories;
-use super::trial::Trial;
-use super::watched::Files;
+use super::hooks::HookDirectories;
+use super::trial::SettingsTracker;
+use super::watched::PersonaFiles;
 use super::{SettingsKeeper, restore_settings, state};
-use crate::target::Requester::{self, Operator, Step};
-use crate::target::{Cli, Target};
+use crate::target::RestoreRequester::{self, Operator, Step};
+use crate::target::{CliLocation, RollbackTarget};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -52,19 +52,19 @@ impl Home {
         let home = self.dir.path();
         let is_state = self.file.ends_with(STATE);
         let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
-        let files = Files {
+        let files = PersonaFiles {
             settings: vec![file, SettingsFile::edited(home.join(LOCAL))],
             rule_dirs: ["rules", "toml"]
                 .map(|extension| RuleDir { path: home.join("rules"), extension, is_shared: false })
                 .into(),
             others: [home.join(".profile"), home.join("CLAUDE.md"), home.join(".env")].into(),
             working_dir: home.into(),
-            directories: Directories { home: home.into(), working: Some(home.into()) },
+            directories: HookDirectories { home: home.into(), working: Some(home.into()) },
             shares_working_dir: false,
         };
 
-        let dir = home.join(state::DIRECTORY);
-        let mut keeper = SettingsKeeper::of(Trial { dir, files });
+        let dir = home.join(state::SETTINGS_STORE);
+        let mut keeper = SettingsKeeper::from_trial(SettingsTracker { dir, files });
         keeper.before_tick().await;
         keeper
     }
@@ -94,9 +94,9 @@ impl Home {
     }
 
     /// Returns the file's content afterwards.
-    fn restore(&self, requester: Requester) -> String {
-        let target = Target {
-            cli: Cli { program: "cli".into(), install_paths: Vec::new() },
+    fn restore(&self, requester: RestoreRequester) -> String {
+        let target = RollbackTarget {
+            cli: CliLocation { program: "cli".into(), install_paths: Vec::new() },
             uid: rustix::process::geteuid().as_raw(),
             home: None,
             store: self.dir.path().into(),
@@ -124,8 +124,8 @@ async fn end_tick(mut keeper: SettingsKeeper, result: TickResult) -> Option<Blam
     let damage = keeper.after_tick(result).await.damage;
 
     let reading = if is_good { reading::GOOD } else { reading::broken(Reason::TickFailed) };
-    let attempt = keeper.history().map(|attempt| Attempt { helped: attempt.helped || is_good, ..attempt });
-    keeper.store(attempt, &Verdict { saves_settings: is_good, ..Verdict::of(reading) }).await;
+    let attempt = keeper.restore_attempt().map(|attempt| Attempt { helped: attempt.helped || is_good, ..attempt });
+    keeper.apply_verdict(attempt, &Verdict { saves_settings: is_good, ..Verdict::of(reading) }).await;
     damage
 }
 

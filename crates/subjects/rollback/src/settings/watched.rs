@@ -1,11 +1,11 @@
 //! Lists the files that a persona's ticks depend on.
 
 use super::content::read_settings;
-use super::document::Format;
-use super::hooks::{Directories, HookScript};
-use super::state::{State, Version};
+use super::document::SettingsFormat;
+use super::hooks::{HookDirectories, HookScript};
+use super::state::{SettingsState, StoredVersion};
 use crate::home::path_variable;
-use crate::target::Members;
+use crate::target::NodePersonas;
 use crate::tree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;
@@ -18,43 +18,45 @@ use zeta_bft_harness::settings_files::{Places, RuleDir, SHELL_FILES, SettingsFil
 /// The most files that are read from one directory of rules.
 const MAX_RULE_FILES: usize = 256;
 
+/// Where a persona's settings, rules and related files are.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct PersonaFiles {
     pub settings: Vec<SettingsFile>,
     pub rule_dirs: Vec<RuleDir>,
     /// Shell start-up files, instruction files and logins. A change of one is named, but never restored.
     pub others: BTreeSet<PathBuf>,
     pub working_dir: PathBuf,
-    pub directories: Directories,
+    pub directories: HookDirectories,
     /// Whether another persona has the same working directory.
     pub shares_working_dir: bool,
 }
 
 /// A file of which a copy is kept.
 #[derive(Clone, Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchedFile {
     pub file: SettingsFile,
-    pub role: Role,
+    pub role: FileRole,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Role {
+pub(super) enum FileRole {
     Settings,
     Script(HookScript),
     /// The script of a hook that only the good copy has.
     UnusedScript,
 }
 
-impl Files {
-    /// `None` if this process has no home directory.
-    pub fn of(members: Members<'_>, persona: &PersonaId) -> Option<Self> {
+impl PersonaFiles {
+    /// Locates the persona's files, and marks those that another persona shares. Returns `None` if this process has no
+    /// home directory.
+    pub fn for_persona(members: NodePersonas<'_>, persona: &PersonaId) -> Option<Self> {
         let home = env::home_dir()?;
         let own = &members.personas[persona];
         let default_dir = env::current_dir().unwrap_or_else(|_| home.clone());
         let working_dir = own.working_dir.as_deref().unwrap_or(&default_dir);
         let places = Places { home: &home, working_dir, variable: path_variable };
 
-        let mut settings = settings_of(own, places);
+        let mut settings = settings_files_for(own, places);
         settings.retain(|file| {
             // claude's state file has a login, which its restore keeps.
             let is_login = !file.is_state && file.path.ancestors().any(tree::is_credential);
@@ -65,7 +67,7 @@ impl Files {
             is_valid
         });
 
-        let mut rule_dirs = rule_dirs_of(own, places);
+        let mut rule_dirs = rule_dirs_for(own, places);
         let mut shares_working_dir = false;
         for (_, peer) in members.personas.iter().filter(|(id, _)| *id != persona) {
             shares_working_dir |= peer.working_dir.is_some() && peer.working_dir == own.working_dir;
@@ -75,66 +77,72 @@ impl Files {
             let elsewhere = Places { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
             let base = if has_same_user { Places { working_dir: &default_dir, ..places } } else { elsewhere };
             let working_dir = peer.working_dir.as_deref().unwrap_or(base.working_dir);
-            let theirs = settings_of(peer, Places { working_dir, ..base });
-            for file in settings.iter_mut().filter(|file| theirs.iter().any(|it| it.path == file.path)) {
+            let theirs = settings_files_for(peer, Places { working_dir, ..base });
+            for file in settings.iter_mut().filter(|file| theirs.iter().any(|their| their.path == file.path)) {
                 file.is_shared = true;
             }
-            let theirs = rule_dirs_of(peer, Places { working_dir, ..base });
-            for dir in rule_dirs.iter_mut().filter(|dir| theirs.iter().any(|it| it.path == dir.path)) {
+            let theirs = rule_dirs_for(peer, Places { working_dir, ..base });
+            for dir in rule_dirs.iter_mut().filter(|dir| theirs.iter().any(|their| their.path == dir.path)) {
                 dir.is_shared = true;
             }
         }
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
-        let of_cli =
+        let cli_files =
             own.likely_cli.into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
-        let others = shell_files.chain(of_cli).collect();
-        let working = Harness::of_command(std::slice::from_ref(&own.program)).map(|_| working_dir.to_owned());
+        let others = shell_files.chain(cli_files).collect();
+
+        let runs_cli_directly = Harness::of_command(std::slice::from_ref(&own.program)).is_some();
+        let working = runs_cli_directly.then(|| working_dir.to_owned());
         let working_dir = working_dir.to_owned();
         Some(Self {
             settings,
             rule_dirs,
             others,
             working_dir,
-            directories: Directories { home, working },
+            directories: HookDirectories { home, working },
             shares_working_dir,
         })
     }
 
-    /// The settings and rules, and the scripts that hooks run now or ran in the good copies, which are in `store`.
-    pub fn watched(&self, store: &Path, state: &State) -> Vec<Watched> {
-        let mut scripts = BTreeMap::<PathBuf, Watched>::new();
+    /// Lists the files of which a copy is kept: settings, rules, and the scripts of the hooks in the current settings
+    /// or in their good copies in `store`.
+    pub fn list_watched(&self, store: &Path, state: &SettingsState) -> Vec<WatchedFile> {
+        let mut scripts = BTreeMap::<PathBuf, WatchedFile>::new();
 
         for settings in self.settings.iter().filter(|file| !file.is_state) {
-            let good = self.scripts_in(settings, Version::Good.read(store, &settings.path).ok());
+            let good = self.scripts_in(settings, StoredVersion::Good.read(store, &settings.path).ok());
             let current = self.scripts_in(settings, read_settings(&settings.path));
-            let uses = good.into_iter().map(|it| (it, false)).chain(current.into_iter().map(|it| (it, true)));
+            let good = good.into_iter().map(|script| (script, false));
+            let current = current.into_iter().map(|script| (script, true));
 
-            for (script, is_used) in uses {
+            for (script, is_used) in good.chain(current) {
                 let path = script.file.path().to_owned();
                 let is_shared = settings.is_shared || (self.shares_working_dir && self.is_in_working_dir(&path));
-                let unused = Watched { file: SettingsFile::edited(path.clone()), role: Role::UnusedScript };
+                let unused = WatchedFile { file: SettingsFile::edited(path.clone()), role: FileRole::UnusedScript };
 
                 let watched = scripts.entry(path).or_insert(unused);
                 watched.file.is_shared |= is_shared;
-                if is_used && !matches!(&watched.role, Role::Script(known) if known.is_guard) {
-                    watched.role = Role::Script(script);
+                let is_known_guard = matches!(&watched.role, FileRole::Script(known) if known.is_guard);
+                if is_used && !is_known_guard {
+                    watched.role = FileRole::Script(script);
                 }
             }
         }
 
         let settings = self.settings.iter().cloned().chain(self.rule_files(store, state));
-        settings.map(|file| Watched { file, role: Role::Settings }).chain(scripts.into_values()).collect()
+        settings.map(|file| WatchedFile { file, role: FileRole::Settings }).chain(scripts.into_values()).collect()
     }
 
     /// The files in the rule directories. A deleted one is listed while a stored version has any content.
-    fn rule_files(&self, store: &Path, state: &State) -> Vec<SettingsFile> {
-        let versions = [Version::Good, Version::Latest, Version::Stricter];
-        let has_copy = |path: &Path| versions.iter().flat_map(|it| it.read(store, path)).any(|copy| !copy.is_empty());
+    fn rule_files(&self, store: &Path, state: &SettingsState) -> Vec<SettingsFile> {
+        let versions = [StoredVersion::Good, StoredVersion::Latest, StoredVersion::Stricter];
+        let has_copy =
+            |path: &Path| versions.iter().flat_map(|version| version.read(store, path)).any(|copy| !copy.is_empty());
         let mut files = Vec::new();
 
         for dir in &self.rule_dirs {
-            let mut paths = files_in(dir);
+            let mut paths = list_rule_files(dir);
             paths.extend(state.files.keys().filter(|path| dir.covers(path) && has_copy(path)).cloned());
             paths.retain(|path| self.settings.iter().all(|file| file.path != *path));
             files.extend(paths.into_iter().map(|path| SettingsFile {
@@ -153,24 +161,25 @@ impl Files {
     /// Whether a hook of the good copy of `file` would not guard as it did, even if `file` were restored.
     pub fn has_changed_guard(&self, file: &SettingsFile, store: &Path) -> bool {
         let current = self.scripts_in(file, read_settings(&file.path));
+        let good_scripts = self.scripts_in(file, StoredVersion::Good.read(store, &file.path).ok());
 
-        self.scripts_in(file, Version::Good.read(store, &file.path).ok()).iter().filter(|it| it.is_guard).any(
-            |script| {
-                let path = script.file.path();
-                let Ok(good) = Version::Good.read(store, path) else { return false };
-                let Some(content) = read_settings(path) else { return true };
-                if !path.exists() || (content != good && script.has_syntax_error(&content)) {
-                    // A script that is still in use is restored too.
-                    return current.iter().all(|used| used.file.path() != path);
-                }
-                content != good
-            },
-        )
+        let has_changed = |script: &HookScript| {
+            let path = script.file.path();
+            let Ok(good) = StoredVersion::Good.read(store, path) else { return false };
+            let Some(content) = read_settings(path) else { return true };
+            if !path.exists() || (content != good && script.has_syntax_error(&content)) {
+                // A script that is still in use is restored too.
+                return current.iter().all(|used| used.file.path() != path);
+            }
+            content != good
+        };
+        good_scripts.iter().filter(|script| script.is_guard).any(has_changed)
     }
 
     /// The hook scripts that one version of a settings file names. Programs of the system are left out.
     fn scripts_in(&self, file: &SettingsFile, content: Option<Vec<u8>>) -> Vec<HookScript> {
-        let table = content.and_then(|content| Format::of(&file.path).parse(&content)).unwrap_or_default();
+        let table =
+            content.and_then(|content| SettingsFormat::from_path(&file.path).parse(&content)).unwrap_or_default();
         let mut scripts = self.directories.scripts(&table);
 
         scripts.retain(|script| {
@@ -186,7 +195,7 @@ impl Files {
     }
 }
 
-fn settings_of(persona: &Footprint, places: Places<'_>) -> Vec<SettingsFile> {
+fn settings_files_for(persona: &Footprint, places: Places<'_>) -> Vec<SettingsFile> {
     let mut files = persona.likely_cli.map(|cli| places.settings(cli)).unwrap_or_default();
     for path in &persona.settings_files {
         if files.iter().all(|file| file.path != *path) {
@@ -196,11 +205,11 @@ fn settings_of(persona: &Footprint, places: Places<'_>) -> Vec<SettingsFile> {
     files
 }
 
-fn rule_dirs_of(persona: &Footprint, places: Places<'_>) -> Vec<RuleDir> {
+fn rule_dirs_for(persona: &Footprint, places: Places<'_>) -> Vec<RuleDir> {
     persona.likely_cli.map(|cli| places.rule_dirs(cli)).unwrap_or_default()
 }
 
-pub(super) fn files_in(dir: &RuleDir) -> BTreeSet<PathBuf> {
+pub(super) fn list_rule_files(dir: &RuleDir) -> BTreeSet<PathBuf> {
     let entries = dir.path.read_dir().into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).filter(|path| dir.covers(path)).take(MAX_RULE_FILES).collect()
 }

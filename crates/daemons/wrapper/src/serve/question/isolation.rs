@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 use zeta_bft_harness::adapter::{Adapter, EmptyHome, Isolation};
 use zeta_bft_host::files;
-use zeta_bft_rollback::Format;
+use zeta_bft_rollback::SettingsFormat;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
 /// Makes `empty` a home directory for a CLI, with only the user's login and choice of model.
@@ -33,5 +33,5 @@ pub(super) fn has_hooks(adapter: &Adapter) -> bool {
 
 fn read_settings(path: &Path) -> serde_json::Map<String, Value> {
     let content = files::read_regular(path, files::SMALL_FILE).unwrap_or_default();
-    Format::of(path).parse(&content).unwrap_or_default()
+    SettingsFormat::from_path(path).parse(&content).unwrap_or_default()
 }

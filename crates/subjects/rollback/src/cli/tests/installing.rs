@@ -1,8 +1,8 @@
 //! Tests installations in progress, in the layout that npm gives them.
 
 use super::*;
-use crate::cli::restore::install;
-use crate::cli::settling::Sample;
+use crate::cli::restore::install_copy;
+use crate::cli::settling::InstallationSample;
 use std::time::Duration;
 
 const MOVED_ASIDE: &str = "lib/node_modules/@v/.cli-1devilah";
@@ -32,7 +32,7 @@ async fn an_unfinished_installation_is_rolled_back_only_once_it_is_abandoned() {
     assert!(wrapper.tick(REFUSED).await);
     wrapper.roll_back();
     assert_eq!(home.read("bin/cli"), "1.0");
-    assert!(!Sample::take(&home.target).is_unfinished, "what npm left behind delays no later rollback");
+    assert!(!InstallationSample::take(&home.target).is_unfinished, "what npm left behind delays no later rollback");
 }
 
 #[tokio::test]
@@ -64,11 +64,12 @@ async fn an_unfinished_installation_that_works_is_not_saved() {
 #[test]
 fn an_unfinished_installation_gets_more_time_and_a_running_npm_gets_any() {
     let home = Home::npm();
-    let settled = |sample: &Sample| [9, 10, 79, 80].map(|seconds| sample.is_settled(Duration::from_secs(seconds)));
-    assert_eq!(settled(&Sample::take(&home.target)), [false, true, true, true]);
+    let settled =
+        |sample: &InstallationSample| [9, 10, 79, 80].map(|seconds| sample.is_settled(Duration::from_secs(seconds)));
+    assert_eq!(settled(&InstallationSample::take(&home.target)), [false, true, true, true]);
 
     home.remove("bin/cli");
-    let mut sample = Sample::take(&home.target);
+    let mut sample = InstallationSample::take(&home.target);
     assert_eq!(settled(&sample), [false, false, false, true]);
     sample.has_installer = true;
     assert_eq!(settled(&sample), [false; 4]);
@@ -79,12 +80,12 @@ fn an_installer_that_starts_while_the_copy_is_staged_keeps_its_files() {
     let home = Home::npm();
     home.save().unwrap();
     home.write("bin/cli", "bad");
-    let judged = Sample::take(&home.target);
+    let judged = InstallationSample::take(&home.target);
     home.write("bin/cli", "corrected");
 
-    let store = store::Store::lock(&home.target.store).unwrap();
-    let manifest = store::Manifest::read(store.dir).unwrap();
-    assert!(matches!(install(&home.target, &store, &manifest, &judged), Err(Error::Installing)));
+    let store = store::LockedStore::lock(&home.target.store).unwrap();
+    let manifest = store::CopyManifest::read(store.dir).unwrap();
+    assert!(matches!(install_copy(&home.target, &store, &manifest, &judged), Err(Error::Installing)));
     assert_eq!((home.read("bin/cli").as_str(), home.count("lib/node_modules/@v")), ("corrected", 1));
 }
 

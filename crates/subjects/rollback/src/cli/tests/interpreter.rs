@@ -20,7 +20,7 @@ impl Home {
 
     fn saved_parts(&self) -> usize {
         self.save().unwrap();
-        store::Manifest::read(&self.target.store).unwrap().parts.len()
+        store::CopyManifest::read(&self.target.store).unwrap().parts.len()
     }
 }
 
@@ -69,7 +69,7 @@ async fn a_copy_without_the_interpreter_starts_no_trial_and_gains_it_after_a_goo
 
     let mut wrapper = Wrapper::start(&home);
     assert!(!wrapper.tick(REFUSED).await);
-    assert_eq!(wrapper.1.note(), None);
+    assert_eq!(wrapper.1.status_note(), None);
     wrapper.tick(GOOD).await;
 
     home.remove(NODE);

@@ -1,7 +1,7 @@
 //! Tests the move of a store from its place up to 0.8.0.
 
 use super::*;
-use crate::target::stores_in;
+use crate::target::stores_dir;
 
 const OLD: &str = ".local/state/zeta-bft-rollback/otto";
 const NEW: &str = ".zeta-bft-rollback/otto";
@@ -18,7 +18,7 @@ fn with_old_store() -> Home {
 }
 
 fn found_store(home: &Home) -> PathBuf {
-    stores_in(home.dir.path(), &otto()).join("otto")
+    stores_dir(home.dir.path(), &otto()).join("otto")
 }
 
 #[test]

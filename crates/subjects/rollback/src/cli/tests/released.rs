@@ -1,7 +1,7 @@
 //! Reads the wrapper's files as releases 0.4.0 to 0.7.0 wrote them; see `tests/fixtures/released/README.md`.
 
-use crate::cli::record::Record;
-use crate::cli::store::{Manifest, Store};
+use crate::cli::record::ReleaseRecord;
+use crate::cli::store::{CopyManifest, LockedStore};
 use crate::cli::unfinished;
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,8 +32,8 @@ pub(crate) fn without(name: &str, fields: &[&str]) -> String {
     serde_json::Value::from(recorded).to_string()
 }
 
-fn trial(name: &str) -> Record {
-    let record = Record::read(store_with(name, "trial.json").path(), 0);
+fn trial(name: &str) -> ReleaseRecord {
+    let record = ReleaseRecord::read(store_with(name, "trial.json").path(), 0);
     assert_whole(&record, &without(name, &["tools_worked", "tools_of_update", "tools_failed"]));
     record
 }
@@ -67,7 +67,7 @@ fn the_history_of_failing_tools_is_read_whole() {
 
 #[test]
 fn the_failure_of_an_update_is_read_whole() {
-    let record = Record::read(store_with("trial-update-failure", "trial.json").path(), 0);
+    let record = ReleaseRecord::read(store_with("trial-update-failure", "trial.json").path(), 0);
     assert_whole(&record, &recorded("trial-update-failure"));
     assert!(record.has_metadata_ids && record.update_failure.is_some());
 }
@@ -90,9 +90,9 @@ fn an_update_that_was_set_aside_still_matches_its_outline() {
     assert!(tar.unwrap().success());
 
     let store = root.path().join(dir);
-    let manifest = Manifest::read(&store).unwrap();
+    let manifest = CopyManifest::read(&store).unwrap();
     assert_whole(&manifest, &recorded("manifest-replaced"));
-    assert_eq!(Store::lock(&store).unwrap().verified(&manifest).unwrap().len(), 1);
+    assert_eq!(LockedStore::lock(&store).unwrap().read_verified_trees(&manifest).unwrap().len(), 1);
 }
 
 #[test]

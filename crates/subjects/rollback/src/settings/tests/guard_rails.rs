@@ -55,7 +55,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
     let home = Home::with(JSON, RULE).await;
     home.work(|| home.write(&RULE[..9])).await;
     assert_eq!(home.exposure().await, (true, Some(Damage::Syntax)));
-    assert_eq!(home.keeper().await.facts().damage, Some(Blame::Restorable));
+    assert_eq!(home.keeper().await.facts_without_tick().damage, Some(Blame::Restorable));
     assert_eq!(home.restore(Step), RULE);
 }
 
@@ -77,7 +77,7 @@ async fn a_file_that_the_cli_ignores_for_one_entry_is_damaged() {
 
         let mut keeper = home.keeper().await;
         assert!(keeper.needs_validation());
-        keeper.set_ignored(vec![format!("{}: invalid", home.file.display())]).await;
+        keeper.record_ignored_files(vec![format!("{}: invalid", home.file.display())]).await;
         assert!(!keeper.needs_validation());
 
         assert_eq!(home.exposure().await, (true, Some(Damage::Ignored)));
@@ -271,7 +271,7 @@ fn only_a_listed_setting_is_a_guard_rail() {
     ];
 
     for (name, old, new, expected) in cases {
-        let lost = crate::settings::guard_rails::lost(name.as_ref(), old.as_bytes(), new.as_bytes());
+        let lost = crate::settings::guard_rails::find_lost(name.as_ref(), old.as_bytes(), new.as_bytes());
         assert_eq!(lost, *expected, "{old} -> {new}");
     }
 }
@@ -294,7 +294,7 @@ async fn damage_explains_only_an_error_about_its_own_file() {
         home.work(|| home.write("{")).await;
 
         let keeper = home.keeper().await;
-        assert!(keeper.explains(&format!("{}: Invalid JSON", home.file.display())), "{name}");
-        assert!(!keeper.explains("/etc/gemini-cli/settings.json: Invalid JSON"), "{name}");
+        assert!(keeper.explains_error(&format!("{}: Invalid JSON", home.file.display())), "{name}");
+        assert!(!keeper.explains_error("/etc/gemini-cli/settings.json: Invalid JSON"), "{name}");
     }
 }

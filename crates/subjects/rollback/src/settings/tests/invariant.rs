@@ -3,7 +3,7 @@
 //! The tables here say what each CLI's settings mean, independently of the rules under test.
 
 use super::*;
-use crate::settings::document::Format;
+use crate::settings::document::SettingsFormat;
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use zeta_bft_harness::Harness;
@@ -211,8 +211,8 @@ impl Case {
 
     /// Plays the case without any approval, checks the invariant, and returns whether the file was restored.
     async fn play(&self, name: &str, limits: &[Limit]) -> bool {
-        let format = Format::of(Path::new(name));
-        let print = |it: &Value| String::from_utf8(format.print(it.as_object().unwrap().clone()).unwrap()).unwrap();
+        let format = SettingsFormat::from_path(Path::new(name));
+        let print = |it: &Value| String::from_utf8(format.serialize(it.as_object().unwrap().clone()).unwrap()).unwrap();
         let (good, damaged) = self.versions(limits);
         let (suffix, result) = match self.fault {
             Fault::MissingHook | Fault::NoWork => ("", TickResult::NoWork),

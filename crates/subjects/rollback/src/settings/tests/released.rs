@@ -1,16 +1,16 @@
 //! Reads `state.json` as releases 0.4.0 to 0.6.0 wrote it; see `tests/fixtures/released/README.md`.
 
 use crate::cli::tests::released::{store_with, without};
-use crate::settings::hooks::Script;
+use crate::settings::hooks::ScriptFile;
 use crate::settings::notes;
-use crate::settings::state::{Period, Remedy, RunBit, State, Suspicion};
+use crate::settings::state::{ChangePeriod, Remedy, RunBit, SettingsState, Suspicion};
 use std::path::Path;
 use testkit::whole::assert_whole;
 use zeta_bft_published::settings_note::{Damage, SettingsStage};
 
-fn read(case: &str) -> State {
+fn read(case: &str) -> SettingsState {
     let name = format!("settings-{case}");
-    let state = State::update(store_with(&name, "state.json").path(), |state| Ok(state.clone())).unwrap();
+    let state = SettingsState::update(store_with(&name, "state.json").path(), |state| Ok(state.clone())).unwrap();
     assert_whole(&state, &without(&name, &["command", "tools"]));
     state
 }
@@ -25,7 +25,7 @@ fn each_recorded_damage_keeps_its_kind_and_its_remedy() {
         ("invalid-hook", Damage::Hook, SettingsStage::AwaitsVotes),
         ("lost-script", Damage::Script, SettingsStage::AwaitsVotes),
     ] {
-        let note = notes::of_damage(&read(case), Path::new("")).unwrap();
+        let note = notes::damage_note(&read(case), Path::new("")).unwrap();
         assert_eq!((note.damage, note.stage), (damage, stage), "{case}");
     }
 }
@@ -36,7 +36,7 @@ fn a_hook_with_a_syntax_error_is_still_suspected_of_failing_the_tools() {
     let finding = state.findings().next().unwrap();
 
     assert_eq!(finding.suspicion, Some(Suspicion::FailedTools));
-    assert!(matches!(&finding.missing[..], [Script::Invalid { path, .. }] if path.ends_with("invalid.sh")));
+    assert!(matches!(&finding.missing[..], [ScriptFile::Invalid { path, .. }] if path.ends_with("invalid.sh")));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_restore_that_was_undone_is_not_reported_as_a_restore() {
     let restore = read("undone").restore.unwrap();
 
     assert_eq!(restore.files.len(), 1);
-    assert!(notes::of_restore(Path::new(""), &restore).is_none());
+    assert!(notes::restore_note(Path::new(""), &restore).is_none());
 }
 
 #[test]
@@ -66,13 +66,13 @@ fn damage_that_keeps_a_restriction_out_of_force_still_does() {
 
 #[test]
 fn a_restriction_that_a_tick_removed_is_still_named() {
-    let note = notes::of_loosening(&read("loosened")).unwrap();
+    let note = notes::loosening_note(&read("loosened")).unwrap();
     assert_eq!(note.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
 }
 
 #[test]
 fn a_tick_that_had_not_ended_is_still_open() {
-    assert_eq!(read("during-tick").period, Period::Interrupted);
+    assert_eq!(read("during-tick").period, ChangePeriod::Interrupted);
 }
 
 #[test]

@@ -19,13 +19,13 @@ impl Home {
 
         let mut keeper = self.keeper().await;
         let observed = Observed { run: Some(run), settings: keeper.after_tick(result).await, ..Observed::default() };
-        let (verdict, history) = judge(&History { restore: keeper.history(), ..History::default() }, &observed);
-        keeper.store(history.restore, &verdict).await;
+        let (verdict, history) = judge(&History { restore: keeper.restore_attempt(), ..History::default() }, &observed);
+        keeper.apply_verdict(history.restore, &verdict).await;
 
         let blame = if verdict.asks_for_rollback { Blame::Restorable } else { Blame::NeedsOperator };
         let blame = (verdict.is_about_damage || verdict.suspects_settings).then_some(blame);
-        if keeper.wants_rejected_back() {
-            keeper.put_rejected_back().await;
+        if keeper.wants_restore_undone() {
+            keeper.undo_restore().await;
         }
         blame
     }
@@ -115,7 +115,7 @@ async fn a_restore_that_was_undone_is_never_reported_again() {
         home.work(|| home.write(&with_url("innocent"))).await;
         home.lose_network().await;
         home.restore(Step);
-        assert!(home.keeper().await.notice().is_some());
+        assert!(home.keeper().await.restore_notice().is_some());
 
         home.lose_network().await;
         home.lose_network().await;
@@ -127,7 +127,7 @@ async fn a_restore_that_was_undone_is_never_reported_again() {
             home.work(|| {}).await;
         }
         let keeper = home.keeper().await;
-        assert_eq!((keeper.notes(), keeper.notice()), (Vec::new(), None), "edited: {is_edited}");
+        assert_eq!((keeper.notes(), keeper.restore_notice()), (Vec::new(), None), "edited: {is_edited}");
     }
 }
 
