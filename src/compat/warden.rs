@@ -18,9 +18,9 @@ pub mod inspect_socket {
 }
 
 released! {
-    journal_thread = zeta_bft_warden::journal_thread::{Append, Durable, Failed, JournalThread};
-    mailbox = zeta_bft_warden::mailbox::{Facts, Mailbox, Stopping};
-    operator_socket = zeta_bft_warden::operator_socket::{Obeyed, OperatorSocket};
+    journal_thread = zeta_bft_warden::journal_thread::{PendingRecord as Append, DurableStorage as Durable, JournalFailure as Failed, JournalThread};
+    mailbox = zeta_bft_warden::mailbox::{WardenSnapshot as Facts, Mailbox, WardenStopping as Stopping};
+    operator_socket = zeta_bft_warden::operator_socket::{AllowedOperators as Obeyed, OperatorSocket};
     subscribers = zeta_bft_warden::subscribers::{Subscribers as Audience, Subscribers, WATCHER_QUEUE};
     succession = zeta_bft_warden::succession::{SuccessionError};
     timeline = zeta_bft_warden::timeline::{Timelines};

@@ -4,29 +4,29 @@ use zeta_bft_config as config;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::USER;
 use zeta_bft_paging::courier::Courier;
-use zeta_bft_warden::settings::{FleetGate, Settings, Sources};
+use zeta_bft_warden::settings::{FileReaders, FleetGateSettings, WardenSettings};
 
-pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Settings {
+pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> WardenSettings {
     let mut problems = config::problems::problem_sources(&node);
     problems.push(zeta_bft_report::login::expiring_login_problems);
 
     let k3s_directories = config::problems::k3s_directories(&node);
     let runbooks = node.runbooks.into_iter().map(|settings| settings.runbook).collect();
     let files = FleetPaths(node.paths.clone());
-    let fleet = node.fleet.map(|fleet| FleetGate {
+    let fleet = node.fleet.map(|fleet| FleetGateSettings {
         k3s: fleet.k3s.map(|(subject, _)| subject),
         page_after: fleet.page_after,
         user: USER,
         socket: files.gate_socket(),
         hold_file: files.warden_hold_file(),
     });
-    let sources = Sources {
+    let sources = FileReaders {
         routes: |paths| Some(config::load(paths).ok()?.page.routes()),
         staffing: zeta_bft_posts::status::summary,
         problems,
     };
 
-    Settings {
+    WardenSettings {
         paths: node.paths,
         policy: node.policy,
         default_limits: node.default_limits,

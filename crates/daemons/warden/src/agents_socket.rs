@@ -7,8 +7,8 @@
 //! * Messages over a unit's rate limit are dropped before verification, and its stream is paused. Opening a stream is
 //!   charged to the same limit. Nonce and session requests have a separate limit.
 
-use super::lookups::Lookups;
-use super::mailbox::{Mailbox, Stopping};
+use super::lookups::LookupLimiter;
+use super::mailbox::{Mailbox, WardenStopping};
 use crate::metrics::WardenMetrics;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -35,7 +35,7 @@ use zeta_bft_net::v1::submit_request::Submission;
 use zeta_bft_net::v1::warden_service_server::{SERVICE_NAME, WardenService, WardenServiceServer};
 
 /// How long a stream is left unread after it exceeds its rate limit.
-const PAUSE: Duration = Duration::from_millis(20);
+const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(20);
 /// Rate limit for each unit's answers to challenges. It can be low, because the warden sends one challenge at a time.
 const ANSWERS_PER_SECOND: u32 = 20;
 /// The rate limit, per systemd unit, on requests for a nonce or a session. An agent needs only one of each when it or
@@ -51,30 +51,31 @@ pub struct AgentsSocket<B> {
     metrics: WardenMetrics,
     /// Dropping a unit's sender ends its stream of statements.
     streams: Mutex<BTreeMap<SubjectName, oneshot::Sender<()>>>,
-    allowances: Arc<Allowances>,
-    lookups: Lookups,
+    allowances: Arc<RateLimiters>,
+    lookups: LookupLimiter,
 }
 
 /// Per-unit rate limits, shared by all streams of the unit.
 #[derive(Debug, Default)]
-struct Allowances(Mutex<BTreeMap<SubjectName, Allowance>>);
+struct RateLimiters(Mutex<BTreeMap<SubjectName, UnitRateLimiters>>);
 
 #[derive(Debug)]
-struct Allowance {
+struct UnitRateLimiters {
     answers: Admission,
     requests: Admission,
     statements: Admission,
 }
 
-impl Allowances {
-    fn admits(&self, unit: &SubjectName, of: impl FnOnce(&mut Allowance) -> &mut Admission) -> bool {
+impl RateLimiters {
+    /// Charges one message to the unit's rate limiter that `select` picks. Returns whether it is within the limit.
+    fn admits(&self, unit: &SubjectName, select: impl FnOnce(&mut UnitRateLimiters) -> &mut Admission) -> bool {
         let mut allowances = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let allowance = allowances.entry(unit.clone()).or_insert_with(|| Allowance {
+        let allowance = allowances.entry(unit.clone()).or_insert_with(|| UnitRateLimiters {
             answers: Admission::new(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND),
             requests: Admission::new(REQUESTS_PER_SECOND, REQUEST_BURST),
             statements: Admission::for_statements(),
         });
-        of(allowance).admit(clock::now())
+        select(allowance).admit(clock::now())
     }
 
     fn admits_answer(&self, unit: &SubjectName) -> bool {
@@ -88,7 +89,7 @@ impl<B: Backend> AgentsSocket<B> {
     pub fn new(backend: Arc<B>, policy: Arc<Policy>, mailbox: Mailbox, metrics: WardenMetrics) -> Self {
         let streams = Mutex::default();
         let allowances = Arc::default();
-        let lookups = Lookups::default();
+        let lookups = LookupLimiter::default();
         Self { backend, policy, mailbox, metrics, streams, allowances, lookups }
     }
 
@@ -98,39 +99,41 @@ impl<B: Backend> AgentsSocket<B> {
 
     /// Collects the caller's uid, pid and unit, which the protocol core checks before it opens a session. Callers that
     /// are not agents are refused here, so that they cannot fill the event loop's small queue.
-    async fn facts(&self, peer: Peer) -> Result<PeerFacts, Status> {
-        let before = self.agent(peer).await?;
+    async fn collect_peer_facts(&self, peer: Peer) -> Result<PeerFacts, Status> {
+        let before = self.require_agent(peer).await?;
         if !self.allowances.admits(&before.subject, |allowance| &mut allowance.requests) {
-            self.reject(Rejection::RateLimited);
+            self.count_rejection(Rejection::RateLimited);
             return Err(Status::resource_exhausted(format!("too many requests from {}", before.subject)));
         }
-        let after = self.unit_of(peer).await?;
+        let after = self.look_up_unit(peer).await?;
         Ok(PeerFacts { uid: peer.uid, pid: peer.pid, before: Some(before), after })
     }
 
     /// Asks systemd which unit the peer belongs to.
-    async fn unit_of(&self, peer: Peer) -> Result<Option<PeerUnit>, Status> {
+    async fn look_up_unit(&self, peer: Peer) -> Result<Option<PeerUnit>, Status> {
         let backend = Arc::clone(&self.backend);
-        let answer = self.lookups.ask(peer.uid, async move { backend.unit_of(peer.pid).await }).await;
-        answer.map_err(unavailable)
+        let answer = self.lookups.run_limited(peer.uid, async move { backend.unit_of(peer.pid).await }).await;
+        answer.map_err(unavailable_status)
     }
 
     /// The peer's unit, if the peer is its main process and runs as its configured user.
-    async fn main_process(&self, peer: Peer) -> Result<PeerUnit, Status> {
-        let unit = self.unit_of(peer).await?;
-        let is_the_peers = |unit: &PeerUnit| {
-            let configured = self.policy.subject(&unit.subject);
-            unit.main_pid == peer.pid && configured.is_some_and(|it| it.uid.is_none_or(|uid| uid == peer.uid))
-        };
-        unit.filter(is_the_peers).ok_or_else(|| {
-            let Peer { uid, pid } = peer;
-            Status::permission_denied(format!("process {pid} (uid {uid}) is not the main process of a configured unit"))
-        })
+    async fn require_main_process(&self, peer: Peer) -> Result<PeerUnit, Status> {
+        let Peer { uid, pid } = peer;
+        if let Some(unit) = self.look_up_unit(peer).await?
+            && unit.main_pid == pid
+            && let Some(configured) = self.policy.subject(&unit.subject)
+            && configured.uid.is_none_or(|configured_uid| configured_uid == uid)
+        {
+            return Ok(unit);
+        }
+
+        let why = format!("process {pid} (uid {uid}) is not the main process of a configured unit");
+        Err(Status::permission_denied(why))
     }
 
-    /// As [`Self::main_process`], but the unit must be an agent.
-    async fn agent(&self, peer: Peer) -> Result<PeerUnit, Status> {
-        let unit = self.main_process(peer).await?;
+    /// Like [`Self::require_main_process`], but the unit must be an agent.
+    async fn require_agent(&self, peer: Peer) -> Result<PeerUnit, Status> {
+        let unit = self.require_main_process(peer).await?;
         match self.policy.subject(&unit.subject).map(|subject| &subject.kind) {
             Some(SubjectKind::Agent(_)) => Ok(unit),
             _ => Err(Status::permission_denied(format!("{} is not an agent", unit.subject))),
@@ -140,34 +143,35 @@ impl<B: Backend> AgentsSocket<B> {
     /// Each agent's unit may have one stream of statements, so this ends its previous one. The returned receiver
     /// completes when the new stream is replaced in turn.
     fn replace_stream(&self, unit: &SubjectName) -> oneshot::Receiver<()> {
-        let (turn, superseded) = oneshot::channel();
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(unit.clone(), turn);
+        let (sender, superseded) = oneshot::channel();
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner).insert(unit.clone(), sender);
         superseded
     }
 
     /// Whether the unit's rate limit allows one more statement.
-    fn admits(&self, unit: &SubjectName) -> bool {
+    fn admits_statement(&self, unit: &SubjectName) -> bool {
         self.allowances.admits(unit, |allowance| &mut allowance.statements)
     }
 
-    fn reject(&self, reason: Rejection) {
-        self.metrics.record(&WardenEvent::Rejected { reason, persona: None });
+    fn count_rejection(&self, reason: Rejection) {
+        self.metrics.record_event(&WardenEvent::Rejected { reason, persona: None });
     }
 
-    async fn enqueue(&self, submission: Option<Submission>) -> Result<(), Stopping> {
-        match parse(submission) {
+    /// Parses an agent's submission and queues it for the engine. A malformed one is counted and dropped.
+    async fn enqueue(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
+        match parse_submission(submission) {
             Ok(WardenInput::Submitted(vote)) if Lane::of(&vote) == Lane::Vote => self.mailbox.vote(vote).await,
             Ok(input) => self.mailbox.submit(input).await,
             Err(error) => {
                 tracing::debug!(%error, "ignoring a malformed statement");
-                self.reject(Rejection::Malformed);
+                self.count_rejection(Rejection::Malformed);
                 Ok(())
             }
         }
     }
 }
 
-fn parse(submission: Option<Submission>) -> Result<WardenInput, DecodeError> {
+fn parse_submission(submission: Option<Submission>) -> Result<WardenInput, DecodeError> {
     Ok(match submission.ok_or(DecodeError::Missing("submission"))? {
         Submission::Statement(statement) => WardenInput::Submitted(statement.try_into()?),
         Submission::Proof(proof) => WardenInput::ProofSubmitted(proof.try_into()?),
@@ -175,85 +179,86 @@ fn parse(submission: Option<Submission>) -> Result<WardenInput, DecodeError> {
     })
 }
 
-fn unavailable(error: BackendError) -> Status {
+fn unavailable_status(error: BackendError) -> Status {
     Status::unavailable(error.to_string())
 }
 
-impl From<Stopping> for Status {
-    fn from(stopping: Stopping) -> Self {
+impl From<WardenStopping> for Status {
+    fn from(stopping: WardenStopping) -> Self {
         Self::unavailable(stopping.to_string())
     }
 }
 
 /// Converts a refusal, or an answer of an unexpected kind, to a gRPC error.
-pub(super) fn refusal(answer: Answer) -> Status {
+pub(super) fn refusal_status(answer: Answer) -> Status {
     match answer {
         Answer::Refused { reason, text } => Status::failed_precondition(format!("{text} ({reason})")),
         other => Status::internal(format!("unexpected response {other:?}")),
     }
 }
 
-pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl<B: Backend> AgentsSocket<B> {
-    /// Serves a `Submit` call.
+    /// Serves a `Submit` call: queues an agent's statements until its stream ends or a newer one replaces it.
     pub async fn receive_statements(
         &self,
         request: Request<impl Stream<Item = Result<v1::SubmitRequest, Status>> + Unpin>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        let unit = self.agent(peer(&request)?).await?.subject;
+        let unit = self.require_agent(peer(&request)?).await?.subject;
         let mut superseded = self.replace_stream(&unit);
         let mut stream = request.into_inner();
 
         // Opening the stream counts as one message against the rate limit.
-        if !self.admits(&unit) {
-            tokio::time::sleep(PAUSE).await;
+        if !self.admits_statement(&unit) {
+            tokio::time::sleep(RATE_LIMIT_PAUSE).await;
         }
 
         loop {
             let message = tokio::select! {
                 _ = &mut superseded => return Err(Status::aborted("replaced by a newer stream from the same unit")),
-                () = self.mailbox.closed() => return Err(Stopping.into()),
+                () = self.mailbox.closed() => return Err(WardenStopping.into()),
                 message = stream.try_next() => message?,
             };
             let Some(message) = message else { return Ok(Response::new(v1::SubmitResponse {})) };
-            if self.admits(&unit) {
+            if self.admits_statement(&unit) {
                 self.enqueue(message.submission).await?;
             } else {
-                self.reject(Rejection::RateLimited);
+                self.count_rejection(Rejection::RateLimited);
                 tracing::debug!(%unit, "too many statements");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RATE_LIMIT_PAUSE).await;
             }
         }
     }
 
-    /// Serves a `Challenge` call.
+    /// Serves a `Challenge` call: streams liveness challenges to a unit's main process, and forwards its answers.
     pub async fn send_challenges(
         &self,
         request: Request<impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin + Send + 'static>,
-    ) -> Result<Response<Replies<v1::ChallengeRequest>>, Status> {
+    ) -> Result<Response<ReplyStream<v1::ChallengeRequest>>, Status> {
         let from = peer(&request)?;
-        let unit = self.main_process(from).await?.subject;
+        let unit = self.require_main_process(from).await?.subject;
         // Opening the stream counts as one message against the rate limit.
         if !self.allowances.admits_answer(&unit) {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RATE_LIMIT_PAUSE).await;
         }
+
         let challenges = self.mailbox.open_line(from.pid).await?;
         let allowances = Arc::clone(&self.allowances);
         tokio::spawn(forward_answers(request.into_inner(), from.pid, self.mailbox.clone(), move || {
             allowances.admits_answer(&unit)
         }));
-        Ok(Response::new(Box::pin(ask(challenges, from.pid, self.mailbox.clone()))))
+        Ok(Response::new(Box::pin(challenge_stream(challenges, from.pid, self.mailbox.clone()))))
     }
 }
 
 #[tonic::async_trait]
 impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
-        let peer = self.facts(peer(&request)?).await?;
+        let peer = self.collect_peer_facts(peer(&request)?).await?;
         match self.mailbox.request(|reply| WardenInput::NonceWanted { peer, reply }).await? {
             Answer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
-            other => Err(refusal(other)),
+            other => Err(refusal_status(other)),
         }
     }
 
@@ -265,22 +270,22 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         let request =
             request.into_inner().request.ok_or_else(|| Status::invalid_argument("the session request is missing"))?;
         let request = Envelope::try_from(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let peer = self.facts(from).await?;
+        let peer = self.collect_peer_facts(from).await?;
         match self.mailbox.request(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
             Answer::Session(session) => Ok(Response::new(v1::OpenSessionResponse { session: Some((&session).into()) })),
-            other => Err(refusal(other)),
+            other => Err(refusal_status(other)),
         }
     }
 
-    type WatchEpisodesStream = Replies<v1::WatchEpisodesResponse>;
+    type WatchEpisodesStream = ReplyStream<v1::WatchEpisodesResponse>;
 
     async fn watch_episodes(
         &self,
         request: Request<v1::WatchEpisodesRequest>,
     ) -> Result<Response<Self::WatchEpisodesStream>, Status> {
-        let unit = self.agent(peer(&request)?).await?.subject;
-        let heard = self.mailbox.watch(unit).await?;
-        let statements = ReceiverStream::new(heard)
+        let unit = self.require_agent(peer(&request)?).await?.subject;
+        let updates = self.mailbox.watch(unit).await?;
+        let statements = ReceiverStream::new(updates)
             .map(|statement| Ok(v1::WatchEpisodesResponse { statement: Some((&statement).into()) }));
         Ok(Response::new(Box::pin(statements)))
     }
@@ -292,7 +297,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         self.receive_statements(request).await
     }
 
-    type ChallengeStream = Replies<v1::ChallengeRequest>;
+    type ChallengeStream = ReplyStream<v1::ChallengeRequest>;
 
     async fn challenge(
         &self,
@@ -303,7 +308,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
 }
 
 /// Creates the stream of liveness challenges for one process. The protocol core is told when each challenge is sent.
-fn ask(
+fn challenge_stream(
     challenges: mpsc::Receiver<Nonce>,
     pid: u32,
     mailbox: Mailbox,
@@ -323,7 +328,7 @@ async fn forward_answers(
 ) {
     while let Ok(Some(reply)) = replies.try_next().await {
         if !admits() {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RATE_LIMIT_PAUSE).await;
             continue;
         }
         // The first message has no nonce; it only opens the stream.
@@ -342,7 +347,7 @@ mod tests {
     async fn a_challenge_is_reported_as_sent_only_once_the_stream_delivers_it() {
         let (mailbox, mut inbox) = Mailbox::open(Default::default());
         let (line, challenges) = mpsc::channel(4);
-        let mut asked = Box::pin(ask(challenges, 7, mailbox));
+        let mut asked = Box::pin(challenge_stream(challenges, 7, mailbox));
         line.send(Nonce([5; 16])).await.unwrap();
         assert!(inbox.answers.try_recv().is_err(), "the challenge is not sent yet");
         assert_eq!(asked.next().await.unwrap().unwrap().nonce, [5; 16]);
@@ -352,7 +357,7 @@ mod tests {
 
     #[test]
     fn challenge_answers_are_rate_limited_per_unit() {
-        let allowances = Allowances::default();
+        let allowances = RateLimiters::default();
         let otto = SubjectName::new("otto").unwrap();
         let begun = clock::now();
         let admitted = (0..1000).filter(|_| allowances.admits_answer(&otto)).count();

@@ -3,10 +3,10 @@
 mod services;
 
 use crate::inspect_socket::{self, InspectSocket};
-use crate::journal_thread::{Durable, Failed, JournalThread};
-use crate::mailbox::{Mailbox, Stopping};
+use crate::journal_thread::{DurableStorage, JournalFailure, JournalThread};
+use crate::mailbox::{Mailbox, WardenStopping};
 use crate::metrics::WardenMetrics;
-use crate::operator_socket::{Obeyed, OperatorSocket};
+use crate::operator_socket::{AllowedOperators, OperatorSocket};
 use crate::timeline::Timelines;
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
@@ -30,27 +30,27 @@ impl InspectSocket {
     pub fn new(committee: Committee, mailbox: Mailbox) -> Self {
         let Committee { roster, policy, isolation, disk_trouble } = committee;
         let policy = current_policy(&policy);
-        Self::of_committee(inspect_socket::Committee { roster, policy, isolation, disk_trouble }, mailbox)
+        Self::for_committee(inspect_socket::Committee { roster, policy, isolation, disk_trouble }, mailbox)
     }
 }
 
 impl OperatorSocket {
-    pub fn new(obeyed: Obeyed, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
-        Self::obeying(obeyed, current_policy(&policy), mailbox)
+    pub fn new(operators: AllowedOperators, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
+        Self::for_operators(operators, current_policy(&policy), mailbox)
     }
 }
 
 impl WardenMetrics {
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        Self::of_policy(&current_policy(policy), personas, isolation)
+        Self::for_policy(&current_policy(policy), personas, isolation)
     }
 
     pub fn on_event(&self, event: &WardenEvent) {
-        self.record(&current_event(event));
+        self.record_event(&current_event(event));
     }
 
     pub fn set_view(&self, view: &v1::QuorumView) {
-        self.show_view(&recode(view));
+        self.set_view_gauges(&recode(view));
     }
 }
 
@@ -61,7 +61,7 @@ impl Timelines {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
                 self.add_change(subject, wall_ms, (*from, *to), *episode, reason);
             }
-            other => self.record(wall_ms, &current_event(other), None),
+            other => self.record_event(wall_ms, &current_event(other), None),
         }
     }
 
@@ -78,20 +78,20 @@ impl Timelines {
 }
 
 impl Mailbox {
-    pub async fn statement(&self, input: WardenInput) -> Result<(), Stopping> {
+    pub async fn statement(&self, input: WardenInput) -> Result<(), WardenStopping> {
         self.submit(input.into()).await
     }
 
-    pub async fn ask(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
+    pub async fn ask(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, WardenStopping> {
         self.request(|reply| input(reply).into()).await.map(Into::into)
     }
 }
 
 impl JournalThread {
-    pub fn start<J: Durable>(
+    pub fn start<J: DurableStorage>(
         journal: J,
         synced: UnboundedSender<WardenInput>,
-        failed: impl FnOnce(Failed<J::Error>) + Send + 'static,
+        failed: impl FnOnce(JournalFailure<J::Error>) + Send + 'static,
     ) -> std::io::Result<Self> {
         Self::spawn(journal, move |head| drop(synced.send(WardenInput::Synced(head))), failed)
     }

@@ -1,9 +1,9 @@
 //! `DiagnosisService`, and the start of the task behind it. Nothing here gives the protocol core an input.
 
 use super::inspect_socket::Committee;
-use super::mailbox::{Mailbox, Stopping};
-use super::runbooks::Callers;
-use super::settings::Settings;
+use super::mailbox::{Mailbox, WardenStopping};
+use super::runbooks::AllowedCallers;
+use super::settings::WardenSettings;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tonic::service::Routes;
@@ -17,8 +17,8 @@ use zeta_bft_paging::pager::Pager;
 pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAME as NAME;
 
 /// Starts the coordinator if there is a `[diagnosis]` table. Otherwise the returned channel is closed.
-pub(super) fn start(
-    node: &Settings,
+pub(super) fn start_coordinator(
+    node: &WardenSettings,
     committee: Committee,
     mailbox: Mailbox,
     pager: Pager,
@@ -41,16 +41,20 @@ pub(super) fn start(
 }
 
 struct DiagnosisSocket {
-    callers: Callers,
+    callers: AllowedCallers,
     coordinator: mpsc::UnboundedSender<Input>,
 }
 
-pub(super) fn add_to(routes: Routes, coordinator: &mpsc::UnboundedSender<Input>, callers: Callers) -> Routes {
+pub(super) fn add_service(
+    routes: Routes,
+    coordinator: &mpsc::UnboundedSender<Input>,
+    callers: AllowedCallers,
+) -> Routes {
     routes.add_service(DiagnosisServiceServer::new(DiagnosisSocket { callers, coordinator: coordinator.clone() }))
 }
 
 impl DiagnosisSocket {
-    fn send(&self, input: Input) -> Result<(), Status> {
+    fn send_to_coordinator(&self, input: Input) -> Result<(), Status> {
         self.coordinator.send(input).map_err(|_| Status::unimplemented("the warden runs without [diagnosis]"))
     }
 }
@@ -65,19 +69,19 @@ impl DiagnosisService for DiagnosisSocket {
 
         let v1::ReportRequest { id, progress } = request.into_inner();
         let progress = serde_json::from_str(&progress).map_err(|_| Status::invalid_argument("malformed report"))?;
-        self.send(Input::Report { pid: peer.pid, id, progress })?;
+        self.send_to_coordinator(Input::Report { pid: peer.pid, id, progress })?;
         Ok(Response::new(v1::ReportResponse {}))
     }
 
     async fn start(&self, request: Request<v1::StartRequest>) -> Result<Response<v1::StartResponse>, Status> {
-        let Callers::Operator(obeyed) = &self.callers else {
+        let AllowedCallers::Operator(operators) = &self.callers else {
             return Err(Status::permission_denied("a question needs the operator socket"));
         };
-        obeyed.check(peer(&request)?)?;
+        operators.check(peer(&request)?)?;
 
         let (reply, replied) = oneshot::channel();
-        self.send(Input::Start { subject: request.into_inner().subject, reply })?;
-        let started = replied.await.map_err(|_| Stopping)?;
+        self.send_to_coordinator(Input::Start { subject: request.into_inner().subject, reply })?;
+        let started = replied.await.map_err(|_| WardenStopping)?;
         let id = started.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         Ok(Response::new(v1::StartResponse { id }))
     }

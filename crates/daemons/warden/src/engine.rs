@@ -6,9 +6,9 @@
 
 use super::forecasts::Forecasts;
 use super::inspect_socket::Committee;
-use super::journal_thread::{Append, JournalThread};
-use super::mailbox::{Call, Facts, Inbox};
-use super::outages::Outages;
+use super::journal_thread::{JournalThread, PendingRecord};
+use super::mailbox::{EngineCall, Inbox, WardenSnapshot};
+use super::outages::OutageKeeper;
 use super::subscribers::Subscribers;
 use super::timeline::Timelines;
 use crate::metrics::WardenMetrics;
@@ -55,14 +55,14 @@ const DELIVERY_TURNS: u32 = 5;
 const GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often gauges and `Watch` streams are refreshed when no input arrives. They can change without input, as when a
 /// heartbeat becomes overdue.
-const REFRESH: Duration = Duration::from_secs(3);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 /// How long episode updates to the agents may be held back while a repair starts. The start changes every subject's
 /// episode. If the agents verified all those updates at once, they would take CPU time from the repair. The delay is
 /// safe, because votes on an outdated episode are ignored.
 const EPISODE_DELAY: Duration = Duration::from_millis(50);
 
 /// Everything that the engine needs besides the warden's state machine.
-pub(super) struct Parts<B> {
+pub(super) struct EngineParts<B> {
     pub(super) committee: Committee,
     pub(super) backend: Arc<B>,
     pub(super) pager: Pager,
@@ -81,29 +81,33 @@ pub(super) struct Parts<B> {
     pub(super) refusals: Refusals,
     pub(super) tracker: Tracker,
     pub(super) forecasts: Forecasts,
-    pub(super) outages: Outages,
+    pub(super) outages: OutageKeeper,
 }
 
 pub(super) struct Engine<B> {
     core: Warden<Proto>,
-    parts: Parts<B>,
+    parts: EngineParts<B>,
     /// The records among the effects that are being carried out. They go to the journal thread together.
-    unwritten: Vec<Append>,
+    unwritten: Vec<PendingRecord>,
     /// The repairs whose result has not arrived yet.
     actions: JoinSet<(Attempt, Result<ActReport, BackendError>)>,
     subscribers: Subscribers,
     timelines: Timelines,
     /// The event in the newest receipt, if that receipt is about a runbook.
     runbook_event: Option<Kind>,
+    /// The callers that wait for an answer from the core.
     waiting: BTreeMap<ReplyTo, oneshot::Sender<Answer>>,
     suspend: SuspendWatch,
+    /// The sequence number of the journal record of this warden's start, until that record is on disk.
     boot_record: Option<u64>,
     /// Whether the journal record of this warden's start has been synced to disk.
     booted: bool,
     /// The subjects whose unit state is currently known from systemd. The warden is not ready while this is empty.
     seen: BTreeSet<SubjectName>,
     is_executor_down: bool,
+    /// When the gauges were last updated.
     gauges_at: Timestamp,
+    /// When the core last got an input.
     stepped_at: Timestamp,
     /// The same moment in Unix milliseconds, which is the time of that step's receipts.
     stepped_ms: u64,
@@ -116,7 +120,7 @@ pub(super) struct Engine<B> {
 
 impl<B: Backend> Engine<B> {
     /// Wraps a new core and carries out its initial effects.
-    pub(super) fn new(core: Warden<Proto>, initial_effects: Vec<WardenEffect>, parts: Parts<B>) -> Self {
+    pub(super) fn new(core: Warden<Proto>, initial_effects: Vec<WardenEffect>, parts: EngineParts<B>) -> Self {
         let mut engine = Self {
             core,
             timelines: Timelines::new(parts.committee.policy.subjects.keys().cloned()),
@@ -161,20 +165,20 @@ impl<B: Backend> Engine<B> {
             self.publish_status();
 
             let sleep_time = self.sleep_time();
-            let mut first = Vec::new();
+            let mut earlier_inputs = Vec::new();
             let input = tokio::select! {
                 biased;
                 () = &mut shutdown => break Ok(()),
                 Some(input) = self.parts.returns.1.recv() => {
-                    first = answers_before(&input, &mut inbox.answers);
+                    earlier_inputs = take_answers_due_before(&input, &mut inbox.answers);
                     Some(input)
                 }
-                Some(Ok((attempt, result))) = self.actions.join_next() => Some(result_input(attempt, result)),
+                Some(Ok((attempt, result))) = self.actions.join_next() => Some(action_result_to_input(attempt, result)),
                 event = units.recv() => match event {
                     Some(BackendEvent::Unit(subject, state)) => {
                         self.track_unit(&subject, state.is_some());
                         let context = self.parts.backend.context(&subject);
-                        first.push(WardenInput::UnitContextRead { subject: subject.clone(), context });
+                        earlier_inputs.push(WardenInput::UnitContextRead { subject: subject.clone(), context });
                         Some(WardenInput::UnitChanged { subject, state })
                     }
                     Some(BackendEvent::Stopping(stopping)) => Some(WardenInput::SystemStopping(stopping)),
@@ -183,7 +187,7 @@ impl<B: Backend> Engine<B> {
                 Some(answer) = inbox.answers.recv() => Some(answer),
                 Some(vote) = inbox.votes.recv() => Some(vote),
                 Some(statement) = inbox.statements.recv() => Some(statement),
-                Some(call) = inbox.calls.recv() => self.take_call(call),
+                Some(call) = inbox.calls.recv() => self.handle_call(call),
                 () = tokio::time::sleep(sleep_time) => {
                     self.has_changed = true;
                     Some(WardenInput::Timer)
@@ -191,7 +195,7 @@ impl<B: Backend> Engine<B> {
             };
 
             self.notice_resume();
-            for input in first.into_iter().chain(input) {
+            for input in earlier_inputs.into_iter().chain(input) {
                 self.step(input);
             }
             self.step_when_due();
@@ -199,7 +203,9 @@ impl<B: Backend> Engine<B> {
             if self.episodes_due.take_if(|due| *due <= clock::now()).is_some() {
                 self.subscribers.release_episodes();
             }
-            if std::mem::take(&mut self.has_changed) || self.stepped_at.saturating_since(self.notified_at) >= REFRESH {
+            if std::mem::take(&mut self.has_changed)
+                || self.stepped_at.saturating_since(self.notified_at) >= REFRESH_INTERVAL
+            {
                 self.notified_at = clock::now();
                 inbox.news.send_replace(());
                 self.record_health();
@@ -216,7 +222,8 @@ impl<B: Backend> Engine<B> {
         ended
     }
 
-    /// Runs after every change, because an outage can be over before the next update of the status.
+    /// Passes each subject's health to the record of outages. This runs after every change, because an outage can be
+    /// over before the next update of the status.
     fn record_health(&mut self) {
         let facts = self.core.facts_with(self.parts.forecasts.latest());
         self.parts.outages.recorder.observe(self.stepped_ms, &facts);
@@ -237,6 +244,7 @@ impl<B: Backend> Engine<B> {
         view.subjects.iter().all(|subject| matches!(subject.state, Healthy | Suspect | Frozen | Held | Operator))
     }
 
+    /// How long the engine may sleep before its next deadline.
     fn sleep_time(&self) -> Duration {
         let due = self.core.next_deadline().into_iter().chain(self.episodes_due).min();
         due.map_or(MAX_SLEEP, |at| at.saturating_since(clock::now())).clamp(MIN_SLEEP, MAX_SLEEP)
@@ -246,13 +254,13 @@ impl<B: Backend> Engine<B> {
     /// or a wall-clock update.
     fn step_when_due(&mut self) {
         let now = clock::now();
-        let due =
-            self.core.next_deadline().is_some_and(|at| at <= now) || now.saturating_since(self.stepped_at) >= MAX_SLEEP;
-        if due {
+        let has_deadline_passed = self.core.next_deadline().is_some_and(|at| at <= now);
+        if has_deadline_passed || now.saturating_since(self.stepped_at) >= MAX_SLEEP {
             self.step(WardenInput::Timer);
         }
     }
 
+    /// Feeds `input` to the core and carries out the effects. Inputs that result from those at once are fed in turn.
     fn step(&mut self, input: WardenInput) {
         let mut next = VecDeque::from([input]);
         while let Some(input) = next.pop_front() {
@@ -262,18 +270,20 @@ impl<B: Backend> Engine<B> {
             if matches!(input, WardenInput::Acted { .. }) && self.episodes_due.take().is_some() {
                 self.subscribers.release_episodes();
             }
+
             self.stepped_at = clock::now();
             self.stepped_ms = clock::unix_ms();
             let input = self.excuse_if_refused(input);
-            // A context takes effect together with the state that follows it.
+            // The core acts on a stored input only with the next input, so add a timer. A unit's context needs none,
+            // because the unit's state follows it.
             if input.is_only_stored() && !matches!(input, WardenInput::UnitContextRead { .. }) {
                 next.push_back(WardenInput::Timer);
             }
 
-            let routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
-            let heard = self.core.heartbeat_news();
+            let is_routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
+            let news_before = self.core.heartbeat_news();
             let effects = self.core.step(self.stepped_at, self.stepped_ms, input);
-            self.has_changed |= !routine || !effects.is_empty() || heard != self.core.heartbeat_news();
+            self.has_changed |= !is_routine || !effects.is_empty() || news_before != self.core.heartbeat_news();
             next.extend(self.carry_out_all(effects));
         }
     }
@@ -290,6 +300,7 @@ impl<B: Backend> Engine<B> {
         input
     }
 
+    /// Notes that the journal is on disk up to `head`. The warden becomes ready once that includes its boot record.
     fn on_synced(&mut self, head: JournalHead) {
         self.parts.durable = head;
         if self.boot_record.is_some_and(|seq| seq <= head.seq) {
@@ -301,8 +312,9 @@ impl<B: Backend> Engine<B> {
         }
     }
 
-    fn track_unit(&mut self, subject: &SubjectName, is_there: bool) {
-        let changed = if is_there { self.seen.insert(subject.clone()) } else { self.seen.remove(subject) };
+    /// Notes whether the state of the subject's unit is known, and updates `/ready` if that has changed.
+    fn track_unit(&mut self, subject: &SubjectName, is_known: bool) {
+        let changed = if is_known { self.seen.insert(subject.clone()) } else { self.seen.remove(subject) };
         if changed && self.booted {
             self.update_readiness();
         }
@@ -319,6 +331,8 @@ impl<B: Backend> Engine<B> {
         }
     }
 
+    /// Carries out the effects in order, and sends their records to the journal as one batch. Returns the inputs that
+    /// are available at once.
     fn carry_out_all(&mut self, effects: Vec<WardenEffect>) -> Vec<WardenInput> {
         let inputs = effects.into_iter().filter_map(|effect| self.carry_out(effect)).collect();
         if let Some(journal) = &self.parts.journal {
@@ -331,7 +345,7 @@ impl<B: Backend> Engine<B> {
     fn carry_out(&mut self, effect: WardenEffect) -> Option<WardenInput> {
         match effect {
             WardenEffect::Append { seq, previous, record, encoded } => {
-                self.append(Append { seq, previous, encoded }, &record)
+                self.queue_record(PendingRecord { seq, previous, encoded }, &record)
             }
             WardenEffect::Publish { subject, episode } => self.subscribers.publish(subject, episode),
             WardenEffect::PublishReceipt(receipt) => {
@@ -346,13 +360,13 @@ impl<B: Backend> Engine<B> {
                 }
             }
             WardenEffect::Challenge { pid, nonce } => {
-                let heard = self.subscribers.challenge(pid, nonce);
-                debug!(pid, heard, "challenged");
+                let is_queued = self.subscribers.challenge(pid, nonce);
+                debug!(pid, heard = is_queued, "challenged");
             }
             WardenEffect::ReadCpu { pid, nonce, hear_out: false } => {
                 return Some(WardenInput::CpuRead { nonce, reading: cpu::read(pid) });
             }
-            WardenEffect::ReadCpu { pid, nonce, hear_out: true } => self.spawn(async move {
+            WardenEffect::ReadCpu { pid, nonce, hear_out: true } => self.spawn_for_input(async move {
                 // A challenge answer may have arrived in time but still be unread, because after CPU starvation timers
                 // and sockets become ready together. Sleep briefly a few times, so that the socket tasks can deliver it
                 // first.
@@ -363,20 +377,22 @@ impl<B: Backend> Engine<B> {
             }),
             WardenEffect::Reread { attempt, subject } => {
                 let backend = Arc::clone(&self.parts.backend);
-                self.spawn(async move {
+                self.spawn_for_input(async move {
                     let state = backend.read(&subject).await;
                     let state =
                         state.inspect_err(|error| warn!(%subject, %error, "cannot recheck the unit before the repair"));
                     WardenInput::Reread { attempt, state: state.ok() }
                 });
             }
-            WardenEffect::Act(permit) => self.act(permit),
+            WardenEffect::Act(permit) => self.spawn_action(permit),
             WardenEffect::Event(event) => self.on_event(&event),
         }
         None
     }
 
-    fn append(&mut self, append: Append, record: &Record) {
+    /// Adds a record to the next batch for the journal. A receipt also updates the receipts in memory and, for a
+    /// runbook, the timeline and the record of outages.
+    fn queue_record(&mut self, append: PendingRecord, record: &Record) {
         let seq = append.seq;
         match record {
             Record::Boot { .. } => self.boot_record = Some(seq),
@@ -384,7 +400,9 @@ impl<B: Backend> Engine<B> {
                 self.parts.receipts.insert(receipt.clone());
                 let runbook = RunbookRecord::new(receipt, None);
                 self.runbook_event = runbook.as_ref().map(|record| record.event);
-                if let Some(record) = runbook.filter(|record| record.event != Kind::Checkpoint) {
+                if let Some(record) = runbook
+                    && record.event != Kind::Checkpoint
+                {
                     info!(subject = %record.receipt.subject, episode = %record.receipt.episode, "{}", record.headline());
                     self.timelines.on_runbook(&record);
                     self.parts.outages.on_runbook(self.stepped_ms, &record);
@@ -392,16 +410,18 @@ impl<B: Backend> Engine<B> {
             }
             _ => {}
         }
+
         if self.parts.journal.is_none() {
             // The record is never reported as synced, so the core never runs an effect that depends on it.
-            return error!(seq, "record not written: the journal is damaged");
+            error!(seq, "record not written: the journal is damaged");
+            return;
         }
         self.parts.bytes_until_compaction =
             self.parts.bytes_until_compaction.saturating_sub(append.encoded.len() as u64);
         self.unwritten.push(append);
     }
 
-    fn act(&mut self, permit: ActionPermit) {
+    fn spawn_action(&mut self, permit: ActionPermit) {
         let attempt = permit.attempt();
         let subject = permit.subject().clone();
         let action = permit.action().kind();
@@ -418,6 +438,7 @@ impl<B: Backend> Engine<B> {
         });
     }
 
+    /// Passes an event from the core to the metrics, the problem list, the timelines and the log.
     fn on_event(&mut self, event: &WardenEvent) {
         // For a runbook, only update the repair metric, because its receipt has already been logged and added to the
         // timeline. An undo does not count as a repair.
@@ -428,10 +449,10 @@ impl<B: Backend> Engine<B> {
             return;
         }
 
-        self.parts.metrics.record(event);
+        self.parts.metrics.record_event(event);
         self.parts.tracker.on_event(event);
         let step = self.finished_step(event);
-        self.timelines.record(clock::unix_ms(), event, step.as_ref().map(|step| step.action.as_str()));
+        self.timelines.record_event(clock::unix_ms(), event, step.as_ref().map(|step| step.action.as_str()));
         if let (WardenEvent::Repaired { outcome, .. }, Some(step)) = (event, &step) {
             let recorder = &mut self.parts.outages.recorder;
             recorder.add_repair(self.stepped_ms, &step.subject, &step.action, *outcome, Some(&step.episode));
@@ -466,14 +487,16 @@ impl<B: Backend> Engine<B> {
         }
     }
 
-    /// The step whose end `event` reports, under its name in text. The core appends that step's receipt just before the event.
+    /// The history entry of the step whose end `event` reports, with the step's display name. It is the subject's
+    /// newest receipt, because the core appends that just before the event.
     fn finished_step(&self, event: &WardenEvent) -> Option<HistoryEntry> {
         let WardenEvent::Repaired { subject, .. } = event else { return None };
         let entry = inspect::receipts::newest_entry(&self.parts.receipts, subject)?;
         Some(StepNames::new(&self.parts.committee.policy).for_text(entry))
     }
 
-    fn spawn(&self, work: impl Future<Output = WardenInput> + Send + 'static) {
+    /// Runs `work` in a task of its own, and feeds its result to the core.
+    fn spawn_for_input(&self, work: impl Future<Output = WardenInput> + Send + 'static) {
         let returns = self.parts.returns.0.clone();
         tokio::spawn(async move {
             // If the engine has stopped, the result is lost. The next warden finds the unfinished repair in the
@@ -482,19 +505,20 @@ impl<B: Backend> Engine<B> {
         });
     }
 
-    fn take_call(&mut self, call: Call) -> Option<WardenInput> {
+    /// Serves a request from the mailbox. Returns the input for the core, if the request leads to one.
+    fn handle_call(&mut self, call: EngineCall) -> Option<WardenInput> {
         match call {
             // Skip the request: its caller has timed out and does not expect it to take effect.
-            Call::Ask { answer, .. } if answer.is_closed() => {}
-            Call::Ask { to, input, answer } => {
+            EngineCall::Ask { answer, .. } if answer.is_closed() => {}
+            EngineCall::Ask { to, input, answer } => {
                 self.waiting.retain(|_, caller| !caller.is_closed());
                 self.waiting.insert(to, answer);
                 return Some(input);
             }
-            Call::Query(query) => {
+            EngineCall::Query(query) => {
                 self.parts.tracker.set_facts(self.core.facts_with(self.parts.forecasts.latest()));
                 let now = clock::now();
-                query(&Facts {
+                query(&WardenSnapshot {
                     view: self.core.view(now),
                     now,
                     receipts: &self.parts.receipts,
@@ -502,28 +526,28 @@ impl<B: Backend> Engine<B> {
                     timelines: &self.timelines,
                 });
             }
-            Call::Core(call) => {
+            EngineCall::Core(call) => {
                 call(&self.core);
                 self.has_changed = true;
                 return Some(WardenInput::Timer);
             }
-            Call::Paged { topic, headline } => {
+            EngineCall::Paged { topic, headline } => {
                 self.parts.outages.on_page(&topic);
                 self.record_health();
                 if let Some(subject) = topic.subject.and_then(|name| SubjectName::new(&name).ok()) {
                     self.timelines.add_page(&subject, clock::unix_ms(), &topic.cause, &headline);
                 }
             }
-            Call::Watch { of, watcher } => self.subscribers.watch(of, watcher),
-            Call::OpenChallenges { pid, line } => self.subscribers.open_line(pid, line),
+            EngineCall::Watch { agent, watcher } => self.subscribers.watch(agent, watcher),
+            EngineCall::OpenChallenges { pid, stream } => self.subscribers.open_line(pid, stream),
         }
         None
     }
 
     /// Builds the problem list.
-    fn overview(&self, facts: &facts::Facts) -> Overview {
+    fn build_overview(&self, facts: &facts::Facts) -> Overview {
         let now = clock::now();
-        let Parts { committee, tracker, .. } = &self.parts;
+        let EngineParts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
         tracker.set_unchecked(self.core.unchecked_subjects());
         tracker.set_facts(facts.clone());
@@ -537,21 +561,25 @@ impl<B: Backend> Engine<B> {
     /// Passes the problem list to the metrics, the unit's status line and the pager.
     fn publish_status(&mut self) {
         let now = clock::now();
-        if self.notified_at < self.gauges_at || now.saturating_since(self.gauges_at) < GAUGE_INTERVAL {
+        let is_unchanged = self.notified_at < self.gauges_at;
+        let is_too_soon = now.saturating_since(self.gauges_at) < GAUGE_INTERVAL;
+        if is_unchanged || is_too_soon {
             return;
         }
+
         self.gauges_at = now;
         if self.booted {
             self.update_readiness();
         }
         let facts = self.parts.forecasts.fresh_facts(&self.core, &self.parts.committee.roster);
-        let overview = self.overview(&facts);
+        let overview = self.build_overview(&facts);
         self.parts.metrics.set_overview(&overview);
         self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
         set_status(|| overview.status_line(facts.journal.is_some()));
 
         let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
-        if std::mem::replace(&mut self.is_executor_down, is_down) && !is_down {
+        let was_down = std::mem::replace(&mut self.is_executor_down, is_down);
+        if was_down && !is_down {
             self.notice_resume();
             self.step(WardenInput::ExecutorReturned);
         }
@@ -567,7 +595,7 @@ impl<B: Backend> Engine<B> {
 }
 
 /// Turns a repair's result into an input. Its text goes into receipts and pages, so it is masked here.
-fn result_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> WardenInput {
+fn action_result_to_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> WardenInput {
     let masked = |error: BackendError| mask_lines(&error.to_string());
     let not_done = match result {
         Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output: mask_lines(&output) },
@@ -579,12 +607,16 @@ fn result_input(attempt: Attempt, result: Result<ActReport, BackendError>) -> Wa
     WardenInput::Acted { attempt, result: Err(not_done), output: String::new() }
 }
 
-/// Dequeues the challenge answers that must be processed before the input `back`. This matters only for a CPU reading,
+/// Dequeues the challenge answers that must be processed before `input`. This matters only for a CPU reading,
 /// which makes the core decide whether a challenge went unanswered. Only answers that are already queued are taken, so
 /// that a flood cannot delay the reading.
-fn answers_before(back: &WardenInput, answers: &mut mpsc::Receiver<WardenInput>) -> Vec<WardenInput> {
-    let heard = if matches!(back, WardenInput::CpuRead { .. }) { answers.len() } else { 0 };
-    (0..heard).map_while(|_| answers.try_recv().ok()).collect()
+fn take_answers_due_before(input: &WardenInput, answers: &mut mpsc::Receiver<WardenInput>) -> Vec<WardenInput> {
+    if !matches!(input, WardenInput::CpuRead { .. }) {
+        return Vec::new();
+    }
+
+    let queued = answers.len();
+    (0..queued).map_while(|_| answers.try_recv().ok()).collect()
 }
 
 /// Why the engine stopped without being asked to.

@@ -7,15 +7,15 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::{Backend, ServiceSample};
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// While the executor is in doubt.
+/// The interval after a bad sample.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
-/// More bad samples in a row than one restart causes.
+/// The executor is failing after this many bad samples in a row. A single restart causes fewer.
 const BAD_SAMPLES: u32 = 4;
 
-/// Keeps `is_failing` up to date.
+/// Samples the executor's unit periodically, and keeps `is_failing` up to date.
 pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bool>) {
     let mut alarm = Alarm::new();
-    let mut samples = Samples::default();
+    let mut samples = ExecutorSamples::default();
 
     loop {
         alarm.next(if samples.bad == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
@@ -27,14 +27,15 @@ pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bo
 }
 
 #[derive(Default)]
-struct Samples {
+struct ExecutorSamples {
     last: Option<ServiceSample>,
     /// The samples since the executor last showed that it works.
     bad: u32,
 }
 
-impl Samples {
-    /// A run counts only once it has lasted from one sample to the next.
+impl ExecutorSamples {
+    /// Counts a sample as good or bad. A new run of the executor is good only once it has lasted from one sample to the
+    /// next.
     fn add(&mut self, sample: ServiceSample) {
         let last = self.last.replace(sample);
         let is_good = match sample {
@@ -57,7 +58,7 @@ mod tests {
     }
 
     fn is_failing(series: &[ServiceSample]) -> bool {
-        let mut samples = Samples::default();
+        let mut samples = ExecutorSamples::default();
         series.iter().for_each(|sample| samples.add(*sample));
         samples.bad >= BAD_SAMPLES
     }

@@ -4,9 +4,9 @@
 //! The fleet hold (a fleet-wide pause of repairs) is kept in its own file. So the hold applies as soon as the warden
 //! starts, even if etcd and the fleet process are down.
 
-use super::mailbox::{Mailbox, Stopping};
-use super::operator_socket::{accepted, checked_reason};
-use super::settings::FleetGate;
+use super::mailbox::{Mailbox, WardenStopping};
+use super::operator_socket::{accepted_seq, checked_reason};
+use super::settings::FleetGateSettings;
 use prost::Message as _;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
@@ -39,25 +39,28 @@ struct FleetSocket {
     mailbox: Mailbox,
 }
 
-pub(super) fn listen(fleet: &FleetGate, paths: &Paths, mailbox: Mailbox) -> Result<Server, ServeError> {
+/// Serves the fleet's socket. Under `zeta-bft up` the fleet process runs as the warden's own user.
+pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox) -> Result<Server, ServeError> {
     let user = fleet.user;
     let hold_file = fleet.hold_file.clone();
-    let own = (Manager::of(paths) == Manager::Up).then(|| rustix::process::geteuid().as_raw());
-    let reporter = own.or_else(|| uzers::get_user_by_name(user).map(|account| account.uid()));
+    let own_uid = if Manager::of(paths) == Manager::Up { Some(rustix::process::geteuid().as_raw()) } else { None };
+    let reporter = own_uid.or_else(|| uzers::get_user_by_name(user).map(|account| account.uid()));
     if reporter.is_none() {
         tracing::error!("user {user} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");
     }
+
     let saved = Mutex::new(read_hold(&hold_file));
-    let socket = FleetSocket { user, reporter, operator: own, hold_file, saved, mailbox };
+    let socket = FleetSocket { user, reporter, operator: own_uid, hold_file, saved, mailbox };
     let routes = Routes::new(FleetGateServiceServer::new(socket));
-    serve(&fleet.socket, if own.is_some() { 0o600 } else { 0o666 }, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
+    let mode = if own_uid.is_some() { 0o600 } else { 0o666 };
+    serve(&fleet.socket, mode, reporter, &[SERVICE_NAME], routes, KEEP_ALIVE)
 }
 
 /// The fleet's settings for the core, with the saved fleet hold.
-pub(super) fn options(fleet: &FleetGate, recovered: &Recovered) -> FleetOptions {
+pub(super) fn load_core_options(fleet: &FleetGateSettings, recovered: &Recovered) -> FleetOptions {
     FleetOptions {
         last_restart: fleet.k3s.as_ref().map_or(0, |k3s| last_restart(recovered, k3s, &Proto)),
-        hold: in_force(&read_hold(&fleet.hold_file)),
+        hold: active_hold(&read_hold(&fleet.hold_file)),
     }
 }
 
@@ -75,8 +78,11 @@ fn read_hold(file: &Path) -> v1::FleetHold {
     })
 }
 
-fn in_force(hold: &v1::FleetHold) -> Option<FleetHold> {
-    hold.on.then(|| FleetHold { reason: format!("fleet hold: {}", untrusted::line(&hold.reason)), until: hold.until })
+fn active_hold(hold: &v1::FleetHold) -> Option<FleetHold> {
+    if !hold.on {
+        return None;
+    }
+    Some(FleetHold { reason: format!("fleet hold: {}", untrusted::line(&hold.reason)), until: hold.until })
 }
 
 /// Whether the `reported` hold is older than the active `saved` one, and could end or shorten it. This happens when the
@@ -85,7 +91,7 @@ fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
     saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
 }
 
-fn absence(reported: &v1::FleetAbsence) -> Absence {
+fn decode_absence(reported: &v1::FleetAbsence) -> Absence {
     let v1::FleetAbsence { node, since_ms, first_ms, count } = reported;
     Absence { node: untrusted::line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
 }
@@ -93,11 +99,12 @@ fn absence(reported: &v1::FleetAbsence) -> Absence {
 impl FleetSocket {
     /// Applies a fleet-wide hold on repairs, or its release, and saves it to disk. An outdated record is ignored.
     /// Returns the serial number of the record that is now on disk.
-    async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, Stopping> {
+    async fn apply_hold(&self, hold: Option<v1::FleetHold>) -> Result<u64, WardenStopping> {
         let mut saved = self.saved.lock().await;
         let Some(hold) = hold.filter(|hold| !is_outdated(hold, &saved)) else { return Ok(saved.serial) };
-        let applied = in_force(&hold);
+        let applied = active_hold(&hold);
         self.mailbox.request(|reply| WardenInput::FleetHoldSet { hold: applied, reply }).await?;
+
         if hold != *saved {
             let file = self.hold_file.clone();
             let bytes = hold.encode_to_vec();
@@ -122,13 +129,14 @@ impl FleetGateService for FleetSocket {
         }
         let v1::FleetReport { grant, hold, blocker, alerts, cleared, .. } = older_peers::read_request(request);
         let hold_serial = self.apply_hold(hold).await?;
+
         let allowed = |name: &str| PageCause::from_word(name).filter(|cause| PageCause::FLEET_ALERTS.contains(cause));
         let alert = |alert: &v1::FleetAlert| {
             Some(FleetAlert {
                 cause: allowed(&alert.cause)?,
                 text: untrusted::line(&alert.text),
                 since_ms: alert.since_ms,
-                absences: alert.absences.iter().map(absence).collect(),
+                absences: alert.absences.iter().map(decode_absence).collect(),
             })
         };
         let report = FleetReport {
@@ -162,13 +170,17 @@ impl FleetGateService for FleetSocket {
         if uid != 0 && Some(uid) != self.operator {
             return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
         }
+
         let reason = checked_reason(&request.get_ref().reason)?;
-        let mut steps = self.mailbox.news();
+        let mut changes = self.mailbox.news();
         let answer = self.mailbox.request(|reply| WardenInput::SlotOverridden { uid, reason, reply }).await?;
-        let record = accepted(answer)?;
-        while self.mailbox.look(|facts| facts.durable).await? < record {
-            steps.changed().await.map_err(|_| Stopping)?;
+        let seq = accepted_seq(answer)?;
+
+        // Reply only once the override's record is on disk.
+        while self.mailbox.look(|facts| facts.durable).await? < seq {
+            changes.changed().await.map_err(|_| WardenStopping)?;
         }
+
         let text =
             "the waiting repair goes ahead without a fleet slot; this is recorded in `zeta-bft history --operator`"
                 .into();

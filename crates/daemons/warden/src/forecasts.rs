@@ -1,4 +1,5 @@
-//! Reads what the agents plan for a failing k3s. That completes the published facts, and causes no vote or repair.
+//! Reads the agents' forecasts, which say what they plan to do about a failing k3s. Forecasts are added to the facts
+//! that the warden publishes, and cause no vote or repair.
 
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::forecast::Forecast;
@@ -25,12 +26,14 @@ impl Forecasts {
         &self.latest
     }
 
-    /// The facts for the alerter. The forecasts are read for them, because a page must not overtake its plan.
+    /// Rereads the forecasts, and returns the core's facts with them for the alerter. With an older forecast, a page
+    /// could be sent before its repair plan is known.
     pub(super) fn fresh_facts(&mut self, core: &Warden<Proto>, roster: &Roster) -> Facts {
         let facts = core.facts();
-        let failing = facts.subjects.iter().filter(|it| it.kind == SubjectKind::K3s && !it.health.is_up());
+        let failing =
+            facts.subjects.iter().filter(|subject| subject.kind == SubjectKind::K3s && !subject.health.is_up());
         self.latest =
-            failing.map(|it| (it.name.clone(), Reports::read(&self.paths, roster, &it.name).forecast())).collect();
+            failing.map(|k3s| (k3s.name.clone(), Reports::read(&self.paths, roster, &k3s.name).forecast())).collect();
 
         if self.latest.is_empty() { facts } else { core.facts_with(&self.latest) }
     }

@@ -5,8 +5,8 @@
 //! * Memory per reader is bounded, because a client can open many calls and read none.
 //! * A query is cancelled when its client disconnects.
 
-use super::agents_socket::Replies;
-use super::mailbox::{Facts, Mailbox};
+use super::agents_socket::ReplyStream;
+use super::mailbox::{Mailbox, WardenSnapshot};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -38,7 +38,7 @@ const MAX_RECEIPT_BYTES: usize = MAX_MESSAGE / 4;
 
 /// How many history entries are fetched from the warden's event loop at a time. More are fetched once the client has
 /// read these.
-const PAGE: usize = 4;
+const HISTORY_BATCH: usize = 4;
 
 /// The settings that are needed, besides the protocol core's state, to build a status view.
 #[derive(Clone, Debug)]
@@ -54,27 +54,39 @@ pub struct Committee {
 }
 
 impl Committee {
+    /// Borrows these settings in the form that the status crate needs to build a view at `now`.
     pub(super) fn background(&self, now: Timestamp) -> Background<'_> {
         let Self { roster, policy, isolation, disk_trouble } = self;
         Background { roster, policy, isolation: *isolation, disk_trouble: *disk_trouble, now }
     }
 
-    fn subject(&self, name: &str) -> Result<SubjectName, Status> {
+    fn find_subject(&self, name: &str) -> Result<SubjectName, Status> {
         self.policy.named(name).map_err(|error| Status::not_found(error.to_string()))
     }
 
-    fn without_status(&self, facts: &Facts<'_>) -> v1::QuorumView {
+    /// Builds the view of all subjects and agents. The node's overall status is not filled in.
+    fn view_without_status(&self, facts: &WardenSnapshot<'_>) -> v1::QuorumView {
         let last_action = |subject: &SubjectName| receipts::last_action(facts.receipts, facts.durable, subject);
         inspect::without_status(&facts.view, self.background(facts.now), last_action)
     }
 
-    fn subject_view(&self, facts: &Facts<'_>, subject: &SubjectName) -> Option<v1::SubjectView> {
-        self.without_status(facts).subjects.into_iter().find(|shown| shown.name == subject.as_str())
+    fn subject_view(&self, facts: &WardenSnapshot<'_>, subject: &SubjectName) -> Option<v1::SubjectView> {
+        self.view_without_status(facts).subjects.into_iter().find(|shown| shown.name == subject.as_str())
     }
 
-    pub(super) fn overview(&self, facts: &Facts<'_>, tracker: &Tracker, subject: Option<&SubjectName>) -> Overview {
-        let mut overview =
-            tracker.overview(self.without_status(facts), &facts.view, self.background(facts.now), clock::unix_ms());
+    /// Builds the status view and the problem list, for the whole node or for one `subject`.
+    pub(super) fn overview(
+        &self,
+        facts: &WardenSnapshot<'_>,
+        tracker: &Tracker,
+        subject: Option<&SubjectName>,
+    ) -> Overview {
+        let mut overview = tracker.overview(
+            self.view_without_status(facts),
+            &facts.view,
+            self.background(facts.now),
+            clock::unix_ms(),
+        );
         overview.results.newest_runbook_receipt = receipts::newest_runbook_receipt(facts.receipts, facts.durable);
         // When the query is about one subject, leave out node warnings such as a full disk or a failing pod, so that
         // they do not make the answer "degraded".
@@ -86,7 +98,7 @@ impl Committee {
     }
 
     /// Explains a subject's current state, or the outcome of an episode.
-    fn explain(&self, facts: &Facts<'_>, about: &str) -> Result<v1::Explanation, Status> {
+    fn explain(&self, facts: &WardenSnapshot<'_>, about: &str) -> Result<v1::Explanation, Status> {
         let (subject, episode) = match self.policy.named(about) {
             Ok(subject) => (subject, None),
             Err(_) => {
@@ -96,7 +108,7 @@ impl Committee {
                          lists the subjects"
                     ))
                 })?;
-                (self.subject_of(facts, episode)?, Some(episode))
+                (self.find_episode_subject(facts, episode)?, Some(episode))
             }
         };
 
@@ -107,15 +119,15 @@ impl Committee {
         });
 
         let present = inspect::summary(status, self.background(facts.now));
-        let summary = match episode.filter(|wanted| *wanted != status.episode) {
-            None => present,
-            Some(over) => {
-                let ended = receipts.iter().rev().find_map(inspect::runbooks::record::as_repair).map_or_else(
-                    || "no repair ran".to_owned(),
-                    |last| format!("{}, outcome {}", last.action, last.outcome.as_deref().unwrap_or("unknown")),
-                );
-                format!("Episode {over} of {subject} has ended: {ended}. Now {present}")
+        let summary = match episode {
+            Some(past) if past != status.episode => {
+                let ended = match receipts.iter().rev().find_map(inspect::runbooks::record::as_repair) {
+                    Some(last) => format!("{}, outcome {}", last.action, last.outcome.as_deref().unwrap_or("unknown")),
+                    None => "no repair ran".to_owned(),
+                };
+                format!("Episode {past} of {subject} has ended: {ended}. Now {present}")
             }
+            _ => present,
         };
 
         Ok(v1::Explanation {
@@ -127,11 +139,14 @@ impl Committee {
         })
     }
 
-    fn subject_of(&self, facts: &Facts<'_>, episode: EpisodeId) -> Result<SubjectName, Status> {
-        let current = facts.view.subjects.iter().find(|status| status.episode == episode);
-        let told = || facts.timelines.subject_of(episode).cloned();
-        let done = || facts.receipts.subject_of(episode).cloned();
-        current.map(|status| status.subject.clone()).or_else(told).or_else(done).ok_or_else(|| {
+    fn find_episode_subject(&self, facts: &WardenSnapshot<'_>, episode: EpisodeId) -> Result<SubjectName, Status> {
+        if let Some(status) = facts.view.subjects.iter().find(|status| status.episode == episode) {
+            return Ok(status.subject.clone());
+        }
+        if let Some(subject) = facts.timelines.subject_of(episode) {
+            return Ok(subject.clone());
+        }
+        facts.receipts.subject_of(episode).cloned().ok_or_else(|| {
             Status::not_found(format!("episode {episode} is not a recent episode; look for it with `zeta-bft history`"))
         })
     }
@@ -145,7 +160,7 @@ pub struct InspectSocket {
 impl InspectSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub(crate) fn of_committee(committee: Committee, mailbox: Mailbox) -> Self {
+    pub(crate) fn for_committee(committee: Committee, mailbox: Mailbox) -> Self {
         Self { committee: Arc::new(committee), mailbox }
     }
 
@@ -155,21 +170,21 @@ impl InspectSocket {
 
     async fn query<T: Send + 'static>(
         &self,
-        query: impl FnOnce(&Committee, &Facts<'_>) -> T + Send + 'static,
+        query: impl FnOnce(&Committee, &WardenSnapshot<'_>) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let committee = Arc::clone(&self.committee);
         Ok(self.mailbox.look(move |facts| query(&committee, facts)).await?)
     }
 
-    fn wanted(&self, request: &v1::QuorumRequest) -> Result<Option<SubjectName>, Status> {
-        request.subject.as_deref().map(|name| self.committee.subject(name)).transpose()
+    fn requested_subject(&self, request: &v1::QuorumRequest) -> Result<Option<SubjectName>, Status> {
+        request.subject.as_deref().map(|name| self.committee.find_subject(name)).transpose()
     }
 }
 
 #[tonic::async_trait]
 impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
-        let subject = self.wanted(request.get_ref())?;
+        let subject = self.requested_subject(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
         let form = ListForm::wanted_by(&request);
         let overview =
@@ -177,10 +192,10 @@ impl InspectService for InspectSocket {
         Ok(form.response(overview.encode()))
     }
 
-    type WatchStream = Replies<v1::QuorumView>;
+    type WatchStream = ReplyStream<v1::QuorumView>;
 
     async fn watch(&self, request: Request<v1::QuorumRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let subject = self.wanted(request.get_ref())?;
+        let subject = self.requested_subject(request.get_ref())?;
         let (views, watched) = mpsc::channel(WATCH_QUEUE);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
         let form = ListForm::wanted_by(&request);
@@ -189,7 +204,7 @@ impl InspectService for InspectSocket {
     }
 
     async fn subject(&self, request: Request<v1::SubjectRequest>) -> Result<Response<v1::SubjectView>, Status> {
-        let subject = self.committee.subject(&request.get_ref().subject)?;
+        let subject = self.committee.find_subject(&request.get_ref().subject)?;
         let view = self.query(move |committee, facts| committee.subject_view(facts, &subject)).await?;
         view.map(Response::new).ok_or_else(|| Status::not_found("no state is known for this subject yet"))
     }
@@ -199,23 +214,23 @@ impl InspectService for InspectSocket {
         self.query(move |committee, facts| committee.explain(facts, &about)).await?.map(Response::new)
     }
 
-    type HistoryStream = Replies<v1::HistoryEntry>;
+    type HistoryStream = ReplyStream<v1::HistoryEntry>;
 
     async fn history(&self, request: Request<v1::HistoryRequest>) -> Result<Response<Self::HistoryStream>, Status> {
-        let subject = request.get_ref().subject.as_deref().map(|name| self.committee.subject(name)).transpose()?;
-        let (entries, told) = mpsc::channel(1);
+        let subject = request.get_ref().subject.as_deref().map(|name| self.committee.find_subject(name)).transpose()?;
+        let (entries, receiver) = mpsc::channel(1);
         tokio::spawn(stream_history(self.mailbox.clone(), subject, entries));
-        Ok(Response::new(Box::pin(ReceiverStream::new(told))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
 
 /// Runs a query, or cancels it and returns `None` if the client disconnects. The task that calls this outlives its gRPC
 /// call, so an abandoned query would otherwise stay in the queue.
-async fn unless_closed<R, T>(replies: &mpsc::Sender<R>, query: impl Future<Output = T>) -> Option<T> {
+async fn query_unless_closed<R, T>(replies: &mpsc::Sender<R>, query: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = replies.closed() => None,
-        seen = query => Some(seen),
+        result = query => Some(result),
     }
 }
 
@@ -233,12 +248,12 @@ async fn stream_history(
         let queried = mailbox.look(move |facts| {
             let end = end.unwrap_or(facts.durable);
             let ended = receipts::ended(facts.receipts, after, end, |receipt| {
-                wanted.as_ref().is_none_or(|it| *it == receipt.subject)
+                wanted.as_ref().is_none_or(|wanted| *wanted == receipt.subject)
             });
-            (end, ended.take(PAGE).collect::<Vec<_>>())
+            (end, ended.take(HISTORY_BATCH).collect::<Vec<_>>())
         });
 
-        let page = match unless_closed(&entries, queried).await {
+        let page = match query_unless_closed(&entries, queried).await {
             None => return,
             Some(Ok((durable, page))) => {
                 end = Some(durable);
@@ -251,14 +266,14 @@ async fn stream_history(
             }
         };
 
-        let whole = page.len() == PAGE;
+        let may_have_more = page.len() == HISTORY_BATCH;
         for entry in page {
             after = entry.seq;
             if entries.send(Ok(entry)).await.is_err() {
                 return;
             }
         }
-        if !whole {
+        if !may_have_more {
             return;
         }
     }
@@ -278,8 +293,9 @@ async fn stream_views(
         let tracker = mailbox.tracker.clone();
         let wanted = subject.clone();
         let queried = mailbox.look(move |facts| committee.overview(facts, &tracker, wanted.as_ref()));
-        let Some(Ok(overview)) = unless_closed(&views, queried).await else { return };
+        let Some(Ok(overview)) = query_unless_closed(&views, queried).await else { return };
 
+        // Ages grow all the time, so they do not count as a change.
         let kinds: Vec<_> = overview.problems.iter().map(|problem| problem.kind).collect();
         let ageless = (inspect::without_ages(&overview.view), kinds, overview.results.newest_runbook_receipt);
         if last.as_ref() != Some(&ageless) {

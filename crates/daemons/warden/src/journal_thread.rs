@@ -12,11 +12,11 @@ use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_journal::{Journal, JournalError};
 
 /// Maximum number of queued groups of records per fdatasync.
-const BATCH: usize = 64;
+const MAX_BATCHES_PER_SYNC: usize = 64;
 
 /// One record and its position in the hash chain.
 #[derive(Debug)]
-pub struct Append {
+pub struct PendingRecord {
     /// This record's sequence number, one higher than the previous record's.
     pub seq: u64,
     /// The chain hash of the previous record.
@@ -25,20 +25,20 @@ pub struct Append {
 }
 
 /// Durable storage for records: the journal, or a test double.
-pub trait Durable: Send + 'static {
+pub trait DurableStorage: Send + 'static {
     type Error: std::error::Error + Send + 'static;
 
     /// Appends one record without syncing it. Fails if it does not continue the chain or cannot be written.
-    fn append(&mut self, append: &Append) -> Result<(), Self::Error>;
+    fn append(&mut self, append: &PendingRecord) -> Result<(), Self::Error>;
 
     /// Makes all appended records durable. After an error, none of them can be assumed to be on disk.
     fn sync(&mut self) -> Result<JournalHead, Self::Error>;
 }
 
-impl Durable for Journal {
+impl DurableStorage for Journal {
     type Error = JournalError;
 
-    fn append(&mut self, append: &Append) -> Result<(), JournalError> {
+    fn append(&mut self, append: &PendingRecord) -> Result<(), JournalError> {
         Journal::append(self, append.seq, append.previous, &append.encoded).map(drop)
     }
 
@@ -53,7 +53,7 @@ impl Durable for Journal {
 
 /// Why the journal thread stopped.
 #[derive(Debug, thiserror::Error)]
-pub enum Failed<E: std::error::Error + 'static> {
+pub enum JournalFailure<E: std::error::Error + 'static> {
     /// An append or sync failed.
     #[error(transparent)]
     Journal(E),
@@ -65,36 +65,36 @@ pub enum Failed<E: std::error::Error + 'static> {
 /// The engine's handle to the journal thread.
 #[derive(Debug)]
 pub struct JournalThread {
-    records: Sender<Vec<Append>>,
+    records: Sender<Vec<PendingRecord>>,
     thread: JoinHandle<()>,
 }
 
 impl JournalThread {
     /// Spawns the thread. `failed` is called at most once, on that thread, and should end the process.
-    pub(crate) fn spawn<J: Durable>(
+    pub(crate) fn spawn<J: DurableStorage>(
         journal: J,
         synced: impl Fn(JournalHead) + Send + 'static,
-        failed: impl FnOnce(Failed<J::Error>) + Send + 'static,
+        failed: impl FnOnce(JournalFailure<J::Error>) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (records, queue) = channel();
         let thread = std::thread::Builder::new().name("journal".into()).spawn(move || {
-            match catch_unwind(AssertUnwindSafe(|| write(journal, &queue, &synced))) {
+            match catch_unwind(AssertUnwindSafe(|| write_until_closed(journal, &queue, &synced))) {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => failed(Failed::Journal(error)),
-                Err(_) => failed(Failed::Panicked),
+                Ok(Err(error)) => failed(JournalFailure::Journal(error)),
+                Err(_) => failed(JournalFailure::Panicked),
             }
         })?;
         Ok(Self { records, thread })
     }
 
     /// Queues a record. [`WardenInput::Synced`] follows once it is on disk.
-    pub fn append(&self, append: Append) {
+    pub fn append(&self, append: PendingRecord) {
         self.append_all(vec![append]);
     }
 
     /// Queues records that share one fdatasync. If they were queued one by one, the thread could start to sync the
     /// first, and the others would wait for a second sync.
-    pub(crate) fn append_all(&self, records: Vec<Append>) {
+    pub(crate) fn append_all(&self, records: Vec<PendingRecord>) {
         if !records.is_empty() && self.records.send(records).is_err() {
             tracing::error!("the journal thread has exited; no more records are written");
         }
@@ -109,19 +109,20 @@ impl JournalThread {
     }
 }
 
-/// Passes each synced position to the engine.
-pub(crate) fn report_to(engine: UnboundedSender<WardenInput>) -> impl Fn(JournalHead) {
+/// Returns a callback that passes each synced position to the engine.
+pub(crate) fn report_synced_to(engine: UnboundedSender<WardenInput>) -> impl Fn(JournalHead) {
     // Ignore a send error. The receiver is gone only during shutdown, and the records are already on disk.
     move |head| drop(engine.send(WardenInput::Synced(head)))
 }
 
-fn write<J: Durable>(
+/// Appends and syncs the queued records, until the queue is closed or a write fails.
+fn write_until_closed<J: DurableStorage>(
     mut journal: J,
-    queue: &Receiver<Vec<Append>>,
+    queue: &Receiver<Vec<PendingRecord>>,
     synced: &impl Fn(JournalHead),
 ) -> Result<(), J::Error> {
     while let Ok(first) = queue.recv() {
-        for append in first.into_iter().chain(queue.try_iter().take(BATCH - 1).flatten()) {
+        for append in first.into_iter().chain(queue.try_iter().take(MAX_BATCHES_PER_SYNC - 1).flatten()) {
             journal.append(&append)?;
         }
         let head = journal.sync()?;
@@ -144,9 +145,9 @@ mod tests {
         last: u64,
     }
 
-    impl Durable for Fake {
+    impl DurableStorage for Fake {
         type Error = std::io::Error;
-        fn append(&mut self, append: &Append) -> Result<(), std::io::Error> {
+        fn append(&mut self, append: &PendingRecord) -> Result<(), std::io::Error> {
             assert!(!self.panics, "on purpose");
             self.last = append.seq;
             self.log.lock().unwrap().push(format!("append {}", append.seq));
@@ -161,8 +162,8 @@ mod tests {
         }
     }
 
-    fn record(seq: u64) -> Append {
-        Append { seq, previous: Digest::default(), encoded: Vec::new() }
+    fn record(seq: u64) -> PendingRecord {
+        PendingRecord { seq, previous: Digest::default(), encoded: Vec::new() }
     }
 
     #[test]
@@ -170,7 +171,7 @@ mod tests {
         let fake = Fake::default();
         let log = Arc::clone(&fake.log);
         let (synced, mut heard) = unbounded_channel();
-        let thread = JournalThread::spawn(fake, report_to(synced), |error| panic!("{error}")).unwrap();
+        let thread = JournalThread::spawn(fake, report_synced_to(synced), |error| panic!("{error}")).unwrap();
         for seq in 1..=200 {
             thread.append(record(seq));
         }
@@ -190,7 +191,8 @@ mod tests {
     #[test]
     fn records_that_are_queued_together_share_one_sync() {
         let (synced, mut heard) = unbounded_channel();
-        let thread = JournalThread::spawn(Fake::default(), report_to(synced), |error| panic!("{error}")).unwrap();
+        let thread =
+            JournalThread::spawn(Fake::default(), report_synced_to(synced), |error| panic!("{error}")).unwrap();
         thread.append_all((1..=200).map(record).collect());
         assert!(matches!(heard.blocking_recv(), Some(WardenInput::Synced(JournalHead { seq: 200, .. }))));
         thread.append_all(Vec::new());
@@ -204,7 +206,7 @@ mod tests {
         let (failed, failure) = channel();
         let fake = Fake { panics: true, ..Fake::default() };
         let thread =
-            JournalThread::spawn(fake, report_to(synced), move |error| failed.send(error.to_string()).unwrap())
+            JournalThread::spawn(fake, report_synced_to(synced), move |error| failed.send(error.to_string()).unwrap())
                 .unwrap();
         thread.append(record(1));
         assert_eq!(failure.recv().unwrap(), "the journal thread panicked");
@@ -219,7 +221,7 @@ mod tests {
         let (synced, mut heard) = unbounded_channel();
         let (failed, failure) = channel();
         let thread =
-            JournalThread::spawn(fake, report_to(synced), move |error| failed.send(error.to_string()).unwrap())
+            JournalThread::spawn(fake, report_synced_to(synced), move |error| failed.send(error.to_string()).unwrap())
                 .unwrap();
         thread.append(record(1));
         assert_eq!(failure.recv().unwrap(), "no space");

@@ -7,7 +7,8 @@
 //!   until the operator clears it. After a full disk, the warden resumes automatically once there is space.
 //! * The warden is not a network client. It listens on Unix sockets and its metrics port, and reaches the service
 //!   manager through [`zeta_bft_backend`].
-//! * This crate does not parse the configuration or depend on the guard-post code. The caller passes in [`Settings`].
+//! * This crate does not parse the configuration or depend on the guard-post code. The caller passes in
+//!   [`WardenSettings`].
 //!
 //! ```text
 //! agents, wrappers ─▶ agents_socket ──┐
@@ -45,14 +46,14 @@ mod warnings;
 pub use open_journal::OpenJournal;
 
 use agents_socket::AgentsSocket;
-use engine::{Engine, EngineError, Parts};
+use engine::{Engine, EngineError, EngineParts};
 use inspect_socket::{Committee, InspectSocket};
 use journal_thread::JournalThread;
 use mailbox::Mailbox;
 use metrics::WardenMetrics;
 use open_journal::{DiskTrouble, fail_closed, wait_for_space};
-use operator_socket::{Obeyed, OperatorSocket};
-use settings::Settings;
+use operator_socket::{AllowedOperators, OperatorSocket};
+use settings::WardenSettings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use succession::SuccessionError;
@@ -120,17 +121,17 @@ pub enum WardenError {
 /// [`WardenError`] if it cannot start, or loses its connection to systemd. A journal write failure exits the process at
 /// once with code 1 (rule S10).
 pub async fn run<B: Backend>(
-    settings: Settings,
+    settings: WardenSettings,
     roster: Arc<Roster>,
     key: SigningKey,
     mut open: OpenJournal,
     backend: B,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), WardenError> {
-    check_key(&roster, &key)?;
+    check_key_matches_roster(&roster, &key)?;
     let settings = Arc::new(settings);
     let backend = Arc::new(backend);
-    let Settings { paths, policy, isolation, fleet, .. } = &*settings;
+    let WardenSettings { paths, policy, isolation, fleet, .. } = &*settings;
 
     let stop = watch::Sender::new(false);
     let metrics = register_metrics(&settings, &roster);
@@ -148,15 +149,17 @@ pub async fn run<B: Backend>(
         disk_trouble: open.disk.is_some(),
     };
     let mut monitors = JoinSet::new();
-    let coordinator = diagnosis::start(&settings, committee.clone(), mailbox.clone(), pager.clone(), &mut monitors);
+    let coordinator =
+        diagnosis::start_coordinator(&settings, committee.clone(), mailbox.clone(), pager.clone(), &mut monitors);
 
     let _fleet_socket = fleet.as_ref().map(|fleet| fleet_socket::listen(fleet, paths, mailbox.clone())).transpose()?;
     let agents = AgentsSocket::new(Arc::clone(&backend), Arc::clone(policy), mailbox.clone(), metrics.clone());
-    let [agents, operator, inspect] = listen(&settings, agents, committee.clone(), &mailbox, &pager, &coordinator)?;
+    let [agents, operator, inspect] =
+        serve_sockets(&settings, agents, committee.clone(), &mailbox, &pager, &coordinator)?;
 
     // Write to the journal only after all sockets are open, so that a failure to open one leaves the journal's roster
     // unchanged.
-    open.take_over(&roster, paths)?;
+    open.adopt_roster(&roster, paths)?;
     if let Some(damage) = &open.recovered.damage {
         health.not_ready(damage.clone());
     }
@@ -165,19 +168,25 @@ pub async fn run<B: Backend>(
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
     let is_executor_failing = watch::Sender::new(false);
-    let own_parts = survey::OwnParts { journal_file, is_executor_failing: is_executor_failing.subscribe() };
+    let own_state = survey::OwnState { journal_file, is_executor_failing: is_executor_failing.subscribe() };
     monitors.spawn(executor_watch::run(Arc::clone(&backend), is_executor_failing));
-    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_parts));
+    monitors.spawn(survey::run(Arc::clone(&settings), pager.clone(), tracker.clone(), metrics.clone(), own_state));
     monitors.spawn(warnings::watch(Arc::clone(&settings), Arc::clone(&roster), pager.clone(), tracker.clone()));
     monitors.spawn(results::keep_saved(paths.clone(), mailbox.clone()));
-    monitors.spawn(runbooks::publish(Arc::clone(&settings), mailbox.clone()));
+    monitors.spawn(runbooks::keep_status_published(Arc::clone(&settings), mailbox.clone()));
 
-    let link = paging::Link { mailbox, metrics: metrics.clone(), coordinator };
-    let paging = pager::run(paging::settings(&settings), pager.clone(), link, page_events, ended(stop.subscribe()));
+    let link = paging::PagerLink { mailbox, metrics: metrics.clone(), coordinator };
+    let paging = pager::run(
+        paging::pager_settings(&settings),
+        pager.clone(),
+        link,
+        page_events,
+        wait_for_stop(stop.subscribe()),
+    );
     let paging = tokio::spawn(paging);
 
-    let (outages, outage_writers) = outages::Outages::open(paths, boot()?);
-    let parts = Parts {
+    let (outages, outage_writers) = outages::OutageKeeper::open(paths, read_boot_id()?);
+    let parts = EngineParts {
         committee,
         backend,
         pager,
@@ -212,15 +221,15 @@ pub async fn run<B: Backend>(
     ended
 }
 
-fn check_key(roster: &Roster, key: &SigningKey) -> Result<(), WardenError> {
+fn check_key_matches_roster(roster: &Roster, key: &SigningKey) -> Result<(), WardenError> {
     let named = roster.statement().warden;
     let held = key.public();
     if named == held { Ok(()) } else { Err(WardenError::NotTheRosters { named, held }) }
 }
 
-fn register_metrics(settings: &Settings, roster: &Roster) -> WardenMetrics {
+fn register_metrics(settings: &WardenSettings, roster: &Roster) -> WardenMetrics {
     let personas: Vec<PersonaId> = roster.members().map(|member| member.persona.clone()).collect();
-    let metrics = WardenMetrics::of_policy(&settings.policy, &personas, settings.isolation);
+    let metrics = WardenMetrics::for_policy(&settings.policy, &personas, settings.isolation);
     for runbook in &settings.runbooks {
         metrics.add_runbook_series(&runbook.subject);
     }
@@ -228,7 +237,7 @@ fn register_metrics(settings: &Settings, roster: &Roster) -> WardenMetrics {
 }
 
 async fn serve_metrics(
-    settings: &Settings,
+    settings: &WardenSettings,
     metrics: &WardenMetrics,
     health: &Health,
     stopped: watch::Receiver<bool>,
@@ -238,22 +247,24 @@ async fn serve_metrics(
 
     // On an installed node the warden has no network access, so systemd passes in the listening socket.
     match http::passed_in()? {
-        Some(listener) => http::serve_on(listener, announce, routes, ended(stopped)),
+        Some(listener) => http::serve_on(listener, announce, routes, wait_for_stop(stopped)),
         None => {
-            http::serve(settings.metrics, Manager::of(&settings.paths).into(), announce, routes, ended(stopped)).await
+            http::serve(settings.metrics, Manager::of(&settings.paths).into(), announce, routes, wait_for_stop(stopped))
+                .await
         }
     }
 }
 
+/// Starts the journal thread. If a write fails, that thread ends the process.
 fn start_journal(
     journal: Journal,
     paths: &Paths,
     synced: mpsc::UnboundedSender<WardenInput>,
 ) -> Result<JournalThread, WardenError> {
     let marker = paths.journal_failure();
-    let boot = boot()?;
+    let boot = read_boot_id()?;
     let failed = move |error| fail_closed(&error, &marker, boot);
-    JournalThread::spawn(journal, journal_thread::report_to(synced), failed)
+    JournalThread::spawn(journal, journal_thread::report_synced_to(synced), failed)
         .map_err(|source| WardenError::System { what: "start a thread", source })
 }
 
@@ -265,15 +276,16 @@ fn recent_receipts(recovered: &Recovered) -> Receipts {
     receipts
 }
 
+/// Creates the protocol core from the state in the journal, and returns it with its initial effects.
 fn start_core(
-    settings: &Settings,
+    settings: &WardenSettings,
     roster: Arc<Roster>,
     key: SigningKey,
     mut recovered: Recovered,
     stored_retries: BTreeMap<SubjectName, u32>,
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
-    drill::lift(&mut recovered.ledgers, &settings.policy);
-    // Earlier releases stored the reason unmasked.
+    drill::relax_limits(&mut recovered.ledgers, &settings.policy);
+    // Mask secrets in the reasons of holds, because earlier releases stored them unmasked.
     for hold in &mut recovered.holds {
         hold.reason = zeta_bft_untrusted::mask::mask_lines(&hold.reason);
     }
@@ -283,25 +295,34 @@ fn start_core(
         stored_retries,
         runbooks: settings.runbooks.clone(),
         quote: Some(zeta_bft_untrusted::quoted),
-        fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::options(fleet, &recovered)),
+        fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::load_core_options(fleet, &recovered)),
     };
     let policy = Arc::clone(&settings.policy);
-    let config =
-        WardenConfig { key, roster, policy, boot: boot()?, codec: Proto, entropy: entropy()?, recovered, options };
+    let config = WardenConfig {
+        key,
+        roster,
+        policy,
+        boot: read_boot_id()?,
+        codec: Proto,
+        entropy: random_seed()?,
+        recovered,
+        options,
+    };
     Ok(Warden::new(config, clock::now(), clock::unix_ms()))
 }
 
 fn announce_stop(health: &Health, ended: &Result<(), WardenError>) {
     health.not_ready("stopping");
-    // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to systemd.
+    // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to
+    // systemd.
     if ended.is_ok() {
         notify(&[sd_notify::NotifyState::Stopping]);
     }
 }
 
 /// Serves the agents', operator and inspect sockets, and returns them in that order.
-fn listen<B: Backend>(
-    Settings { paths, policy, .. }: &Settings,
+fn serve_sockets<B: Backend>(
+    WardenSettings { paths, policy, .. }: &WardenSettings,
     agents: AgentsSocket<B>,
     committee: Committee,
     mailbox: &Mailbox,
@@ -310,17 +331,19 @@ fn listen<B: Backend>(
 ) -> Result<[Server; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
-    let (obeyed, mode) = match Manager::of(paths) {
-        Manager::Up => (Obeyed::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
-        Manager::Systemd => (Obeyed::Root, 0o666),
+    let (operators, mode) = match Manager::of(paths) {
+        Manager::Up => (AllowedOperators::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
+        Manager::Systemd => (AllowedOperators::Root, 0o666),
     };
-    let operator = OperatorSocket::obeying(obeyed, Arc::clone(policy), mailbox.clone()).routes();
-    let operator = page_socket::add_to(operator, pager, Some(obeyed));
-    let operator = runbooks::add_to(operator, mailbox, runbooks::Callers::Operator(obeyed));
-    let operator = diagnosis::add_to(operator, coordinator, runbooks::Callers::Operator(obeyed));
-    let agents = runbooks::add_to(agents.routes(), mailbox, runbooks::Callers::agents(policy));
-    let agents = diagnosis::add_to(agents, coordinator, runbooks::Callers::agents(policy));
-    let inspect = page_socket::add_to(InspectSocket::of_committee(committee, mailbox.clone()).routes(), pager, None);
+
+    let operator = OperatorSocket::for_operators(operators, Arc::clone(policy), mailbox.clone()).routes();
+    let operator = page_socket::add_service(operator, pager, Some(operators));
+    let operator = runbooks::add_service(operator, mailbox, runbooks::AllowedCallers::Operator(operators));
+    let operator = diagnosis::add_service(operator, coordinator, runbooks::AllowedCallers::Operator(operators));
+    let agents = runbooks::add_service(agents.routes(), mailbox, runbooks::AllowedCallers::for_agents(policy));
+    let agents = diagnosis::add_service(agents, coordinator, runbooks::AllowedCallers::for_agents(policy));
+    let inspect =
+        page_socket::add_service(InspectSocket::for_committee(committee, mailbox.clone()).routes(), pager, None);
 
     let users = || unit_users(policy);
     let pages = page_socket::NAME;
@@ -345,17 +368,17 @@ fn listen<B: Backend>(
     ])
 }
 
-fn boot() -> Result<BootId, WardenError> {
+fn read_boot_id() -> Result<BootId, WardenError> {
     clock::boot_id().map_err(|source| WardenError::System { what: "read the boot id", source })
 }
 
-fn entropy() -> Result<[u8; 32], WardenError> {
+fn random_seed() -> Result<[u8; 32], WardenError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)
         .map_err(|error| WardenError::System { what: "get random bytes", source: std::io::Error::other(error) })?;
     Ok(bytes)
 }
 
-async fn ended(mut stopped: watch::Receiver<bool>) {
+async fn wait_for_stop(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }

@@ -16,33 +16,33 @@ const MAX_PER_USER: usize = 4;
 
 /// Limits how many lookups of callers' identities run at once, in total and per user.
 #[derive(Debug)]
-pub(super) struct Lookups {
-    all: Arc<Semaphore>,
-    of_users: Mutex<BTreeMap<u32, Weak<Semaphore>>>,
+pub(super) struct LookupLimiter {
+    total: Arc<Semaphore>,
+    per_user: Mutex<BTreeMap<u32, Weak<Semaphore>>>,
 }
 
-impl Default for Lookups {
+impl Default for LookupLimiter {
     fn default() -> Self {
-        Self { all: Arc::new(Semaphore::new(MAX_TOTAL)), of_users: Mutex::default() }
+        Self { total: Arc::new(Semaphore::new(MAX_TOTAL)), per_user: Mutex::default() }
     }
 }
 
 /// Permission to make one query to systemd for a caller's identity. It is released on drop.
 #[derive(Debug)]
-struct Permit {
-    _of_all: OwnedSemaphorePermit,
-    _of_user: OwnedSemaphorePermit,
+struct LookupPermit {
+    _total: OwnedSemaphorePermit,
+    _user: OwnedSemaphorePermit,
 }
 
-impl Lookups {
+impl LookupLimiter {
     /// Runs `question`, a query to systemd, within the total and per-user concurrency limits. A D-Bus call cannot be
     /// cancelled, so it counts against the limits until its reply arrives, even if the caller disconnects.
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) async fn run_limited<T: Send + 'static>(
         &self,
         uid: u32,
         question: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let permit = self.permit(uid).await;
+        let permit = self.acquire_permit(uid).await;
         let answer = tokio::spawn(async move {
             let answer = question.await;
             drop(permit);
@@ -52,24 +52,27 @@ impl Lookups {
     }
 
     /// Acquires the per-user permit first, then the global one.
-    async fn permit(&self, uid: u32) -> Permit {
-        let of_user = take(self.of_user(uid)).await;
-        Permit { _of_user: of_user, _of_all: take(Arc::clone(&self.all)).await }
+    async fn acquire_permit(&self, uid: u32) -> LookupPermit {
+        let user = acquire(self.user_semaphore(uid)).await;
+        let total = acquire(Arc::clone(&self.total)).await;
+        LookupPermit { _total: total, _user: user }
     }
 
-    fn of_user(&self, uid: u32) -> Arc<Semaphore> {
-        let mut of_users = self.of_users.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = of_users.get(&uid).and_then(Weak::upgrade) {
+    /// The semaphore that limits the lookups of `uid`. It exists only while that user has a lookup in progress.
+    fn user_semaphore(&self, uid: u32) -> Arc<Semaphore> {
+        let mut per_user = self.per_user.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = per_user.get(&uid).and_then(Weak::upgrade) {
             return known;
         }
-        of_users.retain(|_, permits| permits.strong_count() > 0);
+
+        per_user.retain(|_, permits| permits.strong_count() > 0);
         let permits = Arc::new(Semaphore::new(MAX_PER_USER));
-        of_users.insert(uid, Arc::downgrade(&permits));
+        per_user.insert(uid, Arc::downgrade(&permits));
         permits
     }
 }
 
-async fn take(permits: Arc<Semaphore>) -> OwnedSemaphorePermit {
+async fn acquire(permits: Arc<Semaphore>) -> OwnedSemaphorePermit {
     permits.acquire_owned().await.expect("it is never closed")
 }
 
@@ -79,8 +82,8 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     /// A permit, if one is available without waiting.
-    fn try_permit(lookups: &Lookups, uid: u32) -> Option<Permit> {
-        match std::pin::pin!(lookups.permit(uid)).poll(&mut Context::from_waker(Waker::noop())) {
+    fn try_permit(lookups: &LookupLimiter, uid: u32) -> Option<LookupPermit> {
+        match std::pin::pin!(lookups.acquire_permit(uid)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(permit) => Some(permit),
             Poll::Pending => None,
         }
@@ -88,7 +91,7 @@ mod tests {
 
     #[test]
     fn one_user_cannot_take_all_lookup_permits() {
-        let lookups = Lookups::default();
+        let lookups = LookupLimiter::default();
         let mut taken: Vec<_> = std::iter::from_fn(|| try_permit(&lookups, 7)).collect();
         assert_eq!(taken.len(), MAX_PER_USER);
         assert!(try_permit(&lookups, 8).is_some());
@@ -98,24 +101,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_cancelled_lookup_holds_its_permit_until_the_reply() {
-        let lookups = Lookups::default();
+        let lookups = LookupLimiter::default();
         let (answer, answered) = tokio::sync::oneshot::channel::<()>();
         let taken: Vec<_> = (1..MAX_PER_USER).filter_map(|_| try_permit(&lookups, 7)).collect();
-        let question = lookups.ask(7, answered);
+        let question = lookups.run_limited(7, answered);
         assert!(tokio::time::timeout(std::time::Duration::ZERO, question).await.is_err(), "it hangs up");
         assert!(try_permit(&lookups, 7).is_none());
         answer.send(()).unwrap();
-        drop(lookups.permit(7).await);
+        drop(lookups.acquire_permit(7).await);
         drop(taken);
     }
 
     #[test]
     fn lookups_of_many_users_stay_within_the_total_limit() {
-        let lookups = Lookups::default();
+        let lookups = LookupLimiter::default();
         let taken: Vec<_> = (0..100).filter_map(|uid| try_permit(&lookups, uid)).collect();
         assert_eq!(taken.len(), MAX_TOTAL);
         drop(taken);
         assert!(try_permit(&lookups, 200).is_some());
-        assert_eq!(lookups.of_users.lock().unwrap().len(), 1, "idle users are removed");
+        assert_eq!(lookups.per_user.lock().unwrap().len(), 1, "idle users are removed");
     }
 }

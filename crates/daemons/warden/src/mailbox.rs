@@ -22,19 +22,19 @@ use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::Site, tracker::Tracker};
 
-const ANSWERS: usize = 64;
-const VOTES: usize = 256;
-const STATEMENTS: usize = 64;
-const CALLS: usize = 64;
+const ANSWER_QUEUE: usize = 64;
+const VOTE_QUEUE: usize = 256;
+const STATEMENT_QUEUE: usize = 64;
+const CALL_QUEUE: usize = 64;
 
 /// The warden is shutting down, or its engine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the warden is stopping")]
-pub struct Stopping;
+pub struct WardenStopping;
 
 /// A snapshot of the warden's state, for read-only queries.
 #[derive(Debug)]
-pub struct Facts<'a> {
+pub struct WardenSnapshot<'a> {
     pub view: WardenView,
     /// The time of the snapshot.
     pub now: Timestamp,
@@ -46,23 +46,23 @@ pub struct Facts<'a> {
     pub timelines: &'a Timelines,
 }
 
-type Query = Box<dyn FnOnce(&Facts<'_>) + Send>;
+type Query = Box<dyn FnOnce(&WardenSnapshot<'_>) + Send>;
 type CoreCall = Box<dyn FnOnce(&Warden<Proto>) + Send>;
 
 /// A request to the warden's event loop (`Engine`).
-pub(super) enum Call {
+pub(super) enum EngineCall {
     /// An input that the core replies to.
     Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
     /// A read-only query.
     Query(Query),
-    /// A query of the warden's own tasks, which may read more of the core than [`Facts`] has.
+    /// A query of the warden's own tasks, which may read more of the core than [`WardenSnapshot`] has.
     Core(CoreCall),
     /// Adds a page that the pager has sent to its subject's timeline.
     Paged { topic: Topic, headline: String },
     /// An agent subscribes to updates of the repair episodes.
-    Watch { of: SubjectName, watcher: mpsc::Sender<Envelope> },
+    Watch { agent: SubjectName, watcher: mpsc::Sender<Envelope> },
     /// A unit's main process opens the stream on which it receives the warden's challenges.
-    OpenChallenges { pid: u32, line: mpsc::Sender<Nonce> },
+    OpenChallenges { pid: u32, stream: mpsc::Sender<Nonce> },
 }
 
 /// The receiving ends of the warden's input queues, which its event loop reads.
@@ -70,7 +70,7 @@ pub(super) struct Inbox {
     pub(super) answers: mpsc::Receiver<WardenInput>,
     pub(super) votes: mpsc::Receiver<WardenInput>,
     pub(super) statements: mpsc::Receiver<WardenInput>,
-    pub(super) calls: mpsc::Receiver<Call>,
+    pub(super) calls: mpsc::Receiver<EngineCall>,
     pub(super) news: watch::Sender<()>,
 }
 
@@ -80,7 +80,7 @@ pub struct Mailbox {
     answers: mpsc::Sender<WardenInput>,
     votes: mpsc::Sender<WardenInput>,
     statements: mpsc::Sender<WardenInput>,
-    calls: mpsc::Sender<Call>,
+    calls: mpsc::Sender<EngineCall>,
     news: watch::Receiver<()>,
     visitors: Visitors,
     next_reply: Arc<AtomicU64>,
@@ -90,10 +90,10 @@ pub struct Mailbox {
 
 impl Mailbox {
     pub(super) fn open(site: Site) -> (Self, Inbox) {
-        let (answers, answers_in) = mpsc::channel(ANSWERS);
-        let (votes, votes_in) = mpsc::channel(VOTES);
-        let (statements, statements_in) = mpsc::channel(STATEMENTS);
-        let (calls, calls_in) = mpsc::channel(CALLS);
+        let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE);
+        let (votes, votes_in) = mpsc::channel(VOTE_QUEUE);
+        let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE);
+        let (calls, calls_in) = mpsc::channel(CALL_QUEUE);
         let (news_out, news) = watch::channel(());
         let next_reply = Arc::new(AtomicU64::new(0));
         let inbox =
@@ -109,64 +109,67 @@ impl Mailbox {
         let _ = self.answers.try_send(WardenInput::ChallengeLeft { pid, nonce });
     }
 
-    pub async fn challenge_answered(&self, pid: u32, nonce: Nonce) -> Result<(), Stopping> {
-        self.answers.send(WardenInput::ChallengeAnswered { pid, nonce }).await.map_err(|_| Stopping)
+    /// Tells the protocol core that process `pid` has answered a liveness challenge.
+    pub async fn challenge_answered(&self, pid: u32, nonce: Nonce) -> Result<(), WardenStopping> {
+        self.answers.send(WardenInput::ChallengeAnswered { pid, nonce }).await.map_err(|_| WardenStopping)
     }
 
-    pub async fn vote(&self, vote: Envelope) -> Result<(), Stopping> {
-        self.votes.send(WardenInput::Submitted(vote)).await.map_err(|_| Stopping)
+    /// Queues an agent's signed vote for the protocol core.
+    pub async fn vote(&self, vote: Envelope) -> Result<(), WardenStopping> {
+        self.votes.send(WardenInput::Submitted(vote)).await.map_err(|_| WardenStopping)
     }
 
     /// Queues an agent's message for the warden: a heartbeat, a proof of equivocation, or the agent's saved copy of a
     /// receipt.
-    pub(super) async fn submit(&self, input: WardenInput) -> Result<(), Stopping> {
-        self.statements.send(input).await.map_err(|_| Stopping)
+    pub(super) async fn submit(&self, input: WardenInput) -> Result<(), WardenStopping> {
+        self.statements.send(input).await.map_err(|_| WardenStopping)
     }
 
     /// Sends an input to the core and waits for its reply.
-    pub(super) async fn request(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, Stopping> {
+    pub(super) async fn request(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, WardenStopping> {
         let to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
         let (answer, answered) = oneshot::channel();
-        self.calls.send(Call::Ask { to, input: input(to), answer }).await.map_err(|_| Stopping)?;
-        answered.await.map_err(|_| Stopping)
+        self.calls.send(EngineCall::Ask { to, input: input(to), answer }).await.map_err(|_| WardenStopping)?;
+        answered.await.map_err(|_| WardenStopping)
     }
 
     /// Runs a read-only query inside the engine. Keep it short: the engine handles deadlines only between queries.
     pub async fn look<T: Send + 'static>(
         &self,
-        query: impl FnOnce(&Facts<'_>) -> T + Send + 'static,
-    ) -> Result<T, Stopping> {
-        let (seen, answered) = oneshot::channel();
+        query: impl FnOnce(&WardenSnapshot<'_>) -> T + Send + 'static,
+    ) -> Result<T, WardenStopping> {
+        let (result, answered) = oneshot::channel();
         let visit = self.visitors.enter().await;
-        let query = Box::new(move |facts: &Facts<'_>| {
+        let query = Box::new(move |facts: &WardenSnapshot<'_>| {
             // `visit` is a permit that limits the number of queued queries. Hold it until the query leaves the queue,
             // even if the client has gone. Otherwise clients could overfill the queue by asking and disconnecting.
             drop(visit);
-            if !seen.is_closed() {
-                drop(seen.send(query(facts)));
+            if !result.is_closed() {
+                drop(result.send(query(facts)));
             }
         });
-        self.calls.send(Call::Query(query)).await.map_err(|_| Stopping)?;
-        answered.await.map_err(|_| Stopping)
+        self.calls.send(EngineCall::Query(query)).await.map_err(|_| WardenStopping)?;
+        answered.await.map_err(|_| WardenStopping)
     }
 
-    /// Subscribes an agent to episode updates. `of` is that agent's subject name.
-    pub async fn watch(&self, of: SubjectName) -> Result<mpsc::Receiver<Envelope>, Stopping> {
-        let (watcher, heard) = mpsc::channel(super::subscribers::WATCHER_QUEUE);
-        self.calls.send(Call::Watch { of, watcher }).await.map_err(|_| Stopping)?;
-        Ok(heard)
+    /// Subscribes an agent to episode updates.
+    pub async fn watch(&self, agent: SubjectName) -> Result<mpsc::Receiver<Envelope>, WardenStopping> {
+        let (watcher, updates) = mpsc::channel(super::subscribers::WATCHER_QUEUE);
+        self.calls.send(EngineCall::Watch { agent, watcher }).await.map_err(|_| WardenStopping)?;
+        Ok(updates)
     }
 
     /// Opens the stream on which the warden sends challenges to `pid`, the main process of a unit.
-    pub async fn open_line(&self, pid: u32) -> Result<mpsc::Receiver<Nonce>, Stopping> {
-        let (line, challenges) = mpsc::channel(4);
-        self.calls.send(Call::OpenChallenges { pid, line }).await.map_err(|_| Stopping)?;
+    pub async fn open_line(&self, pid: u32) -> Result<mpsc::Receiver<Nonce>, WardenStopping> {
+        let (stream, challenges) = mpsc::channel(4);
+        self.calls.send(EngineCall::OpenChallenges { pid, stream }).await.map_err(|_| WardenStopping)?;
         Ok(challenges)
     }
 
-    /// The timeline goes without this page if the engine's queue is full.
+    /// Tells the engine that a page was sent, for the subject's timeline. This is dropped if the engine's queue is
+    /// full.
     pub(super) fn note_page(&self, topic: Topic, headline: String) {
-        let _ = self.calls.try_send(Call::Paged { topic, headline });
+        let _ = self.calls.try_send(EngineCall::Paged { topic, headline });
     }
 
     /// Completes when the engine has stopped, so that idle streams can end.
@@ -178,15 +181,15 @@ impl Mailbox {
     pub(super) async fn with_core<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Warden<Proto>) -> T + Send + 'static,
-    ) -> Result<T, Stopping> {
+    ) -> Result<T, WardenStopping> {
         let (result, returned) = oneshot::channel();
         let call = Box::new(move |core: &Warden<Proto>| {
             if !result.is_closed() {
                 drop(result.send(call(core)));
             }
         });
-        self.calls.send(Call::Core(call)).await.map_err(|_| Stopping)?;
-        returned.await.map_err(|_| Stopping)
+        self.calls.send(EngineCall::Core(call)).await.map_err(|_| WardenStopping)?;
+        returned.await.map_err(|_| WardenStopping)
     }
 
     /// A receiver that is notified when the engine's state may have changed.

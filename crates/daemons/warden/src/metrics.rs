@@ -3,9 +3,9 @@
 mod labels;
 mod posts;
 
-pub use labels::{PAGES, REFUSED};
+pub use labels::{PAGE_CAUSE_LABELS, REFUSAL_LABELS};
 
-use labels::closed;
+use labels::label_or_other;
 use posts::PostsMetrics;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -28,18 +28,18 @@ use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::Severity;
 
 /// The labels of `zeta_bft_repair_results_total`.
-const RESULTS: [&str; 2] = ["helped", "did_not_help"];
+const RESULT_LABELS: [&str; 2] = ["helped", "did_not_help"];
 
-/// What the record of outages has gained for one subject.
+/// One subject's downtime and judged repairs since the metrics were last updated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct OutageCounts {
     pub(crate) down_ms: u64,
     pub(crate) helped: u64,
     pub(crate) did_not_help: u64,
 }
 
-impl Counts {
-    pub(crate) fn add(&mut self, result: RepairResult) {
+impl OutageCounts {
+    pub(crate) fn count_result(&mut self, result: RepairResult) {
         self.helped += u64::from(result == RepairResult::Helped);
         self.did_not_help += u64::from(result == RepairResult::DidNotHelp);
     }
@@ -70,7 +70,7 @@ pub struct WardenMetrics {
 
 impl WardenMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
-    pub(crate) fn of_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
+    pub(crate) fn for_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
         let mut r = registry();
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
 
@@ -80,6 +80,7 @@ impl WardenMetrics {
             votes: "Votes counted",
         };
         let committee = CommitteeMetrics::new(&mut r, policy, personas, isolation, &meanings);
+
         let modes = [Mode::Observe.as_str(), Mode::Act.as_str()];
         let help = "1 for the warden's mode; observe repairs nothing";
         Closed::<Gauge, 1>::of(&mut r, "zeta_bft_mode", help, "mode", &modes).set([policy.mode.as_str()], 1);
@@ -92,6 +93,7 @@ impl WardenMetrics {
         let vendors_live = register(&mut r, "zeta_bft_quorum_vendors_live", help, Gauge::default());
         let help = "Distinct vendors that must agree";
         let threshold = register(&mut r, "zeta_bft_quorum_threshold", help, Gauge::default());
+
         let steps = policy.subjects.iter().flat_map(|(name, subject)| {
             subject.ladder.iter().map(move |step| (name.as_str(), step.action.kind().as_str()))
         });
@@ -100,11 +102,11 @@ impl WardenMetrics {
         let labels = ["subject", "action", "result"];
         let repairs = Closed::new(&mut r, "zeta_bft_repairs", help, labels, series);
         let help = "Repairs that ran and were judged, by whether the subject then worked";
-        let results = Closed::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULTS);
+        let results = Closed::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULT_LABELS);
         let help = "Time for which the subject was down, as in `zeta-bft history --outages`";
         let downtime = Closed::of(&mut r, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
         let help = "Repairs that were not started, by reason";
-        let refused = Closed::of(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSED);
+        let refused = Closed::of(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
         let help = "Time from the quorum's decision to the new process";
         let repair_duration = register(&mut r, "zeta_bft_repair_duration_seconds", help, seconds_histogram());
         let help = "Time from the oldest counted observation to the quorum's decision";
@@ -115,14 +117,17 @@ impl WardenMetrics {
         let held = Closed::of(&mut r, "zeta_bft_held", help, "subject", &subjects);
         let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
         let health = Closed::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
+
         let post_count = zeta_bft_published::staffing::count(policy);
         let posts = PostsMetrics::new(&mut r, post_count);
-        let causes =
-            Vec::from_iter(PAGES.iter().copied().filter(|cause| post_count > 0 || !posts::PAGES.contains(cause)));
+        let causes = Vec::from_iter(
+            PAGE_CAUSE_LABELS.iter().copied().filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
+        );
         let help = "Pages raised, by cause";
         let pages = Closed::of(&mut r, "zeta_bft_pages", help, "cause", &causes);
         let help = "Pages and resolved notices that a destination has not accepted yet and that are being retried";
         let pages_undelivered = register(&mut r, "zeta_bft_pages_undelivered", help, Gauge::default());
+
         for (subject, policy) in &policy.subjects {
             budget.set([subject.as_str()], policy.budget.capacity.into());
             health.set([subject.as_str(), Health::Unknown.as_str()], 1);
@@ -154,13 +159,13 @@ impl WardenMetrics {
     }
 
     /// Updates the metrics for an event from the core.
-    pub(crate) fn record(&self, event: &WardenEvent) {
+    pub(crate) fn record_event(&self, event: &WardenEvent) {
         match event {
             WardenEvent::StateChanged { subject, to, .. } => self.committee.show_state(subject.as_str(), Some(*to)),
             WardenEvent::Rejected { reason, .. } => self.committee.reject(*reason),
             WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
             WardenEvent::SessionOpened { .. } => {}
-            WardenEvent::Refused { reason, .. } => self.refused.count([closed(REFUSED, reason)]),
+            WardenEvent::Refused { reason, .. } => self.refused.count([label_or_other(REFUSAL_LABELS, reason)]),
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 self.repairs.count([subject.as_str(), action.as_str(), outcome.as_str()]);
                 self.repair_duration.observe(took.as_secs_f64());
@@ -172,7 +177,9 @@ impl WardenMetrics {
 
     /// Registers the repair counters for this subject's runbooks. Runbooks are counted under the action label `run`.
     pub(crate) fn add_runbook_series(&self, subject: &SubjectName) {
-        Outcome::ALL.iter().for_each(|outcome| self.repairs.add([subject.as_str(), "run", outcome.as_str()]));
+        for outcome in Outcome::ALL {
+            self.repairs.add([subject.as_str(), "run", outcome.as_str()]);
+        }
     }
 
     /// Counts a repair by subject, action and outcome, without timing it.
@@ -180,12 +187,13 @@ impl WardenMetrics {
         self.repairs.count(labels);
     }
 
-    pub(crate) fn add_counts(&self, subject: &str, counts: Counts) {
+    /// Adds a subject's new downtime and repair results to their counters.
+    pub(crate) fn add_counts(&self, subject: &str, counts: OutageCounts) {
         if let Some(downtime) = self.downtime.series([subject]) {
             downtime.inc_by(Duration::from_millis(counts.down_ms).as_secs_f64());
         }
 
-        for (result, count) in RESULTS.into_iter().zip([counts.helped, counts.did_not_help]) {
+        for (result, count) in RESULT_LABELS.into_iter().zip([counts.helped, counts.did_not_help]) {
             if let Some(counter) = self.results.series([subject, result]) {
                 counter.inc_by(count);
             }
@@ -194,7 +202,7 @@ impl WardenMetrics {
 
     /// Counts a page by its cause. The subject is not a label; the log names it.
     pub fn on_page(&self, cause: &str) {
-        self.pages.count([closed(PAGES, cause)]);
+        self.pages.count([label_or_other(PAGE_CAUSE_LABELS, cause)]);
     }
 
     pub(crate) fn set_pages_undelivered(&self, count: u32) {
@@ -202,7 +210,7 @@ impl WardenMetrics {
     }
 
     pub(crate) fn set_overview(&self, overview: &Overview) {
-        self.show_view(&overview.view);
+        self.set_view_gauges(&overview.view);
         for &severity in Severity::ALL {
             let count = overview.problems.iter().filter(|problem| problem.severity == severity).count();
             self.problems.set([severity.as_str()], i64::try_from(count).unwrap_or(i64::MAX));
@@ -213,7 +221,7 @@ impl WardenMetrics {
         self.posts.set(summary);
     }
 
-    pub(crate) fn show_view(&self, view: &QuorumView) {
+    pub(crate) fn set_view_gauges(&self, view: &QuorumView) {
         for status in Status::ALL {
             self.status.set([status.as_str()], (view.status == *status).into());
         }
@@ -234,8 +242,8 @@ impl WardenMetrics {
             }
 
             self.budget.set([name], subject.budget.into());
-            let hold = view.holds.iter().any(|hold| hold.subject.as_deref().is_none_or(|held| held == name));
-            self.held.set([name], (hold || subject.held_by.is_some()).into());
+            let has_hold = view.holds.iter().any(|hold| hold.subject.as_deref().is_none_or(|held| held == name));
+            self.held.set([name], (has_hold || subject.held_by.is_some()).into());
         }
 
         let now = zeta_bft_host::clock::unix().as_secs_f64();

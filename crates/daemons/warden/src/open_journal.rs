@@ -1,8 +1,8 @@
 //! Opens the journal at startup. Also records a disk failure, so that the warden still knows about it after a restart.
 
-use super::journal_thread::Failed;
+use super::journal_thread::JournalFailure;
 use super::succession::{self, SuccessionError};
-use super::{WardenError, boot};
+use super::{WardenError, read_boot_id};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ impl OpenJournal {
     /// in [`Recovered::damage`] instead.
     pub fn open(paths: &Paths, key: &SigningKey) -> Result<Self, WardenError> {
         let marker = paths.journal_failure();
-        let failure = match read_failure_marker(&marker, boot()?) {
+        let failure = match read_failure_marker(&marker, read_boot_id()?) {
             Some(failure) => failure,
             None => match Self::open_and_compact(&paths.journal(), key, COMPACT_ABOVE) {
                 Err(WardenError::Journal(error)) if error.is_for_room() => {
@@ -73,12 +73,14 @@ impl OpenJournal {
         Ok(Self::unwritable(DiskTrouble::Failed, damage))
     }
 
+    /// The state of a journal that is not used because of a disk problem. `damage` is the message for the operator.
     fn unwritable(disk: DiskTrouble, damage: String) -> Self {
         let recovered = Recovered { damage: Some(damage), ..Recovered::default() };
         Self { journal: None, disk: Some(disk), recovered, retries: BTreeMap::new(), roster: None }
     }
 
-    fn open_and_compact(path: &Path, key: &SigningKey, above: u64) -> Result<Self, WardenError> {
+    /// Opens and recovers the journal, and compacts it if it has more than `compact_above` bytes.
+    fn open_and_compact(path: &Path, key: &SigningKey, compact_above: u64) -> Result<Self, WardenError> {
         let opened = Journal::open(path)?;
         if opened.erased > 0 {
             warn!(bytes = opened.erased, "removed a partly written record from the end of the journal");
@@ -96,9 +98,9 @@ impl OpenJournal {
 
         // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
         // key. After a key change, startup may yet fail, and the journal must then remain valid for the previous key.
-        let known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
+        let is_key_known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
         let archive = Archive::of(path);
-        if known && journal.size() > above {
+        if is_key_known && journal.size() > compact_above {
             rotate(&mut journal, &archive, &opened.records, key)?;
             recovered.head = journal.head();
         }
@@ -112,10 +114,10 @@ impl OpenJournal {
     }
 
     /// Records `roster` in the journal if it is new. A damaged journal is not written to.
-    pub(crate) fn take_over(&mut self, roster: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
+    pub(crate) fn adopt_roster(&mut self, roster: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
         let Some(journal) = &mut self.journal else { return Ok(()) };
         let unfinished = !self.recovered.open_intents.is_empty();
-        self.recovered.head = succession::take_over(journal, self.roster.as_ref(), unfinished, roster, paths)?;
+        self.recovered.head = succession::record_roster(journal, self.roster.as_ref(), unfinished, roster, paths)?;
         Ok(())
     }
 }
@@ -137,9 +139,9 @@ pub(crate) async fn wait_for_space(journal: PathBuf) {
 
 /// Exits after a journal failure, without a retry or another repair step (rule S10). Leaves a marker file that makes
 /// the next warden pause repairs and page. A full disk needs no marker, because the next warden detects it.
-pub(crate) fn fail_closed(error: &Failed<JournalError>, marker: &Path, boot: BootId) {
+pub(crate) fn fail_closed(error: &JournalFailure<JournalError>, marker: &Path, boot: BootId) {
     error!(%error, "the journal failed; the warden is exiting");
-    let only_full = matches!(error, Failed::Journal(error) if error.is_for_room());
+    let only_full = matches!(error, JournalFailure::Journal(error) if error.is_for_room());
     if !only_full && let Err(error) = std::fs::write(marker, format!("{boot}\n{error}")) {
         error!(%error, "cannot write the journal-failure marker; the next warden will retry the journal");
     }
@@ -152,8 +154,9 @@ fn read_failure_marker(marker: &Path, boot: BootId) -> Option<String> {
     match files::read_text(marker, files::SMALL_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => Some(error.to_string()),
-        Ok(left) => match left.split_once('\n') {
-            Some((of, failure)) => (of == boot.to_string()).then(|| failure.to_owned()),
+        Ok(text) => match text.split_once('\n') {
+            Some((marker_boot, failure)) if marker_boot == boot.to_string() => Some(failure.to_owned()),
+            Some(_) => None,
             None => Some("the journal failed".to_owned()),
         },
     }

@@ -3,7 +3,7 @@
 //! Only root is accepted, and with `--dir` also the user that runs the committee. The socket's mode (0600) also keeps
 //! other users out, as a second line of defence.
 
-use super::agents_socket::refusal;
+use super::agents_socket::refusal_status;
 use super::mailbox::Mailbox;
 use std::sync::Arc;
 use tonic::service::Routes;
@@ -19,18 +19,19 @@ use zeta_bft_net::v1;
 use zeta_bft_net::v1::operator_service_server::{OperatorService, OperatorServiceServer, SERVICE_NAME};
 
 /// Maximum length of the reason that an operator gives for a command, in bytes.
-const MAX_REASON: usize = 512;
+const MAX_REASON_BYTES: usize = 512;
 
 /// The users that may give operator commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obeyed {
+pub enum AllowedOperators {
     /// Only root.
     Root,
     /// Root, and also the user that runs the committee when it was started with `--dir`.
     RootAnd { uid: u32 },
 }
 
-impl Obeyed {
+impl AllowedOperators {
+    /// Fails unless the peer may give operator commands.
     pub(super) fn check(self, peer: Peer) -> Result<(), Status> {
         match (peer.uid, self) {
             (0, _) => Ok(()),
@@ -46,7 +47,7 @@ impl Obeyed {
 }
 
 pub struct OperatorSocket {
-    obeyed: Obeyed,
+    operators: AllowedOperators,
     policy: Arc<Policy>,
     mailbox: Mailbox,
 }
@@ -54,62 +55,69 @@ pub struct OperatorSocket {
 impl OperatorSocket {
     pub const NAME: &'static str = SERVICE_NAME;
 
-    pub(crate) fn obeying(obeyed: Obeyed, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
-        Self { obeyed, policy, mailbox }
+    pub(crate) fn for_operators(operators: AllowedOperators, policy: Arc<Policy>, mailbox: Mailbox) -> Self {
+        Self { operators, policy, mailbox }
     }
 
     pub fn routes(self) -> Routes {
         Routes::new(OperatorServiceServer::new(self).max_decoding_message_size(MAX_MESSAGE))
     }
 
-    fn subject(&self, name: Option<&str>) -> Result<Option<SubjectName>, Status> {
-        name.map(|name| self.policy.named(name)).transpose().map_err(|error| Status::not_found(error.to_string()))
+    fn find_subject(&self, name: Option<&str>) -> Result<Option<SubjectName>, Status> {
+        let Some(name) = name else { return Ok(None) };
+        let subject = self.policy.named(name).map_err(|error| Status::not_found(error.to_string()))?;
+        Ok(Some(subject))
     }
 
-    async fn order<T>(
+    /// Checks the caller, passes its order to the core and returns the core's answer. `read` extracts the order and its
+    /// reason from the request.
+    async fn submit_order<T>(
         &self,
         request: Request<T>,
         read: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
         let peer = peer(&request)?;
-        self.obeyed.check(peer)?;
+        self.operators.check(peer)?;
+
         let (order, reason) = read(request.get_ref())?;
         let reason = checked_reason(reason)?;
         tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
         match self.mailbox.request(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
             Answer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
             Answer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
-            other => Err(refusal(other)),
+            other => Err(refusal_status(other)),
         }
     }
 }
 
 /// The journal position at which the core accepted a request.
-pub(super) fn accepted(answer: Answer) -> Result<u64, Status> {
+pub(super) fn accepted_seq(answer: Answer) -> Result<u64, Status> {
     match answer {
         Answer::Accepted { seq } => Ok(seq),
         Answer::Refused { text, .. } => Err(Status::failed_precondition(text)),
-        other => Err(refusal(other)),
+        other => Err(refusal_status(other)),
     }
 }
 
+/// Validates the reason that an operator gave for a command, and masks any secrets in it.
 pub(super) fn checked_reason(reason: &str) -> Result<String, Status> {
     let reason = reason.trim();
-    if reason.is_empty() || reason.len() > MAX_REASON || reason.chars().any(char::is_control) {
+    if reason.is_empty() || reason.len() > MAX_REASON_BYTES || reason.chars().any(char::is_control) {
         return Err(Status::invalid_argument(format!(
-            "--reason must be one non-empty line of at most {MAX_REASON} bytes"
+            "--reason must be one non-empty line of at most {MAX_REASON_BYTES} bytes"
         )));
     }
 
-    // A reason is shown in pages and briefs. A mask can be longer than its secret.
-    Ok(zeta_bft_untrusted::cut(&zeta_bft_untrusted::mask::mask(reason), MAX_REASON).to_owned())
+    // Mask the reason, because pages and briefs show it. Cut it afterwards, because a mask can be longer than its
+    // secret.
+    Ok(zeta_bft_untrusted::cut(&zeta_bft_untrusted::mask::mask(reason), MAX_REASON_BYTES).to_owned())
 }
 
 #[tonic::async_trait]
 impl OperatorService for OperatorSocket {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.order(request, |hold| {
-            let subject = self.subject(hold.subject.as_deref())?;
+        self.submit_order(request, |hold| {
+            let subject = self.find_subject(hold.subject.as_deref())?;
             let until = hold.for_seconds.map(|seconds| clock::unix().as_secs().saturating_add(seconds));
             Ok((OperatorOrder::Hold { subject, until }, &hold.reason))
         })
@@ -117,18 +125,22 @@ impl OperatorService for OperatorSocket {
     }
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.order(request, |release| {
+        self.submit_order(request, |release| {
             // Accept any well-formed name, even one that is not configured, because a hold outlives its subject's
             // removal from the configuration. The core checks the name.
             let name = release.subject.as_deref();
-            let subject = name.map(SubjectName::new).transpose().or_else(|_| self.subject(name))?;
+            let subject = match name.map(SubjectName::new) {
+                None => None,
+                Some(Ok(subject)) => Some(subject),
+                Some(Err(_)) => self.find_subject(name)?,
+            };
             Ok((OperatorOrder::Release { subject }, &release.reason))
         })
         .await
     }
 
     async fn approve(&self, request: Request<v1::ApproveRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.order(request, |approve| {
+        self.submit_order(request, |approve| {
             let episode: EpisodeId =
                 approve.episode.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
             Ok((OperatorOrder::Approve { episode }, &approve.reason))
@@ -137,7 +149,7 @@ impl OperatorService for OperatorSocket {
     }
 
     async fn readmit(&self, request: Request<v1::ReadmitRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
-        self.order(request, |readmit| {
+        self.submit_order(request, |readmit| {
             let persona =
                 PersonaId::new(&readmit.persona).map_err(|error| Status::invalid_argument(error.to_string()))?;
             Ok((OperatorOrder::Readmit { persona }, &readmit.reason))
@@ -153,9 +165,9 @@ mod tests {
     #[test]
     fn only_root_is_accepted_and_with_dir_also_the_wardens_user() {
         let by = |uid| Peer { uid, pid: 1 };
-        assert!(Obeyed::Root.check(by(0)).is_ok());
-        assert_eq!(Obeyed::Root.check(by(1000)).unwrap_err().code(), tonic::Code::PermissionDenied);
-        let own = Obeyed::RootAnd { uid: 1000 };
+        assert!(AllowedOperators::Root.check(by(0)).is_ok());
+        assert_eq!(AllowedOperators::Root.check(by(1000)).unwrap_err().code(), tonic::Code::PermissionDenied);
+        let own = AllowedOperators::RootAnd { uid: 1000 };
         assert!(own.check(by(0)).is_ok() && own.check(by(1000)).is_ok());
         assert_eq!(own.check(by(1001)).unwrap_err().code(), tonic::Code::PermissionDenied);
     }
@@ -163,7 +175,7 @@ mod tests {
     #[test]
     fn a_reason_must_be_one_non_empty_line() {
         assert_eq!(checked_reason(" upgrade ").unwrap(), "upgrade");
-        for bad in ["", "  ", "a\nb", "\u{1b}[31m", &"x".repeat(MAX_REASON + 1)] {
+        for bad in ["", "  ", "a\nb", "\u{1b}[31m", &"x".repeat(MAX_REASON_BYTES + 1)] {
             assert!(checked_reason(bad).is_err(), "{bad:?}");
         }
     }

@@ -6,7 +6,7 @@ mod recorder;
 mod retention;
 
 use crate::metrics::WardenMetrics;
-use recorder::{Recorder, Write};
+use recorder::{DueWrite, OutageRecorder};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,60 +25,66 @@ use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
 use zeta_bft_status::tracker::Tracker;
 
 /// How soon a failed write is tried again, if the record does not change before.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping warden waits for the last write.
 const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 
-pub(super) struct Outages {
-    pub(super) recorder: Recorder,
+/// Holds the record of outages in memory, and hands copies of it to the tasks that write it.
+pub(super) struct OutageKeeper {
+    pub(super) recorder: OutageRecorder,
     to_publish: watch::Sender<Arc<Record>>,
     to_store: watch::Sender<Arc<Record>>,
-    marker: Option<boots::Marker>,
+    marker: Option<boots::RunningMarker>,
 }
 
-/// The tasks that write the record. They end once the [`Outages`] are dropped.
-pub(super) struct Writers(JoinSet<()>);
+/// The tasks that write the record. They end once the [`OutageKeeper`] is dropped.
+pub(super) struct OutageWriters(JoinSet<()>);
 
-impl Writers {
+impl OutageWriters {
+    /// Waits up to [`FLUSH_LIMIT`] for the last writes.
     pub(super) async fn flush(self) {
         let _ = tokio::time::timeout(FLUSH_LIMIT, self.0.join_all()).await;
     }
 }
 
-impl Outages {
+impl OutageKeeper {
     pub(super) fn new(earlier: Record) -> Self {
-        let recorder = Recorder::resume(earlier);
+        let recorder = OutageRecorder::resume(earlier);
         Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
     }
 
     /// Continues the node's record, and starts its writers.
-    pub(super) fn open(paths: &Paths, boot: BootId) -> (Self, Writers) {
-        let mut record = load(paths);
+    pub(super) fn open(paths: &Paths, boot: BootId) -> (Self, OutageWriters) {
+        let mut record = load_record(paths);
         let now_ms = clock::unix_ms();
-        let marker = boots::enter(paths, &mut record, boot, recorder::booted_ms(now_ms, clock::now()), now_ms);
+        let marker = boots::enter_boot(paths, &mut record, boot, recorder::boot_time_ms(now_ms, clock::now()), now_ms);
         let mut outages = Self { marker: Some(marker), ..Self::new(record) };
 
         let mut writers = JoinSet::new();
         let published = published_file(paths);
         let stored = stored_file(paths);
-        // A copy that cannot be renewed would show a failed subject as up. Removing it takes no space.
+        // Remove a published copy that cannot be updated, because it would show a failed subject as up. Removing it
+        // works on a full disk too.
         let publish = move |record: &Record| published.write(record).inspect_err(|_| drop(published.remove()));
         writers.spawn(keep_written("publish", outages.to_publish.subscribe(), publish));
-        writers.spawn(keep_written("store", outages.to_store.subscribe(), move |it| stored.write(it)));
+        writers.spawn(keep_written("store", outages.to_store.subscribe(), move |record| stored.write(record)));
 
         outages.write_if_due();
-        (outages, Writers(writers))
+        (outages, OutageWriters(writers))
     }
 
-    /// Warnings, and other pages that do not end when their subject works, are no outage.
+    /// Records a page that is about a subject's outage. Ignores warnings, and other pages that do not end when their
+    /// subject works.
     pub(super) fn on_page(&mut self, topic: &Topic) {
         if let Some(name) = topic.outage_of() {
             self.recorder.add_page(name);
         }
     }
 
+    /// Records a runbook's step as a repair, and later whether it helped.
     pub(super) fn on_runbook(&mut self, now_ms: u64, record: &RunbookRecord) {
-        let Some((name, outcome)) = record.name.as_ref().zip(record.receipt.outcome) else { return };
+        let Some(name) = &record.name else { return };
+        let Some(outcome) = record.receipt.outcome else { return };
         let action = format!("runbook {name}");
         let subject = record.receipt.subject.as_str();
 
@@ -90,13 +96,16 @@ impl Outages {
         }
     }
 
-    /// Takes over which repairs helped and which outages a page covers. Then updates the list, the metrics and the files.
+    /// Copies from `overview` which repairs helped and which outages a page covers. Then updates the problem list, the
+    /// metrics and the files.
     pub(super) fn on_overview(&mut self, overview: &Overview, tracker: &Tracker, metrics: &WardenMetrics) {
         self.recorder.judge_steps(|episode| overview.results.finding(episode));
         for problem in &overview.problems {
-            let Some((name, spells)) = problem.subject.as_deref().zip(problem.earlier) else { continue };
-            if tracker.has_open_page(name) {
-                self.recorder.share_page(name, spells.since_ms);
+            if let Some(name) = problem.subject.as_deref()
+                && let Some(spells) = problem.earlier
+                && tracker.has_open_page(name)
+            {
+                self.recorder.mark_page_shared(name, spells.since_ms);
             }
         }
 
@@ -106,10 +115,10 @@ impl Outages {
     }
 
     fn write_if_due(&mut self) {
-        let Some(write) = self.recorder.take_write() else { return };
+        let Some(write) = self.recorder.take_due_write() else { return };
         let record = Arc::new(self.recorder.record().clone());
 
-        if write == Write::PublishAndStore {
+        if write == DueWrite::PublishAndStore {
             self.to_store.send_replace(Arc::clone(&record));
         }
         self.to_publish.send_replace(record);
@@ -117,14 +126,15 @@ impl Outages {
 
     /// Records that the warden stops.
     pub(super) fn close(&mut self) {
-        self.recorder.interrupt();
+        self.recorder.mark_all_unseen();
         self.write_if_due();
         self.marker = None;
     }
 }
 
-/// The earlier warden's record. After a crash, its published copy is newer than the stored file.
-fn load(paths: &Paths) -> Record {
+/// Loads the previous warden's record from the newer of its two files. After a crash, that is the published copy. An
+/// unreadable stored file is renamed.
+fn load_record(paths: &Paths) -> Record {
     let stored = match Record::stored(paths) {
         Ok(stored) => stored,
         Err(error) if error.kind() == ErrorKind::NotFound => return Record::default(),
@@ -136,9 +146,14 @@ fn load(paths: &Paths) -> Record {
             Record::default()
         }
     };
-    Record::published(paths).filter(|copy| copy.alive_ms > stored.alive_ms).unwrap_or(stored)
+
+    match Record::published(paths) {
+        Some(published) if published.alive_ms > stored.alive_ms => published,
+        _ => stored,
+    }
 }
 
+/// Writes each new version of the record, and retries after a failure. `verb` names the write in the log.
 async fn keep_written(
     verb: &'static str,
     mut records: watch::Receiver<Arc<Record>>,
@@ -148,14 +163,14 @@ async fn keep_written(
     loop {
         tokio::select! {
             changed = records.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(RETRY), if is_failing => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if is_failing => {}
         }
 
         let record = Arc::clone(&records.borrow_and_update());
         let write = write.clone();
         let Ok(written) = tokio::task::spawn_blocking(move || write(&record)).await else { return };
 
-        if let Some(error) = written.as_ref().err().filter(|_| !is_failing) {
+        if !is_failing && let Err(error) = &written {
             warn!(%error, "cannot {verb} the record of outages; repairs and pages are not affected");
         }
         is_failing = written.is_err();
@@ -188,7 +203,7 @@ mod tests {
         let (_directory, paths) = node();
         for (published_ms, expected_ms) in [(500, 1000), (2000, 2000)] {
             published_file(&paths).write(&alive_at(published_ms)).unwrap();
-            assert_eq!(load(&paths).alive_ms, expected_ms);
+            assert_eq!(load_record(&paths).alive_ms, expected_ms);
         }
     }
 
@@ -198,7 +213,7 @@ mod tests {
         let file = stored_file(&paths);
         for text in ["", r#"{"version":1,"alive"#, r#"{"version":2,"alive_ms":7,"subjects":{}}"#] {
             std::fs::write(file.path(), text).unwrap();
-            assert_eq!(load(&paths), Record::default());
+            assert_eq!(load_record(&paths), Record::default());
             assert_eq!(std::fs::read_to_string(file.path().with_added_extension("bad")).unwrap(), text);
         }
     }
@@ -208,7 +223,7 @@ mod tests {
         let (_directory, paths) = node();
         std::fs::remove_dir_all(paths.state()).unwrap();
 
-        let (outages, writers) = Outages::open(&paths, BootId([1; 16]));
+        let (outages, writers) = OutageKeeper::open(&paths, BootId([1; 16]));
         drop(outages);
         writers.0.join_all().await;
 

@@ -1,7 +1,7 @@
 //! `PageService`: the test page, acknowledgements and the list of undelivered pages.
 
-use super::mailbox::Stopping;
-use super::operator_socket::{Obeyed, checked_reason};
+use super::mailbox::WardenStopping;
+use super::operator_socket::{AllowedOperators, checked_reason};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_host::clock;
@@ -17,18 +17,19 @@ pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
 struct PageSocket {
     pager: Pager,
-    /// The users that may send a test page or acknowledge a page. `None` means that no user may, as on the read-only inspect socket.
-    operator: Option<Obeyed>,
+    /// The users that may send a test page or acknowledge a page. `None` means that no user may, as on the read-only
+    /// inspect socket.
+    operator: Option<AllowedOperators>,
 }
 
-pub(super) fn add_to(routes: Routes, pager: &Pager, operator: Option<Obeyed>) -> Routes {
+pub(super) fn add_service(routes: Routes, pager: &Pager, operator: Option<AllowedOperators>) -> Routes {
     let service = PageServiceServer::new(PageSocket { pager: pager.clone(), operator });
     routes.add_service(service.max_decoding_message_size(MAX_MESSAGE))
 }
 
 impl PageSocket {
-    /// The uid of a caller that may do `what`.
-    fn operator_uid<T>(&self, request: &Request<T>, what: &str) -> Result<u32, Status> {
+    /// Checks that the caller may give operator commands, and returns its uid. `what` names the command in the error.
+    fn require_operator<T>(&self, request: &Request<T>, what: &str) -> Result<u32, Status> {
         let refusal = || Status::permission_denied(format!("{what} needs the operator socket"));
         let operator = self.operator.ok_or_else(refusal)?;
         let caller = peer(request)?;
@@ -36,19 +37,20 @@ impl PageSocket {
         Ok(caller.uid)
     }
 
-    async fn send(
+    async fn send_test(
         &self,
         test: Test,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.operator_uid(&request, "a test page")?;
+        self.require_operator(&request, "a test page")?;
         let (answer, answered) = tokio::sync::oneshot::channel();
         self.pager.test(test, answer);
-        let results = answered.await.map_err(|_| Stopping)?.map_err(Status::failed_precondition)?;
+        let results = answered.await.map_err(|_| WardenStopping)?.map_err(Status::failed_precondition)?;
         Ok(Response::new(v1::TestPageResponse { results }))
     }
 }
 
+/// Validates a request from the user `uid`, and builds an acknowledgement that starts now.
 fn checked_ack(request: &v1::AckRequest, uid: u32) -> Result<Ack, Status> {
     if !(1..=MAX_SECONDS).contains(&request.for_seconds) {
         return Err(Status::invalid_argument(format!("--for must be 1 to {MAX_SECONDS} seconds")));
@@ -62,7 +64,7 @@ fn checked_ack(request: &v1::AckRequest, uid: u32) -> Result<Ack, Status> {
 #[tonic::async_trait]
 impl PageService for PageSocket {
     async fn ack(&self, request: Request<v1::AckRequest>) -> Result<Response<v1::AckResponse>, Status> {
-        let uid = self.operator_uid(&request, "an acknowledgement")?;
+        let uid = self.require_operator(&request, "an acknowledgement")?;
         let request = request.into_inner();
         let ack = if request.undo { None } else { Some(checked_ack(&request, uid)?) };
         let until_ms = ack.as_ref().map(|ack| ack.until_ms);
@@ -72,19 +74,19 @@ impl PageService for PageSocket {
         let (answer, answered) = tokio::sync::oneshot::channel();
         self.pager.ack(order, answer);
 
-        let headlines = answered.await.map_err(|_| Stopping)?.map_err(Status::not_found)?;
+        let headlines = answered.await.map_err(|_| WardenStopping)?.map_err(Status::not_found)?;
         Ok(Response::new(v1::AckResponse { headlines, until_ms }))
     }
 
     async fn test(&self, request: Request<v1::TestPageRequest>) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send(Test::Page, request).await
+        self.send_test(Test::Page, request).await
     }
 
     async fn test_digest(
         &self,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send(Test::Digest, request).await
+        self.send_test(Test::Digest, request).await
     }
 
     async fn undelivered(&self, _: Request<v1::UndeliveredRequest>) -> Result<Response<v1::UndeliveredPages>, Status> {

@@ -2,7 +2,7 @@
 
 use crate::mailbox::Mailbox;
 use crate::metrics::WardenMetrics;
-use crate::settings::Settings;
+use crate::settings::WardenSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -18,14 +18,15 @@ use zeta_bft_status::problems::Problem;
 /// How long systemd may need to start all units on a slow machine.
 const BOOT_TIME: Duration = Duration::from_secs(120);
 
+/// The parts of the warden that the pager reads and updates.
 #[derive(Clone)]
-pub(crate) struct Link {
+pub(crate) struct PagerLink {
     pub mailbox: Mailbox,
     pub metrics: WardenMetrics,
     pub coordinator: mpsc::UnboundedSender<Input>,
 }
 
-impl WardenLink for Link {
+impl WardenLink for PagerLink {
     async fn outage(&self) -> Option<&'static str> {
         self.mailbox.with_core(|core| core.outage()).await.unwrap_or(Some("the warden is stopping"))
     }
@@ -53,7 +54,7 @@ impl WardenLink for Link {
     }
 }
 
-pub(crate) fn settings(warden: &Settings) -> pager::Settings {
+pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::Settings {
     pager::Settings {
         paths: warden.paths.clone(),
         routes: warden.routes.clone(),
@@ -64,13 +65,15 @@ pub(crate) fn settings(warden: &Settings) -> pager::Settings {
             has_fixed_repeats: warden.has_fixed_repeats,
             boot_time: if Manager::of(&warden.paths) == Manager::Systemd { BOOT_TIME } else { Duration::ZERO },
             fleet_wait: warden.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
-            may_need_approval: may_need_approval(warden),
+            may_need_approval: subjects_needing_approval(warden),
         },
     }
 }
 
-fn may_need_approval(settings: &Settings) -> BTreeSet<String> {
+/// The subjects with a preventive runbook that runs only on the operator's order.
+fn subjects_needing_approval(settings: &WardenSettings) -> BTreeSet<String> {
     let preventive = settings.runbooks.iter().filter(|runbook| runbook.preventive);
-    let manual = preventive.filter(|it| it.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
+    let manual =
+        preventive.filter(|runbook| runbook.chosen_by == ChosenBy::Operator || settings.policy.mode == Mode::Observe);
     manual.map(|runbook| runbook.subject.to_string()).collect()
 }

@@ -2,8 +2,8 @@
 //! publishes the runbooks' state in a file.
 
 use super::mailbox::Mailbox;
-use super::operator_socket::{Obeyed, accepted, checked_reason};
-use super::settings::Settings;
+use super::operator_socket::{AllowedOperators, accepted_seq, checked_reason};
+use super::settings::WardenSettings;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,22 +23,23 @@ use zeta_bft_published::runbooks;
 
 pub(super) use zeta_bft_net::runbook_v1::runbook_service_server::SERVICE_NAME as NAME;
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The callers that a socket accepts.
-pub(super) enum Callers {
+pub(super) enum AllowedCallers {
     /// Only agents may call. The map holds a rate limiter for each agent's uid. Agents without a Unix user of their own
     /// share the entry `None`.
     Agents(Mutex<BTreeMap<Option<u32>, Admission>>),
-    Operator(Obeyed),
+    Operator(AllowedOperators),
 }
 
-impl Callers {
-    pub(super) fn agents(policy: &Policy) -> Self {
+impl AllowedCallers {
+    pub(super) fn for_agents(policy: &Policy) -> Self {
         let agents = policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
         Self::Agents(Mutex::new(agents.map(|agent| (agent.uid, Admission::for_statements())).collect()))
     }
 
+    /// Whether `uid` belongs to an agent that is within its rate limit. The call counts against that limit.
     pub(super) fn admit_agent(&self, uid: u32) -> bool {
         let Self::Agents(limits) = self else { return false };
         let mut limits = limits.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,11 +49,11 @@ impl Callers {
 }
 
 struct RunbookSocket {
-    callers: Callers,
+    callers: AllowedCallers,
     mailbox: Mailbox,
 }
 
-pub(super) fn add_to(routes: Routes, mailbox: &Mailbox, callers: Callers) -> Routes {
+pub(super) fn add_service(routes: Routes, mailbox: &Mailbox, callers: AllowedCallers) -> Routes {
     routes.add_service(RunbookServiceServer::new(RunbookSocket { callers, mailbox: mailbox.clone() }))
 }
 
@@ -63,31 +64,36 @@ impl RunbookService for RunbookSocket {
         if !self.callers.admit_agent(peer.uid) {
             return Err(Status::permission_denied(format!("uid {} is not an agent, or votes too often", peer.uid)));
         }
+
         let report = serde_json::from_str(&request.get_ref().report);
         let mut report: Report = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        report.notes.iter_mut().for_each(|note| note.text = zeta_bft_untrusted::line(&note.text));
+        for note in &mut report.notes {
+            note.text = zeta_bft_untrusted::line(&note.text);
+        }
 
         let report = Box::new(report);
-        accepted(self.mailbox.request(|reply| WardenInput::BallotCast { pid: peer.pid, report, reply }).await?)?;
+        accepted_seq(self.mailbox.request(|reply| WardenInput::BallotCast { pid: peer.pid, report, reply }).await?)?;
         Ok(Response::new(v1::VoteResponse {}))
     }
 
     async fn order(&self, request: Request<v1::OrderRequest>) -> Result<Response<v1::OrderResponse>, Status> {
-        let (peer, Callers::Operator(obeyed)) = (peer(&request)?, &self.callers) else {
+        let peer = peer(&request)?;
+        let AllowedCallers::Operator(operators) = &self.callers else {
             return Err(Status::permission_denied("an order needs the operator socket"));
         };
-        obeyed.check(peer)?;
+        operators.check(peer)?;
+
         let v1::OrderRequest { runbook, undo, dry_run, reason } = request.into_inner();
         let order = Order { runbook, undo, uid: peer.uid, reason: checked_reason(&reason)? };
         tracing::info!(?order, dry_run, "operator command received");
         let answer = self.mailbox.request(|reply| WardenInput::RunbookOrdered { order, dry_run, reply }).await?;
-        Ok(Response::new(v1::OrderResponse { after: accepted(answer)? }))
+        Ok(Response::new(v1::OrderResponse { after: accepted_seq(answer)? }))
     }
 }
 
 /// Keeps the runbook status file up to date. Removes the file and returns once no runbook is configured and none is
 /// still in progress.
-pub(super) async fn publish(settings: Arc<Settings>, mailbox: Mailbox) {
+pub(super) async fn keep_status_published(settings: Arc<WardenSettings>, mailbox: Mailbox) {
     let mut published = None;
     let mut warnings = Sparing::default();
     while let Ok(status) = mailbox.with_core(|core| core.runbook_status()).await {
@@ -106,6 +112,6 @@ pub(super) async fn publish(settings: Arc<Settings>, mailbox: Mailbox) {
                 Err(_) => {}
             }
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

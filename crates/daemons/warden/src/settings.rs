@@ -14,28 +14,29 @@ use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Node, Problem};
 
-pub struct Settings {
+pub struct WardenSettings {
     pub paths: Paths,
     pub policy: Arc<Policy>,
     pub default_limits: DefaultLimits,
-    /// Whether `page_interval` is written, so that repeats do not slow down.
+    /// Whether the configuration sets `page_interval`. If so, repeated pages keep that interval instead of slowing
+    /// down.
     pub has_fixed_repeats: bool,
     /// Whether every wrapper and agent runs as its own user.
     pub isolation: bool,
     /// The metrics address, unless systemd passes in a socket.
     pub metrics: SocketAddr,
-    pub fleet: Option<FleetGate>,
+    pub fleet: Option<FleetGateSettings>,
     pub k3s_directories: K3sDirectories,
     pub runbooks: Vec<Runbook>,
     pub diagnosis: Option<DiagnosisSettings>,
     /// The page destinations at startup.
     pub routes: Routes,
     pub courier: Courier,
-    pub sources: Sources,
+    pub sources: FileReaders,
 }
 
 /// The warden's part of `[fleet]`.
-pub struct FleetGate {
+pub struct FleetGateSettings {
     /// The k3s subject, whose repairs need the fleet's permission (a slot).
     pub k3s: Option<SubjectName>,
     /// How long a repair may wait for the fleet's permission before the warden pages.
@@ -48,7 +49,7 @@ pub struct FleetGate {
 }
 
 /// Functions that read files, and so may block. Their results feed pages, metrics and the problem list, never a repair.
-pub struct Sources {
+pub struct FileReaders {
     /// The current page destinations; `None` if the configuration cannot be loaded.
     pub routes: fn(&Paths) -> Option<Routes>,
     /// Reads how many guard posts are staffed, given the number configured.

@@ -25,12 +25,15 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// Subscribes `watcher` to episode updates for the agent named by `of`, and sends it every subject's current
-    /// episode.
-    pub fn watch(&mut self, of: SubjectName, watcher: mpsc::Sender<Envelope>) {
-        if self.episodes.values().all(|episode| watcher.try_send(episode.clone()).is_ok()) {
-            self.watchers.insert(of, watcher);
+    /// Subscribes `agent` to episode updates, and sends it every subject's current episode. A `watcher` whose queue
+    /// cannot take them all is dropped.
+    pub fn watch(&mut self, agent: SubjectName, watcher: mpsc::Sender<Envelope>) {
+        for episode in self.episodes.values() {
+            if watcher.try_send(episode.clone()).is_err() {
+                return;
+            }
         }
+        self.watchers.insert(agent, watcher);
     }
 
     /// Sends a subject's new episode to all watchers. While updates are being delayed (`held_back`), marks it to be
@@ -65,31 +68,32 @@ impl Subscribers {
         self.broadcast(statement);
     }
 
+    /// Sends a statement to all watchers, and drops those that are gone or whose queue is full.
     fn broadcast(&mut self, statement: &Envelope) {
-        self.watchers.retain(|of, watcher| {
+        self.watchers.retain(|agent, watcher| {
             let kept_up = watcher.try_send(statement.clone()).is_ok();
             if !kept_up && !watcher.is_closed() {
-                tracing::warn!(unit = %of, queue = WATCHER_QUEUE, "disconnected a subscriber that reads too slowly");
+                tracing::warn!(unit = %agent, queue = WATCHER_QUEUE, "disconnected a subscriber that reads too slowly");
             }
             kept_up
         });
     }
 
-    /// Registers `line` as the stream that carries challenges to `pid`, a unit's main process.
-    pub fn open_line(&mut self, pid: u32, line: mpsc::Sender<Nonce>) {
-        self.challenge_streams.retain(|_, line| !line.is_closed());
-        self.challenge_streams.insert(pid, line);
+    /// Registers the stream that carries challenges to `pid`, a unit's main process.
+    pub fn open_line(&mut self, pid: u32, stream: mpsc::Sender<Nonce>) {
+        self.challenge_streams.retain(|_, other| !other.is_closed());
+        self.challenge_streams.insert(pid, stream);
     }
 
     /// Queues a challenge for process `pid`, and returns whether that succeeded. A process that has not opened a
     /// challenge stream is treated as not answering.
     pub fn challenge(&self, pid: u32, nonce: Nonce) -> bool {
-        self.challenge_streams.get(&pid).is_some_and(|line| line.try_send(nonce).is_ok())
+        self.challenge_streams.get(&pid).is_some_and(|stream| stream.try_send(nonce).is_ok())
     }
 
     /// Whether a process has an open challenge stream.
     pub(super) fn has_challenge_stream(&self, pid: u32) -> bool {
-        self.challenge_streams.get(&pid).is_some_and(|line| !line.is_closed())
+        self.challenge_streams.get(&pid).is_some_and(|stream| !stream.is_closed())
     }
 }
 

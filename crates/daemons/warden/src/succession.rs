@@ -58,26 +58,28 @@ pub enum SuccessionError {
 ///
 /// Fails if `given` is not a successor of `known`, the journal's last roster, or if it changes the warden's key while a
 /// repair is `unfinished`.
-pub fn take_over(
+pub fn record_roster(
     journal: &mut Journal,
     known: Option<&Roster>,
     unfinished: bool,
     given: &Roster,
     paths: &Paths,
 ) -> Result<JournalHead, SuccessionError> {
-    if known.is_some_and(|known| known.digest() == given.digest()) {
-        return Ok(journal.head());
-    }
     if let Some(known) = known {
-        follows(known, given, paths)?;
+        if known.digest() == given.digest() {
+            return Ok(journal.head());
+        }
+        check_succession(known, given, paths)?;
         if unfinished && known.statement().warden != given.statement().warden {
             return Err(SuccessionError::Unfinished { given: given.epoch() });
         }
     }
+
     let envelope = roster::read(&paths.roster())?;
     if envelope.digest() != given.digest() {
         return Err(SuccessionError::Changed);
     }
+
     let head = journal.head();
     journal.append(head.seq.saturating_add(1), head.hash, &Proto.encode(&Record::Roster(envelope)))?;
     tracing::info!(epoch = given.epoch(), "switched to a new roster");
@@ -85,17 +87,18 @@ pub fn take_over(
 }
 
 /// Checks that the chain of `previous` digests leads from `given` back to `known`.
-fn follows(known: &Roster, given: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
+fn check_succession(known: &Roster, given: &Roster, paths: &Paths) -> Result<(), SuccessionError> {
     let from = known.epoch();
     let to = given.epoch();
     if to <= from {
         return Err(SuccessionError::RolledBack { known: from, given: to });
     }
+
     let unlinked = SuccessionError::Unlinked { known: from, given: to };
     let mut previous: Digest = given.statement().previous;
     for epoch in (from + 1..to).rev() {
         let between = roster::load(&paths.roster_of(epoch), &Proto)?;
-        if (between.digest(), between.epoch()) != (previous, epoch) {
+        if between.digest() != previous || between.epoch() != epoch {
             return Err(unlinked);
         }
         previous = between.statement().previous;

@@ -1,6 +1,6 @@
 //! Periodically collects the problems that the protocol core cannot see. They never cause a vote or a repair.
 
-use super::settings::Settings;
+use super::settings::WardenSettings;
 use crate::metrics::WardenMetrics;
 use std::fs::File;
 use std::sync::Arc;
@@ -14,41 +14,42 @@ use zeta_bft_status::problems::{Kind, Node, Problem, Severity, disk, executor, j
 use zeta_bft_status::tracker::{START_LIMIT, Tracker};
 
 const POLL: Duration = Duration::from_secs(2);
-/// Once no problem has been found for [`CALM`]. It must stay below the alerter's `NOTES_LAG`.
+/// The interval once no problem has been found for [`CALM_AFTER`]. It must stay below the alerter's `NOTES_LAG`.
 const POLL_WHEN_CALM: Duration = Duration::from_secs(4);
-const CALM: Duration = Duration::from_mins(2);
+const CALM_AFTER: Duration = Duration::from_mins(2);
 const POLL_AT_START: Duration = Duration::from_secs(1);
 
 /// What only the warden can tell about its journal and the executor.
-pub(super) struct OwnParts {
+pub(super) struct OwnState {
     /// The file to which the warden appends, if any.
     pub(super) journal_file: Option<File>,
     pub(super) is_executor_failing: watch::Receiver<bool>,
 }
 
+/// Checks the node every few seconds, and passes the problems that it finds to `tracker`.
 pub(super) async fn run(
-    settings: Arc<Settings>,
+    settings: Arc<WardenSettings>,
     pager: Pager,
     tracker: Tracker,
     metrics: WardenMetrics,
-    own_parts: OwnParts,
+    own_state: OwnState,
 ) {
-    let own_parts = Arc::new(own_parts);
+    let own_state = Arc::new(own_state);
     let mut alarm = Alarm::new();
     let quick_until = clock::now() + START_LIMIT;
-    let mut calm_from = clock::now() + CALM;
+    let mut calm_from = clock::now() + CALM_AFTER;
     let mut was_invalid = false;
 
     loop {
         let settings = Arc::clone(&settings);
         let metrics = metrics.clone();
-        let own_parts = Arc::clone(&own_parts);
+        let own_state = Arc::clone(&own_state);
         let policy = Arc::clone(&settings.policy);
         let node = Node { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
         let disks_tracker = tracker.clone();
         let surveyed = tokio::task::spawn_blocking(move || {
             disks_tracker.set_disks(disk::users::find(&node, &settings.k3s_directories));
-            collect(&settings, &node, &metrics, &own_parts)
+            collect_problems(&settings, &node, &metrics, &own_state)
         });
         let surveyed = surveyed.await;
         let problems = surveyed.unwrap_or_else(|error| {
@@ -57,31 +58,42 @@ pub(super) async fn run(
         });
 
         let invalid = problems.iter().find(|problem| problem.kind == Kind::Configuration);
-        if let Some(problem) = invalid.filter(|_| !was_invalid) {
+        if !was_invalid && let Some(problem) = invalid {
             tracing::warn!("{}", problem.text);
         }
         was_invalid = invalid.is_some();
 
         let now = clock::now();
         if !problems.is_empty() {
-            calm_from = now + CALM;
+            calm_from = now + CALM_AFTER;
         }
         tracker.set_surveyed(problems);
 
-        let usual = if now < calm_from { POLL } else { POLL_WHEN_CALM };
-        alarm.next(if now < quick_until { POLL_AT_START } else { usual }).await;
+        let interval = if now < quick_until {
+            POLL_AT_START
+        } else if now < calm_from {
+            POLL
+        } else {
+            POLL_WHEN_CALM
+        };
+        alarm.next(interval).await;
     }
 }
 
-/// Reads files, so it may block.
-fn collect(settings: &Settings, node: &Node, metrics: &WardenMetrics, own_parts: &OwnParts) -> Vec<Problem> {
+/// Collects the node's problems from all sources, and updates the guard-post metrics. It reads files, so it may block.
+fn collect_problems(
+    settings: &WardenSettings,
+    node: &Node,
+    metrics: &WardenMetrics,
+    own_state: &OwnState,
+) -> Vec<Problem> {
     let posts = staffing::count(&node.policy);
     if posts > 0 {
         metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
     }
 
-    let lost_journal = own_parts.journal_file.as_ref().and_then(|file| journal::of_open_file(&node.paths, file));
-    let is_executor_failing = *own_parts.is_executor_failing.borrow();
+    let lost_journal = own_state.journal_file.as_ref().and_then(|file| journal::of_open_file(&node.paths, file));
+    let is_executor_failing = *own_state.is_executor_failing.borrow();
     let executor = executor::problem(node, is_executor_failing);
 
     let others: Vec<_> = settings.sources.problems.iter().flat_map(|source| source(node)).collect();

@@ -14,7 +14,7 @@ use zeta_bft_net::v1;
 use zeta_bft_status::runbooks::record::RunbookRecord;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum EventKind {
     /// A change of repair state, from the first state to the second.
     Change(StateName, StateName),
     Vote,
@@ -22,23 +22,23 @@ enum Kind {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct TimelineEvent {
     wall_ms: u64,
     episode: Option<EpisodeId>,
     text: String,
-    kind: Kind,
+    kind: EventKind,
 }
 
-impl Entry {
-    fn change(&self) -> Option<(StateName, StateName)> {
-        if let Kind::Change(from, to) = self.kind { Some((from, to)) } else { None }
+impl TimelineEvent {
+    fn state_change(&self) -> Option<(StateName, StateName)> {
+        if let EventKind::Change(from, to) = self.kind { Some((from, to)) } else { None }
     }
 }
 
 /// One bounded list of events per subject.
 #[derive(Debug)]
 pub struct Timelines {
-    subjects: BTreeMap<SubjectName, VecDeque<Entry>>,
+    subjects: BTreeMap<SubjectName, VecDeque<TimelineEvent>>,
 }
 
 impl Timelines {
@@ -51,6 +51,8 @@ impl Timelines {
         Self { subjects }
     }
 
+    /// Records a change of repair state. If it ends a suspicion that never reached a quorum, removes that suspicion
+    /// instead.
     pub(super) fn add_change(
         &mut self,
         subject: &SubjectName,
@@ -63,20 +65,25 @@ impl Timelines {
             return;
         }
         let text = format!("{} → {} ({})", state_text(from), state_text(to), reason_text(reason));
-        self.push(subject, Entry { wall_ms, episode: Some(episode), text, kind: Kind::Change(from, to) });
+        self.push(subject, TimelineEvent { wall_ms, episode: Some(episode), text, kind: EventKind::Change(from, to) });
     }
 
     /// Records an event. If it is the end of a repair, `step` is the name of that repair's step.
-    pub(super) fn record(&mut self, wall_ms: u64, event: &WardenEvent, step: Option<&str>) {
+    pub(super) fn record_event(&mut self, wall_ms: u64, event: &WardenEvent, step: Option<&str>) {
         match event {
             WardenEvent::StateChanged { subject, from, to, episode, reason } => {
                 self.add_change(subject, wall_ms, (*from, *to), *episode, reason.as_str());
             }
             WardenEvent::VoteCounted { subject, persona, kind } => {
-                self.add(subject, wall_ms, Kind::Vote, format!("{persona} votes {kind}"));
+                self.add_unless_repeated(subject, wall_ms, EventKind::Vote, format!("{persona} votes {kind}"));
             }
             WardenEvent::Refused { subject, reason } => {
-                self.add(subject, wall_ms, Kind::Fact, format!("repair not started: {}", refusal_text(reason)));
+                self.add_unless_repeated(
+                    subject,
+                    wall_ms,
+                    EventKind::Fact,
+                    format!("repair not started: {}", refusal_text(reason)),
+                );
             }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 let action = step.unwrap_or(action.as_str());
@@ -86,7 +93,7 @@ impl Timelines {
                     took.as_millis(),
                     detection.as_millis()
                 );
-                self.add(subject, wall_ms, Kind::Fact, text);
+                self.add_unless_repeated(subject, wall_ms, EventKind::Fact, text);
             }
             WardenEvent::SessionOpened { persona, incarnation } => {
                 self.add_for_persona(persona, wall_ms, &format!("{persona}'s agent opened session {incarnation}"));
@@ -101,11 +108,19 @@ impl Timelines {
     pub(super) fn on_runbook(&mut self, record: &RunbookRecord) {
         let wall_ms = record.receipt.wall_ms;
         let episode = Some(record.receipt.episode);
-        self.push(&record.receipt.subject, Entry { wall_ms, episode, text: record.headline(), kind: Kind::Fact });
+        self.push(
+            &record.receipt.subject,
+            TimelineEvent { wall_ms, episode, text: record.headline(), kind: EventKind::Fact },
+        );
     }
 
     pub(super) fn add_page(&mut self, subject: &SubjectName, wall_ms: u64, cause: &str, text: &str) {
-        self.add(subject, wall_ms, Kind::Fact, format!("page ({}): {text}", cause.replace('_', " ")));
+        self.add_unless_repeated(
+            subject,
+            wall_ms,
+            EventKind::Fact,
+            format!("page ({}): {text}", cause.replace('_', " ")),
+        );
     }
 
     /// A subject's entries, oldest first, optionally limited to one episode.
@@ -119,22 +134,24 @@ impl Timelines {
 
     /// The subject of an episode, if any entry of the episode remains.
     pub fn subject_of(&self, episode: EpisodeId) -> Option<&SubjectName> {
-        let of = |entries: &VecDeque<Entry>| entries.iter().any(|entry| entry.episode == Some(episode));
-        self.subjects.iter().find(|(_, entries)| of(entries)).map(|(subject, _)| subject)
+        let has_episode =
+            |entries: &VecDeque<TimelineEvent>| entries.iter().any(|entry| entry.episode == Some(episode));
+        self.subjects.iter().find(|(_, entries)| has_episode(entries)).map(|(subject, _)| subject)
     }
 
     fn add_for_persona(&mut self, persona: &PersonaId, wall_ms: u64, text: &str) {
         for subject in [SubjectName::wrapper(persona), SubjectName::agent(persona)] {
-            self.add(&subject, wall_ms, Kind::Fact, text.to_owned());
+            self.add_unless_repeated(&subject, wall_ms, EventKind::Fact, text.to_owned());
         }
     }
 
-    fn add(&mut self, subject: &SubjectName, wall_ms: u64, kind: Kind, text: String) {
+    fn add_unless_repeated(&mut self, subject: &SubjectName, wall_ms: u64, kind: EventKind, text: String) {
         let Some(entries) = self.subjects.get(subject) else { return };
         let episode = entries.back().and_then(|entry| entry.episode);
-        let said = entries.iter().rev().take_while(|entry| entry.change().is_none()).any(|entry| entry.text == text);
-        if !said {
-            self.push(subject, Entry { wall_ms, episode, text, kind });
+        let mut since_last_change = entries.iter().rev().take_while(|entry| entry.state_change().is_none());
+        let is_repeated = since_last_change.any(|entry| entry.text == text);
+        if !is_repeated {
+            self.push(subject, TimelineEvent { wall_ms, episode, text, kind });
         }
     }
 
@@ -142,7 +159,7 @@ impl Timelines {
     /// the timeline. Returns whether it did.
     fn forget_suspicion(&mut self, subject: &SubjectName) -> bool {
         let Some(entries) = self.subjects.get_mut(subject) else { return false };
-        let mut changes = entries.iter().enumerate().rev().filter_map(|(at, entry)| Some((at, entry.change()?)));
+        let mut changes = entries.iter().enumerate().rev().filter_map(|(at, entry)| Some((at, entry.state_change()?)));
         if changes.next().is_none_or(|(_, last)| last != (StateName::Healthy, StateName::Suspect)) {
             return false;
         }
@@ -150,11 +167,12 @@ impl Timelines {
         // back to the previous state change.
         let before = changes.next().map_or(0, |(at, _)| at + 1);
         let since = entries.split_off(before);
-        entries.extend(since.into_iter().filter(|entry| entry.kind == Kind::Fact));
+        entries.extend(since.into_iter().filter(|entry| entry.kind == EventKind::Fact));
         true
     }
 
-    fn push(&mut self, subject: &SubjectName, entry: Entry) {
+    /// Appends an entry to the subject's timeline, and drops the oldest one if the timeline is full.
+    fn push(&mut self, subject: &SubjectName, entry: TimelineEvent) {
         let Some(entries) = self.subjects.get_mut(subject) else { return };
         if entries.len() == Self::LENGTH {
             entries.pop_front();
@@ -226,16 +244,16 @@ mod tests {
         let mut timelines = Timelines::new([otto()]);
         let certified = [vote("vera"), changed(1, Healthy, Suspect), vote("lior"), changed(1, Suspect, Certified)];
         let came_back = [changed(1, Certified, Suspect), changed(1, Suspect, Healthy)];
-        certified.iter().chain(&came_back).for_each(|event| timelines.record(0, event, None));
+        certified.iter().chain(&came_back).for_each(|event| timelines.record_event(0, event, None));
         let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), 6, "a certified episode is listed in full");
         for _ in 0..1000 {
             for event in [vote("lior"), changed(2, Healthy, Suspect), vote("lior"), changed(2, Suspect, Healthy)] {
-                timelines.record(1, &event, None);
+                timelines.record_event(1, &event, None);
             }
         }
         assert_eq!(timelines.entries(&otto(), None), told);
-        certified.iter().for_each(|event| timelines.record(2, event, None));
+        certified.iter().for_each(|event| timelines.record_event(2, event, None));
         assert_eq!(timelines.entries(&otto(), None).len(), 10, "a later certified episode is listed too");
     }
 
@@ -243,7 +261,7 @@ mod tests {
     fn a_renewed_vote_is_listed_once_between_two_state_changes() {
         let mut timelines = Timelines::new([otto()]);
         for event in [change(1), vote("vera"), vote("lior"), vote("vera"), change(2), vote("vera")] {
-            timelines.record(0, &event, None);
+            timelines.record_event(0, &event, None);
         }
         let told: Vec<_> = timelines.entries(&otto(), None).into_iter().map(|entry| entry.text).collect();
         let changed = "idle → suspect (accused)";
@@ -257,7 +275,7 @@ mod tests {
     fn a_timeline_never_grows_past_its_length() {
         let mut timelines = Timelines::new([otto()]);
         for counter in 0..1000 {
-            timelines.record(u64::from(counter), &change(counter), None);
+            timelines.record_event(u64::from(counter), &change(counter), None);
         }
         let told = timelines.entries(&otto(), None);
         assert_eq!(told.len(), Timelines::LENGTH);
@@ -267,7 +285,7 @@ mod tests {
     #[test]
     fn an_unconfigured_subject_has_no_timeline() {
         let mut timelines = Timelines::new([]);
-        timelines.record(0, &change(1), None);
+        timelines.record_event(0, &change(1), None);
         assert!(timelines.entries(&otto(), None).is_empty());
     }
 }

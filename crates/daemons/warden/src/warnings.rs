@@ -1,7 +1,7 @@
 //! Adds the agents' warnings to the problem list. Warnings never reach the protocol core, so they cause no vote or
 //! repair.
 
-use super::settings::Settings;
+use super::settings::WardenSettings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,11 @@ use zeta_bft_status::tracker::Tracker;
 use zeta_bft_status::warnings::{self, Reports};
 
 const POLL: Duration = Duration::from_secs(5);
-/// The warnings about the rest of the node are in no hurry.
-const POLL_OF_NODE: Duration = Duration::from_secs(12);
+/// The interval if no subject is probed. Only warnings about the rest of the node remain then, which are less urgent.
+const POLL_WITHOUT_PROBES: Duration = Duration::from_secs(12);
 
-pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
+/// Reads the agents' warnings periodically, and passes them to the problem list and the pager.
+pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
     let subjects = settings.policy.subjects.iter();
     let probed = subjects.filter(|(_, subject)| matches!(subject.kind, SubjectKind::K3s | SubjectKind::Unit));
     let probed: Vec<_> = probed.map(|(name, _)| name).collect();
@@ -32,12 +33,13 @@ pub(super) async fn watch(settings: Arc<Settings>, roster: Arc<Roster>, pager: P
             );
             all.insert(subject.to_string(), reports);
         }
-        let of_node = Reports::read_of_node(&settings.paths, &roster);
+
+        let node_reports = Reports::read_of_node(&settings.paths, &roster);
         tracker.set_warnings(problems);
-        tracker.set_node_warnings(of_node.agreed());
-        all.insert(Reports::NODE.to_owned(), of_node);
+        tracker.set_node_warnings(node_reports.agreed());
+        all.insert(Reports::NODE.to_owned(), node_reports);
         pager.set_warnings(all);
 
-        alarm.next(if probed.is_empty() { POLL_OF_NODE } else { POLL }).await;
+        alarm.next(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL }).await;
     }
 }

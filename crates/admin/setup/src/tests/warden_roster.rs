@@ -13,7 +13,7 @@ use zeta_bft_journal as journal;
 use zeta_bft_journal::Journal;
 use zeta_bft_net::keys;
 use zeta_bft_net::roster;
-use zeta_bft_warden::succession::{SuccessionError, take_over};
+use zeta_bft_warden::succession::{SuccessionError, record_roster};
 
 struct Node {
     _dir: tempfile::TempDir,
@@ -42,7 +42,7 @@ impl Node {
 
     fn take(&self, known: Option<&Roster>, given: &Roster) -> Result<JournalHead, SuccessionError> {
         let mut journal = Journal::open(&self.paths.journal()).unwrap().journal;
-        take_over(&mut journal, known, false, given, &self.paths)
+        record_roster(&mut journal, known, false, given, &self.paths)
     }
 
     fn known(&self) -> Option<Roster> {
@@ -100,7 +100,7 @@ fn a_new_warden_key_is_refused_while_a_repair_is_unfinished() {
     keys::save(&node.paths.warden_key(), &keys::generate()).unwrap();
     let second = node.rekey();
     let mut journal = Journal::open(&node.paths.journal()).unwrap().journal;
-    let error = take_over(&mut journal, Some(&first), true, &second, &node.paths).unwrap_err();
+    let error = record_roster(&mut journal, Some(&first), true, &second, &node.paths).unwrap_err();
     assert!(matches!(error, SuccessionError::Unfinished { given: 2 }), "{error}");
-    take_over(&mut journal, Some(&first), false, &second, &node.paths).unwrap();
+    record_roster(&mut journal, Some(&first), false, &second, &node.paths).unwrap();
 }

@@ -1,6 +1,6 @@
 //! The released gRPC service traits. Each method calls the current one of its name.
 
-use crate::agents_socket::Replies;
+use crate::agents_socket::ReplyStream;
 use crate::inspect_socket::InspectSocket;
 use crate::operator_socket::OperatorSocket;
 use tonic::{Request, Response, Status};
@@ -12,8 +12,8 @@ type Reply<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::inspect_service_server::InspectService for InspectSocket {
-    type WatchStream = Replies<v1::QuorumView>;
-    type HistoryStream = Replies<v1::HistoryEntry>;
+    type WatchStream = ReplyStream<v1::QuorumView>;
+    type HistoryStream = ReplyStream<v1::HistoryEntry>;
 
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Reply<v1::QuorumView> {
         InspectService::quorum(self, recode_request(request)).await.map(recode_response)

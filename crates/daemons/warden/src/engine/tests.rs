@@ -1,5 +1,5 @@
 use super::*;
-use crate::journal_thread::Durable;
+use crate::journal_thread::DurableStorage;
 use std::sync::Mutex;
 use std::task::Poll;
 use tokio::sync::watch;
@@ -39,10 +39,10 @@ impl Backend for Silent {
 /// A journal that accepts every record.
 struct AcceptAll;
 
-impl Durable for AcceptAll {
+impl DurableStorage for AcceptAll {
     type Error = std::io::Error;
 
-    fn append(&mut self, _: &Append) -> Result<(), Self::Error> {
+    fn append(&mut self, _: &PendingRecord) -> Result<(), Self::Error> {
         Ok(())
     }
 
@@ -54,7 +54,7 @@ impl Durable for AcceptAll {
 /// The sending ends of an engine's queues.
 struct Ends {
     answers: mpsc::Sender<WardenInput>,
-    calls: mpsc::Sender<Call>,
+    calls: mpsc::Sender<EngineCall>,
     returns: mpsc::UnboundedSender<WardenInput>,
     _idle: [mpsc::Sender<WardenInput>; 2],
 }
@@ -79,8 +79,8 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
     };
     let ends = Ends { answers, calls, returns: returns.0.clone(), _idle: [votes, statements] };
 
-    let metrics = WardenMetrics::of_policy(&policy, &[], false);
-    let parts = Parts {
+    let metrics = WardenMetrics::for_policy(&policy, &[], false);
+    let parts = EngineParts {
         committee: Committee {
             roster: Arc::clone(&roster),
             policy: Arc::clone(&policy),
@@ -98,7 +98,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         returns,
         tracker: Tracker::new(zeta_bft_status::site::Site::default(), clock::now()),
         refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
-        outages: Outages::new(Default::default()),
+        outages: OutageKeeper::new(Default::default()),
         forecasts: crate::forecasts::Forecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
     };
 
@@ -119,8 +119,8 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
 
 /// A query that keeps requeueing itself, so that the engine always has one waiting. It stops when no hold is left or at
 /// `until`, and sends on `released` whether the holds expired.
-fn repeating_query(calls: mpsc::Sender<Call>, released: oneshot::Sender<bool>, until: Timestamp) -> Call {
-    Call::Query(Box::new(move |facts| {
+fn repeating_query(calls: mpsc::Sender<EngineCall>, released: oneshot::Sender<bool>, until: Timestamp) -> EngineCall {
+    EngineCall::Query(Box::new(move |facts| {
         let over = facts.view.holds.is_empty();
         if over || facts.now >= until {
             released.send(over).unwrap();
@@ -180,7 +180,7 @@ async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
         assert!(ends.answers.try_send(WardenInput::ChallengeLeft { pid, nonce }).is_ok());
     });
     let reading = engine.parts.returns.1.recv().await.unwrap();
-    let heard = answers_before(&reading, &mut inbox.answers);
+    let heard = take_answers_due_before(&reading, &mut inbox.answers);
     assert!(matches!(heard[..], [WardenInput::ChallengeLeft { .. }]), "{heard:?}");
 }
 
@@ -194,7 +194,7 @@ async fn a_cpu_reading_waits_only_for_answers_already_queued() {
     let mut before = |back: &WardenInput| -> Vec<u32> {
         let pid =
             |input| if let WardenInput::ChallengeAnswered { pid, .. } = input { pid } else { panic!("{input:?}") };
-        answers_before(back, &mut heard).into_iter().map(pid).collect()
+        take_answers_due_before(back, &mut heard).into_iter().map(pid).collect()
     };
     assert!(before(&WardenInput::Synced(JournalHead::default())).is_empty(), "a sync waits for no answers");
     assert_eq!(before(&reading), [1, 2]);
@@ -208,13 +208,16 @@ async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
     let grown = async |open_intents| {
         let (mut engine, inbox, ends) = engine(Recovered { open_intents, ..Recovered::default() });
         let journal =
-            JournalThread::spawn(AcceptAll, crate::journal_thread::report_to(ends.returns.clone()), |error| {
+            JournalThread::spawn(AcceptAll, crate::journal_thread::report_synced_to(ends.returns.clone()), |error| {
                 panic!("{error}")
             })
             .unwrap();
         engine.parts.journal = Some(journal);
         let record = Record::Boot { instance: WardenInstance(1), boot: BootId::default(), at: Timestamp::ZERO };
-        engine.append(Append { seq: 1, previous: Digest::default(), encoded: Proto.encode(&record) }, &record);
+        engine.queue_record(
+            PendingRecord { seq: 1, previous: Digest::default(), encoded: Proto.encode(&record) },
+            &record,
+        );
         // The shutdown signal, `one_turn()`, completes on its second poll. Queue an input, so that the engine finishes
         // one loop iteration before that.
         ends.returns.send(WardenInput::Timer).unwrap();

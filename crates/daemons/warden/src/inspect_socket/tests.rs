@@ -1,5 +1,5 @@
 use super::*;
-use crate::mailbox::{Call, Inbox};
+use crate::mailbox::{EngineCall, Inbox};
 use crate::timeline::Timelines;
 use std::collections::BTreeMap;
 use zeta_bft_core::fixture::receipt;
@@ -27,7 +27,7 @@ fn socket() -> (InspectSocket, Inbox) {
     let roster = Arc::new(roster());
     let policy = Arc::new(policy);
     let committee = Committee { roster, policy, isolation: false, disk_trouble: false };
-    (InspectSocket::of_committee(committee, mailbox), inbox)
+    (InspectSocket::for_committee(committee, mailbox), inbox)
 }
 
 fn receipts(last: u64) -> Receipts {
@@ -38,7 +38,7 @@ fn receipts(last: u64) -> Receipts {
 
 /// Answers one query, as the engine would.
 async fn answer_query(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
-    let Some(Call::Query(query)) = inbox.calls.recv().await else { panic!("expected a query") };
+    let Some(EngineCall::Query(query)) = inbox.calls.recv().await else { panic!("expected a query") };
     let view = WardenView {
         instance: WardenInstance(1),
         subjects: Vec::new(),
@@ -48,10 +48,10 @@ async fn answer_query(inbox: &mut Inbox, receipts: &Receipts, durable: u64) {
         frozen_until: None,
         personas: Vec::new(),
     };
-    query(&Facts { view, now: Timestamp::ZERO, receipts, durable, timelines: &Timelines::new([]) });
+    query(&WardenSnapshot { view, now: Timestamp::ZERO, receipts, durable, timelines: &Timelines::new([]) });
 }
 
-async fn history(socket: &InspectSocket) -> Replies<v1::HistoryEntry> {
+async fn history(socket: &InspectSocket) -> ReplyStream<v1::HistoryEntry> {
     socket.history(Request::new(v1::HistoryRequest::default())).await.unwrap().into_inner()
 }
 

@@ -16,14 +16,14 @@ macro_rules! names {
 }
 
 /// The reasons that `zeta_bft_repairs_refused_total` uses as label values. Any other reason is counted as `other`.
-pub const REFUSED: &[&str] = &names!(Refusal);
+pub const REFUSAL_LABELS: &[&str] = &names!(Refusal);
 
 /// Labels of `zeta_bft_pages_total`; anything else is counted as `other`.
-pub const PAGES: &[&str] = &names!(PageCause);
+pub const PAGE_CAUSE_LABELS: &[&str] = &names!(PageCause);
 
 const OTHER: &str = "other";
 
 /// Returns `word` if it is in `set`, otherwise the label value `"other"`.
-pub(super) fn closed(set: &[&'static str], word: &str) -> &'static str {
+pub(super) fn label_or_other(set: &[&'static str], word: &str) -> &'static str {
     set.iter().copied().find(|member| *member == word).unwrap_or(OTHER)
 }

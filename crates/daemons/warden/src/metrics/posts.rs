@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_published::staffing::Summary;
 
 /// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
-pub(super) const PAGES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];
+pub(super) const PAGE_CAUSES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PostsMetrics {
@@ -16,6 +16,7 @@ pub(super) struct PostsMetrics {
 }
 
 impl PostsMetrics {
+    /// Creates the gauges for `count` guard posts. They are registered only if there is at least one post.
     pub fn new(registry: &mut Registry, count: u32) -> Self {
         let this = Self::default();
         let configured: Gauge = Gauge::default();
@@ -30,8 +31,10 @@ impl PostsMetrics {
                 &this.failed_over,
             ),
         ];
-        for (name, help, gauge) in gauges.into_iter().filter(|_| count > 0) {
-            registry.register(name, help, gauge.clone());
+        if count > 0 {
+            for (name, help, gauge) in gauges {
+                registry.register(name, help, gauge.clone());
+            }
         }
         this
     }

@@ -1,7 +1,7 @@
 //! Adds each reboot to the record, and tells whether the shutdown before it was clean.
 //!
-//! A marker file holds the boot ID while the warden runs, so one from another boot shows an unclean shutdown. Removing
-//! the marker needs no free space, so a full disk is not mistaken for one.
+//! A marker file holds the boot ID while the warden runs, so a marker from another boot shows an unclean shutdown.
+//! Removing the marker needs no free space, so a full disk is not mistaken for an unclean shutdown.
 
 use std::path::PathBuf;
 use tracing::warn;
@@ -12,10 +12,17 @@ use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Record, State, stored_file};
 
 /// The marker file, which is removed on drop.
-pub(super) struct Marker(PathBuf);
+pub(super) struct RunningMarker(PathBuf);
 
-/// Continues an earlier warden's `record` in the present boot, which began at `booted_ms`.
-pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms: u64, now_ms: u64) -> Marker {
+/// Continues an earlier warden's `record` in the present boot, which began at `booted_ms`. Adds the boot to the record
+/// if it is new, and writes the marker file.
+pub(super) fn enter_boot(
+    paths: &Paths,
+    record: &mut Record,
+    boot: BootId,
+    booted_ms: u64,
+    now_ms: u64,
+) -> RunningMarker {
     let path = paths.journal().with_file_name("running");
     let id = boot.to_string();
     let is_unclean = files::read_text(&path, 64).is_ok_and(|left_by| left_by != id);
@@ -46,10 +53,10 @@ pub(super) fn enter(paths: &Paths, record: &mut Record, boot: BootId, booted_ms:
     if let Err(error) = files::replace(&path, id.as_bytes(), 0o600) {
         warn!(path = %path.display(), %error, "cannot write the marker; an unclean shutdown may go unnoticed");
     }
-    Marker(path)
+    RunningMarker(path)
 }
 
-impl Drop for Marker {
+impl Drop for RunningMarker {
     fn drop(&mut self) {
         if let Err(error) = files::remove(&self.0) {
             warn!(path = %self.0.display(), %error, "cannot remove the marker; a reboot will look unclean");
@@ -113,7 +120,7 @@ mod tests {
             std::fs::create_dir_all(paths.journal().parent().unwrap()).unwrap();
 
             let mut record = Record::default();
-            let marker = enter(&paths, &mut record, BootId([1; 16]), 1000, 1000);
+            let marker = enter_boot(&paths, &mut record, BootId([1; 16]), 1000, 1000);
             if has_stopped {
                 drop(marker);
             } else {
@@ -124,7 +131,7 @@ mod tests {
 
             // The next warden crashes, and a third one starts.
             for now_ms in [BOOTED_MS + 300, BOOTED_MS + 600] {
-                std::mem::forget(enter(&paths, &mut record, BootId([next_boot; 16]), BOOTED_MS, now_ms));
+                std::mem::forget(enter_boot(&paths, &mut record, BootId([next_boot; 16]), BOOTED_MS, now_ms));
             }
 
             let boots: Vec<_> = record.boots.iter().map(|it| (it.gap_ms(), it.is_unclean, it.is_gap_exact)).collect();

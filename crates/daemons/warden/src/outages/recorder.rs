@@ -1,12 +1,13 @@
 //! Builds the record of outages from the core's facts. It has no clock, I/O or timer.
 //!
-//! * An outage is recorded once the subject is `Down`, or pages while it is not shown to work. The core dates its start.
-//! * It ends when the subject first works, is held or is stopped. For a job, that takes a good run. A failure before the
-//!   core has confirmed the recovery continues it, and so does one that outlasts a restart of the warden.
+//! * An outage is recorded once the subject is `Down`, or causes a page while it is not shown to work. The core
+//!   provides its start time.
+//! * The outage ends when the subject first works, is held or is stopped. A job works only after a good run. A failure
+//!   before the core has confirmed the recovery continues the outage, and so does one that outlasts a warden restart.
 //! * Time in which the warden did not run or could not see is neither up nor down.
 
 use super::retention;
-use crate::metrics::Counts;
+use crate::metrics::OutageCounts;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote};
 use zeta_bft_core::protocol::meaning::Meaning;
@@ -18,7 +19,8 @@ use zeta_bft_published::outages::{
     Cause, End, Ending, Outage, RENEWAL_MS, Record, Repair, RepairResult, State, Subject,
 };
 
-/// The engine reports its facts every few seconds. After a longer silence the warden was suspended, or the clock was set.
+/// The engine reports its facts every few seconds. A longer gap means that the warden was suspended, or that the clock
+/// was set.
 const MAX_SILENCE_MS: u64 = 15_000;
 /// How long the agents may take to report on a new run of a unit that a timer or a socket starts.
 const NEW_RUN_LAG_MS: u64 = 15_000;
@@ -28,14 +30,14 @@ const SAVE_WHEN_DOWN_MS: u64 = 5 * 60_000;
 
 /// Where the record must be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Write {
+pub(super) enum DueWrite {
     Publish,
     PublishAndStore,
 }
 
-pub(crate) struct Recorder {
+pub(crate) struct OutageRecorder {
     record: Record,
-    notes: BTreeMap<String, Notes>,
+    notes: BTreeMap<String, SubjectNotes>,
     has_changed: bool,
     published_ms: u64,
     stored_ms: u64,
@@ -43,41 +45,46 @@ pub(crate) struct Recorder {
 
 /// What only the running warden needs to know about a subject.
 #[derive(Default)]
-struct Notes {
-    /// No outage starts earlier, although the core may date one from before a hold or while it was blind.
+struct SubjectNotes {
+    /// The earliest start of a new outage. The core may date one earlier: from before a hold, or from a time when it
+    /// could not see the subject.
     earliest_start_ms: u64,
     has_new_page: bool,
     /// The episode of the subject's last repair, if that was a ladder step that ran.
     episode: Option<String>,
     /// Whether the result of the subject's last repair is in the metrics. The warden may judge it more than once.
     is_judged: bool,
-    /// What the metrics still lack.
-    counts: Counts,
+    /// The repair results that have not been added to the metrics yet.
+    counts: OutageCounts,
     /// The subject's recorded downtime when the metrics were last updated.
     counted_down_ms: u64,
 }
 
-impl Notes {
+impl SubjectNotes {
     /// Sets the result of the subject's last repair, and returns whether that changed it.
-    fn judge(&mut self, repair: &mut Repair, result: RepairResult) -> bool {
-        if result != RepairResult::Unknown && !std::mem::replace(&mut self.is_judged, true) {
-            self.counts.add(result);
+    fn set_repair_result(&mut self, repair: &mut Repair, result: RepairResult) -> bool {
+        if result != RepairResult::Unknown && !self.is_judged {
+            self.is_judged = true;
+            self.counts.count_result(result);
         }
-        std::mem::replace(&mut repair.result, result) != result
+
+        let has_changed = repair.result != result;
+        repair.result = result;
+        has_changed
     }
 }
 
-/// When the kernel started, from two readings of the same moment.
-pub(super) fn booted_ms(unix_ms: u64, since_boot: Timestamp) -> u64 {
+/// When the kernel started, in Unix milliseconds. The arguments are the wall clock and the uptime at the same moment.
+pub(super) fn boot_time_ms(unix_ms: u64, since_boot: Timestamp) -> u64 {
     unix_ms.saturating_sub(since_boot.saturating_since(Timestamp::ZERO).as_millis() as u64)
 }
 
-impl Recorder {
+impl OutageRecorder {
     /// Continues the record of an earlier warden.
     pub(super) fn resume(record: Record) -> Self {
         let mut recorder = Self { record, notes: BTreeMap::new(), has_changed: true, published_ms: 0, stored_ms: 0 };
-        recorder.interrupt();
-        // The metrics start at 0.
+        recorder.mark_all_unseen();
+        // Discard the earlier warden's downtime, because the metrics start at 0.
         recorder.take_counts(|_, _| {});
         recorder
     }
@@ -87,17 +94,20 @@ impl Recorder {
     }
 
     /// Ends every subject's present state at the time when it was last seen.
-    pub(super) fn interrupt(&mut self) {
+    pub(super) fn mark_all_unseen(&mut self) {
         for subject in self.record.subjects.values_mut().filter(|subject| subject.state != State::Unseen) {
-            enter(subject, State::Unseen, self.record.alive_ms);
+            enter_state(subject, State::Unseen, self.record.alive_ms);
         }
         self.has_changed = true;
     }
 
+    /// Updates every subject's history from the core's facts. Ends the outages of subjects that are no longer
+    /// configured.
     pub(crate) fn observe(&mut self, now_ms: u64, facts: &Facts) {
-        if now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS {
-            self.interrupt();
-            self.correct_boot_time(booted_ms(now_ms, facts.at));
+        let has_time_jumped = now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS;
+        if has_time_jumped {
+            self.mark_all_unseen();
+            self.correct_boot_time(boot_time_ms(now_ms, facts.at));
         }
 
         for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| subject.is_in_outage) {
@@ -111,40 +121,46 @@ impl Recorder {
         for facts in &facts.subjects {
             let subject = self.record.subjects.entry(facts.name.to_string()).or_default();
             let notes = self.notes.entry(facts.name.to_string()).or_default();
-            let summary = |it: &Subject| (it.state, it.is_in_outage, it.outages.last().cloned());
+            let summary = |subject: &Subject| (subject.state, subject.is_in_outage, subject.outages.last().cloned());
 
             let before = summary(subject);
-            follow(subject, notes, facts, now_ms);
+            update_history(subject, notes, facts, now_ms);
             self.has_changed |= summary(subject) != before;
         }
     }
 
-    /// A node without a hardware clock learns the time only after the warden has started.
+    /// Corrects the recorded time of this boot if it is far off. A node without a hardware clock learns the time only
+    /// after the warden has started.
     fn correct_boot_time(&mut self, booted_ms: u64) {
         let is_wrong = self.record.present_boot().is_some_and(|boot| boot.at_ms.abs_diff(booted_ms) > MAX_SILENCE_MS);
-        if let Some(boot) = self.record.boots.last_mut().filter(|_| is_wrong) {
+        if is_wrong && let Some(boot) = self.record.boots.last_mut() {
             boot.at_ms = booted_ms;
         }
     }
 
     /// Notes that one page covers all of the subject's outages from `since_ms` on.
-    pub(super) fn share_page(&mut self, name: &str, since_ms: u64) {
-        let outages = self.record.subjects.get_mut(name).into_iter().flat_map(|subject| &mut subject.outages);
-        for outage in outages.filter(|outage| outage.end.is_none_or(|end| end.at_ms > since_ms)).skip(1) {
-            self.has_changed |= !std::mem::replace(&mut outage.shares_page, true);
+    pub(super) fn mark_page_shared(&mut self, name: &str, since_ms: u64) {
+        let Some(subject) = self.record.subjects.get_mut(name) else { return };
+        let covered = subject.outages.iter_mut().filter(|outage| outage.end.is_none_or(|end| end.at_ms > since_ms));
+
+        // The page belongs to the first of these outages, and the later ones share it.
+        for outage in covered.skip(1) {
+            self.has_changed |= !outage.shares_page;
+            outage.shares_page = true;
         }
     }
 
     /// Passes on each subject's downtime and judged repairs since the last call.
-    pub(super) fn take_counts(&mut self, mut add: impl FnMut(&str, Counts)) {
+    pub(super) fn take_counts(&mut self, mut add: impl FnMut(&str, OutageCounts)) {
         for (name, subject) in &self.record.subjects {
             let present_ms = subject.present_span(self.record.alive_ms).map_or(0, |span| span.down_ms);
             let total_ms = subject.outages.iter().map(|outage| outage.down_ms).fold(present_ms, u64::saturating_add);
 
             // The total falls when an old outage is forgotten.
             let notes = self.notes.entry(name.clone()).or_default();
-            let down_ms = total_ms.saturating_sub(std::mem::replace(&mut notes.counted_down_ms, total_ms));
-            add(name, Counts { down_ms, ..std::mem::take(&mut notes.counts) });
+            let down_ms = total_ms.saturating_sub(notes.counted_down_ms);
+            notes.counted_down_ms = total_ms;
+            add(name, OutageCounts { down_ms, ..std::mem::take(&mut notes.counts) });
         }
     }
 
@@ -172,15 +188,17 @@ impl Recorder {
         let notes = self.notes.entry(name.to_owned()).or_default();
 
         let is_next_step = episode.is_some() && notes.episode.as_deref() == episode;
-        if let Some(last) = subject.repairs.last_mut().filter(|_| is_next_step) {
-            notes.judge(last, RepairResult::DidNotHelp);
+        if is_next_step && let Some(last) = subject.repairs.last_mut() {
+            notes.set_repair_result(last, RepairResult::DidNotHelp);
         }
         notes.is_judged = false;
-        notes.episode = episode.filter(|_| result == RepairResult::Unknown).map(str::to_owned);
+        notes.episode = if result == RepairResult::Unknown { episode.map(str::to_owned) } else { None };
 
         // A command may return after the subject works again, and still belongs to its outage.
         let mut at_ms = now_ms;
-        if let Some(outage) = subject.outages.last_mut().filter(|_| subject.is_in_outage) {
+        if subject.is_in_outage
+            && let Some(outage) = subject.outages.last_mut()
+        {
             outage.repair_count = outage.repair_count.saturating_add(1);
             at_ms = outage.end.map_or(now_ms, |end| end.at_ms);
         }
@@ -188,18 +206,20 @@ impl Recorder {
         self.has_changed = true;
     }
 
-    /// Takes over the warden's `finding` on the episode of each subject's last step, as `history` shows it.
+    /// Records whether each subject's last step helped. `finding` gives the warden's judgement of an episode, which
+    /// `zeta-bft history` also shows.
     pub(super) fn judge_steps(&mut self, finding: impl Fn(&str) -> Option<Finding>) {
         for (name, subject) in &mut self.record.subjects {
             let Some(notes) = self.notes.get_mut(name) else { continue };
-            let Some((episode, last)) = notes.episode.as_deref().zip(subject.repairs.last_mut()) else { continue };
+            let Some(episode) = notes.episode.as_deref() else { continue };
+            let Some(last) = subject.repairs.last_mut() else { continue };
 
             let result = match finding(episode) {
                 Some(Finding::Helped) => RepairResult::Helped,
                 Some(Finding::DidNotHelp) => RepairResult::DidNotHelp,
                 Some(Finding::Pending | Finding::Unspecified) | None => RepairResult::Unknown,
             };
-            self.has_changed |= notes.judge(last, result);
+            self.has_changed |= notes.set_repair_result(last, result);
         }
     }
 
@@ -207,25 +227,28 @@ impl Recorder {
     pub(super) fn judge_runbook(&mut self, name: &str, action: &str, result: RepairResult) {
         let Some(subject) = self.record.subjects.get_mut(name) else { return };
         let last = subject.repairs.iter_mut().rfind(|repair| repair.action == action);
-        if let Some(last) = last.filter(|last| last.result == RepairResult::Unknown) {
+        if let Some(last) = last
+            && last.result == RepairResult::Unknown
+        {
             last.result = result;
-            self.notes.entry(name.to_owned()).or_default().counts.add(result);
+            self.notes.entry(name.to_owned()).or_default().counts.count_result(result);
             self.has_changed = true;
         }
     }
 
-    /// The write that is due, if any. The record is then within its size limit.
-    pub(super) fn take_write(&mut self) -> Option<Write> {
+    /// Returns the write that is due, if any, and counts it as done. A record that is to be stored is first trimmed to
+    /// its size limit.
+    pub(super) fn take_due_write(&mut self) -> Option<DueWrite> {
         let now_ms = self.record.alive_ms;
         let is_down = self.record.subjects.values().any(|subject| subject.state == State::Down);
         let interval_ms = if is_down { SAVE_WHEN_DOWN_MS } else { SAVE_WHEN_QUIET_MS };
 
         let write = if std::mem::take(&mut self.has_changed) || now_ms.abs_diff(self.stored_ms) >= interval_ms {
-            retention::apply(&mut self.record);
+            retention::trim_record(&mut self.record);
             self.stored_ms = now_ms;
-            Write::PublishAndStore
+            DueWrite::PublishAndStore
         } else if now_ms.abs_diff(self.published_ms) >= RENEWAL_MS {
-            Write::Publish
+            DueWrite::Publish
         } else {
             return None;
         };
@@ -235,7 +258,7 @@ impl Recorder {
 }
 
 /// Brings one subject's history up to `now_ms`.
-fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms: u64) {
+fn update_history(subject: &mut Subject, notes: &mut SubjectNotes, facts: &SubjectFacts, now_ms: u64) {
     let has_paged = std::mem::take(&mut notes.has_new_page);
     let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
     let unended = subject.outages.last().filter(|outage| outage.end.is_none());
@@ -249,7 +272,7 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
     let state = match facts.health {
         Health::Works | Health::Recovering if !is_failed_job => State::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
-        Health::Runs if unended.is_none_or(is_of_process) => State::Up,
+        Health::Runs if unended.is_none_or(is_crash_or_hang) => State::Up,
         Health::Stopped { .. } => State::Off,
         _ if facts.is_held => State::Off,
         Health::Unseen => State::Unseen,
@@ -258,6 +281,7 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
         Health::Works | Health::Recovering | Health::Runs | Health::Unproven | Health::Down => State::Down,
     };
 
+    // If the time up to now is settled, no outage may be backdated into it.
     let is_settled = match subject.state {
         State::Off | State::Unseen => true,
         State::Down | State::Unproven => state == State::Up,
@@ -268,15 +292,19 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
         notes.earliest_start_ms = now_ms;
     }
     if state != subject.state {
-        enter(subject, state, now_ms);
+        enter_state(subject, state, now_ms);
     }
 
     if is_failing || state == State::Down {
         continue_outage(subject, since_ms.max(notes.earliest_start_ms).min(now_ms));
     }
-    if let Some(outage) = subject.outages.last_mut().filter(|_| subject.is_in_outage) {
+    if subject.is_in_outage
+        && let Some(outage) = subject.outages.last_mut()
+    {
         outage.paged |= has_paged;
-        outage.cause = outage.cause.take().or_else(|| cause(facts));
+        if outage.cause.is_none() {
+            outage.cause = outage_cause(facts);
+        }
     }
 
     let ending = match facts.health {
@@ -289,12 +317,13 @@ fn follow(subject: &mut Subject, notes: &mut Notes, facts: &SubjectFacts, now_ms
     subject.is_in_outage &= matches!(facts.health, Health::Runs | Health::Recovering) && !facts.is_held;
 }
 
-fn is_of_process(outage: &Outage) -> bool {
+fn is_crash_or_hang(outage: &Outage) -> bool {
     let class = outage.cause.as_ref().and_then(|cause| FaultClass::from_word(&cause.class));
     matches!(class, Some(FaultClass::Crash | FaultClass::Hang))
 }
 
-fn enter(subject: &mut Subject, state: State, now_ms: u64) {
+/// Closes the subject's present span of time, and starts a new one in `state`.
+fn enter_state(subject: &mut Subject, state: State, now_ms: u64) {
     if let Some(span) = subject.present_span(now_ms) {
         subject.spans.push(span);
         if let Some(outage) = subject.outages.last_mut() {
@@ -307,7 +336,8 @@ fn enter(subject: &mut Subject, state: State, now_ms: u64) {
 
 /// Opens an outage or keeps the last one open, and counts the time from `start_ms` on as part of it.
 fn continue_outage(subject: &mut Subject, start_ms: u64) {
-    if !std::mem::replace(&mut subject.is_in_outage, true) {
+    if !subject.is_in_outage {
+        subject.is_in_outage = true;
         subject.outages.push(Outage { start_ms, ..Outage::default() });
     }
     if let Some(outage) = subject.outages.last_mut() {
@@ -315,9 +345,12 @@ fn continue_outage(subject: &mut Subject, start_ms: u64) {
         outage.start_ms = outage.start_ms.min(start_ms);
     }
 
-    // Failing ticks, or k3s's failing checks, begin while the subject still counts as up.
+    // Take back the uptime since `start_ms`. Ticks, or k3s's checks, begin to fail while the subject still counts as
+    // up.
     subject.since_ms = subject.since_ms.min(start_ms);
-    if let Some(last) = subject.spans.last_mut().filter(|last| (last.start_ms..last.end_ms).contains(&start_ms)) {
+    if let Some(last) = subject.spans.last_mut()
+        && (last.start_ms..last.end_ms).contains(&start_ms)
+    {
         last.up_ms = last.up_ms.saturating_sub(last.end_ms - start_ms);
         last.end_ms = start_ms;
     }
@@ -329,21 +362,24 @@ fn end_outage(subject: &mut Subject, end: End) {
     }
 }
 
-fn cause(facts: &SubjectFacts) -> Option<Cause> {
-    let agreed = facts.fault.and_then(|fault| match fault.meaning(&facts.kind) {
-        // The signed reasons of these cases stand for others too.
-        Meaning::AnswersWithError | Meaning::DeadOrBusy | Meaning::Unexplained => {
-            Some((fault.class?, Reason::ProbeFailed))
-        }
-        _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => {
-            Some((fault.class?, Reason::StartLimit))
-        }
-        _ => Some((fault.class?, fault.reason)),
-    });
+fn outage_cause(facts: &SubjectFacts) -> Option<Cause> {
+    if let Some(fault) = facts.fault
+        && let Some(class) = fault.class
+    {
+        let reason = match fault.meaning(&facts.kind) {
+            // In these cases the agents sign a reason that also has other meanings, so it would mislead here.
+            Meaning::AnswersWithError | Meaning::DeadOrBusy | Meaning::Unexplained => Reason::ProbeFailed,
+            _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => Reason::StartLimit,
+            _ => fault.reason,
+        };
+        return Some(Cause { class: class.to_string(), reason: reason.to_string() });
+    }
 
     // systemd may restart a crashed unit before a quorum has reported it.
-    let (class, reason) = agreed.or(facts.restarts.map(|_| (FaultClass::Crash, Reason::Exited)))?;
-    Some(Cause { class: class.to_string(), reason: reason.to_string() })
+    if facts.restarts.is_some() {
+        return Some(Cause { class: FaultClass::Crash.to_string(), reason: Reason::Exited.to_string() });
+    }
+    None
 }
 
 #[cfg(test)]

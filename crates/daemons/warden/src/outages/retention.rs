@@ -14,9 +14,10 @@ pub(super) const MAX_OUTAGES: usize = 100;
 pub(super) const MAX_REPAIRS: usize = 100;
 pub(super) const MAX_BOOTS: usize = 100;
 
-pub(super) fn apply(record: &mut Record) {
+/// Drops the entries that are older than 90 days, and merges or drops those that exceed a limit.
+pub(super) fn trim_record(record: &mut Record) {
     let oldest_ms = record.alive_ms.saturating_sub(KEPT_MS);
-    // A boot's time may still be wrong, until the clock is set.
+    // Always keep the present boot, because its time may be wrong until the clock is set.
     record.boots.retain(|boot| boot.at_ms >= oldest_ms || Some(&boot.id) == record.boot_id.as_ref());
     record.boots.drain(..record.boots.len().saturating_sub(MAX_BOOTS));
 
@@ -31,7 +32,7 @@ pub(super) fn apply(record: &mut Record) {
         subject.repairs.drain(..subject.repairs.len().saturating_sub(MAX_REPAIRS));
     }
 
-    let last_seen_ms = |it: &Subject| if it.state == State::Unseen { it.since_ms } else { u64::MAX };
+    let last_seen_ms = |subject: &Subject| if subject.state == State::Unseen { subject.since_ms } else { u64::MAX };
     let mut subjects: Vec<_> = std::mem::take(&mut record.subjects).into_iter().collect();
     subjects.retain(|(_, subject)| subject.is_in_outage || last_seen_ms(subject) >= oldest_ms);
     subjects.sort_by_key(|(_, subject)| Reverse(last_seen_ms(subject)));

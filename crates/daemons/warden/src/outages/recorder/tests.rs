@@ -19,10 +19,10 @@ const STOPPED: Health = Health::Stopped { is_own_stop: true };
 
 /// A recorder with two subjects: `shop`, whose facts a test sets, and `other`. Times are seconds since the start.
 struct Scene {
-    recorder: Recorder,
+    recorder: OutageRecorder,
     facts: Facts,
     now: u64,
-    writes: Vec<Write>,
+    writes: Vec<DueWrite>,
 }
 
 const fn ms(seconds: u64) -> u64 {
@@ -62,7 +62,7 @@ impl Scene {
         let named = |name| SubjectFacts { name: SubjectName::new(name).unwrap(), ..working.clone() };
         facts.subjects = vec![named("shop"), named("other")];
 
-        let mut scene = Self { recorder: Recorder::resume(Record::default()), facts, now: 0, writes: Vec::new() };
+        let mut scene = Self { recorder: OutageRecorder::resume(Record::default()), facts, now: 0, writes: Vec::new() };
         scene.pass(10);
         scene
     }
@@ -71,7 +71,7 @@ impl Scene {
         let end = self.now + length;
         while self.now < end {
             self.recorder.observe(ms(self.now), &self.facts);
-            self.writes.extend(self.recorder.take_write());
+            self.writes.extend(self.recorder.take_due_write());
             self.now = end.min(self.now + 10);
         }
     }
@@ -101,7 +101,7 @@ impl Scene {
     fn restart(&mut self, pause: u64) {
         self.recorder.observe(ms(self.now), &self.facts);
         let bytes = serde_json::to_vec(self.recorder.record()).unwrap();
-        self.recorder = Recorder::resume(serde_json::from_slice(&bytes).unwrap());
+        self.recorder = OutageRecorder::resume(serde_json::from_slice(&bytes).unwrap());
         self.now += pause;
         self.facts.subjects[0].outage = None;
     }
@@ -121,7 +121,7 @@ impl Scene {
         periods.iter().map(|it| (it.state, seconds(it.start_ms), seconds(it.end_ms))).collect()
     }
 
-    fn take_counts(&mut self) -> Counts {
+    fn take_counts(&mut self) -> OutageCounts {
         let mut of_shop = None;
         self.recorder.take_counts(|name, counts| of_shop = of_shop.or((name == "shop").then_some(counts)));
         of_shop.unwrap()
@@ -180,7 +180,7 @@ fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_t
     for _ in 0..10 {
         scene.play(&[(Unproven, 2), (Works, 58)]);
     }
-    assert!(!scene.writes.contains(&Write::PublishAndStore));
+    assert!(!scene.writes.contains(&DueWrite::PublishAndStore));
     assert_eq!(scene.periods(), [(State::Up, 0, 610)]);
 
     scene.play(&[(Unproven, 2), (Down, 28), (Works, 10), (Unproven, 60), (Works, 10)]);
@@ -312,7 +312,7 @@ fn the_metrics_count_each_judged_repair_once() {
     for outcome in [Outcome::Failed, Outcome::WouldAct, Outcome::Ok, Outcome::Ok] {
         scene.recorder.add_repair(ms(10), "shop", "restart", outcome, Some("1.1"));
     }
-    assert_eq!(scene.take_counts(), Counts { did_not_help: 1, ..Counts::default() });
+    assert_eq!(scene.take_counts(), OutageCounts { did_not_help: 1, ..OutageCounts::default() });
 
     for finding in [Some(Finding::Pending), Some(Finding::DidNotHelp), None, Some(Finding::DidNotHelp)] {
         scene.recorder.judge_steps(|_| finding);
@@ -320,8 +320,8 @@ fn the_metrics_count_each_judged_repair_once() {
     scene.recorder.add_repair(ms(10), "shop", "runbook unlock", Outcome::Ok, None);
     scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
     scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::DidNotHelp);
-    assert_eq!(scene.take_counts(), Counts { helped: 1, did_not_help: 1, down_ms: 0 });
-    assert_eq!(scene.take_counts(), Counts::default());
+    assert_eq!(scene.take_counts(), OutageCounts { helped: 1, did_not_help: 1, down_ms: 0 });
+    assert_eq!(scene.take_counts(), OutageCounts::default());
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn the_outages_that_one_page_covers_are_one_incident() {
     scene.play(&[(Down, 10), (Works, 980), (Down, 60), (Works, 40), (Down, 60)]);
     scene.recorder.add_page("shop");
     scene.play(&[(Down, 10), (Works, 30), (Down, 20)]);
-    scene.recorder.share_page("shop", ms(1000));
+    scene.recorder.mark_page_shared("shop", ms(1000));
     scene.play(&[(Works, 780), (Down, 5), (Works, 1)]);
     scene.restart(1);
 
@@ -382,7 +382,7 @@ fn an_agent_that_exits_to_load_new_settings_has_no_outage() {
         let state = Some(UnitState { activity: Activity::Failed, last_exit: LastExit::Code(status), ..idle });
         warden.step(Timestamp::ZERO, START_MS, WardenInput::UnitChanged { subject: name.clone(), state });
 
-        let mut recorder = Recorder::resume(Record::default());
+        let mut recorder = OutageRecorder::resume(Record::default());
         recorder.observe(START_MS, &warden.facts());
         assert_eq!(recorder.record().subjects[name.as_str()].outages.len(), outages, "{name} exits with {status}");
     }
@@ -393,7 +393,7 @@ fn every_kind_of_failing_probe_has_the_cause_probe_failed() {
     for fault in ["BROKEN probe_failed", "BROKEN wants_human", "BROKEN cannot_see"] {
         let shop = Scene::new().facts.subjects.remove(0);
         let shop = SubjectFacts { kind: SubjectKind::Unit, fault: Fault::parse(fault), ..shop };
-        assert_eq!(cause(&shop).unwrap().reason, "probe_failed", "{fault}");
+        assert_eq!(outage_cause(&shop).unwrap().reason, "probe_failed", "{fault}");
     }
 }
 
@@ -403,7 +403,7 @@ fn a_quiet_node_stores_the_record_once_an_hour() {
     scene.writes.clear();
     scene.pass(2 * DAY);
 
-    assert_eq!(scene.writes.iter().filter(|write| **write == Write::PublishAndStore).count(), 48);
+    assert_eq!(scene.writes.iter().filter(|write| **write == DueWrite::PublishAndStore).count(), 48);
     assert_eq!(scene.writes.len(), 2 * 24 * 60, "the copy is renewed each minute");
 }
 
@@ -455,7 +455,7 @@ fn the_largest_record_fits_its_size_limit() {
     record.subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
     let boot = Boot { id: "f".repeat(32), at_ms: START_MS, last_seen_ms: Some(START_MS), ..Boot::default() };
     record.boots = vec![boot; 2 * MAX_BOOTS];
-    retention::apply(&mut record);
+    retention::trim_record(&mut record);
 
     assert_eq!(record.boots.len(), MAX_BOOTS);
     assert_eq!(record.subjects.len(), MAX_SUBJECTS);
