@@ -97,7 +97,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         print(&diagnosis::overview(&settings, table))?;
     }
     if let Some(posts) = &settings.posts {
-        print(&zeta_bft_posts::view::overview(posts))?;
+        print(&zeta_bft_posts::view::render_overview(posts))?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -61,14 +61,14 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let release = format!("zeta-bft release {}", subject.as_deref().unwrap_or("--all"));
     let request = HoldRequest { subject: subject.clone(), for_seconds, reason: args.reason };
-    let ticks = plan.as_ref().and_then(|plan| HeldTicks::of(plan, request.subject.as_deref()));
-    let code = match hold::without_member(plan.as_ref(), request.subject.as_deref()) {
-        Some(persona) => hold::place(paths, persona, for_seconds, &request.reason)?,
+    let ticks = plan.as_ref().and_then(|plan| HeldTicks::for_subject(plan, request.subject.as_deref()));
+    let code = match hold::persona_without_member(plan.as_ref(), request.subject.as_deref()) {
+        Some(persona) => hold::hold_persona(paths, persona, for_seconds, &request.reason)?,
         None => {
             let code = send_order(paths, async |channel| operator_client(channel).hold(request).await)?;
             print_hold_end(paths, subject.as_deref(), &release);
             if let Some(ticks) = &ticks {
-                say!("{}", ticks.note());
+                say!("{}", ticks.notice_text());
             }
             code
         }

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumView;
-use zeta_bft_posts::plan::Plan;
+use zeta_bft_posts::plan::PostsPlan;
 use zeta_bft_settings::toml_source::nearest;
 
 /// The exit code for text that is not a valid name. Other bad arguments use the same code.
@@ -86,7 +86,7 @@ impl NameResolver {
     }
 
     /// Adds the personas that work at guard posts, including those that are not committee members.
-    pub(super) fn with_post_personas(mut self, plan: Option<&Plan>) -> Self {
+    pub(super) fn with_post_personas(mut self, plan: Option<&PostsPlan>) -> Self {
         for persona in plan.iter().flat_map(|plan| &plan.personas) {
             self.add(persona.name.as_str(), None);
         }
@@ -194,7 +194,7 @@ pub(super) fn resolve_subject(paths: &Paths, typed: &str, code: u8) -> Result<St
 pub(super) fn resolve_hold_target(
     paths: &Paths,
     typed: Option<String>,
-) -> Result<(Option<String>, Option<Plan>), Failure> {
+) -> Result<(Option<String>, Option<PostsPlan>), Failure> {
     fn subjects_and_held(view: &QuorumView) -> Vec<&String> {
         subject_names(view).into_iter().chain(view.holds.iter().filter_map(|hold| hold.subject.as_ref())).collect()
     }

@@ -53,7 +53,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 /// cannot be loaded.
 pub(super) fn read_staffing(paths: &Paths) -> Option<Summary> {
     let posts = zeta_bft_config::load(paths).ok()?.posts?;
-    Some(status::summary(paths, posts.plan.count))
+    Some(status::read_summary(paths, posts.plan.count))
 }
 
 /// Loads the configuration and splits off its `[posts]` section. Fails if there is no such section.

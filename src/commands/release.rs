@@ -20,8 +20,8 @@ pub struct Args {
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (subject, plan) = super::names::resolve_hold_target(paths, args.target.into_wire())?;
     let request = ReleaseRequest { subject: subject.clone(), reason: args.reason };
-    let code = match hold::without_member(plan.as_ref(), subject.as_deref()) {
-        Some(persona) => hold::release(paths, persona)?,
+    let code = match hold::persona_without_member(plan.as_ref(), subject.as_deref()) {
+        Some(persona) => hold::release_persona(paths, persona)?,
         None => send_order(paths, async |channel| operator_client(channel).release(request).await)?,
     };
     if code == ExitCode::SUCCESS

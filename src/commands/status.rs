@@ -138,7 +138,7 @@ async fn status_from_overview(
     }
 
     let posts = settings.and_then(|settings| settings.posts.as_ref());
-    let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::summary(paths, posts.plan.count)));
+    let staffing = posts.map(|posts| format!("; {}", zeta_bft_posts::status::read_summary(paths, posts.plan.count)));
     NodeStatus {
         status: view.status.to_string(),
         starting: overview.is_starting(),

@@ -8,15 +8,15 @@ use zeta_bft_diagnosis::summary::Summary;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::diagnoses as posts;
-use zeta_bft_posts::state::Diagnosis;
+use zeta_bft_posts::state::IncidentDiagnosis;
 use zeta_bft_status::health::{Assessment, Health};
 
 /// The models' diagnoses of one subject.
 pub(super) struct Diagnoses {
     is_configured: bool,
     summaries: Vec<Summary>,
-    from_tick: Option<Diagnosis>,
-    from_question: Option<Diagnosis>,
+    from_tick: Option<IncidentDiagnosis>,
+    from_question: Option<IncidentDiagnosis>,
     /// Why there is no question about the present fault.
     note: Option<String>,
 }
@@ -49,8 +49,8 @@ impl Diagnoses {
 
         Self {
             is_configured,
-            from_tick: posts::of_tick(paths, subject, episode),
-            from_question: posts::of_question(&summaries, subject, episode),
+            from_tick: posts::read_tick_diagnosis(paths, subject, episode),
+            from_question: posts::diagnosis_from_answers(&summaries, subject, episode),
             note,
             summaries,
         }

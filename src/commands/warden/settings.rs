@@ -22,7 +22,7 @@ pub(crate) fn warden_settings(node: config::Settings, courier: Courier) -> Warde
     });
     let sources = FileReaders {
         routes: |paths| Some(config::load(paths).ok()?.page.routes()),
-        staffing: zeta_bft_posts::status::summary,
+        staffing: zeta_bft_posts::status::read_summary,
         problems,
     };
 

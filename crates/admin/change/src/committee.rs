@@ -229,7 +229,7 @@ impl RunningCommittee<'_> {
         let persona = match daemon {
             Daemon::Wrapper(persona) => persona,
             Daemon::Post(number) => {
-                let Some(board) = status::board(self.paths, layout::MAX_POSTS) else { return false };
+                let Some(board) = status::read_board(self.paths, layout::MAX_POSTS) else { return false };
                 return !board.posts.iter().any(|row| row.post == *number && row.state == "running");
             }
             _ => return true,

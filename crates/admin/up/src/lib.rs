@@ -204,7 +204,7 @@ async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
                 let healthy = view.status == Status::Healthy;
                 last = Some(view);
                 let count = posts::layout::count(&directory.settings.policy);
-                if healthy && (count == 0 || !posts::status::summary(&directory.paths, count).is_understaffed()) {
+                if healthy && (count == 0 || !posts::status::read_summary(&directory.paths, count).is_understaffed()) {
                     return;
                 }
             }

@@ -2,7 +2,7 @@
 //! and why.
 
 use crate::plan::{RefusedPlacement, Tier};
-use crate::state::{Cause, DailyUsage, Diagnosis};
+use crate::state::{DailyUsage, FailoverCause, IncidentDiagnosis};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zeta_bft_published::recent_ticks::FailingTicks;
@@ -11,7 +11,7 @@ use zeta_bft_published::wrapper_notes::SpentLimit;
 
 /// The output of `zeta-bft posts --json`. Times are RFC 3339.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Board {
+pub struct PostsBoard {
     #[serde(flatten)]
     pub summary: Summary,
     pub posts: Vec<PostRow>,
@@ -72,7 +72,7 @@ pub struct PostRow {
 }
 
 impl PostRow {
-    pub fn empty(post: u32, state: &str, why: &str) -> Self {
+    pub fn without_persona(post: u32, state: &str, why: &str) -> Self {
         Self { post, state: state.to_owned(), why: why.to_owned(), ..Self::default() }
     }
 }
@@ -82,7 +82,7 @@ pub struct CooldownRow {
     pub persona: String,
     pub model_line: String,
     pub member: String,
-    pub cause: Cause,
+    pub cause: FailoverCause,
     pub until: String,
     pub error: Option<String>,
 }
@@ -93,7 +93,7 @@ pub struct IncidentRow {
     pub episode: String,
     pub open: bool,
     pub assigned_to: Option<String>,
-    pub diagnosis: Option<Diagnosis>,
+    pub diagnosis: Option<IncidentDiagnosis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -111,16 +111,16 @@ pub struct FailingRow {
     pub ticks: FailingTicks,
 }
 
-impl Board {
+impl PostsBoard {
     /// A board on which none of the `count` posts has a persona. Each row shows `state` and the reason `why`.
     pub fn unstaffed(count: u32, state: &str, why: &str) -> Self {
-        let posts = (1..=count).map(|post| PostRow::empty(post, state, why)).collect();
+        let posts = (1..=count).map(|post| PostRow::without_persona(post, state, why)).collect();
         Self { summary: Summary { count, ..Summary::default() }, posts, ..Self::default() }
     }
 }
 
 /// Unix milliseconds as RFC 3339, to the second.
-pub(crate) fn time(ms: u64) -> String {
+pub(crate) fn format_time(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1000).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
     seconds.unwrap_or(jiff::Timestamp::MAX).to_string()
 }

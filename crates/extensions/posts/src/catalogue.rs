@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 /// The wrappers, CLIs and models available on a node.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
-    pub members: Vec<Member>,
+    pub members: Vec<CatalogueMember>,
     /// The model name for each tier, by vendor. If a vendor has no entry, its wrappers use their configured models.
     pub models: BTreeMap<String, BTreeMap<Tier, String>>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Member {
+pub struct CatalogueMember {
     pub name: String,
     pub vendor: String,
     /// The CLIs that this wrapper can run, starting with the CLI of the wrapper's own persona.
@@ -22,7 +22,7 @@ pub struct Member {
 
 /// A persona's limits on where and how its ticks run. `None` in a field means no restriction.
 #[derive(Clone, Debug, Default)]
-pub struct Preferences {
+pub struct PlacementPreferences {
     /// The accepted vendors, best first. If empty, the persona runs only in its own wrapper.
     pub model_lines: Vec<String>,
     /// The accepted CLIs, best first.
@@ -37,7 +37,7 @@ pub struct Preferences {
 
 /// Why a persona's preferences cannot be met on this node.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Conflict {
+pub enum PreferenceConflict {
     #[error("it has no `vendor`, so its preferences must list `model_lines`")]
     LinesNotListed,
     #[error("it accepts model line `{line}`, but no member has vendor = \"{line}\"")]
@@ -51,53 +51,62 @@ pub enum Conflict {
 impl Catalogue {
     /// Every combination of wrapper, model tier and CLI that `persona` accepts. Ordered by vendor, then tier (highest
     /// first), then CLI.
-    pub fn placements(&self, persona: &str, wanted: &Preferences) -> Result<Vec<Placement>, Conflict> {
+    pub fn placements(
+        &self,
+        persona: &str,
+        wanted: &PlacementPreferences,
+    ) -> Result<Vec<Placement>, PreferenceConflict> {
         if wanted.model_lines.is_empty() {
-            let own = self.members.iter().find(|member| member.name == persona).ok_or(Conflict::LinesNotListed)?;
-            return self.on_line(persona, wanted, &own.vendor, &[own]);
+            let own =
+                self.members.iter().find(|member| member.name == persona).ok_or(PreferenceConflict::LinesNotListed)?;
+            return self.placements_on_line(persona, wanted, &own.vendor, &[own]);
         }
+
         let mut all = Vec::new();
         for line in &wanted.model_lines {
             let mut members: Vec<_> = self.members.iter().filter(|member| member.vendor == *line).collect();
+            // The persona's own wrapper comes first.
             members.sort_by_key(|member| member.name != persona);
-            all.extend(self.on_line(persona, wanted, line, &members)?);
+            all.extend(self.placements_on_line(persona, wanted, line, &members)?);
         }
         Ok(all)
     }
 
-    fn on_line(
+    /// The placements that `persona` accepts among `members`, which all belong to the vendor `line`.
+    fn placements_on_line(
         &self,
         persona: &str,
-        wanted: &Preferences,
+        wanted: &PlacementPreferences,
         line: &str,
-        members: &[&Member],
-    ) -> Result<Vec<Placement>, Conflict> {
+        members: &[&CatalogueMember],
+    ) -> Result<Vec<Placement>, PreferenceConflict> {
         if members.is_empty() {
-            return Err(Conflict::NoMember { line: line.to_owned() });
+            return Err(PreferenceConflict::NoMember { line: line.to_owned() });
         }
+
         let mut offers: Vec<_> =
             members.iter().flat_map(|member| member.harnesses.iter().map(move |harness| (*member, harness))).collect();
-        for (key, allowed) in
-            [("compatibility", wanted.compatibility.get(line)), ("harnesses", wanted.harnesses.as_ref())]
-        {
+        let restrictions =
+            [("compatibility", wanted.compatibility.get(line)), ("harnesses", wanted.harnesses.as_ref())];
+        for (key, allowed) in restrictions {
             let Some(allowed) = allowed else { continue };
             let offered = offers.iter().map(|(_, harness)| format!("`{harness}`")).collect::<Vec<_>>().join(", ");
             offers.retain(|(_, harness)| allowed.contains(harness));
             offers.sort_by_key(|(_, harness)| allowed.iter().position(|name| name == *harness));
             if offers.is_empty() {
-                return Err(Conflict::NoHarness { line: line.to_owned(), offered, key });
+                return Err(PreferenceConflict::NoHarness { line: line.to_owned(), offered, key });
             }
         }
 
         let mut placements = Vec::new();
-        for tier in self.tiers(line, wanted.min_tier)? {
+        for tier in self.acceptable_tiers(line, wanted.min_tier)? {
             for (member, harness) in &offers {
                 let own = member.name == persona && member.harnesses.first() == Some(harness);
                 let keeps_model = own && wanted.has_own_model && wanted.min_tier.is_none();
                 let placement = Placement {
                     model_line: line.to_owned(),
                     member: member.name.clone(),
-                    tier: tier.filter(|_| !keeps_model),
+                    tier: if keeps_model { None } else { tier },
                     harness: (*harness).clone(),
                     own,
                 };
@@ -110,12 +119,16 @@ impl Catalogue {
         Ok(placements)
     }
 
-    fn tiers(&self, line: &str, min: Option<Tier>) -> Result<Vec<Option<Tier>>, Conflict> {
+    /// The tiers of the vendor `line` that are at least `min`, highest first. A vendor without tiers gives one `None`,
+    /// which stands for the wrapper's configured model.
+    fn acceptable_tiers(&self, line: &str, min: Option<Tier>) -> Result<Vec<Option<Tier>>, PreferenceConflict> {
         let listed: Vec<Tier> =
             self.models.get(line).into_iter().flat_map(|tiers| tiers.keys().rev()).copied().collect();
         match (listed.first(), min) {
             (None, _) => Ok(vec![None]),
-            (Some(&best), Some(min)) if best < min => Err(Conflict::NoTier { line: line.to_owned(), min, best }),
+            (Some(&best), Some(min)) if best < min => {
+                Err(PreferenceConflict::NoTier { line: line.to_owned(), min, best })
+            }
             _ => Ok(listed.into_iter().map(Some).filter(|tier| *tier >= min).collect()),
         }
     }

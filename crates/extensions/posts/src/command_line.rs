@@ -9,7 +9,7 @@ use zeta_bft_harness::{Harness, Permissions, preset};
 
 /// A wrapper's CLI settings. They also apply when that wrapper runs another persona's tick.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Preset {
+pub struct CliPreset {
     pub harness: Harness,
     pub program: Option<String>,
     pub model: Option<String>,
@@ -19,9 +19,10 @@ pub struct Preset {
     pub is_command: bool,
 }
 
+/// A call of a vendor's CLI, split into the CLI's settings and the prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
-    pub preset: Preset,
+    pub preset: CliPreset,
     pub permissions: Permissions,
     pub prompt: String,
 }
@@ -29,7 +30,7 @@ pub struct CommandLine {
 /// Why a persona's `command` cannot be expressed as a preset, zeta-bft's built-in command line for a known CLI. Each
 /// message continues the sentence "its command ...".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unrecognised {
+pub enum UnrecognisedCommand {
     #[error("is not a direct call of a known CLI")]
     NotACli,
     #[error("has the option `{0}`, which no preset has")]
@@ -39,12 +40,13 @@ pub enum Unrecognised {
 }
 
 impl CommandLine {
-    pub fn parse(argv: &[String]) -> Result<Self, Unrecognised> {
-        let harness = Harness::of_command(argv).ok_or(Unrecognised::NotACli)?;
+    /// Parses a direct call of a known CLI. It must pass exactly one prompt, and only options that a preset has.
+    pub fn parse(argv: &[String]) -> Result<Self, UnrecognisedCommand> {
+        let harness = Harness::of_command(argv).ok_or(UnrecognisedCommand::NotACli)?;
         let mut words = argv[1..].iter().map(String::as_str);
         let adapter = preset::adapter(harness);
         if !adapter.subcommands.is_empty() && !words.next().is_some_and(|word| adapter.subcommands.contains(&word)) {
-            return Err(Unrecognised::NoPrompt);
+            return Err(UnrecognisedCommand::NoPrompt);
         }
 
         let mut model = None;
@@ -58,18 +60,26 @@ impl CommandLine {
                 continue;
             }
 
-            let (name, attached) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
-            let unknown = || Unrecognised::Option(name.to_owned());
+            let (name, attached) = match word.split_once('=') {
+                Some((name, value)) => (name, Some(value)),
+                None => (word, None),
+            };
+            let unknown = || UnrecognisedCommand::Option(name.to_owned());
             let mut value = || attached.or_else(|| words.next()).ok_or_else(unknown);
-            let flag = adapter.options.iter().find(|(_, names)| names.contains(&name)).map(|(flag, _)| *flag);
-            match flag.or((name == "--model").then_some(Flag::Model)) {
+            let flag = match adapter.options.iter().find(|(_, names)| names.contains(&name)) {
+                Some((flag, _)) => Some(*flag),
+                None if name == "--model" => Some(Flag::Model),
+                None => None,
+            };
+
+            match flag {
                 None if name == "--" => prompts.extend(words.by_ref()),
                 None => return Err(unknown()),
                 Some(Flag::Prompt) => prompts.push(value()?),
                 Some(Flag::Model) => model = Some(value()?.to_owned()),
                 Some(Flag::Kept) => extra_args.extend([name, value()?].map(str::to_owned)),
                 Some(Flag::Format) => _ = value()?,
-                Some(Flag::Mode) => permissions = mode(value()?).ok_or_else(unknown)?,
+                Some(Flag::Mode) => permissions = permissions_for_mode(value()?).ok_or_else(unknown)?,
                 Some(Flag::Headless | Flag::Edit | Flag::Full) if attached.is_some() => return Err(unknown()),
                 Some(Flag::Headless) => {}
                 Some(Flag::Edit) => permissions = Permissions::Edit,
@@ -77,22 +87,28 @@ impl CommandLine {
             }
         }
 
-        let preset = Preset { harness, program: Some(argv[0].clone()), model, extra_args, is_command: true };
+        let preset = CliPreset { harness, program: Some(argv[0].clone()), model, extra_args, is_command: true };
         match prompts[..] {
             [prompt] if !prompt.trim().is_empty() => Ok(Self { preset, permissions, prompt: prompt.to_owned() }),
-            _ => Err(Unrecognised::NoPrompt),
+            _ => Err(UnrecognisedCommand::NoPrompt),
         }
     }
 }
 
 /// Converts the value of a CLI option such as `--permission-mode` or `--sandbox`. Returns `None` for a value that no
 /// preset passes.
-fn mode(value: &str) -> Option<Permissions> {
+fn permissions_for_mode(value: &str) -> Option<Permissions> {
     let passes = |arguments: &[&str]| arguments.iter().flat_map(|word| word.split('=')).nth(1) == Some(value);
-    let edits = preset::adapters().filter_map(|adapter| adapter.edit).any(passes);
+    let is_edit = preset::adapters().filter_map(|adapter| adapter.edit).any(passes);
     let is_full = preset::adapters().any(|adapter| passes(adapter.full));
 
-    edits.then_some(Permissions::Edit).or(is_full.then_some(Permissions::Full))
+    if is_edit {
+        Some(Permissions::Edit)
+    } else if is_full {
+        Some(Permissions::Full)
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -100,7 +116,7 @@ mod tests {
     use super::*;
     use zeta_bft_harness::Invocation;
 
-    fn parse(line: &str) -> Result<CommandLine, Unrecognised> {
+    fn parse(line: &str) -> Result<CommandLine, UnrecognisedCommand> {
         CommandLine::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
     }
 
@@ -136,12 +152,12 @@ mod tests {
 
     #[test]
     fn a_command_line_that_no_preset_can_reproduce_is_rejected() {
-        let option = |name: &str| Unrecognised::Option(name.to_owned());
+        let option = |name: &str| UnrecognisedCommand::Option(name.to_owned());
         for (line, error) in [
-            ("sh tick.sh", Unrecognised::NotACli),
-            ("claude -p", Unrecognised::NoPrompt),
-            ("codex exec resume go", Unrecognised::NoPrompt),
-            ("codex", Unrecognised::NoPrompt),
+            ("sh tick.sh", UnrecognisedCommand::NotACli),
+            ("claude -p", UnrecognisedCommand::NoPrompt),
+            ("codex exec resume go", UnrecognisedCommand::NoPrompt),
+            ("codex", UnrecognisedCommand::NoPrompt),
             ("claude -p go --disallowedTools=Bash", option("--disallowedTools")),
             ("claude -p go --permission-mode plan", option("--permission-mode")),
             ("gemini --yolo=false -p go", option("--yolo")),

@@ -15,16 +15,16 @@ mod settle;
 mod shared;
 mod warden;
 
-use crate::board::{Board, PostRow};
-use crate::facts::Facts;
-use crate::scheduler::{Outcome, Scheduler};
+use crate::board::{PostRow, PostsBoard};
+use crate::facts::SchedulerFacts;
+use crate::scheduler::{Scheduler, TickOutcome};
 use crate::settings::PostsConfig;
-use crate::state::{Claim, State};
+use crate::state::{PostsState, TickClaim};
 use crate::store::unique_id;
 use crate::{layout, status};
-use call::{Call, CallEnd};
-use observer::Observer;
-use shared::Shared;
+use call::{CallEnd, WrapperCall};
+use observer::FactsObserver;
+use shared::SharedStateAccess;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +44,11 @@ use zeta_bft_host::service_manager::{notify, set_status};
 const POLL_WHEN_QUIET: Duration = Duration::from_secs(2);
 const QUIET_AFTER: Duration = Duration::from_secs(6);
 /// The longest pause between iterations of the main loop, unless [`POLL_WHEN_QUIET`] applies.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause between iterations of the main loop while a tick is due but cannot start, for example because its wrapper
 /// is running another tick.
 const POLL_WHEN_DUE: Duration = Duration::from_millis(50);
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct PostConfig {
     pub number: u32,
@@ -58,14 +58,15 @@ pub struct PostConfig {
     pub relay: Relay,
 }
 
-struct Post<B> {
+struct GuardPost<B> {
     config: Arc<PostConfig>,
-    shared: Shared,
-    observer: Observer<B>,
+    shared: SharedStateAccess,
+    observer: FactsObserver<B>,
     /// The scheduler's reservation for the tick that `call` is running.
-    active: Option<Claim>,
+    active: Option<TickClaim>,
     call: JoinSet<CallEnd>,
-    published: Option<(Timestamp, Board)>,
+    /// The board that this post last published, and when.
+    published: Option<(Timestamp, PostsBoard)>,
     /// When something last happened; the post polls less often after `QUIET_AFTER` without activity. Activity is a tick
     /// on any post, a rebuild of the shared state, or a change in a unit's state or the warden's status.
     busy_at: Timestamp,
@@ -78,9 +79,10 @@ pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Futu
     let paths = &config.paths;
     let number = config.number;
     std::fs::create_dir_all(layout::run_dir(paths, number))?;
-    let mut post = Post {
-        shared: Shared::new(paths, Arc::clone(&config.posts))?,
-        observer: Observer::new(Arc::clone(&config), backend),
+
+    let mut post = GuardPost {
+        shared: SharedStateAccess::new(paths, Arc::clone(&config.posts))?,
+        observer: FactsObserver::new(Arc::clone(&config), backend),
         config: Arc::clone(&config),
         active: None,
         call: JoinSet::new(),
@@ -89,23 +91,26 @@ pub async fn run<B: Backend>(config: PostConfig, backend: B, shutdown: impl Futu
     };
     tracing::info!(post = number, "guard post ready");
     notify(&[sd_notify::NotifyState::Ready]);
+
     tokio::select! {
         () = shutdown => {}
-        () = post.keep_staffed() => {}
+        () = post.run_loop() => {}
     }
+
     notify(&[sd_notify::NotifyState::Stopping]);
-    status::withdraw(paths, number)
+    status::remove_heartbeat(paths, number)
 }
 
-impl<B: Backend> Post<B> {
-    async fn keep_staffed(&mut self) {
+impl<B: Backend> GuardPost<B> {
+    /// Runs the post's rounds forever. While the shared state cannot be used, it publishes every post as unstaffed.
+    async fn run_loop(&mut self) {
         let mut watchdog = Watchdog::begin();
         let mut last_error = None;
         let mut alarm = Alarm::new();
 
         loop {
             watchdog.feed();
-            let round = self.round().await;
+            let round = self.run_round().await;
             let error = round.as_ref().err().map(|error| {
                 format!("cannot use the posts' state in {}: {error}", layout::state_dir(&self.config.paths).display())
             });
@@ -113,16 +118,16 @@ impl<B: Backend> Post<B> {
                 if last_error.as_ref() != Some(error) {
                     tracing::error!(post = self.config.number, "{error}; no tick can start");
                 }
-                self.publish(Board::unstaffed(self.config.posts.plan.count, "unstaffed", error));
+                self.publish_status(PostsBoard::unstaffed(self.config.posts.plan.count, "unstaffed", error));
             }
             last_error = error;
 
             // Wake at the same moment as the other posts, so that the warden answers all their queries in one wake-up.
             let now = clock::now();
-            let poll = if now.saturating_since(self.busy_at) < QUIET_AFTER { POLL } else { POLL_WHEN_QUIET };
-            let next_round = (now + round.unwrap_or(POLL)).min(now.next_multiple_of(poll));
+            let poll = if now.saturating_since(self.busy_at) < QUIET_AFTER { POLL_INTERVAL } else { POLL_WHEN_QUIET };
+            let next_round = (now + round.unwrap_or(POLL_INTERVAL)).min(now.next_multiple_of(poll));
             tokio::select! {
-                Some(end) = self.call.join_next() => self.call_ended(end.unwrap_or(CallEnd::Closed)).await,
+                Some(end) = self.call.join_next() => self.on_call_ended(end.unwrap_or(CallEnd::Closed)).await,
                 () = self.observer.changed() => self.busy_at = clock::now(),
                 () = alarm.until(next_round) => {}
             }
@@ -130,18 +135,18 @@ impl<B: Backend> Post<B> {
     }
 
     /// Runs one iteration of the guard post's loop, and returns the longest time to wait before the next.
-    async fn round(&mut self) -> io::Result<Duration> {
+    async fn run_round(&mut self) -> io::Result<Duration> {
         let config = Arc::clone(&self.config);
         let plan = &config.posts.plan;
-        let mut facts = self.observer.facts(POLL / 2).await;
+        let mut facts = self.observer.gather_facts(POLL_INTERVAL / 2).await;
         let (mut state, is_unsaved) = self.shared.read(&facts)?;
 
         // If the operator has held or stopped the running tick's persona or guard post, end the tick. Do this before
         // writing any file, so that a failed write cannot prevent it.
-        if let Some(claim) =
-            self.active.as_ref().filter(|claim| Scheduler { plan, facts: &facts }.must_end(&state, claim))
+        if let Some(claim) = &self.active
+            && (Scheduler { plan, facts: &facts }).must_end(&state, claim)
         {
-            let Claim { persona, instance, .. } = claim;
+            let TickClaim { persona, instance, .. } = claim;
             tracing::info!(persona, instance, "held or stopped by the operator; ending the tick");
             self.call.abort_all();
         }
@@ -149,72 +154,81 @@ impl<B: Backend> Post<B> {
         if is_unsaved {
             state = self.shared.update(&facts, |_, _| ()).await?.0;
         }
-        let mut state = self.settle(&facts, state).await?;
-        if self.active.is_none()
+        let mut state = self.settle_ticks(&facts, state).await?;
+
+        let can_start = self.active.is_none()
             && !self.observer.awaits_first_report()
-            && (Scheduler { plan, facts: &facts }).can_start(&state, config.number)
-        {
+            && Scheduler { plan, facts: &facts }.can_start(&state, config.number);
+        if can_start {
             // Fetch fresh facts before starting a tick, in case the operator has just placed a hold.
-            facts = self.observer.facts(Duration::ZERO).await;
-            state = self.start(&facts).await?;
+            facts = self.observer.gather_facts(Duration::ZERO).await;
+            state = self.start_tick(&facts).await?;
         }
 
         let scheduler = Scheduler { plan, facts: &facts };
-        self.publish(scheduler.board(&state));
+        self.publish_status(scheduler.board(&state));
         if state.claims().next().is_some() || state.rebuild.is_some() {
             self.busy_at = clock::now();
         }
 
-        let due = scheduler.due(&state, config.number).filter(|_| self.active.is_none());
-        Ok(match due.map(|due| due.saturating_sub(clock::unix_ms())) {
+        let due_ms = if self.active.is_none() { scheduler.next_tick_due(&state, config.number) } else { None };
+        Ok(match due_ms.map(|due_ms| due_ms.saturating_sub(clock::unix_ms())) {
             Some(0) => POLL_WHEN_DUE,
             Some(wait) => POLL_WHEN_QUIET.min(Duration::from_millis(wait)),
             None => POLL_WHEN_QUIET,
         })
     }
 
-    async fn start(&mut self, facts: &Facts) -> io::Result<State> {
+    /// Reserves this post's next tick in the shared state, if one can start, and sends it to its wrapper. Returns the
+    /// new state.
+    async fn start_tick(&mut self, facts: &SchedulerFacts) -> io::Result<PostsState> {
         let number = self.config.number;
         let instance = unique_id()?;
-        let clock = self.shared.clone();
-        let asked = crate::questions::read(&self.config.paths, &self.config.posts.plan);
-        let start = move |scheduler: Scheduler<'_>, state: &mut State| {
-            state.usage.count_questions(state.usage.day, &asked);
-            scheduler.start(state, number, &instance, clock.start_deadline())
+        let shared = self.shared.clone();
+        let questions = crate::questions::read_counts(&self.config.paths, &self.config.posts.plan);
+        let start = move |scheduler: Scheduler<'_>, state: &mut PostsState| {
+            state.usage.merge_question_counts(state.usage.day, &questions);
+            scheduler.reserve_tick(state, number, &instance, shared.start_deadline())
         };
         let (state, claim) = self.shared.update(facts, start).await?;
+
         if let Some(claim) = claim {
-            let call = Call::new(Arc::clone(&self.config), claim.clone(), &state, self.observer.view());
+            let call = WrapperCall::new(Arc::clone(&self.config), claim.clone(), &state, self.observer.warden_view());
             self.call.spawn(call.run());
             self.active = Some(claim);
         }
         Ok(state)
     }
 
-    /// Handles the end of a call to a wrapper. If the tick may have started, it stays reserved until [`Self::settle`]
-    /// confirms its end.
-    async fn call_ended(&mut self, end: CallEnd) {
+    /// Handles the end of a call to a wrapper. If the tick may have started, it stays reserved until
+    /// [`Self::settle_ticks`] confirms its end.
+    async fn on_call_ended(&mut self, end: CallEnd) {
         let Some(claim) = self.active.take() else { return };
         if let CallEnd::NotStarted(why) = end {
             tracing::warn!(persona = claim.persona, member = claim.placement.member, why, "the tick did not start");
-            let facts = self.observer.facts(POLL).await;
-            // Release the reservation for the tick that did not start. A failure here can be ignored, because `settle`
-            // releases it anyway once the deadline for starting has passed.
-            let finish =
-                self.shared.update(&facts, move |s, state| s.finish(state, &claim.instance, &Outcome::NotStarted));
+            let facts = self.observer.gather_facts(POLL_INTERVAL).await;
+            // Release the reservation for the tick that did not start. A failure here can be ignored, because
+            // `settle_ticks` releases it anyway once the deadline for starting has passed.
+            let finish = self.shared.update(&facts, move |scheduler, state| {
+                scheduler.finish_tick(state, &claim.instance, &TickOutcome::NotStarted)
+            });
             let _ = finish.await;
         }
     }
 
-    fn publish(&mut self, board: Board) {
+    /// Publishes the board if it has changed, and with it a heartbeat. Without a change, only the heartbeat is written,
+    /// at most once per [`HEARTBEAT_INTERVAL`].
+    fn publish_status(&mut self, board: PostsBoard) {
         let PostConfig { paths, number, .. } = &*self.config;
         let now = clock::now();
         let previous = self.published.as_ref();
         let is_new = previous.is_none_or(|(_, published)| *published != board);
-        if !is_new && previous.is_some_and(|(at, _)| now.saturating_since(*at) < HEARTBEAT) {
+        if !is_new && previous.is_some_and(|(at, _)| now.saturating_since(*at) < HEARTBEAT_INTERVAL) {
             return;
         }
-        let row_of = |board: &Board| board.posts.iter().find(|row| row.post == *number).cloned().unwrap_or_default();
+
+        let row_of =
+            |board: &PostsBoard| board.posts.iter().find(|row| row.post == *number).cloned().unwrap_or_default();
         log_assignment(&previous.map(|(_, board)| row_of(board)).unwrap_or_default(), &row_of(&board));
         set_status(|| match row_of(&board) {
             PostRow { persona: Some(persona), model_line: Some(line), why, .. } => {
@@ -222,6 +236,7 @@ impl<B: Backend> Post<B> {
             }
             PostRow { why, .. } => format!("unstaffed ({why})"),
         });
+
         let written = if is_new { status::publish_board(paths, *number, &board) } else { Ok(()) };
         match written.and_then(|()| status::publish_heartbeat(paths, *number, board.summary)) {
             Ok(()) => self.published = Some((now, board)),
@@ -235,6 +250,7 @@ fn log_assignment(before: &PostRow, row: &PostRow) {
     if (&before.persona, &before.model_line) == (&row.persona, &row.model_line) {
         return;
     }
+
     let message = match (&row.persona, &row.model_line) {
         (Some(persona), Some(line)) => format!("{persona} now works on {line} ({})", row.why),
         _ => format!("unstaffed ({})", row.why),

@@ -1,27 +1,30 @@
-//! Joins the guard posts' incidents with `[diagnosis]`.
+//! Finds the diagnosis of a guard post's incident, which comes from a tick or from a question of `[diagnosis]`.
 //!
-//! With that table, no tick diagnoses an incident, and the answers to its questions fill the posts' own fields. Without
-//! it, the operator has not agreed to send logs, so a tick diagnoses the incident from its brief.
+//! If `[diagnosis]` is configured, no tick diagnoses an incident. The answers to that feature's questions are shown in
+//! place of a tick's diagnosis. Otherwise the operator has not agreed to send logs, so a tick diagnoses the incident
+//! from its brief.
 
-use crate::board::{Board, IncidentRow, time};
-use crate::state::Diagnosis;
+use crate::board::{IncidentRow, PostsBoard, format_time};
+use crate::state::IncidentDiagnosis;
 use crate::{layout, status};
 use zeta_bft_diagnosis::store;
 use zeta_bft_diagnosis::summary::Summary;
 use zeta_bft_host::paths::Paths;
 
 /// The diagnosis that a tick wrote for this episode of `subject`.
-pub fn of_tick(paths: &Paths, subject: &str, episode: &str) -> Option<Diagnosis> {
-    let incidents = status::board(paths, layout::MAX_POSTS)?.incidents;
+pub fn read_tick_diagnosis(paths: &Paths, subject: &str, episode: &str) -> Option<IncidentDiagnosis> {
+    let incidents = status::read_board(paths, layout::MAX_POSTS)?.incidents;
     incidents.into_iter().find(|incident| incident.subject == subject && incident.episode == episode)?.diagnosis
 }
 
-/// One of the newest answers about this episode or the present fault of `subject`, in the form of a tick's diagnosis.
-pub fn of_question(summaries: &[Summary], subject: &str, episode: &str) -> Option<Diagnosis> {
-    let own = summaries.iter().rev().filter(|it| it.subject == subject && it.workload.is_none());
-    own.filter(|summary| summary.page_open || summary.episode == episode).find_map(|summary| {
-        let (answer, found) = summary.opinions.iter().find_map(|it| Some((it, it.reply.diagnosis()?)))?;
-        Some(Diagnosis {
+/// Finds the newest answered question about this episode of `subject`, or about its current fault. Returns the first
+/// answer that has a diagnosis, in the form of a tick's diagnosis.
+pub fn diagnosis_from_answers(summaries: &[Summary], subject: &str, episode: &str) -> Option<IncidentDiagnosis> {
+    let about_subject =
+        summaries.iter().rev().filter(|summary| summary.subject == subject && summary.workload.is_none());
+    about_subject.filter(|summary| summary.page_open || summary.episode == episode).find_map(|summary| {
+        let (answer, found) = summary.opinions.iter().find_map(|answer| Some((answer, answer.reply.diagnosis()?)))?;
+        Some(IncidentDiagnosis {
             persona: answer.persona.clone(),
             model_line: answer.vendor.clone(),
             instance: summary.id.to_string(),
@@ -32,24 +35,26 @@ pub fn of_question(summaries: &[Summary], subject: &str, episode: &str) -> Optio
 }
 
 /// Gives each incident without a diagnosis the answer to a question, if there is one.
-pub(crate) fn complete(paths: &Paths, board: &mut Board) {
+pub(crate) fn fill_from_answers(paths: &Paths, board: &mut PostsBoard) {
     let summaries = store::read_public(paths);
     for IncidentRow { subject, episode, diagnosis, .. } in &mut board.incidents {
-        *diagnosis = diagnosis.take().or_else(|| of_question(&summaries, subject, episode));
+        if diagnosis.is_none() {
+            *diagnosis = diagnosis_from_answers(&summaries, subject, episode);
+        }
     }
 }
 
-pub fn title(Diagnosis { persona, model_line, at_ms, .. }: &Diagnosis) -> String {
-    format!("Diagnosis by {persona} on {model_line}, {} (model output, not verified)", time(*at_ms))
+pub fn title(IncidentDiagnosis { persona, model_line, at_ms, .. }: &IncidentDiagnosis) -> String {
+    format!("Diagnosis by {persona} on {model_line}, {} (model output, not verified)", format_time(*at_ms))
 }
 
 /// The field `diagnosis` of `explain --json`.
-pub fn to_json(diagnosis: &Diagnosis) -> serde_json::Value {
+pub fn to_json(diagnosis: &IncidentDiagnosis) -> serde_json::Value {
     serde_json::json!({
         "model_output": true,
         "persona": diagnosis.persona,
         "model_line": diagnosis.model_line,
-        "at": time(diagnosis.at_ms),
+        "at": format_time(diagnosis.at_ms),
         "text": diagnosis.lines.join("\n"),
     })
 }

@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Stands in for the subject name in a hold that covers all subjects.
-pub const ALL: &str = "*";
+pub const ALL_SUBJECTS: &str = "*";
 
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct SchedulerFacts {
     /// The current time, in Unix milliseconds.
     pub now: u64,
     /// Posts with a fresh heartbeat.
     pub live_posts: BTreeSet<u32>,
     /// Personas that the operator has paused without a warden hold, for example by stopping the unit.
-    pub paused: BTreeMap<String, Pause>,
+    pub paused: BTreeMap<String, PauseReason>,
     /// The wrappers that are running, according to systemd.
     pub running: BTreeSet<String>,
     /// When each running wrapper started, in Unix milliseconds.
@@ -22,12 +22,13 @@ pub struct Facts {
     /// When the operator last ran `zeta-bft release` for each persona, in Unix milliseconds.
     pub released: BTreeMap<String, u64>,
     /// `None` while the warden does not answer.
-    pub committee: Option<Committee>,
+    pub committee: Option<CommitteeReport>,
 }
 
+/// What the warden reports about the members and the other subjects.
 #[derive(Clone, Debug, Default)]
-pub struct Committee {
-    pub orders: Orders,
+pub struct CommitteeReport {
+    pub orders: WardenOrders,
     /// The members (wrappers) that a quorum of agents reports as broken.
     pub broken: BTreeSet<String>,
     /// The members that a quorum of agents reports as up. A member of unknown health is neither `up` nor `broken`.
@@ -41,14 +42,15 @@ pub struct Committee {
 
 /// The holds and quarantines from the warden's last report. They stay in force while the warden is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct WardenOrders {
     /// When the warden was asked for this report.
     pub seen_at: u64,
-    /// When each hold expires (`None` for never), keyed by subject or [`ALL`].
+    /// When each hold expires (`None` for never), keyed by subject or [`ALL_SUBJECTS`].
     pub holds: BTreeMap<String, Option<u64>>,
     pub quarantined: BTreeSet<String>,
 }
 
+/// A subject for which every repair step has failed.
 #[derive(Clone, Debug)]
 pub struct SpentLadder {
     pub subject: String,
@@ -59,7 +61,7 @@ pub struct SpentLadder {
 /// Why a persona is paused. A paused persona runs no ticks, and its ticks do not fail over to another persona's
 /// wrapper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
+pub enum PauseReason {
     Held,
     /// The persona's unit is stopped, disabled, masked, removed, or frozen with `systemctl freeze`.
     Stopped,

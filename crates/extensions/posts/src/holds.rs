@@ -11,18 +11,19 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Hold {
+pub(crate) struct PersonaHold {
     pub(crate) until_ms: Option<u64>,
     pub(crate) reason: String,
 }
 
-fn file(paths: &Paths, persona: &str) -> StoredFile<Hold> {
+fn hold_file(paths: &Paths, persona: &str) -> StoredFile<PersonaHold> {
     StoredFile::new(layout::holds_dir(paths).join(format!("{persona}.json"))).public()
 }
 
+/// Writes the hold file of `persona`, replacing any earlier one.
 pub fn place(paths: &Paths, persona: &str, until_ms: Option<u64>, reason: &str) -> io::Result<()> {
     create_directory(paths)?;
-    file(paths, persona).write(&Hold { until_ms, reason: reason.to_owned() })
+    hold_file(paths, persona).write(&PersonaHold { until_ms, reason: reason.to_owned() })
 }
 
 fn create_directory(paths: &Paths) -> io::Result<()> {
@@ -32,33 +33,35 @@ fn create_directory(paths: &Paths) -> io::Result<()> {
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755))
 }
 
+/// Deletes the hold file of `persona`, if there is one.
 pub fn release(paths: &Paths, persona: &str) -> io::Result<()> {
-    files::remove(file(paths, persona).path())
+    files::remove(hold_file(paths, persona).path())
 }
 
 /// The hold on `persona`, if one is in force and can be read.
-pub(crate) fn read(paths: &Paths, persona: &str, now_ms: u64) -> Option<Hold> {
-    file(paths, persona).read().ok().filter(|hold| hold.until_ms.is_none_or(|until| now_ms < until))
+pub(crate) fn read(paths: &Paths, persona: &str, now_ms: u64) -> Option<PersonaHold> {
+    hold_file(paths, persona).read().ok().filter(|hold| hold.until_ms.is_none_or(|until| now_ms < until))
 }
 
 /// Whether `persona` is on hold. A hold file that cannot be read counts as a hold.
 pub fn is_held(paths: &Paths, persona: &str, now_ms: u64) -> bool {
-    match file(paths, persona).read() {
+    match hold_file(paths, persona).read() {
         Ok(hold) => hold.until_ms.is_none_or(|until| now_ms < until),
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     }
 }
 
-fn release_file(paths: &Paths, persona: &str) -> PathBuf {
+fn release_time_file(paths: &Paths, persona: &str) -> PathBuf {
     layout::holds_dir(paths).join(format!("{persona}.released"))
 }
 
-pub(crate) fn note_release(paths: &Paths, persona: &str, now_ms: u64) -> io::Result<()> {
+/// Records that the operator released `persona` at `now_ms`. The scheduler then ends the persona's cool-downs.
+pub(crate) fn record_release(paths: &Paths, persona: &str, now_ms: u64) -> io::Result<()> {
     create_directory(paths)?;
-    StoredFile::new(release_file(paths, persona)).public().write(&now_ms)
+    StoredFile::new(release_time_file(paths, persona)).public().write(&now_ms)
 }
 
 /// When the operator last released `persona`, in Unix milliseconds.
 pub(crate) fn released_at(paths: &Paths, persona: &str) -> Option<u64> {
-    files::read_text(&release_file(paths, persona), files::SMALL_FILE).ok()?.parse().ok()
+    files::read_text(&release_time_file(paths, persona), files::SMALL_FILE).ok()?.parse().ok()
 }

@@ -2,7 +2,7 @@
 //!
 //! The guard posts (docs/posts.md) keep the memory's [`history`]. For each tick the wrapper writes a private
 //! [`workspace`] and afterwards reports what changed. The wrapper runs as the same user as the vendor's CLI, so the
-//! post checks every change again ([`apply`]).
+//! post checks every change again ([`apply_changes`]).
 //!
 //! If two ticks change the same file, the later write is kept as a *conflict copy*, `NAME.from-INSTANCE`. Conflict
 //! copies have a separate size limit, so they never crowd out the persona's files.
@@ -33,10 +33,11 @@ pub const MAX_NOTES: usize = 8;
 /// The most that a file adds to a gRPC message besides its text: its path and the fields' tags.
 const FILE_OVERHEAD: usize = MAX_PATH_BYTES + 16;
 const DIGEST_BYTES: usize = 64;
-/// The most bytes of a gRPC message that the result of [`hand_over`] takes.
+/// The most bytes of a gRPC message that the result of [`files_for_tick`] takes.
 pub(crate) const MAX_HANDED_BYTES: usize =
     MAX_TOTAL_BYTES + MAX_FILE_BYTES + (MAX_FILES + MAX_HANDED_COPIES) * FILE_OVERHEAD;
-/// The most bytes of a gRPC message that a tick's changes take. It can write [`MAX_FILES`] files, and delete twice as many.
+/// The most bytes of a gRPC message that a tick's changes take. A tick can write [`MAX_FILES`] files, and delete twice
+/// as many.
 pub const MAX_CHANGES_BYTES: usize = MAX_TOTAL_BYTES + 3 * MAX_FILES * (FILE_OVERHEAD + DIGEST_BYTES);
 
 /// File names that tools use for credentials or for hooks that they run.
@@ -45,10 +46,11 @@ const FORBIDDEN_NAMES: &[&str] =
 const FORBIDDEN_SUFFIXES: &[&str] = &[".pem", ".key", ".env", ".token"];
 
 /// A persona's memory, the files that it keeps between ticks: the text of each file, by relative path.
-pub type Files = BTreeMap<String, String>;
+pub type MemoryFiles = BTreeMap<String, String>;
 
+/// The tick that made a set of changes to a persona's memory.
 #[derive(Clone, Copy, Debug)]
-pub struct Author<'a> {
+pub struct MemoryAuthor<'a> {
     pub model_line: &'a str,
     pub instance: &'a str,
     /// True if the changes were collected late because the wrapper was down. Later ticks may have filled the persona's
@@ -59,7 +61,7 @@ pub struct Author<'a> {
 
 /// Why a file that a tick wrote is not saved in the persona's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum MemoryRefusal {
     #[error(
         "a path has at most {MAX_DEPTH} parts of letters, digits, `.`, `_` and `-`, and none starts with `.` or `-`"
     )]
@@ -80,8 +82,8 @@ pub enum Refusal {
     Unreadable,
 }
 
-impl Refusal {
-    pub fn note(self, path: &str) -> String {
+impl MemoryRefusal {
+    pub fn message_for(self, path: &str) -> String {
         format!("{} was not saved: {self}", path.escape_debug().take(MAX_PATH_BYTES).collect::<String>())
     }
 }
@@ -90,55 +92,62 @@ pub fn digest(text: &str) -> String {
     Digest::of(text.as_bytes()).to_string()
 }
 
-pub fn check_path(path: &str) -> Result<(), Refusal> {
+/// Refuses a memory file's path if it is too long or too deep, has unusual characters, or looks like a credential or a
+/// hook.
+pub fn check_path(path: &str) -> Result<(), MemoryRefusal> {
     let is_plain = |part: &str| {
         part.starts_with(|c: char| c.is_alphanumeric() || c == '_')
             && part.chars().all(|c| c.is_alphanumeric() || "._-".contains(c))
     };
     if path.len() > MAX_PATH_BYTES || path.split('/').count() > MAX_DEPTH || !path.split('/').all(is_plain) {
-        return Err(Refusal::BadName);
+        return Err(MemoryRefusal::BadName);
     }
+
     let path = path.to_ascii_lowercase();
     let is_sensitive = path.split('/').any(|part| FORBIDDEN_NAMES.contains(&part))
         || FORBIDDEN_SUFFIXES.iter().any(|suffix| path.ends_with(suffix));
-    if is_sensitive { Err(Refusal::Sensitive) } else { Ok(()) }
+    if is_sensitive { Err(MemoryRefusal::Sensitive) } else { Ok(()) }
 }
 
 /// Masks anything in `text` that looks like a token or password. Refuses text that is too large, or contains a private
 /// key or control characters other than tabs and line breaks.
-fn clean(text: &str) -> Result<String, Refusal> {
+fn sanitise_text(text: &str) -> Result<String, MemoryRefusal> {
     if text.len() > MAX_FILE_BYTES {
-        return Err(Refusal::TooLarge);
+        return Err(MemoryRefusal::TooLarge);
     }
     if text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\r' | '\t')) {
-        return Err(Refusal::NotText);
+        return Err(MemoryRefusal::NotText);
     }
     if text.contains("PRIVATE KEY-----") {
-        return Err(Refusal::Sensitive);
+        return Err(MemoryRefusal::Sensitive);
     }
+
     let masked = text.split('\n').map(mask_original).collect::<Vec<_>>().join("\n");
-    if masked.len() > MAX_FILE_BYTES { Err(Refusal::TooLarge) } else { Ok(masked) }
+    if masked.len() > MAX_FILE_BYTES { Err(MemoryRefusal::TooLarge) } else { Ok(masked) }
 }
 
 /// Whether `path` has the form `NAME.from-INSTANCE`. Such a conflict copy keeps the later write when two ticks change
 /// the same file.
-pub fn is_copy(path: &str) -> bool {
+pub fn is_conflict_copy(path: &str) -> bool {
     path.rsplit_once(".from-").is_some_and(|(_, id)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Selects which of the persona's memory files a tick receives. It gets all ordinary files, but only a limited number
 /// of conflict copies (left by concurrent edits). The other copies wait until a tick has deleted earlier ones.
-pub(crate) fn hand_over(files: &Files) -> Files {
+pub(crate) fn files_for_tick(files: &MemoryFiles) -> MemoryFiles {
     let mut count = 0;
     let mut bytes = 0;
     let mut handed = files.clone();
     handed.retain(|path, text| {
+        if !is_conflict_copy(path) {
+            return true;
+        }
         let fits = count < MAX_HANDED_COPIES && bytes + text.len() <= MAX_FILE_BYTES;
-        if is_copy(path) && fits {
+        if fits {
             count += 1;
             bytes += text.len();
         }
-        fits || !is_copy(path)
+        fits
     });
     handed
 }
@@ -146,7 +155,7 @@ pub(crate) fn hand_over(files: &Files) -> Files {
 /// Applies a tick's changes to the memory files. An edit that conflicts with another tick's is saved as a separate
 /// copy. A file whose change is refused keeps its old text. Returns up to [`MAX_NOTES`] messages about refused changes,
 /// and about older copies removed to free space.
-pub fn apply(files: &mut Files, changes: &[MemoryChange], author: Author<'_>) -> Vec<String> {
+pub fn apply_changes(files: &mut MemoryFiles, changes: &[MemoryChange], author: MemoryAuthor<'_>) -> Vec<String> {
     let mut changes: Vec<_> = changes.iter().take(3 * MAX_FILES).collect();
     // Apply deletions and shrinking edits first, to free space.
     changes.sort_by_key(|change| change.text.as_ref().map(String::len) > files.get(&change.path).map(String::len));
@@ -154,22 +163,24 @@ pub fn apply(files: &mut Files, changes: &[MemoryChange], author: Author<'_>) ->
     let mut notes = Vec::new();
     for MemoryChange { path, text, base } in changes {
         let is_current = files.get(path).map(|text| digest(text)) == *base;
-        let stored = match text.as_deref().map(clean) {
+        let stored = match text.as_deref().map(sanitise_text) {
             None if is_current => {
                 files.remove(path);
                 Ok(())
             }
             None => Ok(()),
             Some(Err(refusal)) => Err(refusal),
-            Some(Ok(text)) if is_current || files.get(path) == Some(&text) => match insert(files, path, &text) {
-                Err(Refusal::Full | Refusal::Collision) if author.is_late => {
-                    insert_copy(files, path, &text, author.instance, &mut notes)
+            Some(Ok(text)) if is_current || files.get(path) == Some(&text) => match insert_file(files, path, &text) {
+                Err(MemoryRefusal::Full | MemoryRefusal::Collision) if author.is_late => {
+                    insert_conflict_copy(files, path, &text, author.instance, &mut notes)
                 }
                 stored => stored,
             },
-            Some(Ok(text)) => insert_copy(files, path, &text, author.instance, &mut notes),
+            Some(Ok(text)) => insert_conflict_copy(files, path, &text, author.instance, &mut notes),
         };
-        notes.extend(stored.err().map(|refusal| refusal.note(path)));
+        if let Err(refusal) = stored {
+            notes.push(refusal.message_for(path));
+        }
     }
 
     notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)).collect()
@@ -177,37 +188,48 @@ pub fn apply(files: &mut Files, changes: &[MemoryChange], author: Author<'_>) ->
 
 /// Saves an edit that cannot be applied to `path` as a separate file, `PATH.from-ID`. If space is short, removes such
 /// copies from other ticks. Earlier versions of the memory still contain them.
-fn insert_copy(files: &mut Files, path: &str, text: &str, id: &str, notes: &mut Vec<String>) -> Result<(), Refusal> {
+fn insert_conflict_copy(
+    files: &mut MemoryFiles,
+    path: &str,
+    text: &str,
+    id: &str,
+    notes: &mut Vec<String>,
+) -> Result<(), MemoryRefusal> {
     check_path(path)?;
     let suffix = format!(".from-{id}");
     let mut copy = format!("{path}{suffix}");
-    if check_path(&copy).is_err() || collides(files, &copy) {
+    if check_path(&copy).is_err() || has_path_collision(files, &copy) {
         copy = format!("{}{suffix}", &digest(path)[..16]);
     }
-    while insert(files, &copy, text) == Err(Refusal::Full) {
-        let other = files.keys().find(|other| is_copy(other) && !other.ends_with(&suffix)).cloned();
-        let other = other.ok_or(Refusal::Full)?;
+
+    while insert_file(files, &copy, text) == Err(MemoryRefusal::Full) {
+        let other = files.keys().find(|other| is_conflict_copy(other) && !other.ends_with(&suffix)).cloned();
+        let other = other.ok_or(MemoryRefusal::Full)?;
         files.remove(&other);
         notes.push(format!("{other} was never merged and is now only in an earlier version"));
     }
-    if files.contains_key(&copy) { Ok(()) } else { Err(Refusal::Collision) }
+    if files.contains_key(&copy) { Ok(()) } else { Err(MemoryRefusal::Collision) }
 }
 
-fn collides(files: &Files, path: &str) -> bool {
+/// Whether adding `path` would give a file and a directory the same name.
+fn has_path_collision(files: &MemoryFiles, path: &str) -> bool {
     let is_below = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
     files.keys().any(|other| is_below(other, path) || is_below(path, other))
 }
 
-fn insert(files: &mut Files, path: &str, text: &str) -> Result<(), Refusal> {
+/// Adds or replaces one file, if its path is allowed and it fits. Conflict copies and ordinary files have separate
+/// limits.
+fn insert_file(files: &mut MemoryFiles, path: &str, text: &str) -> Result<(), MemoryRefusal> {
     check_path(path)?;
-    if collides(files, path) {
-        return Err(Refusal::Collision);
+    if has_path_collision(files, path) {
+        return Err(MemoryRefusal::Collision);
     }
-    let others = files.iter().filter(|(other, _)| *other != path && is_copy(other) == is_copy(path));
+
+    let others = files.iter().filter(|(other, _)| *other != path && is_conflict_copy(other) == is_conflict_copy(path));
     let sizes = others.map(|(_, text)| text.len());
-    let limit = if is_copy(path) { MAX_COPY_BYTES } else { MAX_TOTAL_BYTES };
+    let limit = if is_conflict_copy(path) { MAX_COPY_BYTES } else { MAX_TOTAL_BYTES };
     if sizes.clone().count() >= MAX_FILES || sizes.sum::<usize>() + text.len() > limit {
-        return Err(Refusal::Full);
+        return Err(MemoryRefusal::Full);
     }
     files.insert(path.to_owned(), text.to_owned());
     Ok(())

@@ -10,24 +10,24 @@ pub use zeta_bft_harness::settings::{Limits, Tier};
 
 /// The checked `[posts]` configuration.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct PostsPlan {
     pub count: u32,
     /// The personas in default order. Without rotation, the first `count` personas work at the posts. The rest are
     /// reserves, which take over when one of those cannot work.
     pub personas: Vec<PersonaPlan>,
     pub line_limits: BTreeMap<String, Limits>,
     pub rotation: Option<Rotation>,
-    pub failover: Failover,
+    pub failover: FailoverTiming,
     pub refused: Vec<RefusedPlacement>,
-    /// Whether ticks diagnose incidents. With `[diagnosis]`, its questions do.
+    /// Whether ticks diagnose incidents. False if `[diagnosis]` is configured, because that feature does it instead.
     pub ticks_diagnose: bool,
 }
 
-impl Plan {
+impl PostsPlan {
     /// Whether any persona or vendor has a daily limit.
     pub fn has_limits(&self) -> bool {
-        let of_personas = self.personas.iter().map(|persona| persona.limits);
-        of_personas.chain(self.line_limits.values().copied()).any(Limits::is_set)
+        let persona_limits = self.personas.iter().map(|persona| persona.limits);
+        persona_limits.chain(self.line_limits.values().copied()).any(Limits::is_set)
     }
 
     pub fn persona(&self, name: &str) -> Option<&PersonaPlan> {
@@ -36,10 +36,11 @@ impl Plan {
 
     /// Finds the placement with the persona, model tier and CLI that `tick` requests. `member` names the wrapper that
     /// would run it. `None` if the plan does not allow that combination.
-    pub fn placement(&self, member: &str, tick: &TickName) -> Option<&Placement> {
-        let mut all = self.persona(&tick.persona)?.placements.iter();
-        all.find(|p| {
-            p.member == member && p.harness == tick.harness && p.tier.map(Tier::as_str) == tick.tier.as_deref()
+    pub fn find_placement(&self, member: &str, tick: &TickName) -> Option<&Placement> {
+        self.persona(&tick.persona)?.placements.iter().find(|placement| {
+            placement.member == member
+                && placement.harness == tick.harness
+                && placement.tier.map(Tier::as_str) == tick.tier.as_deref()
         })
     }
 }
@@ -83,7 +84,7 @@ pub struct RefusedPlacement {
 }
 
 impl RefusedPlacement {
-    pub fn fix(&self) -> String {
+    pub fn fix_advice(&self) -> String {
         format!(
             "replace `command` with `harness` and `prompt` in {}, then {}",
             platform().persona(&self.culprit),
@@ -101,13 +102,13 @@ impl std::fmt::Display for RefusedPlacement {
 #[derive(Clone, Debug)]
 pub struct Rotation {
     pub interval: Duration,
-    pub dimensions: Vec<Dimension>,
+    pub dimensions: Vec<RotationDimension>,
     pub policy: RotationPolicy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Dimension {
+pub enum RotationDimension {
     Persona,
     ModelLine,
     Tier,
@@ -124,7 +125,7 @@ pub enum RotationPolicy {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Failover {
+pub struct FailoverTiming {
     /// The wait before retrying a vendor after its first failure. It doubles with each failure, up to `retry_max`.
     pub retry: Duration,
     pub retry_max: Duration,
@@ -134,7 +135,7 @@ pub struct Failover {
     pub wait_out: Duration,
 }
 
-impl Default for Failover {
+impl Default for FailoverTiming {
     fn default() -> Self {
         let minutes = Duration::from_mins;
         Self { retry: minutes(1), retry_max: minutes(15), min_stay: minutes(10), wait_out: minutes(1) }

@@ -16,18 +16,20 @@ use zeta_bft_untrusted as untrusted;
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
 const MAX_ROWS: usize = 16;
 
+/// Lists the problems of this node's guard posts, from the board and heartbeats that they publish.
 pub fn problems(node: &Node) -> Vec<Problem> {
     let count = layout::count(&node.policy);
     if count == 0 {
         return Vec::new();
     }
+
     let problem = |severity, text: &str| Problem::new(Kind::Post, severity, untrusted::line(text), SEE_POSTS);
-    let Some(board) = status::board(&node.paths, count) else {
+    let Some(board) = status::read_board(&node.paths, count) else {
         let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
         return vec![problem.paged_as(PageCause::PostsUnstaffed).normal_at_start(true)];
     };
 
-    let summary = status::summary(&node.paths, count);
+    let summary = status::read_summary(&node.paths, count);
     if summary.staffed == 0
         && summary.held == 0
         && let Some(disk) = FullDisk::at(&layout::state_dir(&node.paths))
@@ -42,18 +44,19 @@ pub fn problems(node: &Node) -> Vec<Problem> {
     let at_cost_limit = board.at_cost_limit.unwrap_or_default();
     let held = summary.held.saturating_add(at_cost_limit.idle_posts);
     let mut problems = Vec::from_iter(posts::shortage(Summary { held, ..summary }));
-    problems.extend(of_cost_limits(&at_cost_limit));
+    problems.extend(cost_limit_problems(&at_cost_limit));
 
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
-    problems.extend(rows.map(|row| problem(Severity::Notice, &describe(row)).normal_at_start(!row.staffed)));
-    problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| of_failing(node, row)));
-    problems.extend(board.unsaved_memory.iter().take(MAX_ROWS).filter_map(of_unsaved));
-    problems.extend(board.refused_placements.iter().take(MAX_ROWS).filter_map(of_refused));
+    problems
+        .extend(rows.map(|row| problem(Severity::Notice, &describe_post_problem(row)).normal_at_start(!row.staffed)));
+    problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| failing_ticks_problem(node, row)));
+    problems.extend(board.unsaved_memory.iter().take(MAX_ROWS).filter_map(unsaved_memory_problem));
+    problems.extend(board.refused_placements.iter().take(MAX_ROWS).filter_map(refused_placement_problem));
     problems.extend(board.warning.map(|warning| problem(Severity::Notice, &warning)));
     problems
 }
 
-fn of_cost_limits(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
+fn cost_limit_problems(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
     let personas = personas.map(|name| {
         wrappers::at_cost_limit(name, reached.by_persona.get(name).copied(), &platform().persona(name)).about(name)
@@ -67,12 +70,12 @@ fn of_cost_limits(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     }))
 }
 
-fn of_failing(node: &Node, row: &FailingRow) -> Option<Problem> {
+fn failing_ticks_problem(node: &Node, row: &FailingRow) -> Option<Problem> {
     let name = PersonaId::new(&row.persona).ok()?;
     Some(ticks::problem(node, &name, &row.ticks, "'zeta-guard-post-*'"))
 }
 
-fn of_unsaved(row: &UnsavedRow) -> Option<Problem> {
+fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
     let name = PersonaId::new(&row.persona).ok()?;
     let next_step = format!(
         "Its next brief says why. If this lasts, tell {name} in its prompt to keep less, or go back to a version that \
@@ -84,18 +87,17 @@ fn of_unsaved(row: &UnsavedRow) -> Option<Problem> {
     Some(Problem { error, ..problem.about(name.as_str()).since(unix_ms(&row.since)) })
 }
 
-fn of_refused(refused: &RefusedPlacement) -> Option<Problem> {
+fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {
     let name = PersonaId::new(&refused.persona).ok()?;
-    // Validate `culprit` as a persona name, because `fix()` puts it into the advice without sanitising it.
+    // Validate `culprit` as a persona name, because `fix_advice` puts it into the advice without sanitising it.
     PersonaId::new(&refused.culprit).ok()?;
-    let next_step = format!("To allow it, {}.", refused.fix());
-    Some(
-        Problem::new(Kind::Post, Severity::Warning, untrusted::line(&refused.to_string()), next_step)
-            .about(name.as_str()),
-    )
+
+    let next_step = format!("To allow it, {}.", refused.fix_advice());
+    let text = untrusted::line(&refused.to_string());
+    Some(Problem::new(Kind::Post, Severity::Warning, text, next_step).about(name.as_str()))
 }
 
-fn describe(row: &PostRow) -> String {
+fn describe_post_problem(row: &PostRow) -> String {
     match (&row.persona, &row.model_line) {
         (Some(persona), Some(line)) if row.staffed => {
             format!("guard post {}: {persona} has failed over to {line} ({})", row.post, row.why)

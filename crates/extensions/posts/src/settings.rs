@@ -4,8 +4,8 @@ pub mod checks;
 pub mod fragments;
 
 use crate::catalogue::Catalogue;
-use crate::command_line::Preset;
-use crate::plan::Plan;
+use crate::command_line::CliPreset;
+use crate::plan::PostsPlan;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use zeta_bft_harness::settings::Reporting;
 
 #[derive(Clone, Debug)]
 pub struct PostsConfig {
-    pub plan: Plan,
+    pub plan: PostsPlan,
     pub catalogue: Catalogue,
     /// The profile of every persona in the plan, by name.
-    pub profiles: BTreeMap<String, Profile>,
+    pub profiles: BTreeMap<String, PersonaProfile>,
     /// The CLI settings of each wrapper that runs a known CLI, whether configured with `harness` or recognised in its
     /// `command`. The other wrappers run their `command` as written.
-    pub presets: BTreeMap<String, Preset>,
+    pub presets: BTreeMap<String, CliPreset>,
     /// The uid that the guard posts run as. `None` under `--dir`, where one user runs everything.
     pub uid: Option<u32>,
     /// Notes about these settings, which `zeta-bft check-config` prints.
@@ -29,7 +29,7 @@ pub struct PostsConfig {
 
 /// A persona's own settings, which apply even when a failover moves its tick to another wrapper.
 #[derive(Clone, Debug)]
-pub struct Profile {
+pub struct PersonaProfile {
     pub prompt: Option<String>,
     pub reporting: Reporting,
     pub permissions: Permissions,
@@ -37,19 +37,20 @@ pub struct Profile {
     pub rules: Option<String>,
     pub git_name: String,
     pub git_email: String,
-    pub token: Option<Token>,
+    pub token: Option<AccessToken>,
 }
 
 /// A persona's access token, such as a GitHub token, and the model lines (vendors) whose ticks receive it.
 #[derive(Clone, Debug)]
-pub struct Token {
+pub struct AccessToken {
     pub file: PathBuf,
     pub env: String,
     pub model_lines: Vec<String>,
 }
 
-impl Profile {
-    pub fn token_for(&self, line: &str) -> Option<&Token> {
+impl PersonaProfile {
+    /// The persona's access token, if its ticks on the vendor `line` may receive it.
+    pub fn token_for(&self, line: &str) -> Option<&AccessToken> {
         self.token.as_ref().filter(|token| token.model_lines.iter().any(|allowed| allowed == line))
     }
 }

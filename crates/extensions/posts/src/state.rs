@@ -1,7 +1,7 @@
 //! The scheduler state that all guard posts share, as stored in `state.json`. Times are Unix milliseconds unless noted.
 
-use super::facts::Orders;
-use super::plan::{PersonaPlan, Placement, Plan, millis};
+use super::facts::WardenOrders;
+use super::plan::{PersonaPlan, Placement, PostsPlan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_harness::daily::{DayCount, Used};
@@ -12,28 +12,28 @@ use zeta_bft_published::recent_ticks::RecentTicks;
 const GUEST_PARTS: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct State {
+pub struct PostsState {
     /// Persona names in post order: the persona of post 1, of post 2 and so on, followed by the spare personas.
     pub order: Vec<String>,
     pub rotated_at: u64,
     pub personas: BTreeMap<String, PersonaState>,
     /// Ticks whose wrapper died while running them. Their changes to the persona's memory files are fetched from the
     /// wrapper once it restarts.
-    pub stranded: Vec<Claim>,
+    pub stranded: Vec<TickClaim>,
     /// After a failover, several personas may share one wrapper and take turns. These wrappers last ran their own
     /// persona, so any other persona that is waiting goes next.
     pub owner_ran_last: BTreeSet<String>,
     pub usage: DailyUsage,
-    pub orders: Orders,
+    pub orders: WardenOrders,
     /// Each subject's latest incident: a fault for which no repair step was left.
     pub incidents: BTreeMap<String, Incident>,
     /// Present after the state file was lost, until every wrapper has reported which tick it is running.
-    pub rebuild: Option<Rebuild>,
+    pub rebuild: Option<StateRebuild>,
 }
 
-impl State {
+impl PostsState {
     /// The scheduler's reservation for each tick that may still be running.
-    pub fn claims(&self) -> impl Iterator<Item = &Claim> {
+    pub fn claims(&self) -> impl Iterator<Item = &TickClaim> {
         self.personas.values().filter_map(|persona| persona.running.as_ref())
     }
 }
@@ -44,9 +44,10 @@ pub struct PersonaState {
     /// means the persona's first choice.
     pub preferred: Option<Placement>,
     /// Set while the persona has failed over.
-    pub away: Option<Away>,
+    pub away: Option<ActiveFailover>,
+    /// When the persona's next tick is due.
     pub due: u64,
-    pub running: Option<Claim>,
+    pub running: Option<TickClaim>,
     /// What this persona avoids for now, after failed ticks. An entry covers a whole wrapper, or only one of its model
     /// and CLI pairs if the cause is `TickFailed`. An expired entry is kept so that the back-off can grow. A successful
     /// tick removes it.
@@ -84,29 +85,30 @@ pub struct PersonaState {
 
 impl PersonaState {
     /// The wait between the persona's latest tick and its next, in milliseconds, if no cool-down applies.
-    pub fn interval(&self, persona: &PersonaPlan) -> u64 {
+    pub fn interval_ms(&self, persona: &PersonaPlan) -> u64 {
         millis(persona.interval).saturating_mul(self.slow_down.max(1).into())
     }
 }
 
+/// Where a persona runs while it has failed over, since when, and why.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Away {
+pub struct ActiveFailover {
     pub placement: Placement,
     pub since: u64,
     /// Why the persona's preferred wrapper, model or CLI is unusable.
-    pub cause: Cause,
+    pub cause: FailoverCause,
 }
 
 /// A reservation to run one tick. A persona has at most one claim, which is kept until the tick is known to be over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct TickClaim {
     pub instance: String,
     pub persona: String,
     pub post: u32,
     pub placement: Placement,
     /// The wrapper refuses to start the tick after this time. Otherwise a guard post that stalled and then resumed
     /// could start a tick whose reservation was released meanwhile.
-    pub start_by: Deadline,
+    pub start_by: BootDeadline,
     /// Whether this tick tests if the persona can return, after a failover, to its preferred wrapper, model or CLI.
     pub trial: bool,
     /// If this tick tests whether a repair of the wrapper worked, the id of that repair.
@@ -117,12 +119,13 @@ pub struct Claim {
 
 /// A moment on `CLOCK_BOOTTIME`, which no clock adjustment moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deadline {
+pub struct BootDeadline {
     pub boot: String,
     pub nanos: u64,
 }
 
-impl Deadline {
+impl BootDeadline {
+    /// Whether this moment lies before `now`. A moment of another boot has always passed.
     pub fn has_passed(&self, now: &Self) -> bool {
         self.boot != now.boot || self.nanos < now.nanos
     }
@@ -131,7 +134,7 @@ impl Deadline {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cooldown {
     pub placement: Placement,
-    pub cause: Cause,
+    pub cause: FailoverCause,
     pub failures: u32,
     /// When the cool-down began, or when `zeta-bft release` or a wrapper restart last cut it short.
     #[serde(default)]
@@ -142,8 +145,10 @@ pub struct Cooldown {
 }
 
 impl Cooldown {
+    /// Whether this cool-down applies to `placement`. One for a failed tick applies only to its own placement. Any
+    /// other applies to the whole wrapper.
     pub fn covers(&self, placement: &Placement) -> bool {
-        if self.cause == Cause::TickFailed {
+        if self.cause == FailoverCause::TickFailed {
             self.placement == *placement
         } else {
             self.placement.member == placement.member
@@ -154,7 +159,7 @@ impl Cooldown {
 /// Why a persona cannot use a wrapper, model or CLI.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cause {
+pub enum FailoverCause {
     Quota,
     Login,
     Outage,
@@ -167,7 +172,7 @@ pub enum Cause {
     DailyLimit,
 }
 
-impl Cause {
+impl FailoverCause {
     /// A phrase that follows the vendor's name, as in "anthropic is down".
     pub const fn describe(self) -> &'static str {
         match self {
@@ -197,16 +202,16 @@ pub struct DailyUsage {
     pub questions: BTreeMap<String, Used>,
 }
 
-/// A count that may reach 1/`parts` of `limits`.
-pub(crate) struct Share {
+/// A daily usage and the allowance that it counts against, which is `limits` divided by `parts`.
+pub(crate) struct LimitShare {
     pub used: Used,
     pub limits: Limits,
     pub parts: u32,
 }
 
 impl DailyUsage {
-    /// Takes over the members' counts for `day`. A count never falls, even if its wrapper has lost it.
-    pub fn count_questions(&mut self, day: u64, counts: &BTreeMap<String, DayCount>) {
+    /// Adopts the members' published counts of questions on `day`. A count never falls, even if its wrapper lost it.
+    pub fn merge_question_counts(&mut self, day: u64, counts: &BTreeMap<String, DayCount>) {
         for (member, count) in counts.iter().filter(|(_, count)| count.day == day) {
             let known = self.questions.entry(member.clone()).or_default();
             known.ticks = known.ticks.max(count.used.ticks);
@@ -215,42 +220,65 @@ impl DailyUsage {
         }
     }
 
-    /// Whether the member's persona or its vendor has reached a daily limit.
-    pub fn bars_questions(&self, plan: &Plan, member: &str) -> bool {
+    /// Whether `member` may be asked no more questions today, because its persona or vendor has reached a daily limit.
+    pub fn is_at_question_limit(&self, plan: &PostsPlan, member: &str) -> bool {
         let Some(persona) = plan.persona(member) else { return false };
-        let line = persona.vendor.as_ref().and_then(|vendor| plan.line_limits.get_key_value(vendor));
-        self.of_persona(member).exhausts(persona.limits, 1)
-            || line.is_some_and(|(line, limits)| self.of_line(plan, line).exhausts(*limits, 1))
+        if self.persona_usage(member).exhausts(persona.limits, 1) {
+            return true;
+        }
+
+        let Some(line) = &persona.vendor else { return false };
+        plan.line_limits.get(line).is_some_and(|limits| self.line_usage(plan, line).exhausts(*limits, 1))
     }
 
-    /// The vendor's limits on a tick of `persona` at `placement`.
-    pub(crate) fn line_shares(&self, plan: &Plan, persona: &str, placement: &Placement) -> impl Iterator<Item = Share> {
+    /// The vendor's daily allowances that a tick of `persona` at `placement` counts against: the whole one, and the
+    /// guests' part of it if the persona is a guest there.
+    pub(crate) fn line_shares(
+        &self,
+        plan: &PostsPlan,
+        persona: &str,
+        placement: &Placement,
+    ) -> impl Iterator<Item = LimitShare> {
         let line = &placement.model_line;
         let limits = plan.line_limits.get(line).copied().unwrap_or_default();
-        let of_all = Share { used: self.of_line(plan, line), limits, parts: 1 };
-        let of_guests = Share { used: self.guests.get(line).copied().unwrap_or_default(), limits, parts: GUEST_PARTS };
+        let whole = LimitShare { used: self.line_usage(plan, line), limits, parts: 1 };
+        let guests =
+            LimitShare { used: self.guests.get(line).copied().unwrap_or_default(), limits, parts: GUEST_PARTS };
 
-        [of_all].into_iter().chain((placement.member != persona).then_some(of_guests))
+        let is_guest = placement.member != persona;
+        [whole].into_iter().chain(is_guest.then_some(guests))
     }
 
-    /// The most that such a tick may cost, in millionths of a dollar. `None` if no cost limit applies.
-    pub(crate) fn cost_left(&self, plan: &Plan, persona: &str, placement: &Placement) -> Option<u64> {
-        self.shares(plan, persona, placement).filter_map(|share| share.used.cost_left(share.limits, share.parts)).min()
+    /// The most that a tick of `persona` at `placement` may cost, in millionths of a dollar. `None` if no cost limit
+    /// applies.
+    pub(crate) fn cost_left(&self, plan: &PostsPlan, persona: &str, placement: &Placement) -> Option<u64> {
+        self.limit_shares(plan, persona, placement)
+            .filter_map(|share| share.used.cost_left(share.limits, share.parts))
+            .min()
     }
 
-    /// The vendor's limits on such a tick, and the persona's.
-    pub(crate) fn shares(&self, plan: &Plan, persona: &str, placement: &Placement) -> impl Iterator<Item = Share> {
-        let own = plan.persona(persona).map(|it| Share { used: self.of_persona(persona), limits: it.limits, parts: 1 });
+    /// All daily allowances that a tick of `persona` at `placement` counts against: the vendor's and the persona's.
+    pub(crate) fn limit_shares(
+        &self,
+        plan: &PostsPlan,
+        persona: &str,
+        placement: &Placement,
+    ) -> impl Iterator<Item = LimitShare> {
+        let own = plan.persona(persona).map(|planned| LimitShare {
+            used: self.persona_usage(persona),
+            limits: planned.limits,
+            parts: 1,
+        });
         self.line_shares(plan, persona, placement).chain(own)
     }
 
-    /// A persona's ticks and questions.
-    pub(crate) fn of_persona(&self, name: &str) -> Used {
+    /// What a persona has used today, in ticks and questions together.
+    pub(crate) fn persona_usage(&self, name: &str) -> Used {
         self.personas.get(name).into_iter().chain(self.questions.get(name)).copied().fold(Used::default(), Used::plus)
     }
 
-    /// A vendor's ticks and questions.
-    pub(crate) fn of_line(&self, plan: &Plan, line: &str) -> Used {
+    /// What has been used of a vendor today, in ticks and questions together.
+    pub(crate) fn line_usage(&self, plan: &PostsPlan, line: &str) -> Used {
         let members = plan.personas.iter().filter(|persona| persona.vendor.as_deref() == Some(line));
         let questions = members.filter_map(|member| self.questions.get(&member.name));
         questions.chain(self.lines.get(line)).copied().fold(Used::default(), Used::plus)
@@ -266,12 +294,12 @@ pub struct Incident {
     pub open: bool,
     /// The number of ticks that were asked for a diagnosis and gave none.
     pub attempts: u32,
-    pub diagnosis: Option<Diagnosis>,
+    pub diagnosis: Option<IncidentDiagnosis>,
 }
 
 /// A model's diagnosis of an incident. The text is only displayed, never acted on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Diagnosis {
+pub struct IncidentDiagnosis {
     pub persona: String,
     pub model_line: String,
     pub instance: String,
@@ -279,10 +307,12 @@ pub struct Diagnosis {
     pub lines: Vec<String>,
 }
 
+/// The progress of rebuilding a lost state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Rebuild {
+pub struct StateRebuild {
     /// When to start asking the wrappers about their ticks, to rebuild the lost state. The delay ensures that no tick
     /// that was scheduled before the loss can start after a wrapper has answered.
-    pub ask_after: Deadline,
+    pub ask_after: BootDeadline,
+    /// The members whose wrappers have not reported their latest tick yet.
     pub unasked: BTreeSet<String>,
 }

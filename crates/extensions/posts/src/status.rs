@@ -6,7 +6,7 @@
 pub use zeta_bft_published::staffing::Summary;
 
 use super::layout;
-use crate::board::Board;
+use crate::board::PostsBoard;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::io;
@@ -18,9 +18,9 @@ use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_status::problems::disk::FullDisk;
 
 /// A post counts as down once its heartbeat is older than this.
-const STALE: Duration = Duration::from_secs(5);
-const MAX_HEARTBEAT: u64 = 1024;
-const MAX_BOARD: u64 = 1024 * 1024;
+const STALE_AFTER: Duration = Duration::from_secs(5);
+const MAX_HEARTBEAT_BYTES: u64 = 1024;
+const MAX_BOARD_BYTES: u64 = 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
 struct Heartbeat {
@@ -30,7 +30,7 @@ struct Heartbeat {
 }
 
 impl Dated for Heartbeat {
-    const MAX_AGE: Duration = STALE;
+    const MAX_AGE: Duration = STALE_AFTER;
 
     fn date(&self) -> Timestamp {
         Timestamp::from_nanos(self.at_ns)
@@ -38,14 +38,14 @@ impl Dated for Heartbeat {
 }
 
 fn heartbeat_file(paths: &Paths, post: u32) -> PolledFile<Heartbeat> {
-    PolledFile::new(layout::run_dir(paths, post).join("heartbeat.json"), MAX_HEARTBEAT)
+    PolledFile::new(layout::run_dir(paths, post).join("heartbeat.json"), MAX_HEARTBEAT_BYTES)
 }
 
-fn board_file(paths: &Paths, post: u32) -> PolledFile<Board> {
-    PolledFile::new(layout::run_dir(paths, post).join("board.json"), MAX_BOARD)
+fn board_file(paths: &Paths, post: u32) -> PolledFile<PostsBoard> {
+    PolledFile::new(layout::run_dir(paths, post).join("board.json"), MAX_BOARD_BYTES)
 }
 
-pub(crate) fn publish_board(paths: &Paths, post: u32, board: &Board) -> io::Result<()> {
+pub(crate) fn publish_board(paths: &Paths, post: u32, board: &PostsBoard) -> io::Result<()> {
     board_file(paths, post).write(board)
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> i
 }
 
 /// Removes a guard post's heartbeat file, so that the post counts as down at once.
-pub(crate) fn withdraw(paths: &Paths, post: u32) -> io::Result<()> {
+pub(crate) fn remove_heartbeat(paths: &Paths, post: u32) -> io::Result<()> {
     heartbeat_file(paths, post).remove()
 }
 
@@ -66,11 +66,11 @@ pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
 }
 
 /// Whether every live guard post has noticed the holds on `names`. Each must have sent a heartbeat after `since`, and
-/// must list them all in [`Board::on_hold`].
+/// must list them all in [`PostsBoard::on_hold`].
 pub(crate) fn all_posts_hold(paths: &Paths, count: u32, names: &[String], since: Timestamp) -> bool {
     fresh_heartbeats(paths, count).all(|(post, beat)| {
         beat.at_ns > since.as_nanos()
-            && board_of(paths, post).is_some_and(|board| names.iter().all(|name| board.on_hold.contains(name)))
+            && read_post_board(paths, post).is_some_and(|board| names.iter().all(|name| board.on_hold.contains(name)))
     })
 }
 
@@ -78,9 +78,10 @@ fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Hea
     (1..=count).filter_map(|post| Some((post, heartbeat_file(paths, post).read_fresh().ok()?)))
 }
 
-pub fn summary(paths: &Paths, count: u32) -> Summary {
+/// Reads how many of the `count` posts are staffed, from the newest heartbeat. With no live post, none is staffed.
+pub fn read_summary(paths: &Paths, count: u32) -> Summary {
     let mut summaries = live_posts(paths, count).into_iter().map(|(_, summary)| summary);
-    // A full disk stops every post, but each notices that only when it has a tick to start.
+    // A full disk stops every post, but each notices that only when it has a tick to start. So use the worst report.
     let summary = match FullDisk::at(&layout::state_dir(paths)) {
         Some(_) => summaries.min_by_key(|summary| summary.staffed),
         None => summaries.next(),
@@ -89,10 +90,10 @@ pub fn summary(paths: &Paths, count: u32) -> Summary {
 }
 
 /// Reads the status report that `zeta-bft posts` shows. `None` if no guard post is running.
-pub fn board(paths: &Paths, count: u32) -> Option<Board> {
-    live_posts(paths, count).iter().find_map(|(post, _)| board_of(paths, *post))
+pub fn read_board(paths: &Paths, count: u32) -> Option<PostsBoard> {
+    live_posts(paths, count).iter().find_map(|(post, _)| read_post_board(paths, *post))
 }
 
-fn board_of(paths: &Paths, post: u32) -> Option<Board> {
+fn read_post_board(paths: &Paths, post: u32) -> Option<PostsBoard> {
     board_file(paths, post).read().ok()
 }

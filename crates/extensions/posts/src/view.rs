@@ -1,17 +1,19 @@
 //! Formats the guard posts' state for the commands `posts` and `check-config`.
 
-use crate::board::{Board, PostRow};
+use crate::board::{PostRow, PostsBoard};
 use crate::plan::Tier;
 use crate::settings::PostsConfig;
 use zeta_bft_cli::output::plain;
 use zeta_bft_cli::terminal::Terminal;
 
-pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
+pub(crate) fn render_board(board: &PostsBoard, terminal: Terminal) -> String {
     let header = ["POST", "PERSONA", "MODEL LINE", "TIER", "HARNESS", "STATE", "WHY"].map(str::to_owned);
-    let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(cells)).map(Vec::from).collect();
+    let rows: Vec<_> = [header].into_iter().chain(board.posts.iter().map(row_cells)).map(Vec::from).collect();
 
     let mut lines = Vec::new();
-    lines.extend(board.warning.iter().map(|warning| format!("warning: {warning}")));
+    if let Some(warning) = &board.warning {
+        lines.push(format!("warning: {warning}"));
+    }
     if !board.reserves.is_empty() {
         lines.push(format!("reserves: {}", board.reserves.join(", ")));
     }
@@ -35,8 +37,8 @@ pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
     for incident in board.incidents.iter().filter(|incident| incident.open) {
         let subject = &incident.subject;
         lines.push(match (&incident.diagnosis, &incident.assigned_to) {
-            (Some(found), _) => {
-                format!("incident {subject}: diagnosed by {}; see `zeta-bft explain {subject}`", found.persona)
+            (Some(diagnosis), _) => {
+                format!("incident {subject}: diagnosed by {}; see `zeta-bft explain {subject}`", diagnosis.persona)
             }
             (None, Some(persona)) => format!("incident {subject}: {persona} is diagnosing it"),
             (None, None) => format!("incident {subject}: no diagnosis"),
@@ -48,7 +50,7 @@ pub(crate) fn board(board: &Board, terminal: Terminal) -> String {
     format!("{}\n\n{}\n{}", terminal.fit(&board.summary.to_string()), terminal.table(&rows), terminal.fit(&remarks))
 }
 
-fn cells(row: &PostRow) -> [String; 7] {
+fn row_cells(row: &PostRow) -> [String; 7] {
     let cell = |text: Option<&str>| text.unwrap_or("-").to_owned();
     [
         row.post.to_string(),
@@ -63,15 +65,15 @@ fn cells(row: &PostRow) -> [String; 7] {
 }
 
 /// Describes which vendors, models and CLIs each persona may use, for `check-config`.
-pub fn overview(config: &PostsConfig) -> String {
+pub fn render_overview(config: &PostsConfig) -> String {
     let mut text = format!("guard posts: {}\n", config.plan.count);
     for persona in &config.plan.personas {
-        let places = persona.placements.iter().map(|p| {
-            let tier = p.tier.map(|tier| format!(", {}", tier.as_str())).unwrap_or_default();
-            format!("{} ({} as {}{tier})", p.model_line, p.harness, p.member)
+        let places = persona.placements.iter().map(|placement| {
+            let tier = placement.tier.map(|tier| format!(", {}", tier.as_str())).unwrap_or_default();
+            format!("{} ({} as {}{tier})", placement.model_line, placement.harness, placement.member)
         });
         text += &format!("  {}: {}\n", persona.name, places.collect::<Vec<_>>().join(", "));
     }
-    text.extend(config.plan.refused.iter().map(|refused| format!("warning: {refused}; {}\n", refused.fix())));
+    text.extend(config.plan.refused.iter().map(|refused| format!("warning: {refused}; {}\n", refused.fix_advice())));
     text + &config.notes.iter().map(|note| format!("note: {note}\n")).collect::<String>()
 }

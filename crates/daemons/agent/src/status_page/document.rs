@@ -34,7 +34,7 @@ use zeta_bft_untrusted as untrusted;
 /// Builds the document. May block, because it reads files.
 pub(super) fn build(facts: StatusPageData) -> Value {
     let count = layout::count(&facts.policy);
-    let staffing = (count > 0).then(|| status::summary(&facts.paths, count));
+    let staffing = (count > 0).then(|| status::read_summary(&facts.paths, count));
     let facts = &facts;
 
     let Overview { view, headline, counts, problems, .. } = &facts.overview;
@@ -164,7 +164,7 @@ fn diagnosis_list(facts: &StatusPageData) -> Vec<Value> {
         }
     }
 
-    let board = status::board(&facts.paths, layout::count(&facts.policy));
+    let board = status::read_board(&facts.paths, layout::count(&facts.policy));
     for incident in board.iter().flat_map(|board| &board.incidents).filter(|incident| incident.open) {
         let Some(found) = &incident.diagnosis else { continue };
         let title = format!("{}: {}", incident.subject, diagnoses::title(found));
@@ -257,7 +257,8 @@ fn repair_json(entry: &HistoryEntry) -> Value {
 }
 
 fn posts_json(facts: &StatusPageData, summary: Summary) -> Value {
-    let rows = status::board(&facts.paths, layout::count(&facts.policy)).map(|board| board.posts).unwrap_or_default();
+    let rows =
+        status::read_board(&facts.paths, layout::count(&facts.policy)).map(|board| board.posts).unwrap_or_default();
     json!({ "summary": summary.to_string(), "rows": rows })
 }
 

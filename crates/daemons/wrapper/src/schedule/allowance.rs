@@ -90,12 +90,12 @@ impl DailyAllowance {
             return counts.ticks.on(day).plus(counts.questions.on(day)).exhausts(settings.work.limits, 1);
         };
 
-        let published = status::board(paths, plan.count).and_then(|board| board.usage);
+        let published = status::read_board(paths, plan.count).and_then(|board| board.usage);
         let mut usage = published.filter(|usage| usage.day == day).unwrap_or_default();
-        let mut asked = questions::read(paths, plan);
+        let mut asked = questions::read_counts(paths, plan);
         asked.insert(persona.to_string(), counts.questions);
-        usage.count_questions(day, &asked);
-        usage.bars_questions(plan, persona.as_str())
+        usage.merge_question_counts(day, &asked);
+        usage.is_at_question_limit(plan, persona.as_str())
     }
 
     /// Publishes and stores the questions' count, if a daily limit applies.
@@ -116,7 +116,7 @@ impl DailyAllowance {
     fn publish_for_posts(&self, count: DayCount) {
         let WrapperConfig { persona, paths, posts, .. } = &self.wrapper;
         if posts.is_some()
-            && let Err(error) = questions::publish(paths, persona, count)
+            && let Err(error) = questions::publish_count(paths, persona, count)
         {
             tracing::warn!(%error, "cannot publish the count of questions; the posts' daily limits will miss them");
         }

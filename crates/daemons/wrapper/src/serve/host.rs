@@ -30,7 +30,7 @@ use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
 use zeta_bft_net::v1::{HostedResult, RunRequest, TickName};
-use zeta_bft_posts::memory::workspace::{Workspace, read_text};
+use zeta_bft_posts::memory::workspace::{TickWorkspace, read_text};
 use zeta_bft_posts::memory::{MAX_CHANGES_BYTES, MAX_NOTES};
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_rollback::home::own_home;
@@ -49,7 +49,7 @@ pub(crate) struct TickHost {
     config: Arc<PostsConfig>,
     /// The job of the wrapper's own persona, from which the others are built.
     own: TickJob,
-    /// The directory that holds one [`Workspace`] per tick, named by the tick's instance id.
+    /// The directory that holds one [`TickWorkspace`] per tick, named by the tick's instance id.
     spool: PathBuf,
     latest: Mutex<Option<LatestTick>>,
 }
@@ -91,9 +91,9 @@ impl TickHost {
     }
 
     /// The working files of the tick with this instance id. `None` unless the id is 1 to 32 hex digits.
-    fn workspace(&self, instance: &str) -> Option<Workspace> {
+    fn workspace(&self, instance: &str) -> Option<TickWorkspace> {
         let is_id = (1..=32).contains(&instance.len()) && instance.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_id.then(|| Workspace { dir: self.spool.join(instance) })
+        is_id.then(|| TickWorkspace { dir: self.spool.join(instance) })
     }
 }
 
@@ -174,7 +174,7 @@ async fn run_accepted_tick(
         tracing::info!(%member, %persona, instance, result = verdict.reading.reason.as_str(), "guest tick ended");
     }
 
-    let diagnosis = read_text(&workspace.diagnosis()).ok().filter(|text| !text.trim().is_empty());
+    let diagnosis = read_text(&workspace.diagnosis_file()).ok().filter(|text| !text.trim().is_empty());
     let diagnosis = own_secrets::mask(diagnosis.as_deref().unwrap_or(finished.run.capture.answer()), &job.env);
     let used = Used::by_run(finished.report.usage, finished.charge_micros);
     let result = HostedResult {
@@ -191,7 +191,7 @@ async fn run_accepted_tick(
 }
 
 /// Removes the workspaces of earlier ticks, and creates this tick's, with its memory and brief.
-async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: Workspace) -> io::Result<()> {
+async fn prepare_workspace(host: &TickHost, tick: &AcceptedTick, workspace: TickWorkspace) -> io::Result<()> {
     let spool = host.spool.clone();
     let request = tick.request.clone();
     let brief = format!("{}\n{}", tick.introduction, request.brief);
@@ -218,7 +218,7 @@ fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
 }
 
 /// Reports a failure to create the workspace as ENVIRONMENT, because a restart would not help.
-fn workspace_failure_report(workspace: &Workspace, error: &io::Error) -> Report {
+fn workspace_failure_report(workspace: &TickWorkspace, error: &io::Error) -> Report {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let reading = reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
     let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));

@@ -46,7 +46,7 @@ pub(super) fn node_status(
         }
     });
 
-    let staffing = (settings.posts > 0).then(|| zeta_bft_posts::status::summary(&paths.0, settings.posts));
+    let staffing = (settings.posts > 0).then(|| zeta_bft_posts::status::read_summary(&paths.0, settings.posts));
     let (health, note) = node_health(poll);
     FleetNodeStatus {
         cluster: settings.cluster.to_string(),

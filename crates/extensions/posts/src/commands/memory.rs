@@ -1,8 +1,8 @@
 //! `zeta-bft posts memory`: lists, shows and reverts the versions of a persona's memory files.
 
-use crate::board::time;
+use crate::board::format_time;
 use crate::layout;
-use crate::memory::history::{History, Version};
+use crate::memory::history::{MemoryHistory, MemoryVersion};
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 use zeta_bft_cli::error::Failure;
@@ -29,37 +29,45 @@ pub fn run(
         _ => unusable(error),
     };
 
-    let history = History::new(dir.clone());
+    let history = MemoryHistory::new(dir.clone());
     if let Some(number) = show {
-        let version = history.version(number).map_err(failed)?;
-        print(&if json { json_line(&version)? } else { contents(&version) })?;
+        let version = history.read_version(number).map_err(failed)?;
+        print(&if json { json_line(&version)? } else { render_files(&version) })?;
         return Ok(ExitCode::SUCCESS);
     }
 
     if let Some(number) = revert {
         // Refuse to revert if no version exists, because reverting would then create the missing history directory as
         // root.
-        let exists = history.numbers().map_err(failed)?.first().copied().ok_or(ErrorKind::NotFound.into());
-        exists.and_then(|_| history.revert(number, clock::unix_ms())).map_err(failed)?;
+        if history.version_numbers().map_err(failed)?.is_empty() {
+            return Err(failed(ErrorKind::NotFound.into()));
+        }
+        history.revert(number, clock::unix_ms()).map_err(failed)?;
     }
 
-    let numbers = history.numbers().map_err(failed)?;
-    let versions: Vec<_> = numbers.into_iter().filter_map(|number| history.version(number).ok()).collect();
-    let bytes = |version: &Version| version.files.values().map(String::len).sum::<usize>();
+    let numbers = history.version_numbers().map_err(failed)?;
+    let versions: Vec<_> = numbers.into_iter().filter_map(|number| history.read_version(number).ok()).collect();
+    let bytes = |version: &MemoryVersion| version.files.values().map(String::len).sum::<usize>();
 
     if json {
-        let entry = |v: &Version| {
-            let files: Vec<_> = v.files.keys().collect();
-            serde_json::json!({ "number": v.number, "written_by": v.written_by, "instance": v.instance, "at_ms": v.at_ms, "files": files })
+        let entry = |version: &MemoryVersion| {
+            let files: Vec<_> = version.files.keys().collect();
+            serde_json::json!({
+                "number": version.number,
+                "written_by": version.written_by,
+                "instance": version.instance,
+                "at_ms": version.at_ms,
+                "files": files,
+            })
         };
         print(&json_line(&versions.iter().map(entry).collect::<Vec<_>>())?)?;
     } else if versions.is_empty() {
         print(&format!("{persona} has not written any memory yet\n"))?;
     } else {
-        let row = |v: &Version| {
-            let files = v.files.len().to_string();
-            let bytes = bytes(v).to_string();
-            [v.number.to_string(), time(v.at_ms), plain(&v.written_by), files, bytes]
+        let row = |version: &MemoryVersion| {
+            let files = version.files.len().to_string();
+            let bytes = bytes(version).to_string();
+            [version.number.to_string(), format_time(version.at_ms), plain(&version.written_by), files, bytes]
         };
         let header = ["VERSION", "TIME", "WRITTEN BY", "FILES", "BYTES"].map(str::to_owned);
         let rows: Vec<_> = [header].into_iter().chain(versions.iter().map(row)).map(Vec::from).collect();
@@ -69,7 +77,8 @@ pub fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-fn contents(version: &Version) -> String {
+/// The text of all files of `version`, each under a header with its path.
+fn render_files(version: &MemoryVersion) -> String {
     let lines = version.files.iter().flat_map(|(path, text)| {
         [format!("==> {path} <==")].into_iter().chain(text.lines().map(|line| line.replace('\t', "    ")))
     });

@@ -1,9 +1,9 @@
 //! Writes the brief of a guard post's tick: its incident, the state of the persona's memory, and the node's faults.
 
 use super::PostConfig;
-use crate::memory::history::Version;
-use crate::memory::is_copy;
-use crate::state::Claim;
+use crate::memory::history::MemoryVersion;
+use crate::memory::is_conflict_copy;
+use crate::state::TickClaim;
 use std::sync::Arc;
 use zeta_bft_harness::node_brief::{faults, section};
 use zeta_bft_net::v1::QuorumView;
@@ -12,11 +12,12 @@ use zeta_bft_net::v1::QuorumView;
 /// together with the persona's memory files and access token.
 pub(super) const MAX_BYTES: usize = 40 * 1024;
 
-pub(super) async fn write(
+/// Builds the text of the brief for the tick that `claim` reserves, cut to [`MAX_BYTES`].
+pub(super) async fn compose(
     config: &PostConfig,
-    claim: &Claim,
+    claim: &TickClaim,
     view: Option<Arc<QuorumView>>,
-    memory: &Version,
+    memory: &MemoryVersion,
     memory_notes: &[String],
 ) -> String {
     let post = claim.post;
@@ -33,13 +34,15 @@ pub(super) async fn write(
     }
 
     if memory.number > 0 || !memory_notes.is_empty() {
-        let version =
-            (memory.number > 0).then(|| format!("Version {}, written by {}.", memory.number, memory.written_by));
-        let copies = memory.files.keys().filter(|path| is_copy(path));
-        let copies =
-            copies.map(|path| format!("- {path} is from a tick whose write conflicted; merge it, then delete it"));
-        let notes = memory_notes.iter().map(|note| format!("- {note}"));
-        text += &section("Your memory", &Vec::from_iter(version.into_iter().chain(notes).chain(copies)));
+        let mut lines = Vec::new();
+        if memory.number > 0 {
+            lines.push(format!("Version {}, written by {}.", memory.number, memory.written_by));
+        }
+        lines.extend(memory_notes.iter().map(|note| format!("- {note}")));
+        for path in memory.files.keys().filter(|path| is_conflict_copy(path)) {
+            lines.push(format!("- {path} is from a tick whose write conflicted; merge it, then delete it"));
+        }
+        text += &section("Your memory", &lines);
     }
 
     text += &faults(config.evidence, &config.paths, view, claim.incident.as_deref()).await;

@@ -2,10 +2,10 @@
 
 use super::{PostConfig, brief};
 use crate::layout;
-use crate::memory::history::History;
-use crate::memory::{MAX_HANDED_BYTES, hand_over};
+use crate::memory::history::MemoryHistory;
+use crate::memory::{MAX_HANDED_BYTES, files_for_tick};
 use crate::plan::Tier;
-use crate::state::{Claim, State};
+use crate::state::{PostsState, TickClaim};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
@@ -21,14 +21,16 @@ use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
 use zeta_bft_untrusted as untrusted;
 
 /// The most bytes of output that are logged per tick. A correct wrapper forwards at most about half as many.
-const MAX_OUTPUT: usize = 2 * 1024 * 1024;
+const MAX_OUTPUT_BYTES: usize = 2 * 1024 * 1024;
 /// How long to wait for a wrapper or systemd.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-const MAX_TOKEN: usize = 8 * 1024;
-/// The most bytes that the tick's names and the instances to keep take in a request.
-const MAX_NAMES: usize = 2 * 1024;
-const _: () =
-    assert!(MAX_HANDED_BYTES + brief::MAX_BYTES + MAX_TOKEN + MAX_NAMES <= MAX_MESSAGE, "a tick's request must fit");
+const MAX_TOKEN_BYTES: usize = 8 * 1024;
+/// The most bytes in a request for the names that identify the tick and the earlier ticks whose results must be kept.
+const MAX_NAME_BYTES: usize = 2 * 1024;
+const _: () = assert!(
+    MAX_HANDED_BYTES + brief::MAX_BYTES + MAX_TOKEN_BYTES + MAX_NAME_BYTES <= MAX_MESSAGE,
+    "a tick's request must fit"
+);
 
 #[derive(Debug)]
 pub(super) enum CallEnd {
@@ -38,25 +40,29 @@ pub(super) enum CallEnd {
     Closed,
 }
 
-pub(super) struct Call {
+pub(super) struct WrapperCall {
     config: Arc<PostConfig>,
-    claim: Claim,
+    claim: TickClaim,
     needs_result: bool,
     cost_left_micros: Option<u64>,
     view: Option<Arc<QuorumView>>,
+    /// The IDs of earlier ticks whose results the wrapper must keep, because they have not been collected yet.
     keep: Vec<String>,
     memory_notes: Vec<String>,
 }
 
-pub(super) async fn client(paths: &Paths, member: &PersonaId) -> Result<HostServiceClient<Channel>, ConnectError> {
+pub(super) async fn connect_to_wrapper(
+    paths: &Paths,
+    member: &PersonaId,
+) -> Result<HostServiceClient<Channel>, ConnectError> {
     // Send keep-alive pings only rarely. Otherwise a wrapper that answers a few seconds late would lose the connection,
     // which kills its running tick.
     let channel = connect_quietly(&paths.wrapper_socket(member)).await?.channel;
     Ok(HostServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
-impl Call {
-    pub fn new(config: Arc<PostConfig>, claim: Claim, state: &State, view: Option<Arc<QuorumView>>) -> Self {
+impl WrapperCall {
+    pub fn new(config: Arc<PostConfig>, claim: TickClaim, state: &PostsState, view: Option<Arc<QuorumView>>) -> Self {
         let stranded = state.stranded.iter().filter(|other| other.placement.member == claim.placement.member);
         let keep = stranded.map(|other| other.instance.clone()).collect();
         let memory_notes =
@@ -66,6 +72,7 @@ impl Call {
         Self { config, needs_result, cost_left_micros, claim, view, keep, memory_notes }
     }
 
+    /// Sends the tick to its wrapper, and relays the tick's output until the stream ends.
     pub async fn run(self) -> CallEnd {
         let (mut client, request) = match self.prepare().await {
             Ok(prepared) => prepared,
@@ -73,7 +80,7 @@ impl Call {
         };
 
         let request = older_peers::request(request).map(tokio_stream::once);
-        let Claim { persona, instance, post, placement, .. } = &self.claim;
+        let TickClaim { persona, instance, post, placement, .. } = &self.claim;
         let mut lines = match client.run(request).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
@@ -92,10 +99,10 @@ impl Call {
         let tier = placement.tier.map(Tier::as_str);
         tracing::info!(post, persona, model_line, member, tier, harness, instance, "tick started");
 
-        let mut shown = 0;
+        let mut output_bytes = 0;
         while let Ok(Some(line)) = lines.message().await {
-            shown += line.text.len().max(1);
-            if shown <= MAX_OUTPUT {
+            output_bytes += line.text.len().max(1);
+            if output_bytes <= MAX_OUTPUT_BYTES {
                 let sink = if line.stderr { Sink::Stderr } else { Sink::Stdout };
                 self.config.relay.pass(sink, untrusted::plain(&String::from_utf8_lossy(&line.text)).into_bytes()).await;
             }
@@ -103,16 +110,17 @@ impl Call {
         CallEnd::Closed
     }
 
+    /// Builds the tick's request, connects to the wrapper and checks that it answers.
     async fn prepare(
         &self,
     ) -> Result<(HostServiceClient<Channel>, RunRequest), Box<dyn std::error::Error + Send + Sync>> {
         let claim = &self.claim;
         let paths = &self.config.paths;
         let dir = layout::memory_dir(paths, &claim.persona);
-        let history = History::new(dir.clone());
-        let memory = tokio::task::spawn_blocking(move || history.latest()).await?;
+        let history = MemoryHistory::new(dir.clone());
+        let memory = tokio::task::spawn_blocking(move || history.read_latest()).await?;
         let mut memory = memory.map_err(|error| format!("cannot read the memory in {}: {error}", dir.display()))?;
-        memory.files = hand_over(&memory.files);
+        memory.files = files_for_tick(&memory.files);
 
         let request = RunRequest {
             tick: Some(TickName {
@@ -123,15 +131,15 @@ impl Call {
                 tier: claim.placement.tier.map(|tier| tier.as_str().to_owned()),
             }),
             start_by_ns: claim.start_by.nanos,
-            brief: brief::write(&self.config, claim, self.view.clone(), &memory, &self.memory_notes).await,
+            brief: brief::compose(&self.config, claim, self.view.clone(), &memory, &self.memory_notes).await,
             memory: memory.files.into_iter().collect(),
-            token: self.token(),
+            token: self.read_token(),
             keep: self.keep.clone(),
             needs_result: self.needs_result,
             cost_left_micros: self.cost_left_micros,
         };
 
-        let mut client = client(paths, &PersonaId::new(&claim.placement.member)?).await?;
+        let mut client = connect_to_wrapper(paths, &PersonaId::new(&claim.placement.member)?).await?;
         // Ping the wrapper first. Sending the tick to a hung wrapper would block the persona until the wrapper answers
         // or dies.
         match tokio::time::timeout(ANSWER_LIMIT, client.latest(LatestRequest {})).await {
@@ -146,26 +154,28 @@ impl Call {
 
     /// Reads the persona's access token (`identity.token`). `None` if it has none for this vendor, or the file is
     /// unreadable; the tick then runs without a token.
-    fn token(&self) -> Option<String> {
+    fn read_token(&self) -> Option<String> {
         let persona = &self.claim.persona;
         let file = &self.config.posts.profiles.get(persona)?.token_for(&self.claim.placement.model_line)?.file;
-        let token = files::read_text(file, MAX_TOKEN as u64).map_err(|error| error.to_string()).and_then(|text| {
-            (!text.contains('\0')).then(|| text.trim().to_owned()).ok_or("it contains a NUL byte".to_owned())
-        });
-        token
-            .inspect_err(
-                |error| tracing::warn!(persona, file = %file.display(), error, "cannot read the persona's token"),
-            )
-            .ok()
+
+        let error = match files::read_text(file, MAX_TOKEN_BYTES as u64) {
+            Ok(text) if !text.contains('\0') => return Some(text.trim().to_owned()),
+            Ok(_) => "it contains a NUL byte".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(persona, file = %file.display(), error, "cannot read the persona's token");
+        None
     }
 }
 
 /// Whether the posts wait for the tick's result: a diagnosis, or proof that a vendor or a repaired wrapper works.
-fn needs_result(claim: &Claim, state: &State) -> bool {
-    let is_proven = state.personas.get(&claim.persona).is_some_and(|entry| {
-        entry.last_ok == Some(true)
-            && (claim.repair.is_none() || claim.repair == entry.tested_repair)
-            && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement))
-    });
-    !is_proven || claim.trial || claim.incident.is_some()
+fn needs_result(claim: &TickClaim, state: &PostsState) -> bool {
+    if claim.trial || claim.incident.is_some() {
+        return true;
+    }
+    let Some(entry) = state.personas.get(&claim.persona) else { return true };
+
+    let has_untested_repair = claim.repair.is_some() && claim.repair != entry.tested_repair;
+    let has_cooldown = entry.cooldowns.iter().any(|cooldown| cooldown.covers(&claim.placement));
+    entry.last_ok != Some(true) || has_untested_repair || has_cooldown
 }

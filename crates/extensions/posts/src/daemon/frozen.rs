@@ -23,20 +23,20 @@ impl FrozenWrappers {
         Q: Future<Output = Option<(String, bool)>> + Send + 'static,
     {
         while let Some(answer) = self.queries.try_join_next() {
-            self.record(answer.ok().flatten());
+            self.record_answer(answer.ok().flatten());
         }
         if self.queries.is_empty() {
             self.queries = queries.into_iter().collect();
         }
         let collect = async {
             while let Some(answer) = self.queries.join_next().await {
-                self.record(answer.ok().flatten());
+                self.record_answer(answer.ok().flatten());
             }
         };
         let _ = tokio::time::timeout(limit, collect).await;
     }
 
-    fn record(&mut self, answer: Option<(String, bool)>) {
+    fn record_answer(&mut self, answer: Option<(String, bool)>) {
         match answer {
             Some((name, true)) => _ = self.names.insert(name),
             Some((name, false)) => _ = self.names.remove(&name),

@@ -1,9 +1,9 @@
-//! Gathers the scheduler's [`Facts`] from systemd, the warden and the other posts' heartbeats.
+//! Gathers the scheduler's [`SchedulerFacts`] from systemd, the warden and the other posts' heartbeats.
 
 use super::PostConfig;
 use super::frozen::FrozenWrappers;
 use super::warden::{ViewQuery, follow_warden};
-use crate::facts::{ALL, Committee, Facts, Orders, Pause, SpentLadder};
+use crate::facts::{ALL_SUBJECTS, CommitteeReport, PauseReason, SchedulerFacts, SpentLadder, WardenOrders};
 use crate::plan::millis;
 use crate::{holds, status};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
 /// How long the post's main loop waits for one answer from the warden or from systemd.
 const ANSWER_WAIT: Duration = Duration::from_millis(400);
 /// How long the warden's status report is cached, unless the warden announces a change sooner.
-const REPORT_LIFE: Duration = Duration::from_secs(30);
+const REPORT_CACHE_LIFE: Duration = Duration::from_secs(30);
 /// How long a newly started guard post waits for the warden's list of holds before it starts ticks anyway.
 const FIRST_REPORT_LIMIT: Duration = Duration::from_secs(10);
 /// Personas fail over once their wrapper has been crashed or hung for this long. Most such faults are repaired within a
@@ -37,12 +37,12 @@ const LASTING_FAILURE: Duration = Duration::from_secs(5);
 const FREEZE_POLL: Duration = Duration::from_millis(3500);
 
 /// The latest state of each unit that systemd has reported, by subject.
-type Units = BTreeMap<String, UnitState>;
+type UnitStates = BTreeMap<String, UnitState>;
 
-pub(super) struct Observer<B> {
+pub(super) struct FactsObserver<B> {
     pub backend: Arc<B>,
     config: Arc<PostConfig>,
-    units: watch::Receiver<Units>,
+    units: watch::Receiver<UnitStates>,
     query: ViewQuery,
     /// Wakes whenever the warden announces a change. Its value says whether this guard post is currently subscribed to
     /// those announcements.
@@ -52,15 +52,15 @@ pub(super) struct Observer<B> {
     asked_at: Timestamp,
     /// When this guard post started waiting for the warden's first report. `None` once the report has arrived.
     unanswered_since: Option<Timestamp>,
-    report: Option<(Arc<QuorumView>, Committee)>,
+    report: Option<(Arc<QuorumView>, CommitteeReport)>,
     failing_since: BTreeMap<String, Timestamp>,
     frozen: FrozenWrappers,
     frozen_read_at: Timestamp,
 }
 
-impl<B: Backend> Observer<B> {
+impl<B: Backend> FactsObserver<B> {
     pub fn new(config: Arc<PostConfig>, backend: B) -> Self {
-        let (sender, units) = watch::channel(Units::new());
+        let (sender, units) = watch::channel(UnitStates::new());
         tokio::spawn(follow_units(backend.watch(), sender));
         let (sender, announcements) = watch::channel(false);
         tokio::spawn(follow_warden(config.paths.clone(), sender));
@@ -93,17 +93,18 @@ impl<B: Backend> Observer<B> {
     fn is_report_current(&self) -> bool {
         // Keep polling while a wrapper is failing but is not yet in `committee.broken`. It must be added there after
         // `LASTING_FAILURE`, and the warden announces nothing when that time is up.
-        let is_settled =
-            |(_, committee): &(_, Committee)| self.failing_since.keys().all(|name| committee.broken.contains(name));
+        let is_settled = |(_, committee): &(_, CommitteeReport)| {
+            self.failing_since.keys().all(|name| committee.broken.contains(name))
+        };
         !self.is_outdated
             && !self.query.is_pending()
             && *self.announcements.borrow()
             && self.report.as_ref().is_some_and(is_settled)
-            && clock::now().saturating_since(self.asked_at) < REPORT_LIFE
+            && clock::now().saturating_since(self.asked_at) < REPORT_CACHE_LIFE
     }
 
     /// The warden's latest status report, or `None` if the warden is not answering.
-    pub fn view(&self) -> Option<Arc<QuorumView>> {
+    pub fn warden_view(&self) -> Option<Arc<QuorumView>> {
         self.report.as_ref().map(|(view, _)| Arc::clone(view))
     }
 
@@ -119,49 +120,23 @@ impl<B: Backend> Observer<B> {
 
     /// Gathers the facts that the scheduler needs. The warden's last answer is reused if it is younger than `max_age`,
     /// or if nothing suggests that it has changed. A `max_age` of zero always waits for an answer.
-    pub async fn facts(&mut self, max_age: Duration) -> Facts {
+    pub async fn gather_facts(&mut self, max_age: Duration) -> SchedulerFacts {
         if clock::now().saturating_since(self.frozen_read_at) >= FREEZE_POLL {
-            self.read_frozen().await;
+            self.refresh_frozen().await;
         }
 
-        if max_age.is_zero() || (clock::now().saturating_since(self.asked_at) >= max_age && !self.is_report_current()) {
-            if self.query.start(&self.config.paths) {
-                self.announcements.mark_unchanged();
-                self.is_outdated = false;
-            }
-            let view = self.query.answer(ANSWER_WAIT).await;
-
-            // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier
-            // stay in force.
-            let view =
-                view.filter(|(view, _)| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
-
-            // A wrapper paused with `systemctl freeze` looks hung. So, besides the periodic check above, ask systemd
-            // about this while any wrapper is failing, and just before a tick starts (`max_age` is zero).
-            if max_age.is_zero() || !self.failing_since.is_empty() {
-                self.read_frozen().await;
-            }
-
-            // Keep the previous report while the warden may still answer.
-            if !self.query.is_pending() {
-                self.report = view.map(|(view, seen_at)| {
-                    let committee = self.read_view(&view, seen_at);
-                    (Arc::new(view), committee)
-                });
-            }
-            self.asked_at = clock::now();
-            if self.report.is_some() {
-                self.unanswered_since = None;
-            }
+        let is_too_old = clock::now().saturating_since(self.asked_at) >= max_age;
+        if max_age.is_zero() || (is_too_old && !self.is_report_current()) {
+            self.refresh_report(max_age.is_zero()).await;
         }
 
         let PostConfig { number, paths, posts, .. } = &*self.config;
         let others = status::live_posts(paths, posts.plan.count).into_iter().map(|(post, _)| post);
-        let mut facts = Facts {
+        let mut facts = SchedulerFacts {
             now: clock::unix_ms(),
             live_posts: others.chain([*number]).collect(),
             committee: self.report.as_ref().map(|(_, committee)| committee.clone()),
-            ..Facts::default()
+            ..SchedulerFacts::default()
         };
 
         let units = self.units.borrow_and_update();
@@ -169,31 +144,71 @@ impl<B: Backend> Observer<B> {
             let name = &persona.name;
             let reading = units.get(name).map(|unit| classify_unit(unit, ExitZero::Operator, clock::now()));
             let pause = match reading {
-                _ if persona.vendor.is_none() => holds::is_held(paths, name, facts.now).then_some(Pause::Held),
-                _ if self.frozen.contains(name) => Some(Pause::Stopped),
-                None => Some(Pause::Unseen),
-                Some(UnitReading::Operator(_)) => Some(Pause::Stopped),
+                _ if persona.vendor.is_none() => holds::is_held(paths, name, facts.now).then_some(PauseReason::Held),
+                _ if self.frozen.contains(name) => Some(PauseReason::Stopped),
+                None => Some(PauseReason::Unseen),
+                Some(UnitReading::Operator(_)) => Some(PauseReason::Stopped),
                 Some(_) => None,
             };
-            facts.paused.extend(pause.map(|pause| (name.clone(), pause)));
-            facts.running.extend((reading == Some(UnitReading::Running)).then(|| name.clone()));
+            if let Some(pause) = pause {
+                facts.paused.insert(name.clone(), pause);
+            }
+            if reading == Some(UnitReading::Running) {
+                facts.running.insert(name.clone());
+            }
 
-            let uptime = units.get(name).and_then(|unit| unit.active_since).map(|at| clock::now().saturating_since(at));
-            facts.started.extend(uptime.map(|uptime| (name.clone(), facts.now.saturating_sub(millis(uptime)))));
-            facts.released.extend(holds::released_at(paths, name).map(|at| (name.clone(), at)));
+            if let Some(active_since) = units.get(name).and_then(|unit| unit.active_since) {
+                let uptime = clock::now().saturating_since(active_since);
+                facts.started.insert(name.clone(), facts.now.saturating_sub(millis(uptime)));
+            }
+            if let Some(released_at) = holds::released_at(paths, name) {
+                facts.released.insert(name.clone(), released_at);
+            }
         }
 
         facts
     }
 
+    /// Asks the warden for its report, and waits up to [`ANSWER_WAIT`] for it.
+    async fn refresh_report(&mut self, is_before_tick: bool) {
+        if self.query.start(&self.config.paths) {
+            self.announcements.mark_unchanged();
+            self.is_outdated = false;
+        }
+        let view = self.query.await_answer(ANSWER_WAIT).await;
+
+        // A warden with a damaged journal may not know all holds. Ignore its view, so that the holds seen earlier stay
+        // in force.
+        let view = view.filter(|(view, _)| !view.subjects.iter().any(|subject| is_held_by(subject, HeldBy::Journal)));
+
+        // A wrapper paused with `systemctl freeze` looks hung. So, besides the check every `FREEZE_POLL`, ask systemd
+        // about this while any wrapper is failing, and just before a tick starts.
+        if is_before_tick || !self.failing_since.is_empty() {
+            self.refresh_frozen().await;
+        }
+
+        // Keep the previous report while the warden may still answer.
+        if !self.query.is_pending() {
+            self.report = view.map(|(view, seen_at)| {
+                let committee = self.committee_from_view(&view, seen_at);
+                (Arc::new(view), committee)
+            });
+        }
+        self.asked_at = clock::now();
+        if self.report.is_some() {
+            self.unanswered_since = None;
+        }
+    }
+
     /// Updates the set of wrappers whose unit is suspended with `systemctl freeze`. The set stays empty under `zeta-bft
     /// up`, which cannot freeze units.
-    async fn read_frozen(&mut self) {
+    async fn refresh_frozen(&mut self) {
         self.frozen_read_at = clock::now();
         let PostConfig { paths, posts, .. } = &*self.config;
         if Manager::of(paths) != Manager::Systemd {
             return;
         }
+
         let mut queries = Vec::new();
         for member in &posts.catalogue.members {
             let backend = Arc::clone(&self.backend);
@@ -206,16 +221,18 @@ impl<B: Backend> Observer<B> {
         self.frozen.update(ANSWER_WAIT, queries).await;
     }
 
-    fn read_view(&mut self, view: &QuorumView, seen_at: u64) -> Committee {
+    /// Extracts what the scheduler needs from the warden's `view`, requested at `seen_at` (Unix milliseconds).
+    fn committee_from_view(&mut self, view: &QuorumView, seen_at: u64) -> CommitteeReport {
         // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
         // ticks.
         let holds = view.holds.iter().filter(|hold| Holder::decode(hold.uid) != Holder::Fleet);
-        let holds =
-            holds.map(|hold| (hold.subject.as_deref().unwrap_or(ALL).into(), hold.until.as_deref().and_then(unix_ms)));
+        let holds = holds.map(|hold| {
+            (hold.subject.as_deref().unwrap_or(ALL_SUBJECTS).into(), hold.until.as_deref().and_then(unix_ms))
+        });
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
-        let orders = Orders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };
+        let orders = WardenOrders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };
 
-        let mut committee = Committee { orders, ..Committee::default() };
+        let mut committee = CommitteeReport { orders, ..CommitteeReport::default() };
         for subject in &view.subjects {
             let name = &subject.name;
             if is_held_by(subject, HeldBy::Ladder) {
@@ -229,12 +246,14 @@ impl<B: Backend> Observer<B> {
             }
             let repair = untested_repair(subject);
             let awaits_tick = repair.is_some();
-            committee.repairs.extend(repair.map(|repair| (name.clone(), repair)));
+            if let Some(repair) = repair {
+                committee.repairs.insert(name.clone(), repair);
+            }
 
-            let found = assess(view, subject);
-            if self.is_broken(name, &found) || awaits_tick {
+            let assessment = assess(view, subject);
+            if self.check_broken(name, &assessment) || awaits_tick {
                 committee.broken.insert(name.clone());
-            } else if found.health == Health::Ok || found.first_tick == Some(FirstTick::Running) {
+            } else if assessment.health == Health::Ok || assessment.first_tick == Some(FirstTick::Running) {
                 committee.up.insert(name.clone());
             }
         }
@@ -244,16 +263,18 @@ impl<B: Backend> Observer<B> {
 
     /// Whether personas should fail over from the wrapper `member`, because a quorum of agents report it as failing.
     /// Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`]. A unit suspended with `systemctl
-    /// freeze` never counts.
-    fn is_broken(&mut self, member: &str, found: &Assessment) -> bool {
+    /// freeze` never counts. Also records since when the wrapper has been failing.
+    fn check_broken(&mut self, member: &str, assessment: &Assessment) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let now = clock::now();
-        if (found.health != Health::Failing && !found.awaits_cli()) || self.frozen.contains(member) {
+        let is_failing = assessment.health == Health::Failing || assessment.awaits_cli();
+        if !is_failing || self.frozen.contains(member) {
             self.failing_since.remove(member);
             return false;
         }
+
         let since = *self.failing_since.entry(member.to_owned()).or_insert(now);
-        matches!(found.reason, Some(TickFailed | TickHollow | TickTimeout | TickNotStarted | CliBroken))
+        matches!(assessment.reason, Some(TickFailed | TickHollow | TickTimeout | TickNotStarted | CliBroken))
             || now.saturating_since(since) >= LASTING_FAILURE
     }
 }
@@ -263,7 +284,7 @@ fn is_held_by(subject: &SubjectView, by: HeldBy) -> bool {
 }
 
 /// Forwards unit states from systemd to `units`. While systemd cannot be reached, each unit keeps its last known state.
-async fn follow_units(mut events: mpsc::Receiver<BackendEvent>, units: watch::Sender<Units>) {
+async fn follow_units(mut events: mpsc::Receiver<BackendEvent>, units: watch::Sender<UnitStates>) {
     while let Some(event) = events.recv().await {
         if let BackendEvent::Unit(subject, Some(state)) = event {
             units.send_if_modified(|units| units.insert(subject.to_string(), state) != Some(state));

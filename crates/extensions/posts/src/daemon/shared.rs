@@ -1,12 +1,12 @@
 //! A guard post's access to the scheduler state that all posts share. File writes run on a separate thread, so that a
 //! slow disk does not stall the connection to the wrapper that runs a tick.
 
-use crate::facts::{Facts, Orders};
+use crate::facts::{SchedulerFacts, WardenOrders};
 use crate::layout;
 use crate::scheduler::Scheduler;
 use crate::settings::PostsConfig;
-use crate::state::{Deadline, Rebuild, State};
-use crate::store::{Loaded, Store};
+use crate::state::{BootDeadline, PostsState, StateRebuild};
+use crate::store::{LoadedState, StateStore};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,38 +17,40 @@ use zeta_bft_host::paths::Paths;
 const START_WINDOW: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub(super) struct Shared {
-    store: Store,
+pub(super) struct SharedStateAccess {
+    store: StateStore,
     config: Arc<PostsConfig>,
     boot: String,
     /// The last seen holds and quarantines. Used if the state file is lost while the warden is down.
-    orders: Arc<Mutex<Orders>>,
+    orders: Arc<Mutex<WardenOrders>>,
 }
 
-impl Shared {
+impl SharedStateAccess {
     pub fn new(paths: &Paths, config: Arc<PostsConfig>) -> io::Result<Self> {
         Ok(Self {
-            store: Store::new(layout::state_dir(paths)),
+            store: StateStore::new(layout::state_dir(paths)),
             config,
             boot: clock::boot_id()?.to_string(),
             orders: Arc::default(),
         })
     }
 
-    pub fn now(&self) -> Deadline {
-        Deadline { boot: self.boot.clone(), nanos: clock::now().as_nanos() }
+    /// The current moment, in the form that a [`BootDeadline`] is compared with.
+    pub fn now(&self) -> BootDeadline {
+        BootDeadline { boot: self.boot.clone(), nanos: clock::now().as_nanos() }
     }
 
-    pub fn start_deadline(&self) -> Deadline {
-        Deadline { boot: self.boot.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
+    /// The time by which a tick that is reserved now must have started.
+    pub fn start_deadline(&self) -> BootDeadline {
+        BootDeadline { boot: self.boot.clone(), nanos: (clock::now() + START_WINDOW).as_nanos() }
     }
 
     /// Loads the guard posts' shared state and applies [`Scheduler::refresh`]. Returns the result, and whether it
     /// differs from the saved file.
-    pub fn read(&self, facts: &Facts) -> io::Result<(State, bool)> {
+    pub fn read(&self, facts: &SchedulerFacts) -> io::Result<(PostsState, bool)> {
         let loaded = self.store.load()?;
-        let stored = if let Loaded::Intact(state) = &loaded { Some(State::clone(state)) } else { None };
-        let state = self.refresh(loaded, facts);
+        let stored = if let LoadedState::Intact(state) = &loaded { Some(PostsState::clone(state)) } else { None };
+        let state = self.refreshed_state(loaded, facts);
         let is_unsaved = stored.as_ref() != Some(&state);
         Ok((state, is_unsaved))
     }
@@ -57,19 +59,19 @@ impl Shared {
     /// same time, the update is retried, so `change` may run more than once.
     pub async fn update<T: Send + 'static>(
         &self,
-        facts: &Facts,
-        change: impl Fn(Scheduler<'_>, &mut State) -> T + Send + 'static,
-    ) -> io::Result<(State, T)> {
+        facts: &SchedulerFacts,
+        change: impl Fn(Scheduler<'_>, &mut PostsState) -> T + Send + 'static,
+    ) -> io::Result<(PostsState, T)> {
         let this = self.clone();
         let mut facts = facts.clone();
         let update = move || {
             this.store.update(|loaded| {
-                if let Loaded::Lost(why) = &loaded {
-                    let file = this.store.file();
+                if let LoadedState::Lost(why) = &loaded {
+                    let file = this.store.state_file();
                     tracing::warn!(file = %file.display(), why, "the posts' state is damaged; falling back to home assignments");
                 }
                 facts.now = clock::unix_ms();
-                let mut state = this.refresh(loaded, &facts);
+                let mut state = this.refreshed_state(loaded, &facts);
                 let result = change(Scheduler { plan: &this.config.plan, facts: &facts }, &mut state);
                 (state, result)
             })
@@ -77,19 +79,22 @@ impl Shared {
         tokio::task::spawn_blocking(update).await.map_err(io::Error::other)?
     }
 
-    fn refresh(&self, loaded: Loaded, facts: &Facts) -> State {
+    /// Brings the loaded state up to date with `facts`. A lost state is replaced by an empty one that is marked for a
+    /// rebuild and keeps the last seen holds and quarantines.
+    fn refreshed_state(&self, loaded: LoadedState, facts: &SchedulerFacts) -> PostsState {
         let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = match loaded {
-            Loaded::Intact(state) => *state,
-            Loaded::Lost(_) => {
+            LoadedState::Intact(state) => *state,
+            LoadedState::Lost(_) => {
                 let unasked = self.config.catalogue.members.iter().map(|member| member.name.clone()).collect();
-                State {
-                    rebuild: Some(Rebuild { ask_after: self.start_deadline(), unasked }),
+                PostsState {
+                    rebuild: Some(StateRebuild { ask_after: self.start_deadline(), unasked }),
                     orders: orders.clone(),
-                    ..State::default()
+                    ..PostsState::default()
                 }
             }
         };
+
         Scheduler { plan: &self.config.plan, facts }.refresh(&mut state, getrandom::u64().unwrap_or(facts.now));
         orders.clone_from(&state.orders);
         state

@@ -24,7 +24,7 @@ pub(super) struct ViewQuery {
 }
 
 impl ViewQuery {
-    /// Whether a query's result has yet to be collected with [`Self::answer`].
+    /// Whether a query's result has yet to be collected with [`Self::await_answer`].
     pub fn is_pending(&self) -> bool {
         !self.running.is_empty()
     }
@@ -34,6 +34,7 @@ impl ViewQuery {
         if self.is_pending() {
             return false;
         }
+
         let client = self.client.take();
         let paths = paths.clone();
         let query = async move {
@@ -44,13 +45,14 @@ impl ViewQuery {
             let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
             Some((client, view))
         };
+
         self.sent_at_ms = clock::unix_ms();
         self.running.spawn(async { timeout(QUERY_LIMIT, query).await.ok()? });
         true
     }
 
     /// Waits up to `limit` for the view. Also returns when it was requested, in Unix milliseconds.
-    pub async fn answer(&mut self, limit: Duration) -> Option<(QuorumView, u64)> {
+    pub async fn await_answer(&mut self, limit: Duration) -> Option<(QuorumView, u64)> {
         let finished = timeout(limit, self.running.join_next()).await.ok()??;
         let (client, view) = finished.ok()??;
         // Keep the client only if the warden answered, so that the next query replaces a broken connection.

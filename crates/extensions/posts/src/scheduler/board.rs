@@ -1,12 +1,12 @@
-//! Builds the [`Board`], which describes each post's current assignment for `zeta-bft posts` and for metrics.
+//! Builds the [`PostsBoard`], which describes each post's current assignment for `zeta-bft posts` and for metrics.
 
-use super::placing::{Blocker, Choice, Step, ranked};
-use super::{Scheduler, Seat, of};
-use crate::board::{AtCostLimit, Board, CooldownRow, FailingRow, IncidentRow, PostRow, UnsavedRow, time};
-use crate::facts::Pause;
+use super::placing::{FailoverStep, PlacementChoice, TickBlocker, ranked_placements};
+use super::{Scheduler, Seat, persona_state};
+use crate::board::{AtCostLimit, CooldownRow, FailingRow, IncidentRow, PostRow, PostsBoard, UnsavedRow, format_time};
+use crate::facts::PauseReason;
 use crate::layout;
 use crate::plan::{PersonaPlan, Placement};
-use crate::state::{Cause, Share, State};
+use crate::state::{FailoverCause, LimitShare, PostsState};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use zeta_bft_published::staffing::Summary;
@@ -15,14 +15,15 @@ use zeta_bft_published::staffing::Summary;
 const UNDER_WAY_MS: u64 = 5000;
 
 impl Scheduler<'_> {
-    pub(crate) fn board(&self, state: &State) -> Board {
-        let seats = self.seats(state);
+    /// Builds the board: one row for each post, the summary, and the personas' problems.
+    pub(crate) fn board(&self, state: &PostsState) -> PostsBoard {
+        let seats = self.assign_seats(state);
         let row = |post| match seats.iter().find(|seat| seat.post == post) {
-            Some(seat) => self.row(state, seat),
-            None if self.pause(state, layout::subject(post).as_str()) == Some(Pause::Held) => {
-                PostRow::empty(post, "held", "the post is held by the operator")
+            Some(seat) => self.post_row(state, seat),
+            None if self.pause_reason(state, layout::subject(post).as_str()) == Some(PauseReason::Held) => {
+                PostRow::without_persona(post, "held", "the post is held by the operator")
             }
-            None => PostRow::empty(post, "down", "the post is stopped or does not respond"),
+            None => PostRow::without_persona(post, "down", "the post is stopped or does not respond"),
         };
         let posts: Vec<_> = (1..=self.plan.count).map(row).collect();
 
@@ -37,109 +38,136 @@ impl Scheduler<'_> {
         };
 
         let reserves = state.order.iter().filter(|name| posts.iter().all(|row| row.persona.as_ref() != Some(name)));
-        Board {
+        PostsBoard {
             summary,
             reserves: reserves.cloned().collect(),
-            on_hold: self.on_hold(state),
+            on_hold: self.effective_holds(state),
             at_cost_limit: self.at_cost_limit(state, &posts),
             posts,
-            next_rotation: self.next_rotation(state).map(time),
-            cooldowns: cooldowns(state),
-            incidents: incidents(state),
-            unsaved_memory: unsaved_memory(state),
+            next_rotation: self.next_rotation(state).map(format_time),
+            cooldowns: cooldown_rows(state),
+            incidents: incident_rows(state),
+            unsaved_memory: unsaved_memory_rows(state),
             refused_placements: self.plan.refused.clone(),
-            failing_ticks: self.failing_ticks(state, &seats),
+            failing_ticks: self.failing_rows(state, &seats),
             usage: self.plan.has_limits().then(|| state.usage.clone()),
-            warning: state.rebuild.as_ref().map(|_| "the shared state was lost; using home assignments".to_owned()),
+            warning: state.rebuild.is_some().then(|| "the shared state was lost; using home assignments".to_owned()),
         }
     }
 
-    fn at_cost_limit(&self, state: &State, posts: &[PostRow]) -> Option<AtCostLimit> {
+    /// The personas and vendors that have spent today's cost or token limit. `None` if there are none.
+    fn at_cost_limit(&self, state: &PostsState, posts: &[PostRow]) -> Option<AtCostLimit> {
         let usage = &state.usage;
         let plan = self.plan;
-        let of_persona =
-            |it: &PersonaPlan| Some((it.name.clone(), usage.of_persona(&it.name).spent_limit(it.limits, 1)?));
-        let by_persona: BTreeMap<_, _> = plan.personas.iter().filter_map(of_persona).collect();
-        let lines = plan.line_limits.iter();
-        let by_model_line: BTreeMap<_, _> = lines
-            .filter_map(|(line, limits)| Some((line.clone(), usage.of_line(plan, line).spent_limit(*limits, 1)?)))
-            .collect();
+
+        let mut by_persona = BTreeMap::new();
+        for persona in &plan.personas {
+            if let Some(spent) = usage.persona_usage(&persona.name).spent_limit(persona.limits, 1) {
+                by_persona.insert(persona.name.clone(), spent);
+            }
+        }
+        let mut by_model_line = BTreeMap::new();
+        for (line, limits) in &plan.line_limits {
+            if let Some(spent) = usage.line_usage(plan, line).spent_limit(*limits, 1) {
+                by_model_line.insert(line.clone(), spent);
+            }
+        }
+        if by_persona.is_empty() && by_model_line.is_empty() {
+            return None;
+        }
 
         let unstaffed = posts.iter().filter(|row| row.state == "unstaffed");
-        let is_spent = |share: Share| share.used.spent_limit(share.limits, share.parts).is_some();
-        let has_nothing_left =
-            |it: &&PersonaPlan| it.placements.iter().all(|place| usage.shares(plan, &it.name, place).any(is_spent));
+        let is_spent = |share: LimitShare| share.used.spent_limit(share.limits, share.parts).is_some();
+        let has_nothing_left = |persona: &&PersonaPlan| {
+            persona.placements.iter().all(|placement| usage.limit_shares(plan, &persona.name, placement).any(is_spent))
+        };
         let idle = unstaffed.filter_map(|row| plan.persona(row.persona.as_ref()?)).filter(has_nothing_left);
 
-        let found = AtCostLimit {
+        Some(AtCostLimit {
             personas: by_persona.keys().cloned().collect(),
             model_lines: by_model_line.keys().cloned().collect(),
             idle_posts: u32::try_from(idle.count()).unwrap_or(u32::MAX),
             by_persona,
             by_model_line,
-        };
-        (!found.personas.is_empty() || !found.model_lines.is_empty()).then_some(found)
+        })
     }
 
-    /// Leaves out personas that get no ticks for now, because they could not show that they work again.
-    fn failing_ticks(&self, state: &State, seats: &[Seat<'_>]) -> Vec<FailingRow> {
+    /// One row for each persona whose recent ticks often fail. Personas that get no ticks for now are left out, because
+    /// they have no way to show that they work again.
+    fn failing_rows(&self, state: &PostsState, seats: &[Seat<'_>]) -> Vec<FailingRow> {
         let row = |persona: &PersonaPlan| {
-            let entry = of(state, persona);
+            let entry = persona_state(state, persona);
             let ticks = entry.recent.report()?;
 
             let seat = seats.iter().find(|seat| seat.persona.name == persona.name);
             let gets_ticks = match seat {
-                Some(seat) => !matches!(seat.choice, Err(Blocker::DailyLimit)),
+                Some(seat) => !matches!(seat.choice, Err(TickBlocker::DailyLimit)),
                 None => entry.cooldowns.iter().any(|cooldown| cooldown.until > self.facts.now),
             };
-            let is_paused = matches!(self.pause(state, &persona.name), Some(Pause::Held | Pause::Stopped));
-            (gets_ticks && !is_paused).then(|| FailingRow { persona: persona.name.clone(), ticks })
+            let is_paused =
+                matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped));
+            if !gets_ticks || is_paused {
+                return None;
+            }
+            Some(FailingRow { persona: persona.name.clone(), ticks })
         };
         self.plan.personas.iter().filter_map(row).collect()
     }
 
-    fn on_hold(&self, state: &State) -> Vec<String> {
+    /// The names of the held personas and posts that have no tick running any more.
+    fn effective_holds(&self, state: &PostsState) -> Vec<String> {
         if state.rebuild.is_some() {
             return Vec::new(); // It is not known yet which ticks are running.
         }
+
         let personas = self.plan.personas.iter().map(|persona| persona.name.clone());
         let posts = (1..=self.plan.count).map(|post| layout::subject(post).to_string());
         let has_tick = |name: &str| {
             state.claims().any(|claim| claim.persona == name || layout::subject(claim.post).as_str() == name)
         };
-        personas.chain(posts).filter(|name| self.pause(state, name) == Some(Pause::Held) && !has_tick(name)).collect()
+        personas
+            .chain(posts)
+            .filter(|name| self.pause_reason(state, name) == Some(PauseReason::Held) && !has_tick(name))
+            .collect()
     }
 
-    fn row(&self, state: &State, seat: &Seat<'_>) -> PostRow {
+    /// The board's row for a post that is running and not paused: which persona works there, where, and why.
+    fn post_row(&self, state: &PostsState, seat: &Seat<'_>) -> PostRow {
         // The post may have been assigned a new persona while the previous one's tick still runs. Show the persona that
         // is running.
         let claim = state.claims().find(|claim| claim.post == seat.post);
         let persona = claim.and_then(|claim| self.plan.persona(&claim.persona)).unwrap_or(seat.persona);
-        let entry = of(state, persona);
+        let entry = persona_state(state, persona);
         let away = entry.away.as_ref();
 
-        let unstaffed = |blocker: &Blocker| {
-            let word = if *blocker == Blocker::Paused(Pause::Held) { "held" } else { "unstaffed" };
-            let row = PostRow::empty(seat.post, word, &self.explain_blocker(state, persona, blocker));
+        let unstaffed = |blocker: &TickBlocker| {
+            let post_state = if *blocker == TickBlocker::Paused(PauseReason::Held) { "held" } else { "unstaffed" };
+            let row = PostRow::without_persona(seat.post, post_state, &self.explain_blocker(state, persona, blocker));
             PostRow { persona: Some(persona.name.clone()), ..row }
         };
 
         let (placement, step) = match (claim, &seat.choice) {
             // Show the post as unstaffed if the operator stopped or froze the wrapper that runs its tick. The claim on
             // the tick can still exist, because a wrapper under `systemctl freeze` cannot report that the tick ended.
-            (Some(claim), _) if self.facts.paused.get(&claim.placement.member) == Some(&Pause::Stopped) => {
-                let of_host = || Blocker::MemberStopped(claim.placement.member.clone());
-                return unstaffed(&self.pause(state, &persona.name).map_or_else(of_host, Blocker::Paused));
+            (Some(claim), _) if self.facts.paused.get(&claim.placement.member) == Some(&PauseReason::Stopped) => {
+                let blocker = match self.pause_reason(state, &persona.name) {
+                    Some(pause) => TickBlocker::Paused(pause),
+                    None => TickBlocker::MemberStopped(claim.placement.member.clone()),
+                };
+                return unstaffed(&blocker);
             }
-            (Some(claim), _) => (&claim.placement, if claim.trial { Step::Trial } else { Step::Stay }),
-            (None, Ok(Choice { placement, step })) => (*placement, *step),
+            (Some(claim), _) => (&claim.placement, if claim.trial { FailoverStep::Trial } else { FailoverStep::Stay }),
+            (None, Ok(PlacementChoice { placement, step })) => (*placement, *step),
             (None, Err(blocker)) => return unstaffed(blocker),
         };
 
         // After a failover, a trial tick tests whether the persona can move back. During that tick, keep showing the
         // vendor that the persona failed over to (`away`).
-        let assigned = away.filter(|_| step == Step::Trial).map_or(placement, |away| &away.placement);
-        let preferred = ranked(persona, entry)[0];
+        let assigned = match away {
+            Some(away) if step == FailoverStep::Trial => &away.placement,
+            _ => placement,
+        };
+        let preferred = ranked_placements(persona, entry)[0];
         let failing = entry.cooldowns.iter().find(|cooldown| cooldown.covers(assigned)).map(|cooldown| cooldown.cause);
 
         // A `Broken` cool-down stays until the next successful tick. If the wrapper only crashed or hung between two
@@ -147,16 +175,16 @@ impl Scheduler<'_> {
         let is_repaired = away.is_none()
             && entry.last_ok == Some(true)
             && self.facts.committee.as_ref().is_some_and(|committee| committee.up.contains(&assigned.member));
-        let failing = failing.filter(|cause| !(*cause == Cause::Broken && is_repaired));
-        let cause = if let Step::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
+        let failing = failing.filter(|cause| !(*cause == FailoverCause::Broken && is_repaired));
+        let cause = if let FailoverStep::Leave(cause) = step { Some(cause) } else { away.map(|away| away.cause) };
 
         let is_home_post = state.order.iter().zip(1..).any(|(name, post)| *name == persona.name && post == seat.post);
         let is_under_way = claim.is_some() && self.facts.now > entry.last_started.saturating_add(UNDER_WAY_MS);
         let is_refused = entry.misses > 1 && !is_under_way;
         let mut why = match (failing, cause) {
-            (Some(cause), _) => format!("retrying: {}", describe(assigned, cause)),
+            (Some(cause), _) => format!("retrying: {}", describe_obstacle(assigned, cause)),
             _ if is_refused => format!("the wrapper of {} refuses or drops its ticks", assigned.member),
-            (_, Some(cause)) if assigned != preferred => format!("failover: {}", describe(preferred, cause)),
+            (_, Some(cause)) if assigned != preferred => format!("failover: {}", describe_obstacle(preferred, cause)),
             _ if entry.short_waits > 0 => "waiting out a short rate limit".to_owned(),
             _ if !is_home_post && claim.is_none() => "reserve for a persona that cannot work".to_owned(),
             _ if self.plan.rotation.is_some() => "rotation".to_owned(),
@@ -177,25 +205,26 @@ impl Scheduler<'_> {
             tier: assigned.tier,
             harness: Some(assigned.harness.clone()),
             instance: claim.map(|claim| claim.instance.clone()),
-            next_tick: (claim.is_none() && entry.due > 0).then(|| time(entry.due)),
+            next_tick: if claim.is_none() && entry.due > 0 { Some(format_time(entry.due)) } else { None },
             why,
         }
     }
 
-    fn explain_blocker(&self, state: &State, persona: &PersonaPlan, blocker: &Blocker) -> String {
+    fn explain_blocker(&self, state: &PostsState, persona: &PersonaPlan, blocker: &TickBlocker) -> String {
         let name = &persona.name;
         match blocker {
-            Blocker::Paused(Pause::Held) => format!("{name} is held by the operator"),
-            Blocker::Paused(Pause::Stopped) => format!("the unit of {name} is stopped or disabled"),
-            Blocker::Paused(Pause::Unseen) => format!("the state of {name}'s unit is not known yet"),
-            Blocker::DailyLimit => format!("{name} has reached its daily limit, which resets at 00:00 UTC"),
-            Blocker::MemberDown(member) => format!("waiting for the wrapper of {member} to start"),
-            Blocker::MemberStopped(member) => {
+            TickBlocker::Paused(PauseReason::Held) => format!("{name} is held by the operator"),
+            TickBlocker::Paused(PauseReason::Stopped) => format!("the unit of {name} is stopped or disabled"),
+            TickBlocker::Paused(PauseReason::Unseen) => format!("the state of {name}'s unit is not known yet"),
+            TickBlocker::DailyLimit => format!("{name} has reached its daily limit, which resets at 00:00 UTC"),
+            TickBlocker::MemberDown(member) => format!("waiting for the wrapper of {member} to start"),
+            TickBlocker::MemberStopped(member) => {
                 format!("{name}'s tick is on {member}, which the operator has stopped or frozen")
             }
-            Blocker::Rebuilding => "checking which ticks are still running".to_owned(),
-            Blocker::NoVendor => {
-                let obstacle = |placement| Some(describe(placement, self.obstacle(state, persona, placement)?));
+            TickBlocker::Rebuilding => "checking which ticks are still running".to_owned(),
+            TickBlocker::NoVendor => {
+                let obstacle =
+                    |placement| Some(describe_obstacle(placement, self.placement_obstacle(state, persona, placement)?));
                 let mut obstacles: Vec<_> = persona.placements.iter().filter_map(obstacle).collect();
                 obstacles.dedup();
                 format!("no vendor available: {}", obstacles.join(", "))
@@ -204,35 +233,36 @@ impl Scheduler<'_> {
     }
 }
 
-fn describe(placement: &Placement, cause: Cause) -> String {
+fn describe_obstacle(placement: &Placement, cause: FailoverCause) -> String {
     format!("{} {}", placement.model_line, cause.describe())
 }
 
-fn cooldowns(state: &State) -> Vec<CooldownRow> {
-    let all = state.personas.iter().flat_map(|(name, entry)| entry.cooldowns.iter().map(move |found| (name, found)));
+fn cooldown_rows(state: &PostsState) -> Vec<CooldownRow> {
+    let all =
+        state.personas.iter().flat_map(|(name, entry)| entry.cooldowns.iter().map(move |cooldown| (name, cooldown)));
     all.map(|(persona, cooldown)| CooldownRow {
         persona: persona.clone(),
         model_line: cooldown.placement.model_line.clone(),
         member: cooldown.placement.member.clone(),
         cause: cooldown.cause,
-        until: time(cooldown.until),
+        until: format_time(cooldown.until),
         error: cooldown.error.clone(),
     })
     .collect()
 }
 
-fn unsaved_memory(state: &State) -> Vec<UnsavedRow> {
+fn unsaved_memory_rows(state: &PostsState) -> Vec<UnsavedRow> {
     let refused = state.personas.iter().filter(|(_, entry)| !entry.memory_notes.is_empty());
     let rows = refused.map(|(persona, entry)| UnsavedRow {
         persona: persona.clone(),
         // State from an older zeta-bft version lacks this time, so fall back to the start of the last tick.
-        since: time(if entry.memory_refused_at == 0 { entry.last_started } else { entry.memory_refused_at }),
+        since: format_time(if entry.memory_refused_at == 0 { entry.last_started } else { entry.memory_refused_at }),
         notes: entry.memory_notes.clone(),
     });
     rows.collect()
 }
 
-fn incidents(state: &State) -> Vec<IncidentRow> {
+fn incident_rows(state: &PostsState) -> Vec<IncidentRow> {
     let assignee = |subject| state.claims().find(|claim| claim.incident.as_ref() == Some(subject));
     let rows = state.incidents.iter().map(|(subject, incident)| IncidentRow {
         subject: subject.clone(),

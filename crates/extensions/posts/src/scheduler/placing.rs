@@ -5,22 +5,23 @@
 //! the wrapper, or the vendor's daily limit is reached. If a visiting persona's tick fails, only the visitor fails
 //! over, so it cannot drive other personas off a working vendor.
 
-use super::{Scheduler, of};
-use crate::facts::Pause;
+use super::{Scheduler, persona_state};
+use crate::facts::PauseReason;
 use crate::plan::{PersonaPlan, Placement, millis};
-use crate::state::{Cause, PersonaState, State};
+use crate::state::{FailoverCause, PersonaState, PostsState};
 
+/// Where a persona's next tick runs, and what that means for its failover.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Choice<'a> {
+pub(super) struct PlacementChoice<'a> {
     pub placement: &'a Placement,
-    pub step: Step,
+    pub step: FailoverStep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum FailoverStep {
     Stay,
     /// Fail over to another wrapper, model or CLI, for the given cause.
-    Leave(Cause),
+    Leave(FailoverCause),
     /// After a failover, run one test tick on a wrapper, model or CLI that the persona prefers to its current one. The
     /// persona moves back there only if the tick succeeds.
     Trial,
@@ -31,8 +32,8 @@ pub(super) enum Step {
 
 /// Why a persona has nowhere to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Blocker {
-    Paused(Pause),
+pub(super) enum TickBlocker {
+    Paused(PauseReason),
     DailyLimit,
     /// Every combination of wrapper, model and CLI that the persona accepts is unusable.
     NoVendor,
@@ -44,94 +45,126 @@ pub(super) enum Blocker {
     Rebuilding,
 }
 
-impl Blocker {
+impl TickBlocker {
     /// Whether a spare persona should take over the post while the post's usual persona is blocked.
     pub fn frees_post(&self) -> bool {
-        matches!(self, Self::Paused(Pause::Held | Pause::Stopped) | Self::DailyLimit | Self::NoVendor)
+        matches!(self, Self::Paused(PauseReason::Held | PauseReason::Stopped) | Self::DailyLimit | Self::NoVendor)
     }
 }
 
 impl<'a> Scheduler<'a> {
-    pub(super) fn choose(&self, state: &State, persona: &'a PersonaPlan) -> Result<Choice<'a>, Blocker> {
-        self.may_run(state, persona)?;
-        let entry = of(state, persona);
-        let ranked = ranked(persona, entry);
-        let at = entry.away.as_ref().and_then(|away| ranked.iter().position(|p| **p == away.placement)).unwrap_or(0);
-        let current = ranked[at];
+    /// Chooses where the next tick of `persona` runs, or says why it cannot run anywhere.
+    pub(super) fn choose_placement(
+        &self,
+        state: &PostsState,
+        persona: &'a PersonaPlan,
+    ) -> Result<PlacementChoice<'a>, TickBlocker> {
+        self.check_may_run(state, persona)?;
+
+        let entry = persona_state(state, persona);
+        let ranked = ranked_placements(persona, entry);
+        let current_rank = match &entry.away {
+            Some(away) => ranked.iter().position(|placement| **placement == away.placement).unwrap_or(0),
+            None => 0,
+        };
+        let current = ranked[current_rank];
         let is_running = |placement: &Placement| self.facts.running.contains(&placement.member);
-        let is_usable =
-            |placement: &&Placement| is_running(placement) && self.obstacle(state, persona, placement).is_none();
-        let choice = |placement, step| Ok(Choice { placement, step });
+        let is_usable = |placement: &&Placement| {
+            is_running(placement) && self.placement_obstacle(state, persona, placement).is_none()
+        };
+        let choice = |placement, step| Ok(PlacementChoice { placement, step });
 
         // As a last resort, a persona runs in its own wrapper even if that wrapper is broken or the persona's agent is
         // quarantined. A node without guard posts behaves the same way.
         let own = ranked.iter().copied().find(|placement| {
-            let obstacle = || self.obstacle(state, persona, placement);
+            let obstacle = || self.placement_obstacle(state, persona, placement);
             placement.own
                 && is_running(placement)
-                && matches!(obstacle(), None | Some(Cause::Broken | Cause::Quarantined))
+                && matches!(obstacle(), None | Some(FailoverCause::Broken | FailoverCause::Quarantined))
         });
-        if let Some(own) = own.filter(|_| self.has_untested_repair(persona, entry)) {
-            return choice(own, if own == current { Step::Stay } else { Step::Trial });
+        if let Some(own) = own
+            && self.has_untested_repair(persona, entry)
+        {
+            return choice(own, if own == current { FailoverStep::Stay } else { FailoverStep::Trial });
         }
-        let Some(cause) = self.obstacle(state, persona, current) else {
-            if let Some(better) = ranked[..at].iter().copied().find(is_usable).filter(|_| self.has_stayed(entry)) {
-                return choice(better, Step::Trial);
+
+        let Some(cause) = self.placement_obstacle(state, persona, current) else {
+            if let Some(better) = ranked[..current_rank].iter().copied().find(is_usable)
+                && self.has_completed_min_stay(entry)
+            {
+                return choice(better, FailoverStep::Trial);
             }
             if !is_running(current) {
-                return Err(Blocker::MemberDown(current.member.clone()));
+                return Err(TickBlocker::MemberDown(current.member.clone()));
             }
-            return choice(current, Step::Stay);
+            return choice(current, FailoverStep::Stay);
         };
+
         match ranked.iter().copied().find(is_usable).or(own) {
-            None => Err(Blocker::NoVendor),
-            Some(next) if next == current => choice(next, Step::Stay),
-            Some(next) if next == ranked[0] => choice(next, Step::Return),
-            Some(next) => choice(next, Step::Leave(entry.away.as_ref().map_or(cause, |away| away.cause))),
+            None => Err(TickBlocker::NoVendor),
+            Some(next) if next == current => choice(next, FailoverStep::Stay),
+            Some(next) if next == ranked[0] => choice(next, FailoverStep::Return),
+            Some(next) => choice(next, FailoverStep::Leave(entry.away.as_ref().map_or(cause, |away| away.cause))),
         }
     }
 
-    fn may_run(&self, state: &State, persona: &PersonaPlan) -> Result<(), Blocker> {
-        if let Some(pause) = self.pause(state, &persona.name) {
-            return Err(Blocker::Paused(pause));
+    /// Checks what would stop `persona` in every wrapper: a pause, a rebuild of the shared state, or its daily limit.
+    fn check_may_run(&self, state: &PostsState, persona: &PersonaPlan) -> Result<(), TickBlocker> {
+        if let Some(pause) = self.pause_reason(state, &persona.name) {
+            return Err(TickBlocker::Paused(pause));
         }
         if let Some(rebuild) = &state.rebuild
             && persona.placements.iter().any(|placement| rebuild.unasked.contains(&placement.member))
         {
-            return Err(Blocker::Rebuilding);
+            return Err(TickBlocker::Rebuilding);
         }
-        let used = state.usage.of_persona(&persona.name);
-        if used.exhausts(persona.limits, 1) { Err(Blocker::DailyLimit) } else { Ok(()) }
+        let used = state.usage.persona_usage(&persona.name);
+        if used.exhausts(persona.limits, 1) { Err(TickBlocker::DailyLimit) } else { Ok(()) }
     }
 
     /// Why `persona` cannot use this wrapper, model tier and CLI now. `None` if it can.
-    pub(super) fn obstacle(&self, state: &State, persona: &PersonaPlan, placement: &Placement) -> Option<Cause> {
+    pub(super) fn placement_obstacle(
+        &self,
+        state: &PostsState,
+        persona: &PersonaPlan,
+        placement: &Placement,
+    ) -> Option<FailoverCause> {
         let member = &placement.member;
-        if matches!(self.pause(state, member), Some(Pause::Held | Pause::Stopped)) {
-            return Some(Cause::MemberPaused);
+        if matches!(self.pause_reason(state, member), Some(PauseReason::Held | PauseReason::Stopped)) {
+            return Some(FailoverCause::MemberPaused);
         }
         let mut shares = state.usage.line_shares(self.plan, &persona.name, placement);
         if shares.any(|share| share.used.exhausts(share.limits, share.parts)) {
-            return Some(Cause::DailyLimit);
+            return Some(FailoverCause::DailyLimit);
         }
-        let of_owner = state.personas.get(member).into_iter().flat_map(|owner| &owner.cooldowns);
-        let cooldowns = of(state, persona).cooldowns.iter().chain(of_owner.filter(|c| c.cause != Cause::TickFailed));
+
+        let owner_cooldowns = state.personas.get(member).into_iter().flat_map(|owner| &owner.cooldowns);
+        let owner_cooldowns = owner_cooldowns.filter(|cooldown| cooldown.cause != FailoverCause::TickFailed);
+        let cooldowns = persona_state(state, persona).cooldowns.iter().chain(owner_cooldowns);
         let cooling = cooldowns.filter(|cooldown| cooldown.until > self.facts.now && cooldown.covers(placement));
-        // If several cool-downs apply, report `Broken` only if there is no other cause. `choose` lets a persona use its
-        // own broken wrapper as a last resort, and would then overlook the other cause.
-        let cooling = cooling.map(|cooldown| cooldown.cause).min_by_key(|cause| *cause == Cause::Broken);
+        // If several cool-downs apply, report `Broken` only if there is no other cause. `choose_placement` lets a
+        // persona use its own broken wrapper as a last resort, and would then overlook the other cause.
+        if let Some(cause) = cooling.map(|cooldown| cooldown.cause).min_by_key(|cause| *cause == FailoverCause::Broken)
+        {
+            return Some(cause);
+        }
+        if state.orders.quarantined.contains(member) {
+            return Some(FailoverCause::Quarantined);
+        }
+
         // Let a persona retry its own broken wrapper once the cool-down ends, because only that persona's tick can show
         // that the wrapper has recovered.
-        let broken = self.is_broken(member) && !(placement.own && self.facts.running.contains(member));
-        let quarantined = state.orders.quarantined.contains(member);
-        cooling.or(quarantined.then_some(Cause::Quarantined)).or(broken.then_some(Cause::Broken))
+        let may_retry = placement.own && self.facts.running.contains(member);
+        if self.is_broken(member) && !may_retry { Some(FailoverCause::Broken) } else { None }
     }
 
+    /// Whether a quorum of agents reports the wrapper `member` as broken.
     pub(super) fn is_broken(&self, member: &str) -> bool {
         self.facts.committee.as_ref().is_some_and(|committee| committee.broken.contains(member))
     }
 
-    pub(super) fn has_stayed(&self, entry: &PersonaState) -> bool {
+    /// Whether `min_stay` has passed since the persona failed over. True if it has not failed over.
+    pub(super) fn has_completed_min_stay(&self, entry: &PersonaState) -> bool {
         let min_stay = millis(self.plan.failover.min_stay);
         entry.away.as_ref().is_none_or(|away| self.facts.now >= away.since.saturating_add(min_stay))
     }
@@ -145,10 +178,12 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-pub(super) fn ranked<'a>(persona: &'a PersonaPlan, entry: &PersonaState) -> Vec<&'a Placement> {
+/// The persona's placements, best first. If rotation has chosen one, that one leads, followed by the others on the same
+/// vendor.
+pub(super) fn ranked_placements<'a>(persona: &'a PersonaPlan, entry: &PersonaState) -> Vec<&'a Placement> {
     let mut ranked: Vec<_> = persona.placements.iter().collect();
     if let Some(wanted) = &entry.preferred {
-        ranked.sort_by_key(|p| (*p != wanted, p.model_line != wanted.model_line));
+        ranked.sort_by_key(|placement| (*placement != wanted, placement.model_line != wanted.model_line));
     }
     ranked
 }

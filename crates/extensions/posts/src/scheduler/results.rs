@@ -1,16 +1,16 @@
 //! Updates the scheduler's state when a tick ends: cool-downs, the return from a failover, cost, and when the next tick
 //! is due.
 //!
-//! * Guests leave a member that a quorum finds broken or down for 5 s, or that is quarantined. So does its own persona
-//!   if it can, which runs one tick there after each repair, to test it.
+//! * Guests leave a member that a quorum finds broken or down for 5 s, or that is quarantined. The member's own persona
+//!   leaves too, if it can. After each repair, that persona runs one tick there to test the repair.
 //! * If a guest's tick fails for a reason other than quota, login or an outage, only that persona avoids that model and
 //!   harness. The member's health does not change.
 //! * A persona with no accepted member left retries after each cool-down.
 
 use super::Scheduler;
-use super::placing::ranked;
-use crate::plan::{Failover, PersonaPlan, Placement, millis};
-use crate::state::{Away, Cause, Claim, Cooldown, Diagnosis, PersonaState, State};
+use super::placing::ranked_placements;
+use crate::plan::{FailoverTiming, PersonaPlan, Placement, millis};
+use crate::state::{Cooldown, FailoverCause, IncidentDiagnosis, PersonaState, PostsState, TickClaim};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::Reading;
 use zeta_bft_harness::daily::Used;
@@ -19,7 +19,7 @@ use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::backoff::doubled;
 
 /// The delay before the next attempt, if a tick did not start or was interrupted.
-pub(super) const AFTER_MISS_MS: u64 = 1000;
+pub(super) const RETRY_AFTER_MISS_MS: u64 = 1000;
 /// A persona waits out this many short rate limits in a row. The next one starts a cool-down, which lets it fail over.
 const MAX_SHORT_WAITS: u32 = 3;
 /// A persona may fail over to another wrapper after this many missed ticks in a row. A tick is missed if it does not
@@ -28,7 +28,7 @@ const MAX_MISSES: u32 = 3;
 const MAX_STRANDED: usize = 32;
 
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum TickOutcome {
     /// The wrapper never started the tick.
     NotStarted,
     /// The tick was killed from outside, which says nothing about the vendor.
@@ -40,45 +40,48 @@ pub enum Outcome {
 pub struct TickResult {
     pub reading: Reading,
     pub error: Option<String>,
-    /// Its tokens and cost. The tick itself was counted at its start.
+    /// The tick's tokens and cost. The tick itself was counted at its start.
     pub used: Used,
     pub pace: Pace,
     pub diagnosis: Vec<String>,
 }
 
 impl Scheduler<'_> {
-    /// Records the outcome of the tick whose ID is `instance`, and releases its reservation (`Claim`). Call this only
-    /// once the tick is known to be over. A repeated call changes nothing.
-    pub(crate) fn finish(&self, state: &mut State, instance: &str, outcome: &Outcome) {
+    /// Records the outcome of the tick whose ID is `instance`, and releases its reservation (`TickClaim`). Call this
+    /// only once the tick is known to be over. A repeated call changes nothing.
+    pub(crate) fn finish_tick(&self, state: &mut PostsState, instance: &str, outcome: &TickOutcome) {
         state.stranded.retain(|claim| claim.instance != instance);
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
+
         match outcome {
-            Outcome::NotStarted | Outcome::Ended(TickResult { pace: Pace { skipped: true, .. }, .. }) => {
-                charge(state, &claim, |used| used.ticks = used.ticks.saturating_sub(1));
+            TickOutcome::NotStarted | TickOutcome::Ended(TickResult { pace: Pace { skipped: true, .. }, .. }) => {
+                update_usage(state, &claim, |used| used.ticks = used.ticks.saturating_sub(1));
             }
-            Outcome::Interrupted => {}
-            Outcome::Ended(result) => {
-                charge(state, &claim, |used| *used = used.plus(result.used));
+            TickOutcome::Interrupted => {}
+            TickOutcome::Ended(result) => {
+                update_usage(state, &claim, |used| *used = used.plus(result.used));
                 self.record_diagnosis(state, &claim, result);
             }
         }
+
         let by_operator = self.must_end(state, &claim);
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
         entry.running = None;
+
         let Some(persona) = self.plan.persona(&claim.persona) else { return };
         let wait = match outcome {
-            Outcome::Ended(result) => self.ended(persona, entry, &claim, result),
-            Outcome::NotStarted | Outcome::Interrupted if by_operator => AFTER_MISS_MS,
-            Outcome::NotStarted | Outcome::Interrupted => self.missed(persona, entry, &claim),
+            TickOutcome::Ended(result) => self.record_result(persona, entry, &claim, result),
+            TickOutcome::NotStarted | TickOutcome::Interrupted if by_operator => RETRY_AFTER_MISS_MS,
+            TickOutcome::NotStarted | TickOutcome::Interrupted => self.record_miss(persona, entry, &claim),
         };
         entry.due = self.facts.now.saturating_add(wait);
     }
 
     /// Marks a tick as interrupted after its wrapper and processes have died, and releases its reservation. The tick is
     /// added to `stranded`, so that its edits to the persona's memory files are collected once the wrapper restarts.
-    pub(crate) fn strand(&self, state: &mut State, instance: &str) {
+    pub(crate) fn strand_tick(&self, state: &mut PostsState, instance: &str) {
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
-        self.finish(state, instance, &Outcome::Interrupted);
+        self.finish_tick(state, instance, &TickOutcome::Interrupted);
         if state.stranded.len() >= MAX_STRANDED {
             state.stranded.remove(0);
         }
@@ -87,18 +90,27 @@ impl Scheduler<'_> {
 
     /// Records the messages about memory files that a tick could not save. The messages stay until a later successful
     /// tick saves everything.
-    pub(crate) fn note_memory(&self, state: &mut State, claim: &Claim, outcome: &Outcome, notes: &[String]) {
+    pub(crate) fn record_memory_notes(
+        &self,
+        state: &mut PostsState,
+        claim: &TickClaim,
+        outcome: &TickOutcome,
+        notes: &[String],
+    ) {
         let Some(entry) = state.personas.get_mut(&claim.persona) else { return };
-        let ran = matches!(outcome, Outcome::Ended(result) if result.reading.fault.is_none() && !result.pace.skipped);
+        let has_succeeded =
+            matches!(outcome, TickOutcome::Ended(result) if result.reading.fault.is_none() && !result.pace.skipped);
         if entry.memory_notes.is_empty() && !notes.is_empty() {
             entry.memory_refused_at = self.facts.now;
         }
-        if ran || !notes.is_empty() {
+        if has_succeeded || !notes.is_empty() {
             entry.memory_notes = notes.to_vec();
         }
     }
 
-    fn missed(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim) -> u64 {
+    /// Counts a tick that did not start or was interrupted, and starts a cool-down after [`MAX_MISSES`] in a row.
+    /// Returns the wait until the persona's next tick, in milliseconds.
+    fn record_miss(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &TickClaim) -> u64 {
         entry.misses = entry.misses.saturating_add(1);
         let is_broken = self.is_broken(&claim.placement.member);
         // A persona does not fail over from its own wrapper merely because that wrapper did not run the requested
@@ -107,18 +119,27 @@ impl Scheduler<'_> {
         let may_leave = claim.placement.member != claim.persona || claim.trial || is_broken;
         if entry.misses >= MAX_MISSES && may_leave {
             entry.misses = 0;
-            let cause = if is_broken { Cause::Broken } else { Cause::Unreachable };
-            self.cool_down(persona, entry, &claim.placement, cause, None, None);
+            let cause = if is_broken { FailoverCause::Broken } else { FailoverCause::Unreachable };
+            self.start_cooldown(persona, entry, &claim.placement, cause, None, None);
         }
-        AFTER_MISS_MS
+        RETRY_AFTER_MISS_MS
     }
 
     /// Records the result of a finished tick. Returns the wait until the persona's next tick, in milliseconds.
-    fn ended(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim, result: &TickResult) -> u64 {
+    fn record_result(
+        &self,
+        persona: &PersonaPlan,
+        entry: &mut PersonaState,
+        claim: &TickClaim,
+        result: &TickResult,
+    ) -> u64 {
         entry.slow_down = result.pace.slow_down;
         let now = self.facts.now;
-        let confirm_in = result.pace.confirm_in.filter(|_| claim.placement.own);
-        let interval = entry.interval(persona).min(confirm_in.map_or(u64::MAX, |wait| millis(wait).max(AFTER_MISS_MS)));
+        let confirm_in = if claim.placement.own { result.pace.confirm_in } else { None };
+        let interval = match confirm_in {
+            Some(wait) => entry.interval_ms(persona).min(millis(wait).max(RETRY_AFTER_MISS_MS)),
+            None => entry.interval_ms(persona),
+        };
         let placement = &claim.placement;
         let Reading { fault, reason, resume_at } = result.reading;
 
@@ -136,7 +157,7 @@ impl Scheduler<'_> {
         let short_waits = std::mem::take(&mut entry.short_waits);
         let Some(class) = fault else {
             entry.recent.record_success();
-            self.succeeded(persona, entry, claim);
+            self.record_success(persona, entry, claim);
             return interval;
         };
 
@@ -146,10 +167,13 @@ impl Scheduler<'_> {
         }
 
         // Compute the time until the vendor's quota resets. Reset times are in whole seconds, so an imminent reset can
-        // appear to be in the past; wait at least `AFTER_MISS_MS`.
-        let reset_in = resume_at.map(|at| at.saturating_mul(1000).saturating_sub(now).max(AFTER_MISS_MS));
-        let is_short = |wait: &u64| *wait <= millis(self.plan.failover.wait_out) && short_waits < MAX_SHORT_WAITS;
-        if let Some(wait) = reset_in.filter(|wait| reason == Reason::Quota && !claim.trial && is_short(wait)) {
+        // appear to be in the past; wait at least `RETRY_AFTER_MISS_MS`.
+        let reset_in = resume_at.map(|at| at.saturating_mul(1000).saturating_sub(now).max(RETRY_AFTER_MISS_MS));
+        let may_wait_out = reason == Reason::Quota && !claim.trial && short_waits < MAX_SHORT_WAITS;
+        if may_wait_out
+            && let Some(wait) = reset_in
+            && wait <= millis(self.plan.failover.wait_out)
+        {
             entry.short_waits = short_waits + 1;
             return wait.min(millis(persona.blocked_retry_max));
         }
@@ -159,58 +183,74 @@ impl Scheduler<'_> {
             return interval;
         }
 
-        let known_broken = entry.cooldowns.iter().any(|c| c.cause == Cause::Broken && c.covers(placement));
+        let known_broken = entry
+            .cooldowns
+            .iter()
+            .any(|cooldown| cooldown.cause == FailoverCause::Broken && cooldown.covers(placement));
         let (cause, wait) = match reason {
-            Reason::Quota => (Cause::Quota, 0),
-            Reason::Auth => (Cause::Login, 0),
-            Reason::VendorDown | Reason::VendorSilent | Reason::NetworkDown => (Cause::Outage, 0),
-            Reason::Setup => (Cause::TickFailed, 0),
+            Reason::Quota => (FailoverCause::Quota, 0),
+            Reason::Auth => (FailoverCause::Login, 0),
+            Reason::VendorDown | Reason::VendorSilent | Reason::NetworkDown => (FailoverCause::Outage, 0),
+            Reason::Setup => (FailoverCause::TickFailed, 0),
             // The persona's tools keep failing here, or this model does not finish its task.
             Reason::TickFailed | Reason::TickHollow | Reason::TickTimeout if class == FaultClass::Environment => {
-                (Cause::TickFailed, interval)
+                (FailoverCause::TickFailed, interval)
             }
-            _ if !placement.own => (Cause::TickFailed, interval),
-            _ if class == FaultClass::Broken && known_broken => (Cause::Broken, interval),
+            _ if !placement.own => (FailoverCause::TickFailed, interval),
+            _ if class == FaultClass::Broken && known_broken => (FailoverCause::Broken, interval),
             // Do not fail over after one failed tick. Wait until a quorum of agents reports the wrapper as broken,
             // which takes several failures.
             _ if !claim.trial => return interval,
-            _ => (Cause::TickFailed, 0),
+            _ => (FailoverCause::TickFailed, 0),
         };
 
-        let reset_in = reset_in.filter(|_| short_waits < MAX_SHORT_WAITS);
-        self.cool_down(persona, entry, placement, cause, reset_in, result.error.clone());
+        let reset_in = if short_waits < MAX_SHORT_WAITS { reset_in } else { None };
+        self.start_cooldown(persona, entry, placement, cause, reset_in, result.error.clone());
         if claim.trial { 0 } else { wait }
     }
 
-    fn succeeded(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &Claim) {
+    /// Ends the cool-downs of the tick's placement. After a trial tick, the persona moves to that placement if it has
+    /// stayed away for long enough.
+    fn record_success(&self, persona: &PersonaPlan, entry: &mut PersonaState, claim: &TickClaim) {
         let placement = &claim.placement;
         entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
         if placement.own {
             entry.last_own_success = self.facts.now;
         }
-        if claim.trial && self.has_stayed(entry) {
-            let is_preferred = ranked(persona, entry)[0] == placement;
-            let away = entry.away.take().filter(|_| !is_preferred);
-            entry.away = away.map(|away| Away { placement: placement.clone(), since: self.facts.now, ..away });
+
+        if claim.trial && self.has_completed_min_stay(entry) {
+            let is_preferred = ranked_placements(persona, entry)[0] == placement;
+            if is_preferred {
+                entry.away = None;
+            } else if let Some(away) = &mut entry.away {
+                away.placement = placement.clone();
+                away.since = self.facts.now;
+            }
         }
     }
 
-    pub(super) fn cool_down(
+    /// Keeps the persona off `placement` for a while, replacing any earlier cool-down there. `reset_in` is the time in
+    /// milliseconds until the vendor's limit resets, if known. Otherwise the wait doubles with each failure.
+    pub(super) fn start_cooldown(
         &self,
         persona: &PersonaPlan,
         entry: &mut PersonaState,
         placement: &Placement,
-        cause: Cause,
+        cause: FailoverCause,
         reset_in: Option<u64>,
         error: Option<String>,
     ) {
         let earlier = entry.cooldowns.iter().filter(|cooldown| cooldown.covers(placement));
         let failures = earlier.map(|cooldown| cooldown.failures).max().unwrap_or(0);
-        let Failover { retry, retry_max, .. } = self.plan.failover;
+        let FailoverTiming { retry, retry_max, .. } = self.plan.failover;
         let backoff = millis(doubled(retry, failures, retry_max));
         // Wait until the time at which the vendor says that its limit resets. If the vendor keeps naming a time that
         // has already passed, back off instead, to avoid a busy loop.
-        let wait = reset_in.filter(|wait| failures == 0 || *wait > AFTER_MISS_MS).unwrap_or(backoff);
+        let wait = match reset_in {
+            Some(wait) if failures == 0 || wait > RETRY_AFTER_MISS_MS => wait,
+            _ => backoff,
+        };
+
         entry.cooldowns.retain(|cooldown| !cooldown.covers(placement));
         let failures = failures.saturating_add(1);
         let at = self.facts.now;
@@ -218,15 +258,16 @@ impl Scheduler<'_> {
         entry.cooldowns.push(Cooldown { placement: placement.clone(), cause, failures, at, until, error });
     }
 
-    fn record_diagnosis(&self, state: &mut State, claim: &Claim, result: &TickResult) {
-        let Some(incident) = claim.incident.as_ref().and_then(|subject| state.incidents.get_mut(subject)) else {
-            return;
-        };
+    /// Stores the tick's diagnosis with its incident. A tick that wrote none counts as a failed attempt.
+    fn record_diagnosis(&self, state: &mut PostsState, claim: &TickClaim, result: &TickResult) {
+        let Some(subject) = &claim.incident else { return };
+        let Some(incident) = state.incidents.get_mut(subject) else { return };
         if result.diagnosis.is_empty() {
             incident.attempts = incident.attempts.saturating_add(1);
             return;
         }
-        incident.diagnosis = Some(Diagnosis {
+
+        incident.diagnosis = Some(IncidentDiagnosis {
             persona: claim.persona.clone(),
             model_line: claim.placement.model_line.clone(),
             instance: claim.instance.clone(),
@@ -237,7 +278,7 @@ impl Scheduler<'_> {
 }
 
 /// Applies `change` to each daily counter that a tick counts towards.
-pub(super) fn charge(state: &mut State, claim: &Claim, change: impl Fn(&mut Used)) {
+pub(super) fn update_usage(state: &mut PostsState, claim: &TickClaim, change: impl Fn(&mut Used)) {
     let usage = &mut state.usage;
     let line = &claim.placement.model_line;
     change(usage.personas.entry(claim.persona.clone()).or_default());

@@ -1,10 +1,10 @@
 //! Updates the guard posts' shared state to match the configuration, the current time and the warden's reports.
 
 use super::Scheduler;
-use super::results::AFTER_MISS_MS;
-use crate::facts::{Committee, Facts, Pause};
-use crate::plan::{Dimension, millis};
-use crate::state::{Cause, DailyUsage, Incident, State};
+use super::results::RETRY_AFTER_MISS_MS;
+use crate::facts::{CommitteeReport, PauseReason, SchedulerFacts};
+use crate::plan::{RotationDimension, millis};
+use crate::state::{DailyUsage, FailoverCause, Incident, PostsState};
 use std::collections::BTreeMap;
 use zeta_bft_harness::daily::DAY_MS;
 
@@ -17,27 +17,31 @@ const CLOCK_SLACK_MS: u64 = 60_000;
 impl Scheduler<'_> {
     /// Updates `state` for changes in the configuration, the time and the warden's report. Call this before any other
     /// method. `seed` drives the random choices when rotation is configured as random.
-    pub(crate) fn refresh(&self, state: &mut State, seed: u64) {
-        self.follow_plan(state);
-        self.follow_clock(state);
-        self.follow_retries(state);
+    pub(crate) fn refresh(&self, state: &mut PostsState, seed: u64) {
+        self.apply_plan(state);
+        self.apply_clock(state);
+        self.apply_releases_and_restarts(state);
         match &self.facts.committee {
-            Some(committee) => self.follow_committee(state, committee),
+            Some(committee) => self.apply_committee_report(state, committee),
             None => state.orders.holds.retain(|_, until| until.is_none_or(|until| until > self.facts.now)),
         }
-        self.rotate(state, seed);
+        self.rotate_if_due(state, seed);
     }
 
     /// Drops state that the configuration no longer allows. Reservations of running ticks are always kept.
-    fn follow_plan(&self, state: &mut State) {
+    fn apply_plan(&self, state: &mut PostsState) {
         let personas = &self.plan.personas;
         let dimensions = self.plan.rotation.as_ref().map_or(&[][..], |rotation| &rotation.dimensions);
-        let rotates = dimensions.contains(&Dimension::Persona);
-        let rotates_placements = dimensions.iter().any(|dimension| *dimension != Dimension::Persona);
-        let same_names = state.order.len() == personas.len() && personas.iter().all(|p| state.order.contains(&p.name));
-        if !same_names || (!rotates && !state.order.iter().eq(personas.iter().map(|persona| &persona.name))) {
+        let rotates_personas = dimensions.contains(&RotationDimension::Persona);
+        let rotates_placements = dimensions.iter().any(|dimension| *dimension != RotationDimension::Persona);
+
+        let same_names =
+            state.order.len() == personas.len() && personas.iter().all(|persona| state.order.contains(&persona.name));
+        let same_order = state.order.iter().eq(personas.iter().map(|persona| &persona.name));
+        if !same_names || (!rotates_personas && !same_order) {
             state.order = personas.iter().map(|persona| persona.name.clone()).collect();
         }
+
         state.personas.retain(|name, entry| entry.running.is_some() || self.plan.persona(name).is_some());
         for persona in personas {
             let entry = state.personas.entry(persona.name.clone()).or_default();
@@ -50,7 +54,7 @@ impl Scheduler<'_> {
 
     /// Resets daily usage at midnight UTC. If the clock was set back, also pulls in saved times that now lie too far in
     /// the future.
-    fn follow_clock(&self, state: &mut State) {
+    fn apply_clock(&self, state: &mut PostsState) {
         let now = self.facts.now;
         let limit = |time: &mut u64, longest_wait: u64| {
             let latest = now.saturating_add(longest_wait);
@@ -59,7 +63,9 @@ impl Scheduler<'_> {
             }
         };
 
-        if state.usage.day < now / DAY_MS || state.usage.day > now.saturating_add(CLOCK_SLACK_MS) / DAY_MS {
+        let is_other_day =
+            state.usage.day < now / DAY_MS || state.usage.day > now.saturating_add(CLOCK_SLACK_MS) / DAY_MS;
+        if is_other_day {
             state.usage = DailyUsage { day: now / DAY_MS, ..DailyUsage::default() };
         }
         limit(&mut state.rotated_at, 0);
@@ -68,11 +74,13 @@ impl Scheduler<'_> {
         let failover = self.plan.failover;
         for persona in &self.plan.personas {
             let Some(entry) = state.personas.get_mut(&persona.name) else { continue };
-            let rate_limit = if entry.short_waits > 0 { millis(failover.wait_out) } else { AFTER_MISS_MS };
-            let longest_wait = entry.interval(persona).max(rate_limit);
+            let rate_limit = if entry.short_waits > 0 { millis(failover.wait_out) } else { RETRY_AFTER_MISS_MS };
+            let longest_wait = entry.interval_ms(persona).max(rate_limit);
             limit(&mut entry.due, longest_wait);
             limit(&mut entry.last_own_success, 0);
-            entry.away.iter_mut().for_each(|away| limit(&mut away.since, 0));
+            if let Some(away) = &mut entry.away {
+                limit(&mut away.since, 0);
+            }
             for cooldown in &mut entry.cooldowns {
                 limit(&mut cooldown.at, 0);
                 limit(&mut cooldown.until, millis(persona.blocked_retry_max));
@@ -82,51 +90,58 @@ impl Scheduler<'_> {
 
     /// Lets ticks be retried at once after the operator releases a persona or its wrapper restarts. This ends the
     /// persona's earlier cool-downs, and those that keep other personas from using its wrapper.
-    fn follow_retries(&self, state: &mut State) {
-        let Facts { now, started, released, .. } = self.facts;
+    fn apply_releases_and_restarts(&self, state: &mut PostsState) {
+        let SchedulerFacts { now, started, released, .. } = self.facts;
         // Ignore release and start times that lie in the future. They would be later than every new cool-down, and so
         // end it at once.
         let past = |times: &BTreeMap<String, u64>, name: &str| times.get(name).copied().filter(|at| at <= now);
+        let last_release_or_start = |name: &str| past(released, name).max(past(started, name));
 
         for (name, entry) in &mut state.personas {
-            let mut retries = false;
+            let mut ended_cooldown = false;
             for cooldown in &mut entry.cooldowns {
                 // A restart does not end a `Broken` or `Unreachable` cool-down. Otherwise a crash-looping wrapper would
                 // keep ending it.
-                let restart_helps = !matches!(cooldown.cause, Cause::Broken | Cause::Unreachable);
-                let asked_at = |name: &str| past(released, name).max(past(started, name).filter(|_| restart_helps));
-                if asked_at(name).max(asked_at(&cooldown.placement.member)) > Some(cooldown.at) {
+                let restart_helps = !matches!(cooldown.cause, FailoverCause::Broken | FailoverCause::Unreachable);
+                let retry_asked_at =
+                    |name: &str| if restart_helps { last_release_or_start(name) } else { past(released, name) };
+                if retry_asked_at(name).max(retry_asked_at(&cooldown.placement.member)) > Some(cooldown.at) {
                     cooldown.at = *now;
                     cooldown.until = cooldown.until.min(*now);
-                    retries = true;
+                    ended_cooldown = true;
                 }
             }
 
-            if retries && (entry.away.is_some() || entry.last_ok != Some(true)) {
+            if ended_cooldown && (entry.away.is_some() || entry.last_ok != Some(true)) {
                 entry.due = entry.due.min(*now);
                 // Backdate the failover, so that the persona may return to its preferred vendor without waiting for
                 // `min_stay`.
-                entry.away.iter_mut().for_each(|away| away.since = 0);
+                if let Some(away) = &mut entry.away {
+                    away.since = 0;
+                }
             }
 
-            if entry.slow_down > 1 && past(released, name).max(past(started, name)) > Some(entry.last_started) {
+            if entry.slow_down > 1 && last_release_or_start(name) > Some(entry.last_started) {
                 entry.slow_down = 1;
                 entry.due = entry.due.min(*now);
             }
         }
     }
 
-    fn follow_committee(&self, state: &mut State, committee: &Committee) {
+    /// Takes over the warden's holds and quarantines, starts cool-downs for broken wrappers, brings forward the ticks
+    /// that test a repair, and opens or closes incidents.
+    fn apply_committee_report(&self, state: &mut PostsState, committee: &CommitteeReport) {
         let known = &mut state.orders;
         let seen = &committee.orders;
-        if seen.seen_at >= known.seen_at && (&seen.holds, &seen.quarantined) != (&known.holds, &known.quarantined) {
+        let differs = seen.holds != known.holds || seen.quarantined != known.quarantined;
+        if seen.seen_at >= known.seen_at && differs {
             known.clone_from(seen);
         }
 
         for persona in committee.broken.iter().filter_map(|member| self.plan.persona(member)) {
             // A cool-down makes the scheduler avoid the broken wrapper for a while. Do not start one if the operator
             // has held, stopped or frozen the wrapper's unit, because they may be working on it.
-            if matches!(self.pause(state, &persona.name), Some(Pause::Held | Pause::Stopped)) {
+            if matches!(self.pause_reason(state, &persona.name), Some(PauseReason::Held | PauseReason::Stopped)) {
                 continue;
             }
             let Some(own) = persona.placements.iter().find(|placement| placement.own) else { continue };
@@ -134,7 +149,7 @@ impl Scheduler<'_> {
 
             let has_recovered = self.facts.now < entry.last_own_success.saturating_add(VERDICT_LAG_MS);
             if !has_recovered && !entry.cooldowns.iter().any(|cooldown| cooldown.covers(own)) {
-                self.cool_down(persona, entry, own, Cause::Broken, None, None);
+                self.start_cooldown(persona, entry, own, FailoverCause::Broken, None, None);
                 if persona.placements.iter().any(|placement| placement.member != own.member) {
                     entry.due = entry.due.min(self.facts.now);
                 }
@@ -143,13 +158,17 @@ impl Scheduler<'_> {
 
         for (name, repair) in &committee.repairs {
             let Some(entry) = state.personas.get_mut(name).filter(|entry| entry.running.is_none()) else { continue };
-            if ![&entry.tested_repair, &entry.prompted_repair].iter().any(|known| known.as_ref() == Some(repair)) {
+            let is_handled =
+                entry.tested_repair.as_ref() == Some(repair) || entry.prompted_repair.as_ref() == Some(repair);
+            if !is_handled {
                 entry.prompted_repair = Some(repair.clone());
                 entry.due = entry.due.min(self.facts.now);
             }
         }
 
-        state.incidents.values_mut().for_each(|incident| incident.open = false);
+        for incident in state.incidents.values_mut() {
+            incident.open = false;
+        }
         for spent in &committee.spent {
             let incident = state.incidents.entry(spent.subject.clone()).or_default();
             if incident.episode != spent.episode {

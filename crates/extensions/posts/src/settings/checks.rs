@@ -5,9 +5,9 @@ mod persona;
 mod prompts;
 
 use crate::layout::{self, MAX_POSTS, MIN_POSTS};
-use crate::plan::{Dimension, Failover, Plan, Rotation};
+use crate::plan::{FailoverTiming, PostsPlan, Rotation, RotationDimension};
 use crate::settings::PostsConfig;
-use crate::settings::fragments::{FailoverFragment, Inputs, RotationFragment};
+use crate::settings::fragments::{FailoverFragment, PostsInputs, RotationFragment};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::SubjectPolicy;
@@ -17,12 +17,12 @@ use zeta_bft_host::users::Users;
 use zeta_bft_settings::merged::{ConfigError, Merged, duration};
 
 const DAY: Duration = Duration::from_hours(24);
-const SHORTEST: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Validates `[posts]` and adds each guard post to `subjects`, based on the default policy `plain_unit`. Without
 /// `[posts]`, returns `None`. Each persona that has guard post settings then gets a note that they have no effect.
 pub fn check(
-    inputs: &Inputs<'_>,
+    inputs: &PostsInputs<'_>,
     users: Option<&Users>,
     node: &NodeId,
     members: &mut BTreeMap<PersonaId, PersonaSettings>,
@@ -38,51 +38,62 @@ pub fn check(
         }
         return Ok(None);
     }
+
     let written = inputs.last(|file| file.posts?.count.as_ref());
     let count = written.as_ref().map_or(MIN_POSTS, |at| *at.value);
     let refuse = |message: String| inputs.complain_at(written.as_ref().map(|at| &at.place), message);
     if !(MIN_POSTS..=MAX_POSTS).contains(&count) {
         return Err(refuse(format!("count = {count}: a node has from {MIN_POSTS} to {MAX_POSTS} guard posts")));
     }
-    let uid = users.map(|users| users.find(layout::USER).map(|account| account.uid));
-    let missing =
-        || refuse(format!("guard posts run as user `{}`, which does not exist: run `systemd-sysusers`", layout::USER));
-    let uid = uid.map(|uid| uid.ok_or_else(missing)).transpose()?;
 
-    let presets = lines::presets(inputs, members);
-    let catalogue = lines::catalogue(inputs, members)?;
-    let plan = Plan {
+    let missing_user =
+        || refuse(format!("guard posts run as user `{}`, which does not exist: run `systemd-sysusers`", layout::USER));
+    let uid = match users {
+        Some(users) => Some(users.find(layout::USER).ok_or_else(missing_user)?.uid),
+        None => None,
+    };
+
+    let presets = lines::member_presets(inputs, members);
+    let catalogue = lines::build_catalogue(inputs, members)?;
+    let plan = PostsPlan {
         count,
         personas: Vec::new(),
-        line_limits: lines::line_limits(inputs)?,
-        rotation: rotation(&inputs.table(|file| file.posts?.rotation.as_ref()))?,
-        failover: failover(&inputs.table(|file| Some(&file.posts?.failover)))?,
+        line_limits: lines::check_line_limits(inputs)?,
+        rotation: check_rotation(&inputs.table(|file| file.posts?.rotation.as_ref()))?,
+        failover: check_failover(&inputs.table(|file| Some(&file.posts?.failover)))?,
         refused: Vec::new(),
         ticks_diagnose: true,
     };
     let mut config = PostsConfig { plan, catalogue, profiles: BTreeMap::new(), presets, uid, notes: Vec::new() };
+
     let mut names: Vec<_> = inputs.names(|file| file.personas).into_iter().collect();
+    // Personas with a member of their own come first.
     names.sort_by_key(|(name, _)| members.keys().all(|member| member.as_str() != *name));
     for (name, header) in &names {
-        persona::add(&mut config, inputs, node, name, header, members)?;
+        persona::add_persona(&mut config, inputs, node, name, header, members)?;
     }
-    let personas = &config.plan.personas;
+
     let found = config.plan.personas.len();
     if found < count as usize {
         return Err(refuse(format!("{count} guard posts need at least {count} personas, but there are {found}")));
     }
-    let rotates = config.plan.rotation.as_ref().is_some_and(|found| found.dimensions.contains(&Dimension::Persona));
-    for reserve in personas.iter().skip(count as usize).filter(|_| !rotates) {
-        let note = "is a reserve and ticks only while another persona cannot; raise `count` or rotate \"persona\"";
-        config.notes.push(format!("{} {note}", reserve.name));
+    let rotates_personas =
+        config.plan.rotation.as_ref().is_some_and(|rotation| rotation.dimensions.contains(&RotationDimension::Persona));
+    if !rotates_personas {
+        for reserve in config.plan.personas.iter().skip(count as usize) {
+            let note = "is a reserve and ticks only while another persona cannot; raise `count` or rotate \"persona\"";
+            config.notes.push(format!("{} {note}", reserve.name));
+        }
     }
+
     for post in 1..=count {
-        add_subject(&config, subjects, post, plain_unit).map_err(refuse)?;
+        add_post_subject(&config, subjects, post, plain_unit).map_err(refuse)?;
     }
     Ok(Some(config))
 }
 
-fn add_subject(
+/// Adds guard post `post` to the guarded `subjects`. Fails if its name or its unit is already in use.
+fn add_post_subject(
     config: &PostsConfig,
     subjects: &mut BTreeMap<SubjectName, SubjectPolicy>,
     post: u32,
@@ -100,26 +111,28 @@ fn add_subject(
     Ok(())
 }
 
-fn rotation(table: &Merged<&RotationFragment>) -> Result<Option<Rotation>, ConfigError> {
-    if !table.any(|_| true) {
+fn check_rotation(table: &Merged<&RotationFragment>) -> Result<Option<Rotation>, ConfigError> {
+    let is_configured = table.any(|_| true);
+    if !is_configured {
         return Ok(None);
     }
+
     let dimensions = match table.get(|rotation| &rotation.dimensions) {
         Some(at) if at.value.is_empty() => {
             return at.refuse("`dimensions` is empty: remove [posts.rotation] for static assignments");
         }
         Some(at) => at.value.clone(),
-        None => vec![Dimension::Persona],
+        None => vec![RotationDimension::Persona],
     };
-    let interval = duration(table.get(|rotation| &rotation.interval), DAY, SHORTEST..=366 * DAY)?;
+    let interval = duration(table.get(|rotation| &rotation.interval), DAY, MIN_INTERVAL..=366 * DAY)?;
     let policy = table.get(|rotation| &rotation.policy).map(|at| *at.value).unwrap_or_default();
     Ok(Some(Rotation { interval, dimensions, policy }))
 }
 
-fn failover(table: &Merged<&FailoverFragment>) -> Result<Failover, ConfigError> {
-    let default = Failover::default();
-    let retry = duration(table.get(|keys| &keys.retry), default.retry, SHORTEST..=DAY)?;
-    Ok(Failover {
+fn check_failover(table: &Merged<&FailoverFragment>) -> Result<FailoverTiming, ConfigError> {
+    let default = FailoverTiming::default();
+    let retry = duration(table.get(|keys| &keys.retry), default.retry, MIN_INTERVAL..=DAY)?;
+    Ok(FailoverTiming {
         retry,
         retry_max: duration(table.get(|keys| &keys.retry_max), default.retry_max.max(retry), retry..=DAY)?,
         min_stay: duration(table.get(|keys| &keys.min_stay), default.min_stay, Duration::ZERO..=7 * DAY)?,

@@ -1,6 +1,6 @@
 //! The syntax of the guard posts' configuration tables, before validation.
 
-use crate::plan::{Dimension, RotationPolicy, Tier};
+use crate::plan::{RotationDimension, RotationPolicy, Tier};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use toml::Spanned;
@@ -9,10 +9,11 @@ use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::Merged;
 use zeta_bft_settings::toml_source::Written;
 
-pub type Inputs<'a> = Merged<Tables<'a>>;
+/// The posts' tables of all configuration files.
+pub type PostsInputs<'a> = Merged<PostsTables<'a>>;
 
 /// The parts of one configuration file that concern the posts.
-pub struct Tables<'a> {
+pub struct PostsTables<'a> {
     pub posts: Option<&'a PostsFragment>,
     pub model_lines: &'a BTreeMap<Spanned<String>, ModelLineFragment>,
     pub personas: &'a BTreeMap<Spanned<String>, PersonaFragment>,
@@ -33,7 +34,7 @@ pub struct PostsFragment {
 #[serde(deny_unknown_fields)]
 pub struct RotationFragment {
     pub interval: Written<Length>,
-    pub dimensions: Written<Vec<Dimension>>,
+    pub dimensions: Written<Vec<RotationDimension>>,
     pub policy: Written<RotationPolicy>,
 }
 

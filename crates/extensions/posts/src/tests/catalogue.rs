@@ -1,10 +1,10 @@
 //! Tests how a persona's preferences limit and order the wrappers, model tiers and CLIs that may run its ticks.
 
 use super::world::{catalogue, lines};
-use crate::catalogue::Preferences;
+use crate::catalogue::PlacementPreferences;
 use crate::plan::Tier;
 
-fn placed(persona: &str, wanted: &Preferences) -> Result<Vec<String>, String> {
+fn placed(persona: &str, wanted: &PlacementPreferences) -> Result<Vec<String>, String> {
     let mut catalogue = catalogue();
     catalogue.members[2].harnesses.push("qwen".into());
     catalogue.models.insert("openai".into(), [(Tier::Fast, "small".into()), (Tier::Medium, "large".into())].into());
@@ -14,17 +14,21 @@ fn placed(persona: &str, wanted: &Preferences) -> Result<Vec<String>, String> {
 
 #[test]
 fn a_personas_failover_targets_are_ordered_by_vendor_then_model_tier_then_cli() {
-    assert_eq!(placed("otto", &Preferences::default()).unwrap(), ["otto - claude"]);
+    assert_eq!(placed("otto", &PlacementPreferences::default()).unwrap(), ["otto - claude"]);
     let harnesses = Some(["qwen", "codex", "claude"].map(String::from).into());
-    let wanted = Preferences { harnesses, min_tier: Some(Tier::Medium), ..lines(&["openai", "anthropic"]) };
+    let wanted = PlacementPreferences { harnesses, min_tier: Some(Tier::Medium), ..lines(&["openai", "anthropic"]) };
     assert_eq!(placed("otto", &wanted).unwrap(), ["vera medium qwen", "vera medium codex", "otto - claude"]);
 }
 
 #[test]
 fn a_persona_keeps_its_model_in_its_own_wrapper_unless_it_sets_min_tier() {
-    let wanted = Preferences { has_own_model: true, harnesses: Some(vec!["codex".into()]), ..Preferences::default() };
+    let wanted = PlacementPreferences {
+        has_own_model: true,
+        harnesses: Some(vec!["codex".into()]),
+        ..PlacementPreferences::default()
+    };
     assert_eq!(placed("vera", &wanted).unwrap(), ["vera - codex"]);
-    let wanted = Preferences { min_tier: Some(Tier::Fast), ..wanted };
+    let wanted = PlacementPreferences { min_tier: Some(Tier::Fast), ..wanted };
     assert_eq!(placed("vera", &wanted).unwrap(), ["vera medium codex", "vera fast codex"]);
 }
 
@@ -35,9 +39,12 @@ fn each_preference_conflict_has_its_own_error_message() {
     for (wanted, message) in [
         (lines(&[]), "must list `model_lines`"),
         (lines(&["openai", "mistral"]), "no member has vendor = \"mistral\""),
-        (Preferences { min_tier: Some(Tier::High), ..openai.clone() }, "[model_lines.openai.tiers] is `medium`"),
         (
-            Preferences { compatibility, harnesses: Some(vec!["codex".into()]), ..openai },
+            PlacementPreferences { min_tier: Some(Tier::High), ..openai.clone() },
+            "[model_lines.openai.tiers] is `medium`",
+        ),
+        (
+            PlacementPreferences { compatibility, harnesses: Some(vec!["codex".into()]), ..openai },
             "offers harness `qwen`, which its `harnesses` does not allow",
         ),
     ] {

@@ -100,7 +100,8 @@ fn simulate(scheduled: bool) -> Totals {
             totals.available += 3 * (next - now);
             let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
             for (post, entry) in (1..).zip(world.state.personas.values()) {
-                if entry.running.is_none() && entry.due <= now && scheduler.due(&world.state, post).is_some() {
+                if entry.running.is_none() && entry.due <= now && scheduler.next_tick_due(&world.state, post).is_some()
+                {
                     totals.queued += next - now;
                     gaps[post as usize - 1].iter_mut().for_each(|(_, queued)| *queued += next - now);
                 }

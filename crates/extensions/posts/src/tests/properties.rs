@@ -2,11 +2,11 @@
 //! it.
 
 use super::world::{MEMBERS, SECOND, Tick, World, catalogue, lines, plan};
-use crate::catalogue::{Catalogue, Preferences};
-use crate::facts::{ALL, Pause};
-use crate::plan::{Dimension, Limits, Rotation, RotationPolicy, Tier, millis};
-use crate::scheduler::{Outcome, Scheduler};
-use crate::state::Claim;
+use crate::catalogue::{Catalogue, PlacementPreferences};
+use crate::facts::{ALL_SUBJECTS, PauseReason};
+use crate::plan::{Limits, Rotation, RotationDimension, RotationPolicy, Tier, millis};
+use crate::scheduler::{Scheduler, TickOutcome};
+use crate::state::TickClaim;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ fn for_each_seed(mut check: impl FnMut(&mut Dice)) {
     }
 }
 
-fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, Preferences>) {
+fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, PlacementPreferences>) {
     let mut catalogue = catalogue();
     catalogue.members[0].harnesses.push("agy".into());
     for (_, line, _) in MEMBERS {
@@ -84,7 +84,12 @@ fn random_node(dice: &mut Dice) -> (World, Catalogue, BTreeMap<&'static str, Pre
 fn random_rotation(dice: &mut Dice) -> Rotation {
     Rotation {
         interval: Duration::from_secs(1 + dice.below(100)),
-        dimensions: dice.some(&[Dimension::Persona, Dimension::ModelLine, Dimension::Tier, Dimension::Harness]),
+        dimensions: dice.some(&[
+            RotationDimension::Persona,
+            RotationDimension::ModelLine,
+            RotationDimension::Tier,
+            RotationDimension::Harness,
+        ]),
         policy: dice.pick(&[RotationPolicy::RoundRobin, RotationPolicy::Random, RotationPolicy::LeastRecentlyUsed]),
     }
 }
@@ -112,9 +117,11 @@ fn disturb(world: &mut World, dice: &mut Dice) {
     let is_bad = dice.below(4) == 0;
 
     match dice.below(30) {
-        0 if is_bad => drop(world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL]).into(), None)),
+        0 if is_bad => {
+            drop(world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL_SUBJECTS]).into(), None))
+        }
         0 => world.committee().orders.holds.clear(),
-        1 if is_bad => drop(world.facts.paused.insert(persona, Pause::Stopped)),
+        1 if is_bad => drop(world.facts.paused.insert(persona, PauseReason::Stopped)),
         1 => world.facts.paused.clear(),
         2 => toggle(&mut world.committee().broken, member, is_bad),
         3 => toggle(&mut world.committee().orders.quarantined, member, is_bad),
@@ -124,17 +131,17 @@ fn disturb(world: &mut World, dice: &mut Dice) {
         7 if !world.running.is_empty() => {
             let killed = world.running.remove(0);
             let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
-            scheduler.strand(&mut world.state, &killed.claim.instance);
+            scheduler.strand_tick(&mut world.state, &killed.claim.instance);
         }
         // Report the end of an old tick a second time, as a guard post does when its process resumes after being
         // suspended.
         8 if !world.log.is_empty() => {
             let old = &world.log[dice.below(world.log.len() as u64) as usize].claim.instance;
             if world.running.iter().all(|tick| tick.claim.instance != *old) {
-                Scheduler { plan: &world.plan, facts: &world.facts }.finish(
+                Scheduler { plan: &world.plan, facts: &world.facts }.finish_tick(
                     &mut world.state,
                     old,
-                    &Outcome::Interrupted,
+                    &TickOutcome::Interrupted,
                 );
             }
         }
@@ -143,7 +150,7 @@ fn disturb(world: &mut World, dice: &mut Dice) {
     }
 }
 
-fn assert_accepted(claim: &Claim, catalogue: &Catalogue, wanted: &Preferences) {
+fn assert_accepted(claim: &TickClaim, catalogue: &Catalogue, wanted: &PlacementPreferences) {
     let placement = &claim.placement;
     let member = catalogue.members.iter().find(|member| member.name == placement.member).unwrap();
     assert!(member.vendor == placement.model_line && member.harnesses.contains(&placement.harness), "{claim:?}");
@@ -174,7 +181,7 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
                 let facts = &world.facts;
                 let member = &claim.placement.member;
                 let committee = facts.committee.as_ref().unwrap();
-                for name in [&claim.persona, member, &format!("post-{}", claim.post), ALL] {
+                for name in [&claim.persona, member, &format!("post-{}", claim.post), ALL_SUBJECTS] {
                     assert!(
                         !committee.orders.holds.contains_key(name) && !facts.paused.contains_key(name),
                         "{claim:?}"

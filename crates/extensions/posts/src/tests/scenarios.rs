@@ -1,11 +1,11 @@
 //! Tests each rule of the scheduler on its own.
 
 use super::world::{MINUTE, SECOND, START, Tick, World, catalogue, lines, plan};
-use crate::catalogue::Preferences;
-use crate::facts::{Pause, SpentLadder};
-use crate::plan::{Dimension, Limits, Rotation, RotationPolicy, Tier};
-use crate::scheduler::{Outcome, Scheduler, TickResult};
-use crate::state::{Claim, DailyUsage};
+use crate::catalogue::PlacementPreferences;
+use crate::facts::{PauseReason, SpentLadder};
+use crate::plan::{Limits, Rotation, RotationDimension, RotationPolicy, Tier};
+use crate::scheduler::{Scheduler, TickOutcome, TickResult};
+use crate::state::{DailyUsage, TickClaim};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -20,11 +20,11 @@ fn otto_may_use_openai() -> World {
     World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]))
 }
 
-fn good(_: &Claim, _: u64) -> Reading {
+fn good(_: &TickClaim, _: u64) -> Reading {
     reading::GOOD
 }
 
-fn fails_on(line: &'static str, reading: Reading) -> impl Fn(&Claim, u64) -> Reading {
+fn fails_on(line: &'static str, reading: Reading) -> impl Fn(&TickClaim, u64) -> Reading {
     move |claim, _| if claim.placement.model_line == line { reading } else { reading::GOOD }
 }
 
@@ -35,7 +35,7 @@ fn starts(ticks: &[Tick], persona: &str, line: &str) -> Vec<u64> {
     matching.map(|tick| (tick.began - START) / SECOND).collect()
 }
 
-fn rotation(dimensions: &[Dimension], policy: RotationPolicy) -> Option<Rotation> {
+fn rotation(dimensions: &[RotationDimension], policy: RotationPolicy) -> Option<Rotation> {
     Some(Rotation { interval: Duration::from_secs(130), dimensions: dimensions.into(), policy })
 }
 
@@ -117,23 +117,28 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
     let claim = world.run(SECOND, good).remove(0).claim;
     let ended = |reading, skipped| {
         let pace = Pace { skipped, ..Pace::default() };
-        Outcome::Ended(TickResult { reading, error: None, used: Used::default(), pace, diagnosis: Vec::new() })
+        TickOutcome::Ended(TickResult { reading, error: None, used: Used::default(), pace, diagnosis: Vec::new() })
     };
     for (outcome, notes, shown) in [
         (ended(reading::GOOD, false), &["a was not saved".to_owned()][..], 1),
-        (Outcome::Interrupted, &[], 1),
+        (TickOutcome::Interrupted, &[], 1),
         (ended(OUTAGE, false), &[], 1),
         (ended(reading::GOOD, true), &[], 1),
         (ended(reading::GOOD, false), &[], 0),
     ] {
-        Scheduler { plan: &world.plan, facts: &world.facts }.note_memory(&mut world.state, &claim, &outcome, notes);
+        Scheduler { plan: &world.plan, facts: &world.facts }.record_memory_notes(
+            &mut world.state,
+            &claim,
+            &outcome,
+            notes,
+        );
         assert_eq!(world.board().unsaved_memory.len(), shown, "{outcome:?}");
     }
 }
 
 #[test]
 fn a_persona_waits_out_three_short_rate_limits_and_then_fails_over() {
-    let limited = |claim: &Claim, now| {
+    let limited = |claim: &TickClaim, now| {
         let quota = Reading { resume_at: Some(now / SECOND + 20), ..reading::environment(Reason::Quota) };
         fails_on("anthropic", quota)(claim, now)
     };
@@ -181,7 +186,7 @@ fn a_persona_leaves_its_own_wrapper_that_starts_no_ticks_only_if_a_quorum_finds_
             world.run(SECOND, good);
             let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
             for tick in world.running.extract_if(.., |tick| tick.claim.placement.member == "otto") {
-                scheduler.finish(&mut world.state, &tick.claim.instance, &Outcome::NotStarted);
+                scheduler.finish_tick(&mut world.state, &tick.claim.instance, &TickOutcome::NotStarted);
             }
         }
         starts(&world.log[first..], "otto", "openai").len()
@@ -250,7 +255,7 @@ fn a_hold_applies_until_its_expiry_while_the_warden_is_down() {
 fn a_spare_persona_takes_the_post_of_a_stopped_persona_and_gives_it_back() {
     let mut world = World::new(plan(&catalogue(), &[("nova", lines(&["openai"]))]));
     let personas = |ticks: Vec<Tick>| -> BTreeSet<_> { ticks.into_iter().map(|tick| tick.claim.persona).collect() };
-    world.facts.paused.insert("otto".into(), Pause::Stopped);
+    world.facts.paused.insert("otto".into(), PauseReason::Stopped);
     assert_eq!(personas(world.run(MINUTE, good)), ["lior", "nova", "vera"].map(String::from).into());
     world.facts.paused.clear();
     assert_eq!(personas(world.run(MINUTE, good)), ["lior", "otto", "vera"].map(String::from).into());
@@ -258,7 +263,7 @@ fn a_spare_persona_takes_the_post_of_a_stopped_persona_and_gives_it_back() {
 
 /// Freezes the wrapper of `member` for a minute. Returns the ticks that began meanwhile.
 fn freeze(world: &mut World, member: &str) -> Vec<Tick> {
-    world.facts.paused.insert(member.into(), Pause::Stopped);
+    world.facts.paused.insert(member.into(), PauseReason::Stopped);
     for tick in world.running.iter_mut().filter(|tick| tick.claim.placement.member == member) {
         tick.ends = world.facts.now + MINUTE;
     }
@@ -280,7 +285,7 @@ fn a_persona_runs_no_ticks_while_its_unit_is_frozen_and_then_resumes_on_its_own_
         world.facts.paused.clear();
         let scheduler = Scheduler { plan: &world.plan, facts: &world.facts };
         for tick in world.running.extract_if(.., |tick| tick.claim.persona == "otto") {
-            scheduler.finish(&mut world.state, &tick.claim.instance, &Outcome::Interrupted);
+            scheduler.finish_tick(&mut world.state, &tick.claim.instance, &TickOutcome::Interrupted);
         }
         let ticks = world.run(10 * SECOND, good);
         assert_eq!((starts(&ticks, "otto", "anthropic").len(), starts(&ticks, "otto", "openai").len()), (1, 0));
@@ -306,16 +311,17 @@ fn every_rotation_policy_eventually_uses_every_persona_vendor_model_tier_and_cli
     let mut catalogue = catalogue();
     catalogue.members[2].harnesses.push("qwen".into());
     catalogue.models.insert("openai".into(), [Tier::Fast, Tier::Medium, Tier::High].map(|t| (t, "m".into())).into());
-    let nova = Preferences { min_tier: Some(Tier::Medium), ..lines(&["anthropic", "openai"]) };
+    let nova = PlacementPreferences { min_tier: Some(Tier::Medium), ..lines(&["anthropic", "openai"]) };
     for policy in [RotationPolicy::RoundRobin, RotationPolicy::Random, RotationPolicy::LeastRecentlyUsed] {
         let mut plan = plan(&catalogue, &[("nova", nova.clone())]);
-        plan.rotation = rotation(&[Dimension::Persona], policy);
+        plan.rotation = rotation(&[RotationDimension::Persona], policy);
         let ticks = World::new(plan.clone()).run(30 * MINUTE, good);
         assert_eq!(ticks.iter().map(|tick| &tick.claim.persona).collect::<BTreeSet<_>>().len(), 4, "{policy:?}");
         assert!(ticks.iter().all(|t| t.claim.placement == plan.persona(&t.claim.persona).unwrap().placements[0]));
 
         plan.count = 4;
-        plan.rotation = rotation(&[Dimension::ModelLine, Dimension::Tier, Dimension::Harness], policy);
+        plan.rotation =
+            rotation(&[RotationDimension::ModelLine, RotationDimension::Tier, RotationDimension::Harness], policy);
         let ticks = World::new(plan.clone()).run(90 * MINUTE, good);
         assert_eq!(plan.personas[3].placements.len(), 5);
         for placement in &plan.personas[3].placements {
@@ -360,7 +366,11 @@ fn ticks_interrupted_by_a_hold_cause_no_cooldown() {
         world.committee().orders.holds.insert("otto".into(), None);
         world.run(SECOND, good);
         let instance = world.running.pop().unwrap().claim.instance;
-        Scheduler { plan: &world.plan, facts: &world.facts }.finish(&mut world.state, &instance, &Outcome::Interrupted);
+        Scheduler { plan: &world.plan, facts: &world.facts }.finish_tick(
+            &mut world.state,
+            &instance,
+            &TickOutcome::Interrupted,
+        );
         world.committee().orders.holds.clear();
     }
     assert_eq!(world.board().cooldowns, []);
@@ -429,8 +439,8 @@ fn a_question_counts_once_for_its_own_vendor_and_day() {
         ("vera", 7, 0, true),
     ];
     for (member, day, ticks, is_barred) in reports {
-        usage.count_questions(7, &[(member.to_owned(), DayCount { day, used: used(ticks) })].into());
-        assert_eq!(usage.bars_questions(&plan, "vera"), is_barred, "{member} reports {ticks} on day {day}");
+        usage.merge_question_counts(7, &[(member.to_owned(), DayCount { day, used: used(ticks) })].into());
+        assert_eq!(usage.is_at_question_limit(&plan, "vera"), is_barred, "{member} reports {ticks} on day {day}");
     }
 }
 

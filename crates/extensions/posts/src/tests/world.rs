@@ -1,11 +1,11 @@
 //! A node in virtual time: the real scheduler with simulated posts and vendors.
 
-use crate::board::Board;
-use crate::catalogue::{Catalogue, Member, Preferences};
-use crate::facts::{Committee, Facts};
-use crate::plan::{Failover, Limits, PersonaPlan, Plan};
-use crate::scheduler::{Outcome, Scheduler, TickResult};
-use crate::state::{Claim, Deadline, State};
+use crate::board::PostsBoard;
+use crate::catalogue::{Catalogue, CatalogueMember, PlacementPreferences};
+use crate::facts::{CommitteeReport, SchedulerFacts};
+use crate::plan::{FailoverTiming, Limits, PersonaPlan, PostsPlan};
+use crate::scheduler::{Scheduler, TickOutcome, TickResult};
+use crate::state::{BootDeadline, PostsState, TickClaim};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_harness::daily::Used;
@@ -20,7 +20,7 @@ pub(crate) const SECOND: u64 = 1000;
 pub(crate) const MINUTE: u64 = 60 * SECOND;
 
 pub fn catalogue() -> Catalogue {
-    let member = |(name, vendor, harness): (&str, &str, &str)| Member {
+    let member = |(name, vendor, harness): (&str, &str, &str)| CatalogueMember {
         name: name.into(),
         vendor: vendor.into(),
         harnesses: vec![harness.into()],
@@ -28,13 +28,16 @@ pub fn catalogue() -> Catalogue {
     Catalogue { members: MEMBERS.map(member).into(), ..Catalogue::default() }
 }
 
-pub fn lines(names: &[&str]) -> Preferences {
-    Preferences { model_lines: names.iter().map(|name| (*name).to_owned()).collect(), ..Preferences::default() }
+pub fn lines(names: &[&str]) -> PlacementPreferences {
+    PlacementPreferences {
+        model_lines: names.iter().map(|name| (*name).to_owned()).collect(),
+        ..PlacementPreferences::default()
+    }
 }
 
 /// A scheduling plan with three guard posts and the default failover settings. `wanted` gives preferences by persona
 /// name; all other personas have none.
-pub fn plan(catalogue: &Catalogue, wanted: &[(&str, Preferences)]) -> Plan {
+pub fn plan(catalogue: &Catalogue, wanted: &[(&str, PlacementPreferences)]) -> PostsPlan {
     let mut names: Vec<_> = catalogue.members.iter().map(|member| member.name.as_str()).collect();
     names.extend(wanted.iter().map(|(name, _)| *name).filter(|name| MEMBERS.iter().all(|member| member.0 != *name)));
     let persona = |name: &str| {
@@ -49,29 +52,29 @@ pub fn plan(catalogue: &Catalogue, wanted: &[(&str, Preferences)]) -> Plan {
         }
     };
     let personas = names.into_iter().map(persona).collect();
-    Plan {
+    PostsPlan {
         ticks_diagnose: true,
         count: 3,
         personas,
         line_limits: BTreeMap::new(),
         rotation: None,
-        failover: Failover::default(),
+        failover: FailoverTiming::default(),
         refused: Vec::new(),
     }
 }
 
 #[derive(Clone, Debug)]
 pub struct Tick {
-    pub claim: Claim,
+    pub claim: TickClaim,
     pub began: u64,
     pub ends: u64,
     pub reading: Reading,
 }
 
 pub(crate) struct World {
-    pub plan: Plan,
-    pub facts: Facts,
-    pub state: State,
+    pub plan: PostsPlan,
+    pub facts: SchedulerFacts,
+    pub state: PostsState,
     pub running: Vec<Tick>,
     /// Every tick that began, in order.
     pub log: Vec<Tick>,
@@ -80,31 +83,31 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(plan: Plan) -> Self {
-        let facts = Facts {
+    pub(crate) fn new(plan: PostsPlan) -> Self {
+        let facts = SchedulerFacts {
             now: START,
             live_posts: (1..=plan.count).collect(),
             running: MEMBERS.iter().map(|member| member.0.to_owned()).collect(),
-            committee: Some(Committee::default()),
-            ..Facts::default()
+            committee: Some(CommitteeReport::default()),
+            ..SchedulerFacts::default()
         };
         let (running, log, diagnosis) = Default::default();
-        Self { plan, facts, state: State::default(), running, log, diagnosis, pace: Pace::default() }
+        Self { plan, facts, state: PostsState::default(), running, log, diagnosis, pace: Pace::default() }
     }
 
-    pub(crate) fn committee(&mut self) -> &mut Committee {
+    pub(crate) fn committee(&mut self) -> &mut CommitteeReport {
         let committee = self.facts.committee.get_or_insert_default();
         committee.orders.seen_at = self.facts.now;
         committee
     }
 
-    pub(crate) fn board(&self) -> Board {
+    pub(crate) fn board(&self) -> PostsBoard {
         Scheduler { plan: &self.plan, facts: &self.facts }.board(&self.state)
     }
 
     /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
     /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
-    pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&Claim, u64) -> (u64, Reading)) -> usize {
+    pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&TickClaim, u64) -> (u64, Reading)) -> usize {
         let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
         let now = self.facts.now;
         scheduler.refresh(&mut self.state, now);
@@ -117,13 +120,13 @@ impl World {
                 pace: self.pace,
                 diagnosis: self.diagnosis.clone(),
             };
-            scheduler.finish(&mut self.state, &tick.claim.instance, &Outcome::Ended(result));
+            scheduler.finish_tick(&mut self.state, &tick.claim.instance, &TickOutcome::Ended(result));
         }
 
         let before = self.log.len();
         for post in &self.facts.live_posts {
             let instance = self.log.len().to_string();
-            if let Some(claim) = scheduler.start(&mut self.state, *post, &instance, Deadline::default()) {
+            if let Some(claim) = scheduler.reserve_tick(&mut self.state, *post, &instance, BootDeadline::default()) {
                 let (length, reading) = vendor(&claim, now);
                 let tick = Tick { claim, began: now, ends: now + length, reading };
                 self.running.push(tick.clone());
@@ -135,7 +138,7 @@ impl World {
     }
 
     /// Runs for `length` in one-second steps and returns the ticks that began. Each tick takes five seconds.
-    pub(crate) fn run(&mut self, length: u64, mut result: impl FnMut(&Claim, u64) -> Reading) -> Vec<Tick> {
+    pub(crate) fn run(&mut self, length: u64, mut result: impl FnMut(&TickClaim, u64) -> Reading) -> Vec<Tick> {
         let first = self.log.len();
         let end = self.facts.now + length;
         while self.facts.now < end {

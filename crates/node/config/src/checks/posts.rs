@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::{NodeId, PersonaId, SubjectName};
 use zeta_bft_harness::fragments::PersonaFragment;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::users::Users;
-use zeta_bft_posts::settings::fragments::Tables;
+use zeta_bft_posts::settings::fragments::PostsTables;
 use zeta_bft_posts::settings::{PostsConfig, checks::check};
 use zeta_bft_settings::toml_source::Place;
 
@@ -29,7 +29,7 @@ pub(super) fn from_inputs(
     }
 
     let tables = inputs.table(|file| {
-        Some(Tables { posts: file.posts.as_ref(), model_lines: &file.model_lines, personas: &file.personas })
+        Some(PostsTables { posts: file.posts.as_ref(), model_lines: &file.model_lines, personas: &file.personas })
     });
     check(&tables, users, node, members, subjects, &super::subjects::default_unit_policy())
 }

@@ -6,9 +6,9 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::Reporting;
 use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
 use zeta_bft_net::v1::TickName;
-use zeta_bft_posts::memory::workspace::Workspace;
+use zeta_bft_posts::memory::workspace::TickWorkspace;
 use zeta_bft_posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
-use zeta_bft_posts::settings::{PostsConfig, Profile};
+use zeta_bft_posts::settings::{PersonaProfile, PostsConfig};
 
 /// Builds the tick's job from the wrapper's `own`, and its [`introduction`]. `None` if the configuration does not allow
 /// this tick in this wrapper.
@@ -17,10 +17,10 @@ pub(super) fn build_job(
     own: &TickJob,
     tick: &TickName,
     token: Option<&str>,
-    workspace: &Workspace,
+    workspace: &TickWorkspace,
 ) -> Option<(TickJob, String)> {
     let name = own.persona.as_str();
-    let placement = config.plan.placement(name, tick)?;
+    let placement = config.plan.find_placement(name, tick)?;
     let profile = config.profiles.get(&tick.persona)?;
     let line = &placement.model_line;
     let model = placement.tier.and_then(|tier| config.catalogue.models.get(line)?.get(&tier));
@@ -28,9 +28,9 @@ pub(super) fn build_job(
     let variables = [
         ("ZETA_BFT_POST", Some(tick.post.to_string().into())),
         ("ZETA_BFT_INSTANCE", Some(tick.instance.clone().into())),
-        ("ZETA_BFT_MEMORY", Some(workspace.memory().into())),
-        ("ZETA_BFT_BRIEF", Some(workspace.brief().into())),
-        ("ZETA_BFT_DIAGNOSIS", Some(workspace.diagnosis().into())),
+        ("ZETA_BFT_MEMORY", Some(workspace.memory_dir().into())),
+        ("ZETA_BFT_BRIEF", Some(workspace.brief_file().into())),
+        ("ZETA_BFT_DIAGNOSIS", Some(workspace.diagnosis_file().into())),
         ("ZETA_BFT_MODEL_LINE", Some(line.into())),
         ("ZETA_BFT_TIER", tick.tier.as_ref().map(Into::into)),
         ("ZETA_BFT_MODEL", model.map(Into::into)),
@@ -86,7 +86,7 @@ pub(super) fn build_job(
         Some(prompt) if prompt != preset::default_prompt(harness) => prompt,
         _ => default,
     };
-    let prompt = format!("{}\n\n{pointer}: {}\n{introduction}", task, workspace.brief().display());
+    let prompt = format!("{}\n\n{pointer}: {}\n{introduction}", task, workspace.brief_file().display());
 
     let preset_model = preset.and_then(|preset| preset.model.as_ref());
     let invocation = Invocation {
@@ -120,12 +120,12 @@ fn lower_permissions(a: Permissions, b: Permissions) -> Permissions {
 }
 
 /// The persona's name, rules and memory directory, for the end of the prompt and the top of the brief.
-fn introduction(persona: &str, profile: &Profile, workspace: &Workspace) -> String {
+fn introduction(persona: &str, profile: &PersonaProfile, workspace: &TickWorkspace) -> String {
     let rules = profile.rules.as_ref().map(|rules| format!("\nYour rules:\n{}\n", rules.trim_end()));
     format!(
         "You are {persona}. Your memory is the directory {}. Text files there are kept for your next tick, which another \
          vendor's model may run (at most {MAX_FILES} files and {} KiB; no secrets).\n{}",
-        workspace.memory().display(),
+        workspace.memory_dir().display(),
         MAX_TOTAL_BYTES / 1024,
         rules.unwrap_or_default()
     )

@@ -104,7 +104,7 @@ impl host_service_server::HostService for HostService {
             return Ok(Response::new(CollectResponse::default()));
         }
 
-        let found = tokio::task::spawn_blocking(move || workspace.changes()).await;
+        let found = tokio::task::spawn_blocking(move || workspace.find_changes()).await;
         let found = found.map_err(|error| Status::internal(error.to_string()))?;
 
         let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Validates `[model_lines.NAME]` and lists the CLIs that each wrapper can run.
 
-use crate::catalogue::{Catalogue, Member};
-use crate::command_line::{CommandLine, Preset};
+use crate::catalogue::{Catalogue, CatalogueMember};
+use crate::command_line::{CliPreset, CommandLine};
 use crate::plan::{Limits, Tier};
-use crate::settings::fragments::Inputs;
+use crate::settings::fragments::PostsInputs;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::checks::{VENDORS, limits, word};
@@ -15,13 +15,14 @@ use zeta_bft_settings::toml_source::Place;
 /// The placeholder CLI name for a wrapper whose vendor has no known CLI.
 const PLAIN_COMMAND: &str = "command";
 
-pub(super) fn catalogue(
-    inputs: &Inputs<'_>,
+/// Validates `[model_lines.NAME]`, and collects each vendor's models and the CLIs that each member can run.
+pub(super) fn build_catalogue(
+    inputs: &PostsInputs<'_>,
     members: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<Catalogue, ConfigError> {
     let mut catalogue = Catalogue::default();
     for (line, place) in inputs.names(|file| file.model_lines) {
-        check_line(line, &place)?;
+        check_line_name(line, &place)?;
         for &tier in Tier::ALL {
             let Some(at) = inputs.last(|file| Some(&file.model_lines.get(line)?.tiers.get(&tier)?.model)) else {
                 continue;
@@ -35,31 +36,38 @@ pub(super) fn catalogue(
         let vendor = member.vendor.as_str();
         // If the wrapper runs a custom script, assume that the script calls the vendor's usual CLI, as the output
         // classifier does.
-        let own = member.cli().or_else(|| preset::of_vendor(vendor)).map_or(PLAIN_COMMAND, Harness::name);
+        let own_cli = member.cli().or_else(|| preset::of_vendor(vendor));
+        let own = own_cli.map_or(PLAIN_COMMAND, Harness::name);
         let mut harnesses = vec![own.to_owned()];
         if let Some(at) = inputs.last(|file| file.model_lines.get(vendor)?.harnesses.as_ref()) {
             if at.value.iter().any(|name| name == PLAIN_COMMAND) {
                 return at.refuse("list only presets here: a member's own command is always offered");
             }
-            harnesses.extend(harness_list(&at)?.into_iter().filter(|name| name != own));
+            harnesses.extend(check_harness_list(&at)?.into_iter().filter(|name| name != own));
         }
 
-        catalogue.members.push(Member { name: id.to_string(), vendor: vendor.to_owned(), harnesses });
+        catalogue.members.push(CatalogueMember { name: id.to_string(), vendor: vendor.to_owned(), harnesses });
     }
 
     Ok(catalogue)
 }
 
-pub(super) fn presets(inputs: &Inputs<'_>, members: &BTreeMap<PersonaId, PersonaSettings>) -> BTreeMap<String, Preset> {
+/// The CLI settings of each member that runs a known CLI, taken from its `harness` keys or parsed from its `command`.
+pub(super) fn member_presets(
+    inputs: &PostsInputs<'_>,
+    members: &BTreeMap<PersonaId, PersonaSettings>,
+) -> BTreeMap<String, CliPreset> {
     let preset = |(id, member): (&PersonaId, &PersonaSettings)| {
         let keys = inputs.table(|file| file.personas.get(id.as_str()));
         let text = |at: Option<At<'_, String>>| at.map(|at| at.value.clone());
-        let harness = member.harness.filter(|_| keys.get(|p| &p.command).map(|at| at.value) != Some(&member.command));
-        let preset = if let Some(harness) = harness {
-            let extra_args = keys.get(|p| &p.extra_args).map(|at| at.value.clone()).unwrap_or_default();
-            let program = text(keys.get(|p| &p.program));
-            let model = text(keys.get(|p| &p.model));
-            Preset { harness, program, model, extra_args, is_command: false }
+        let runs_written_command = keys.get(|persona| &persona.command).map(|at| at.value) == Some(&member.command);
+        let preset = if let Some(harness) = member.harness
+            && !runs_written_command
+        {
+            let extra_args = keys.get(|persona| &persona.extra_args).map(|at| at.value.clone()).unwrap_or_default();
+            let program = text(keys.get(|persona| &persona.program));
+            let model = text(keys.get(|persona| &persona.model));
+            CliPreset { harness, program, model, extra_args, is_command: false }
         } else {
             CommandLine::parse(&member.command).ok()?.preset
         };
@@ -68,29 +76,30 @@ pub(super) fn presets(inputs: &Inputs<'_>, members: &BTreeMap<PersonaId, Persona
     members.iter().filter_map(preset).collect()
 }
 
-pub(super) fn line_limits(inputs: &Inputs<'_>) -> Result<BTreeMap<String, Limits>, ConfigError> {
+pub(super) fn check_line_limits(inputs: &PostsInputs<'_>) -> Result<BTreeMap<String, Limits>, ConfigError> {
     let lines = inputs.names(|file| file.model_lines).into_keys();
     lines
         .map(|line| Ok((line.to_owned(), limits(inputs, |file| file.model_lines.get(line)?.limits.as_ref())?)))
         .collect()
 }
 
-pub(super) fn check_line(line: &str, place: &Place) -> Result<(), ConfigError> {
+pub(super) fn check_line_name(line: &str, place: &Place) -> Result<(), ConfigError> {
     place.check_known("model line", line, VENDORS)
 }
 
-pub(super) fn line_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
-    at.value.iter().try_for_each(|line| check_line(line, &at.place))?;
-    distinct(at)
+pub(super) fn check_line_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+    at.value.iter().try_for_each(|line| check_line_name(line, &at.place))?;
+    check_distinct(at)
 }
 
-pub(super) fn harness_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+pub(super) fn check_harness_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     let known: Vec<_> = Harness::ALL.iter().map(|harness| harness.name()).chain([PLAIN_COMMAND]).collect();
     at.value.iter().try_for_each(|name| at.place.check_known("harness", name, &known))?;
-    distinct(at)
+    check_distinct(at)
 }
 
-fn distinct(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+/// Returns the list, or refuses it if it is empty or names an entry twice.
+fn check_distinct(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     if at.value.is_empty() {
         return at.refuse("this list is empty: name at least one entry, or remove the key");
     }
