@@ -14,7 +14,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
 use zeta_bft_runbooks::collector::{self, LogReader};
-use zeta_bft_runbooks::node::Node;
+use zeta_bft_runbooks::node::RunbookContext;
 use zeta_bft_status::problems::collectors;
 
 /// Run the runbook checks that need root, and collect evidence, for the agents. Run by `zeta-bft-checks.service`.
@@ -37,7 +37,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
     notify(&[NotifyState::Ready]);
 
-    let has_checks = settings.runbooks.iter().any(collector::serves);
+    let has_checks = settings.runbooks.iter().any(collector::has_work_for);
     let has_diagnosis = settings.diagnosis.is_some();
     if !settings.needs_checks() {
         tracing::info!("no runbook needs the evidence service; exiting");
@@ -83,7 +83,7 @@ async fn publish_alive(paths: &Paths) -> Infallible {
 
 /// Runs the runbook checks that the agents cannot run themselves.
 async fn run_checks(settings: Arc<Settings>) -> Infallible {
-    let node = Node {
+    let node = RunbookContext {
         paths: settings.paths.clone(),
         policy: Arc::clone(&settings.policy),
         runbooks: settings.runbooks.clone(),

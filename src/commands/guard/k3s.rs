@@ -352,7 +352,7 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
         platform().apply()
     );
     for entry in ENTRIES {
-        let state = if entry.is_on(&settings.runbooks) { "on" } else { "off" };
+        let state = if entry.is_enabled(&settings.runbooks) { "on" } else { "off" };
         say!("  {:<24} {state:<4} {}", entry.name, entry.description);
     }
     Ok(ExitCode::SUCCESS)

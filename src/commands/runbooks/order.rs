@@ -108,7 +108,7 @@ async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequ
 
 /// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
 /// check a non-preventive runbook's precondition only during a fault.
-async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Result<command::Exit, String> {
+async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Result<command::CommandExit, String> {
     let on_node = Manager::of(paths) == Manager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
         return Err("run this command as root".to_owned());
@@ -116,7 +116,7 @@ async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Resu
 
     let unit = if on_node { configured.persona_unit.as_deref() } else { None };
     let trusted = on_node.then_some(trusted_part(&configured.check));
-    match command::run_for(unit, &configured.check, trusted, CHECK_LIMIT).await {
+    match command::run_with_unit_path(unit, &configured.check, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(zeta_bft_untrusted::line(&exit.to_string())),
         Err(error) => Err(zeta_bft_untrusted::line(&error.to_string())),

@@ -12,7 +12,7 @@ use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::{Sample, sampler};
 use zeta_bft_published::warnings::Board;
-use zeta_bft_runbooks::diagnosis::Diagnosis;
+use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
 
 #[derive(Clone)]
 pub(super) struct SamplerLink {
@@ -46,7 +46,7 @@ impl sampler::Agent for SamplerLink {
     }
 
     fn diagnose(&self, run: Incarnation, rule: Option<&str>, has_failed: bool) {
-        let diagnosis = Diagnosis { run, rule: rule.map(str::to_owned), has_failed };
+        let diagnosis = SampleDiagnosis { run, rule: rule.map(str::to_owned), has_failed };
         self.results.lock_diagnoses().insert(self.subject.clone(), diagnosis);
     }
 

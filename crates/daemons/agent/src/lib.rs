@@ -65,8 +65,8 @@ use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::tls;
 use zeta_bft_net::http;
 use zeta_bft_net::keys;
-use zeta_bft_runbooks::node::Node;
-use zeta_bft_runbooks::voter::Voter;
+use zeta_bft_runbooks::node::RunbookContext;
+use zeta_bft_runbooks::voter::RunbookVoter;
 
 /// Why an agent exited on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,16 +217,26 @@ fn runbook_voter(
     observers: &Observers,
     vendor: &VendorId,
     key: SigningKey,
-) -> Voter<runbooks::AgentObservations> {
-    let node =
-        Node { paths: agent.paths.clone(), policy: Arc::clone(&agent.policy), runbooks: settings.runbooks.clone() };
+) -> RunbookVoter<runbooks::AgentObservations> {
+    let node = RunbookContext {
+        paths: agent.paths.clone(),
+        policy: Arc::clone(&agent.policy),
+        runbooks: settings.runbooks.clone(),
+    };
     let observer = runbooks::AgentObservations {
         sender: agent.sender.clone(),
         results: observers.probe_results.clone(),
         ticks: observers.tick_log.clone(),
         evidence_settings: settings.diagnosis.is_some().then(|| Arc::new(settings.clone())),
     };
-    Voter { node, persona: agent.me.clone(), vendor: vendor.clone(), key, boards: observers.boards.clone(), observer }
+    RunbookVoter {
+        node,
+        persona: agent.me.clone(),
+        vendor: vendor.clone(),
+        key,
+        boards: observers.boards.clone(),
+        observer,
+    }
 }
 
 /// Connects to the warden. The returned tasks end when this agent's roster or configuration is outdated.

@@ -37,7 +37,7 @@ use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::Changes;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::v1::LookView;
-use zeta_bft_runbooks::diagnosis::Diagnosis;
+use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
 use zeta_bft_untrusted as untrusted;
 
 /// The probe interval after a unit starts, until the probe first passes. A shorter configured interval takes
@@ -74,7 +74,7 @@ type TimedObservation = (Timestamp, Observation);
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProbeResults {
     latest: Arc<Mutex<BTreeMap<SubjectName, TimedObservation>>>,
-    diagnoses: Arc<Mutex<BTreeMap<SubjectName, Diagnosis>>>,
+    diagnoses: Arc<Mutex<BTreeMap<SubjectName, SampleDiagnosis>>>,
 }
 
 impl ProbeResults {
@@ -82,7 +82,7 @@ impl ProbeResults {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn lock_diagnoses(&self) -> MutexGuard<'_, BTreeMap<SubjectName, Diagnosis>> {
+    pub(super) fn lock_diagnoses(&self) -> MutexGuard<'_, BTreeMap<SubjectName, SampleDiagnosis>> {
         self.diagnoses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -10,8 +10,8 @@ use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_evidence::service::fetch_for_runbook;
 use zeta_bft_k3s::advice::observation::Observation;
-use zeta_bft_runbooks::diagnosis::Diagnosis;
-use zeta_bft_runbooks::voter::Observer;
+use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
+use zeta_bft_runbooks::voter::ObservationSource;
 
 pub(super) struct AgentObservations {
     pub(super) sender: EventSender,
@@ -21,7 +21,7 @@ pub(super) struct AgentObservations {
     pub(super) evidence_settings: Option<Arc<Settings>>,
 }
 
-impl Observer for AgentObservations {
+impl ObservationSource for AgentObservations {
     async fn verdict(&self, subject: &SubjectName) -> Option<Attestation> {
         let view = self.sender.ask(LoopMessage::View).await.ok()?;
         if view.abstains.is_some() {
@@ -30,7 +30,7 @@ impl Observer for AgentObservations {
         view.attestations.into_iter().find(|verdict| verdict.subject == *subject)
     }
 
-    fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis> {
+    fn diagnosis(&self, subject: &SubjectName) -> Option<SampleDiagnosis> {
         self.results.lock_diagnoses().get(subject).cloned()
     }
 

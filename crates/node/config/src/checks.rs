@@ -74,13 +74,14 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
 
     let k3s = k3s_configs(inputs, &subjects)?;
     let pods = k3s::pod_settings(inputs, k3s.keys())?;
-    let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3s {
+    let guarded = Vec::from_iter(k3s.iter().map(|(subject, config)| zeta_bft_runbooks::settings::K3sSubject {
         subject,
         unit: &subjects[subject].unit,
         data_dir: config.data(),
         pod_namespaces: &pods[subject].namespaces,
     }));
-    let runbooks = zeta_bft_runbooks::settings::read(&inputs.table(|file| Some(&file.runbooks)), &subjects, &guarded)?;
+    let runbooks =
+        zeta_bft_runbooks::settings::read_runbooks(&inputs.table(|file| Some(&file.runbooks)), &subjects, &guarded)?;
 
     let mut settings = Settings {
         paths: paths.clone(),

@@ -1,6 +1,6 @@
 //! The agent's side of a question: it polls its own persona's wrapper until the model has answered.
 
-use crate::node::POLL;
+use crate::node::POLL_INTERVAL;
 use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -15,7 +15,7 @@ use zeta_bft_published::opinion::{MAX_ANSWER, Reply};
 use zeta_bft_untrusted as untrusted;
 
 /// If the wrapper is unreachable for this long, the agent reports that the model gave no answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const UNREACHABLE_LIMIT: Duration = Duration::from_secs(30);
 /// How long after a model's time limit its wrapper may take to report the result.
 const REPORT_GRACE: Duration = Duration::from_secs(10);
 /// An answer grows to three times its size if each byte is invalid UTF-8, and is replaced.
@@ -23,9 +23,9 @@ const MAX_RESPONSE: usize = 4 * MAX_ANSWER;
 
 /// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
 pub async fn diagnose(wrapper: &Path, request: &Request, evidence: &str) -> Reply {
-    let outcome = poll(|| async {
+    let outcome = poll_until_answered(|| async {
         let question = DiagnoseRequest { request: request.id, evidence: evidence.to_owned() };
-        Ok(client(wrapper).await?.diagnose(question).await?.into_inner().outcome)
+        Ok(connect_to_wrapper(wrapper).await?.diagnose(question).await?.into_inner().outcome)
     });
 
     match tokio::time::timeout(request.time_limit + REPORT_GRACE, outcome).await {
@@ -40,33 +40,36 @@ pub async fn diagnose(wrapper: &Path, request: &Request, evidence: &str) -> Repl
 
 /// Asks the model the warden's question with this `digest`. `evidence` is empty if there is no evidence document.
 pub(crate) async fn choose_runbook(wrapper: &Path, digest: &str, evidence: &str) -> Answer {
-    let answer = poll(|| async {
+    let answer = poll_until_answered(|| async {
         let evidence = (!evidence.is_empty()).then(|| evidence.to_owned());
         let question = AskRequest { question: digest.to_owned(), evidence };
-        Ok(client(wrapper).await?.ask(question).await?.into_inner().answer)
+        Ok(connect_to_wrapper(wrapper).await?.ask(question).await?.into_inner().answer)
     });
     answer.await.unwrap_or_else(|why| Answer { runbook: None, why })
 }
 
-async fn poll<T, F: Future<Output = Result<Option<T>, Status>>>(call: impl Fn() -> F) -> Result<T, String> {
-    let mut heard_at = clock::now();
+/// Repeats `call` until it returns an answer. Fails if the wrapper is too old, or stays unreachable for too long.
+async fn poll_until_answered<T, F: Future<Output = Result<Option<T>, Status>>>(
+    call: impl Fn() -> F,
+) -> Result<T, String> {
+    let mut last_reply_at = clock::now();
     loop {
         match call().await {
             Ok(Some(answer)) => return Ok(answer),
-            Ok(None) => heard_at = clock::now(),
+            Ok(None) => last_reply_at = clock::now(),
             Err(status) if status.code() == Code::Unimplemented => {
                 return Err("the wrapper runs an older zeta-bft; restart it".to_owned());
             }
-            Err(status) if clock::now() >= heard_at + PATIENCE => {
+            Err(status) if clock::now() >= last_reply_at + UNREACHABLE_LIMIT => {
                 return Err(format!("cannot ask the wrapper: {:?} {}", status.code(), status.message()));
             }
             Err(_) => {}
         }
-        tokio::time::sleep(POLL / 2).await;
+        tokio::time::sleep(POLL_INTERVAL / 2).await;
     }
 }
 
-async fn client(wrapper: &Path) -> Result<QuestionServiceClient<Channel>, Status> {
+async fn connect_to_wrapper(wrapper: &Path) -> Result<QuestionServiceClient<Channel>, Status> {
     let channel = connect(wrapper).await.map_err(|error| Status::unavailable(error.to_string()))?.channel;
     Ok(QuestionServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE))
 }

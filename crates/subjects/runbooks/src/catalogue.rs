@@ -10,20 +10,21 @@ pub const SCRIPT: &str = "/usr/share/zeta-bft/k3s/runbook";
 /// The name of the built-in runbook that expands into one runbook per item of its `workloads` setting.
 pub(crate) const RESTART_WORKLOAD: &str = "restart-workload";
 pub(crate) const RESTORE_TOKEN: &str = "restore-token";
-/// It uses the same copy as [`RESTORE_TOKEN`].
+/// This runbook uses the same saved token as [`RESTORE_TOKEN`].
 pub(crate) const ROLL_BACK_TOKEN: &str = "roll-back-token";
 pub(crate) const PRUNE_IMAGES: &str = "prune-images";
 pub(crate) const ROLL_BACK: &str = "roll-back-k3s";
 pub(crate) const ROLL_BACK_PREVIOUS: &str = "roll-back-k3s-previous";
 pub(crate) const ROLL_BACK_CONFIG: &str = "roll-back-config";
-/// It is on whenever [`ROLL_BACK_CONFIG`] is.
+/// This runbook is enabled whenever [`ROLL_BACK_CONFIG`] is.
 pub(crate) const ROLL_BACK_ANY_CONFIG: &str = "roll-back-config-any";
 /// The (cause, key prefix) that matches a low-disk-space warning. The cause alone would also match memory warnings. A
 /// disk warning's key begins with its mount point, hence `/`.
 pub(crate) const DISK_WARNING: (PageCause, &str) = (PageCause::EvictionNear, "/");
 
+/// The description of one built-in runbook.
 #[derive(Debug)]
-pub struct Entry {
+pub struct CatalogueEntry {
     pub name: &'static str,
     pub description: &'static str,
     /// The rules in `faults.toml` that name the fault which this runbook fixes. Their pages suggest it.
@@ -35,6 +36,7 @@ pub struct Entry {
     pub(crate) warning: Option<(PageCause, &'static str)>,
     /// Whether the runbook has an undo command. If not, it must be harmless to repeat.
     pub(crate) has_undo: bool,
+    /// Whether the runbook has a `remember` command, which saves the healthy state that it restores.
     pub(crate) remembers: bool,
     pub(crate) restart: bool,
     pub(crate) preventive: bool,
@@ -45,7 +47,7 @@ pub struct Entry {
     pub is_safe_anywhere: bool,
 }
 
-impl Entry {
+impl CatalogueEntry {
     /// The rules under which this runbook may start on a failing k3s.
     pub fn fixable_rules(&self) -> impl Iterator<Item = &'static str> {
         self.rules.iter().chain(self.symptoms.iter().copied().flatten()).copied()
@@ -61,7 +63,7 @@ const ANY_PART: &[&[&str]] = &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD,
 const ANY_PART_OR_NETWORK: &[&[&str]] = &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK];
 
 /// Defaults for a runbook that repairs a failing k3s.
-const REPAIR: Entry = Entry {
+const REPAIR_DEFAULTS: CatalogueEntry = CatalogueEntry {
     name: "",
     description: "",
     rules: &[],
@@ -77,20 +79,21 @@ const REPAIR: Entry = Entry {
 };
 /// Defaults for a runbook that restores an empty file. It needs no restart, because k3s retries by itself, and has no
 /// undo, because emptying the file again could only do harm.
-const RESTORE: Entry = Entry { has_undo: false, remembers: true, restart: false, ..REPAIR };
+const RESTORE_DEFAULTS: CatalogueEntry =
+    CatalogueEntry { has_undo: false, remembers: true, restart: false, ..REPAIR_DEFAULTS };
 /// Defaults for a preventive runbook, which can run while k3s still works.
-const PREVENT: Entry = Entry { restart: false, preventive: true, ..REPAIR };
+const PREVENTIVE_DEFAULTS: CatalogueEntry = CatalogueEntry { restart: false, preventive: true, ..REPAIR_DEFAULTS };
 
-pub const ENTRIES: &[Entry] = &[
-    Entry {
+pub const ENTRIES: &[CatalogueEntry] = &[
+    CatalogueEntry {
         name: ROLL_BACK,
         is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, within one minor version.",
         symptoms: ANY_PART,
         remembers: true,
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "roll-back-k3s-minor",
         is_safe_anywhere: true,
         description: "Go back to the last healthy k3s binary, from another minor or an unknown version.",
@@ -98,9 +101,9 @@ pub const ENTRIES: &[Entry] = &[
         symptoms: ANY_PART_OR_NETWORK,
         remembers: true,
         needs_operator: true,
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: ROLL_BACK_PREVIOUS,
         is_safe_anywhere: true,
         description: "Go back to the k3s binary before this one, even if this one has been healthy.",
@@ -108,119 +111,119 @@ pub const ENTRIES: &[Entry] = &[
         remembers: true,
         needs_operator: true,
         yields_to: Some(ROLL_BACK),
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: ROLL_BACK_CONFIG,
         description: "Go back to the last healthy configuration, if k3s refuses a harmless edit.",
         rules: &["configuration-refused", "registries-invalid"],
         symptoms: &[EXITS, &["kubelet-cannot-start"]],
         remembers: true,
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: ROLL_BACK_ANY_CONFIG,
         description: "Go back to the last healthy configuration, whatever was edited.",
         symptoms: &[BAD_RELEASE, EXITS, STUCK_START, API, CONTAINERD, NODE, NETWORK, WRONG_SETTING],
         remembers: true,
         needs_operator: true,
         yields_to: Some(ROLL_BACK_CONFIG),
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "reset-containerd",
         description: "Set containerd's state aside if its database is damaged. Images are pulled again.",
         rules: &["containerd-database-damaged"],
         symptoms: &[EXITS, STUCK_START, CONTAINERD],
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: RESTORE_TOKEN,
         is_safe_anywhere: true,
         description: "Restore an empty server token.",
         rules: &["token-malformed"],
         symptoms: &[EXITS],
-        ..RESTORE
+        ..RESTORE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: ROLL_BACK_TOKEN,
         is_safe_anywhere: true,
         description: "Go back to the last healthy server token. First remove a wrong one from k3s's configuration.",
         rules: &["bootstrap-differs"],
         remembers: true,
         needs_operator: true,
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "restore-node-password",
         is_safe_anywhere: true,
         description: "Restore an empty node password.",
         rules: &["empty-node-password"],
-        ..RESTORE
+        ..RESTORE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "reset-certificate-cache",
         is_safe_anywhere: true,
         description: "Set a damaged dynamic-cert.json aside. k3s creates it again.",
         rules: &["certificate-cache-damaged"],
         symptoms: &[EXITS, STUCK_START, API],
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "reset-kubelet-state",
         description: "Set an empty or damaged CPU or memory state file of the kubelet aside.",
         rules: &["kubelet-checkpoint"],
         symptoms: &[EXITS, &["kubelet-cannot-start"]],
         has_undo: false,
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "delete-flannel-link",
         is_safe_anywhere: true,
         description: "Delete a stale flannel.1 link. k3s creates it again.",
         rules: &["flannel-link-stale"],
-        ..REPAIR
+        ..REPAIR_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "clear-cni-cache",
         is_safe_anywhere: true,
         description: "Set aside empty CNI cache files, which leave pods stuck.",
         symptoms: &[NODE],
-        ..PREVENT
+        ..PREVENTIVE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "raise-inotify-limits",
         is_safe_anywhere: true,
         description: "Double an inotify limit that is nearly used up, until the next reboot.",
         rules: &["inotify-limit", "inotify-instances"],
         symptoms: &[EXITS, CONTAINERD, NODE],
-        ..PREVENT
+        ..PREVENTIVE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: PRUNE_IMAGES,
         description: "Delete unused images that a registry still has, when the disk fills up.",
         rules: &["disk-full", "inodes-used-up"],
         symptoms: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
-        ..PREVENT
+        ..PREVENTIVE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: "vacuum-journal",
         description: "Shrink systemd's archived journal to 256 MiB, when the disk fills up.",
         rules: &["disk-full"],
         symptoms: &[&["disk-was-full"], NODE],
         warning: Some(DISK_WARNING),
         has_undo: false,
-        ..PREVENT
+        ..PREVENTIVE_DEFAULTS
     },
-    Entry {
+    CatalogueEntry {
         name: RESTART_WORKLOAD,
         description: "Delete a listed workload's crash-looping pods on this node.",
         symptoms: &[&["cni-not-ready", "node-not-ready"]],
         warning: Some((PageCause::Workload, "")),
         has_undo: false,
-        ..PREVENT
+        ..PREVENTIVE_DEFAULTS
     },
 ];
 
@@ -233,6 +236,8 @@ pub(crate) fn split_workload(text: &str) -> Option<[&str; 3]> {
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
     };
     let [namespace, kind, name] = text.split('/').collect::<Vec<_>>()[..] else { return None };
-    (is_name(namespace) && matches!(kind, "Deployment" | "DaemonSet" | "StatefulSet") && is_name(name))
-        .then_some([namespace, kind, name])
+
+    let replaces_pods = matches!(kind, "Deployment" | "DaemonSet" | "StatefulSet");
+    let is_valid = is_name(namespace) && replaces_pods && is_name(name);
+    is_valid.then_some([namespace, kind, name])
 }

@@ -5,7 +5,7 @@
 //! A result counts only for the call under which its check started.
 
 use crate::catalogue::SCRIPT;
-use crate::command::{self, Error, Exit};
+use crate::command::{self, CommandExit, CommandRunError};
 use crate::settings::{CHECK_LIMIT, RunbookSettings};
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ pub type LogReader = dyn Fn(SubjectName) -> BoxFuture<'static, Result<Vec<String
 
 /// The kind of process that runs a runbook's precondition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Runner {
+pub(crate) enum CheckRunner {
     /// An agent under systemd, in its sandbox.
     Agent,
     Collector,
@@ -50,29 +50,29 @@ pub(crate) enum Runner {
     Up,
 }
 
-impl Runner {
-    pub(crate) fn runs(self, runbook: &RunbookSettings) -> bool {
+impl CheckRunner {
+    pub(crate) fn is_responsible_for(self, runbook: &RunbookSettings) -> bool {
         self == Self::Up || runbook.check_as_root == (self == Self::Collector)
     }
 }
 
 /// The results of running each check once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Round {
+pub(crate) struct CheckRound {
     pub(crate) nonce: String,
     pub(crate) open: bool,
     /// When the checks finished, in nanoseconds of `CLOCK_BOOTTIME`.
     pub(crate) ended_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub(crate) checks: BTreeMap<usize, bool>,
-    /// When each precondition that had to wait holds, in nanoseconds of `CLOCK_BOOTTIME`.
+    /// For each precondition that only has to wait: the time from which it holds, in nanoseconds of `CLOCK_BOOTTIME`.
     #[serde(default)]
     pub(crate) due: BTreeMap<usize, u64>,
     /// The last lines of the subject's log, oldest first, with secrets masked.
     pub(crate) log: Vec<String>,
 }
 
-impl Dated for Round {
+impl Dated for CheckRound {
     const MAX_AGE: Duration = MAX_AGE;
 
     fn date(&self) -> Timestamp {
@@ -80,36 +80,49 @@ impl Dated for Round {
     }
 }
 
-impl Round {
-    pub(crate) fn counts_for(&self, call: &Call, now: Timestamp) -> bool {
+impl CheckRound {
+    /// Whether these results were produced for `call`, and are still recent enough to use.
+    pub(crate) fn is_valid_for(&self, call: &Call, now: Timestamp) -> bool {
         self.nonce == call.nonce && self.open == call.open && self.check_age(now).is_ok()
     }
 }
 
 /// The runbooks whose preconditions must be checked to answer `call`, the warden's request for ballots. Each comes with
 /// its index in `all`.
-pub(crate) fn wanted<'a>(
+pub(crate) fn runbooks_for_call<'a>(
     all: &'a [RunbookSettings],
     call: &Call,
 ) -> impl Iterator<Item = (usize, &'a RunbookSettings)> {
-    all.iter().enumerate().filter(|(_, it)| it.runbook.subject == call.subject && (call.open || it.runbook.preventive))
+    all.iter().enumerate().filter(|(_, settings)| {
+        let runbook = &settings.runbook;
+        runbook.subject == call.subject && (call.open || runbook.preventive)
+    })
 }
 
 /// Keeps rerunning a subject's runbook preconditions, for one request for ballots from the warden (`call`). Dropping it
 /// kills any running check.
-pub(crate) struct Checker {
+pub(crate) struct PreconditionChecker {
     call: Call,
     pub(crate) started_at: Timestamp,
-    rounds: watch::Receiver<Option<Round>>,
+    rounds: watch::Receiver<Option<CheckRound>>,
     _task: JoinSet<()>,
 }
 
-impl Checker {
+impl PreconditionChecker {
     /// Starts the checks in the background. With a `reader`, each round of checks also reads the subject's log.
-    pub(crate) fn start(all: &[RunbookSettings], call: &Call, runner: Runner, reader: Option<Arc<LogReader>>) -> Self {
-        let own = wanted(all, call).filter(|(_, it)| runner.runs(it)).map(|(index, it)| (index, it.clone())).collect();
+    pub(crate) fn start(
+        all: &[RunbookSettings],
+        call: &Call,
+        runner: CheckRunner,
+        reader: Option<Arc<LogReader>>,
+    ) -> Self {
+        let own = runbooks_for_call(all, call)
+            .filter(|(_, runbook)| runner.is_responsible_for(runbook))
+            .map(|(index, runbook)| (index, runbook.clone()))
+            .collect();
+
         let (sender, rounds) = watch::channel(None);
-        let _task = JoinSet::from_iter([repeat(own, call.clone(), runner, reader, sender)]);
+        let _task = JoinSet::from_iter([run_check_rounds(own, call.clone(), runner, reader, sender)]);
         Self { call: call.clone(), started_at: clock::now(), rounds, _task }
     }
 
@@ -118,22 +131,23 @@ impl Checker {
     }
 
     /// The latest results. `None` until every check has finished once, or if the results are too old.
-    pub(crate) fn latest(&self) -> Option<Round> {
-        self.rounds.borrow().clone().filter(|round| round.counts_for(&self.call, clock::now()))
+    pub(crate) fn latest_round(&self) -> Option<CheckRound> {
+        self.rounds.borrow().clone().filter(|round| round.is_valid_for(&self.call, clock::now()))
     }
 }
 
-async fn repeat(
+/// Checks the preconditions of `runbooks` again and again, and sends the results of each round to `rounds`.
+async fn run_check_rounds(
     runbooks: Vec<(usize, RunbookSettings)>,
     call: Call,
-    runner: Runner,
+    runner: CheckRunner,
     reader: Option<Arc<LogReader>>,
-    rounds: watch::Sender<Option<Round>>,
+    rounds: watch::Sender<Option<CheckRound>>,
 ) {
     let mut logged = BTreeMap::new();
     let mut due = BTreeMap::new();
     for number in 0..u32::MAX {
-        let running: Vec<_> = runbooks.iter().map(|(_, runbook)| check(runbook, runner)).collect();
+        let running: Vec<_> = runbooks.iter().map(|(_, runbook)| run_precondition(runbook, runner)).collect();
         let (results, log) = tokio::join!(join_all(running), read_log(reader.as_deref(), &call.subject));
 
         let mut checks = BTreeMap::new();
@@ -141,14 +155,19 @@ async fn repeat(
             let runbook = &settings.runbook.name;
             let holds = result.as_ref().ok().map(|exit| exit.code == 0);
             checks.extend(holds.map(|holds| (*index, holds)));
-            if let Some(left) = result.as_ref().ok().and_then(|exit| time_left(settings, exit)) {
+            if let Ok(exit) = &result
+                && let Some(left) = time_until_applicable(settings, exit)
+            {
                 due.insert(*index, (clock::now() + left).as_nanos());
             } else if holds != Some(true) {
                 due.remove(index);
             }
 
+            let is_already_logged = logged.insert(*index, holds) == Some(holds);
+            if is_already_logged {
+                continue;
+            }
             match result {
-                _ if logged.insert(*index, holds) == Some(holds) => {}
                 Ok(exit) => {
                     let result = untrusted::line(&exit.to_string());
                     tracing::info!(runbook, holds, result, "checked a runbook's precondition");
@@ -160,7 +179,7 @@ async fn repeat(
         }
 
         let ended_at = clock::now().as_nanos();
-        rounds.send_replace(Some(Round {
+        rounds.send_replace(Some(CheckRound {
             nonce: call.nonce.clone(),
             open: call.open,
             ended_at,
@@ -173,10 +192,15 @@ async fn repeat(
     }
 }
 
-/// How long a built-in runbook's precondition must still wait, if it lacks nothing else. See `applies_in` in [`SCRIPT`].
-fn time_left(runbook: &RunbookSettings, exit: &Exit) -> Option<Duration> {
-    runbook.check.first().filter(|program| *program == SCRIPT)?;
-    let (seconds, _) = exit.output.lines().next_back()?.strip_prefix("applies in ")?.split_once(" s: ")?;
+/// How long a built-in runbook's precondition must still wait, if it lacks nothing else. See `applies_in` in
+/// [`SCRIPT`].
+fn time_until_applicable(runbook: &RunbookSettings, exit: &CommandExit) -> Option<Duration> {
+    if runbook.check.first()? != SCRIPT {
+        return None;
+    }
+
+    let last_line = exit.output.lines().next_back()?;
+    let (seconds, _) = last_line.strip_prefix("applies in ")?.split_once(" s: ")?;
     Some(Duration::from_secs(seconds.parse::<u32>().ok()?.into()))
 }
 
@@ -189,18 +213,21 @@ async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<Stri
 }
 
 /// Runs a precondition. Returns its exit, with status 0 or 1, or why the result is unknown.
-async fn check(runbook: &RunbookSettings, runner: Runner) -> Result<Exit, String> {
+async fn run_precondition(runbook: &RunbookSettings, runner: CheckRunner) -> Result<CommandExit, String> {
     let argv = &runbook.check;
-    let unit = runbook.persona_unit.as_deref().filter(|_| runner != Runner::Up);
+    let is_under_systemd = runner != CheckRunner::Up;
+    let unit = if is_under_systemd { runbook.persona_unit.as_deref() } else { None };
 
     let _slot = SLOTS.acquire().await;
-    if runner == Runner::Agent {
+    if runner == CheckRunner::Agent {
         require_visible_paths(argv).await?;
     }
-    match command::run_for(unit, argv, (runner != Runner::Up).then_some(trusted_part(argv)), CHECK_LIMIT).await {
+
+    let trusted = is_under_systemd.then_some(trusted_part(argv));
+    match command::run_with_unit_path(unit, argv, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
         Ok(exit) => Err(untrusted::line(&exit.to_string())),
-        Err(Error::NotExecuted(why)) if runner == Runner::Agent => Err(format!(
+        Err(CommandRunError::NotExecuted(why)) if runner == CheckRunner::Agent => Err(format!(
             "{}. If the sandbox forbids the program, run `zeta-bft apply --restart-all` or set check_as_root = true",
             untrusted::line(&why)
         )),
@@ -216,6 +243,7 @@ pub(crate) async fn require_visible_paths(argv: &[String]) -> Result<(), String>
         let is_denied = || path.metadata().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
         path.is_absolute() && (PRIVATE_DIRECTORIES.iter().any(|private| path.starts_with(private)) || is_denied())
     };
+
     let argv = argv.to_vec();
     let search = tokio::task::spawn_blocking(move || argv.into_iter().find(is_hidden));
     match tokio::time::timeout(CHECK_LIMIT, search).await {

@@ -7,9 +7,9 @@
 
 pub use crate::checks::LogReader;
 
-use crate::checks::{self, Checker, Round, Runner};
+use crate::checks::{self, CheckRound, CheckRunner, PreconditionChecker};
 use crate::command;
-use crate::node::{Node, POLL};
+use crate::node::{POLL_INTERVAL, RunbookContext};
 use crate::settings::RunbookSettings;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,44 +33,47 @@ const REMEMBER_INTERVAL: Duration = Duration::from_secs(60);
 const REMEMBER_LIMIT: Duration = Duration::from_secs(300);
 
 /// Whether the collector has work to do for this runbook.
-pub fn serves(runbook: &RunbookSettings) -> bool {
+pub fn has_work_for(runbook: &RunbookSettings) -> bool {
     runbook.check_as_root || !runbook.remember.is_empty() || runbook.runbook.chosen_by == ChosenBy::Models
 }
 
 /// The file in which the collector publishes its latest check results. Only root can write to the file's directory.
-pub(crate) fn file(paths: &Paths) -> PolledFile<Vec<Round>> {
+pub(crate) fn results_file(paths: &Paths) -> PolledFile<Vec<CheckRound>> {
     PolledFile::new(paths.run().join("checks/rounds.json"), files::SMALL_FILE)
 }
 
 /// Reads the precondition results that the collector has published for `call`, the warden's request for runbook votes.
-pub(crate) fn read(paths: &Paths, call: &Call) -> Option<Round> {
-    file(paths).read().ok()?.into_iter().find(|round| round.counts_for(call, clock::now()))
+pub(crate) fn read_results(paths: &Paths, call: &Call) -> Option<CheckRound> {
+    results_file(paths).read().ok()?.into_iter().find(|round| round.is_valid_for(call, clock::now()))
 }
 
-pub async fn run(node: Node, log_reader: Option<Arc<LogReader>>) -> Infallible {
-    let mut checkers = Vec::<Checker>::new();
+/// The collector's main loop: runs the checks that the warden's calls need, publishes their results, and starts the
+/// `remember` commands that are due, one at a time.
+pub async fn run(node: RunbookContext, log_reader: Option<Arc<LogReader>>) -> Infallible {
+    let mut checkers = Vec::<PreconditionChecker>::new();
     let mut published = Vec::new();
     let mut errors = Sparing::default();
-    let mut schedule = Schedule::default();
+    let mut schedule = RememberSchedule::default();
     let mut remembering = JoinSet::new();
 
     loop {
-        let status = node.status().await;
+        let status = node.read_warden_status().await;
         // A call is the warden's request for runbook votes on a subject, and each call starts a checker. Take at most
         // one per configured subject, however many the warden's status file lists.
-        let calls = node.policy.subjects.keys().filter_map(|name| status.calls.iter().find(|it| it.subject == *name));
-        let calls: Vec<_> = calls.collect();
+        let subjects = node.policy.subjects.keys();
+        let calls: Vec<_> =
+            subjects.filter_map(|name| status.calls.iter().find(|call| call.subject == *name)).collect();
         checkers.retain(|checker| calls.iter().any(|call| checker.is_for(call)));
         for call in calls {
             if !checkers.iter().any(|checker| checker.is_for(call)) {
-                let reader = log_reader.clone().filter(|_| asks_models(&node, call));
-                checkers.push(Checker::start(&node.runbooks, call, Runner::Collector, reader));
+                let reader = if asks_models(&node, call) { log_reader.clone() } else { None };
+                checkers.push(PreconditionChecker::start(&node.runbooks, call, CheckRunner::Collector, reader));
             }
         }
 
-        let rounds: Vec<_> = checkers.iter().filter_map(Checker::latest).collect();
+        let rounds: Vec<_> = checkers.iter().filter_map(PreconditionChecker::latest_round).collect();
         if rounds != published {
-            match file(&node.paths).write(&rounds) {
+            match results_file(&node.paths).write(&rounds) {
                 Ok(()) => published = rounds,
                 Err(error) if errors.say(clock::now()).is_some() => {
                     tracing::error!(%error, "cannot publish the results of the runbooks' checks");
@@ -84,24 +87,27 @@ pub async fn run(node: Node, log_reader: Option<Arc<LogReader>>) -> Infallible {
         if remembering.is_empty()
             && let Some(index) = schedule.take_due(clock::now())
         {
-            remembering.spawn(remember(node.runbooks[index].clone(), node.paths.clone()));
+            remembering.spawn(run_remember_command(node.runbooks[index].clone(), node.paths.clone()));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Whether the warden is asking for ballots now, about a subject that has a runbook which models choose.
-fn asks_models(node: &Node, call: &Call) -> bool {
-    call.open && checks::wanted(&node.runbooks, call).any(|(_, it)| it.runbook.chosen_by == ChosenBy::Models)
+fn asks_models(node: &RunbookContext, call: &Call) -> bool {
+    call.open
+        && checks::runbooks_for_call(&node.runbooks, call)
+            .any(|(_, settings)| settings.runbook.chosen_by == ChosenBy::Models)
 }
 
 /// When each runbook's `remember` command is next due, by runbook index. That command saves a healthy state for the
 /// runbook to restore later. It first runs once the subject has been healthy for the runbook's `verify` time, and no
 /// repair of it is being verified.
 #[derive(Default)]
-pub(crate) struct Schedule(BTreeMap<usize, Timestamp>);
+pub(crate) struct RememberSchedule(BTreeMap<usize, Timestamp>);
 
-impl Schedule {
+impl RememberSchedule {
+    /// Schedules the `remember` command of each runbook whose subject is healthy, and cancels the others.
     pub(crate) fn update(&mut self, runbooks: &[RunbookSettings], status: &Status, now: Timestamp) {
         for (index, RunbookSettings { runbook, remember, .. }) in runbooks.iter().enumerate() {
             let is_healthy = status.calls.iter().any(|call| call.subject == runbook.subject && call.healthy);
@@ -113,19 +119,25 @@ impl Schedule {
         }
     }
 
+    /// Returns the index of the runbook whose command has been due the longest, and schedules its next run.
     pub(crate) fn take_due(&mut self, now: Timestamp) -> Option<usize> {
-        let (index, due) = self.0.iter_mut().min_by_key(|(_, due)| **due).filter(|(_, due)| **due <= now)?;
+        let (index, due) = self.0.iter_mut().min_by_key(|(_, due)| **due)?;
+        if *due > now {
+            return None;
+        }
+
         *due = now + REMEMBER_INTERVAL;
         Some(*index)
     }
 }
 
-async fn remember(settings: RunbookSettings, paths: Paths) {
+async fn run_remember_command(settings: RunbookSettings, paths: Paths) {
     // The `remember` command saves a healthy state for the runbook to restore later. Skip it while the warden is down,
     // because the warden's leftover status file may wrongly show the subject as healthy.
     if tokio::net::UnixStream::connect(paths.inspect_socket()).await.is_err() {
         return;
     }
+
     let error = match command::run(&settings.remember, Some(&settings.remember), REMEMBER_LIMIT).await {
         Ok(exit) if exit.code == 0 => return,
         Ok(exit) => exit.to_string(),

@@ -16,21 +16,21 @@ const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/run/current-system/sw/bin";
 
 /// A command that ran to its end.
 #[derive(Debug)]
-pub struct Exit {
+pub struct CommandExit {
     pub code: i32,
     /// The last bytes of stdout and stderr combined. Untrusted.
     pub output: String,
 }
 
-impl fmt::Display for Exit {
+impl fmt::Display for CommandExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "exit status {}{}", self.code, last_line(&self.output))
+        write!(f, "exit status {}{}", self.code, last_line_suffix(&self.output))
     }
 }
 
 /// Why a command produced no result. The error message may quote the command's output.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum CommandRunError {
     #[error("no result within {0:?}")]
     TimedOut(Duration),
     /// A program could not be executed, perhaps because of the sandbox.
@@ -42,42 +42,49 @@ pub enum Error {
 
 /// Runs a command with a time limit. `trusted`, if given, holds the leading words of `argv` that only root may control.
 /// The command is refused if another user can replace a file that they name.
-pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<Exit, Error> {
-    run_for(None, argv, trusted, limit).await
+pub async fn run(argv: &[String], trusted: Option<&[String]>, limit: Duration) -> Result<CommandExit, CommandRunError> {
+    run_with_unit_path(None, argv, trusted, limit).await
 }
 
-/// As [`run`], and the command also finds the Nix packages in the `PATH` of `unit`.
-pub async fn run_for(
+/// Runs a command as [`run`] does, but also lets it find the Nix packages in the `PATH` of `unit`.
+pub async fn run_with_unit_path(
     unit: Option<&str>,
     argv: &[String],
     trusted: Option<&[String]>,
     limit: Duration,
-) -> Result<Exit, Error> {
-    let of_unit = match unit {
-        Some(unit) => bus::search_path(unit).await.map_err(other)?,
+) -> Result<CommandExit, CommandRunError> {
+    let unit_path = match unit {
+        Some(unit) => bus::search_path(unit).await.map_err(other_error)?,
         None => None,
     };
-    let path = search_path(&[of_unit, std::env::var("PATH").ok()]);
+    let path = search_path(&[unit_path, std::env::var("PATH").ok()]);
 
     let argv = argv.to_vec();
     let trusted = trusted.map(<[String]>::to_vec);
     // Start the command on a blocking thread, so that a slow file system cannot stall the event loop.
-    let started = tokio::task::spawn_blocking(move || start(&argv, trusted.as_deref(), &path)).await;
-    let (group, mut child, output) = started.map_err(other)??;
+    let started = tokio::task::spawn_blocking(move || check_and_spawn(&argv, trusted.as_deref(), &path)).await;
+    let (group, mut child, output) = started.map_err(other_error)??;
+
     let ended = tokio::time::timeout(limit, child.wait()).await;
+    // Kill whatever is left of the command's process group.
     drop((group, child));
     let output = output.finish().await;
-    let status = ended.map_err(|_| Error::TimedOut(limit))?.map_err(other)?;
+
+    let status = ended.map_err(|_| CommandRunError::TimedOut(limit))?.map_err(other_error)?;
     match status.code() {
         // A shell exits with 126 or 127 if it cannot find or execute a program.
-        Some(code @ (126 | 127)) => Err(Error::NotExecuted(Exit { code, output }.to_string())),
-        Some(code) => Ok(Exit { code, output }),
-        None => Err(other(format!("killed by signal {}{}", status.signal().unwrap_or_default(), last_line(&output)))),
+        Some(code @ (126 | 127)) => Err(CommandRunError::NotExecuted(CommandExit { code, output }.to_string())),
+        Some(code) => Ok(CommandExit { code, output }),
+        None => Err(other_error(format!(
+            "killed by signal {}{}",
+            status.signal().unwrap_or_default(),
+            last_line_suffix(&output)
+        ))),
     }
 }
 
-/// [`PATH`], then those directories of `others` that are in the read-only Nix store. The rest may belong to a persona,
-/// whose programs must not run as root or with an agent's key.
+/// Builds a command's `PATH`: [`PATH`], then those directories of `others` that are in the read-only Nix store. The
+/// rest may belong to a persona, whose programs must not run as root or with an agent's key.
 fn search_path(others: &[Option<String>]) -> String {
     let is_in_store = |directory: &&str| {
         directory.starts_with("/nix/store/")
@@ -87,24 +94,33 @@ fn search_path(others: &[Option<String>]) -> String {
     [PATH].into_iter().chain(packages).collect::<Vec<_>>().join(":")
 }
 
-fn other(error: impl ToString) -> Error {
-    Error::Other(error.to_string())
+fn other_error(error: impl ToString) -> CommandRunError {
+    CommandRunError::Other(error.to_string())
 }
 
 /// Formats the last non-blank line of `output` as `: LINE`. Empty if there is no such line.
-fn last_line(output: &str) -> String {
+fn last_line_suffix(output: &str) -> String {
     let output = zeta_bft_untrusted::mask::mask_continuations(output);
-    output.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {line}")).unwrap_or_default()
+    match output.lines().rfind(|line| !line.trim().is_empty()) {
+        Some(line) => format!(": {line}"),
+        None => String::new(),
+    }
 }
 
-fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(KillOnDrop, Child, Output), Error> {
-    std::fs::metadata(&argv[0]).map_err(other)?;
+/// Checks that only root controls the files named in `trusted`, and starts the command in its own process group.
+fn check_and_spawn(
+    argv: &[String],
+    trusted: Option<&[String]>,
+    path: &str,
+) -> Result<(KillOnDrop, Child, Output), CommandRunError> {
+    std::fs::metadata(&argv[0]).map_err(other_error)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
     if let Some(trusted) = trusted {
-        let (program, arguments) = trusted.split_first().ok_or_else(|| Error::Other("the command is empty".into()))?;
+        let (program, arguments) =
+            trusted.split_first().ok_or_else(|| CommandRunError::Other("the command is empty".into()))?;
         trusted_command::check(&Node::this(), program, arguments).map_err(|Untrusted { step, why, fix, .. }| {
-            Error::Other(format!(
+            CommandRunError::Other(format!(
                 "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
                 step.display()
             ))
@@ -115,8 +131,8 @@ fn start(argv: &[String], trusted: Option<&[String]>, path: &str) -> Result<(Kil
     command.args(&argv[1..]).env_clear().env("PATH", path);
     command.envs(std::env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)));
     let (child, output) = process_group::spawn(command).map_err(|error| match error.kind() {
-        ErrorKind::PermissionDenied => Error::NotExecuted(error.to_string()),
-        _ => other(error),
+        ErrorKind::PermissionDenied => CommandRunError::NotExecuted(error.to_string()),
+        _ => other_error(error),
     })?;
     Ok((KillOnDrop::new(&child), child, output))
 }
@@ -127,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_last_line_of_the_output_is_masked_if_it_continues_a_secret() {
-        let exit = Exit { code: 1, output: "cannot parse:\npassword: |\n  swordfish\n".to_owned() };
+        let exit = CommandExit { code: 1, output: "cannot parse:\npassword: |\n  swordfish\n".to_owned() };
         assert_eq!(exit.to_string(), "exit status 1:   [masked]");
     }
 

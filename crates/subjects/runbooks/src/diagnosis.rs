@@ -5,7 +5,7 @@
 //! * An entry that needs approval is not offered while one applies that makes the same repair by itself.
 //! * Until the current run of k3s has failed, the ballot names no fault. It then authorises only preventive runbooks.
 
-use crate::catalogue::{ENTRIES, Entry};
+use crate::catalogue::{CatalogueEntry, ENTRIES};
 use crate::settings::RunbookSettings;
 use zeta_bft_core::protocol::evidence::{Attestation, Reason};
 use zeta_bft_core::protocol::runbook::ballot::Ballot;
@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::types::Incarnation;
 
 /// What an agent concluded from its latest sample of k3s.
 #[derive(Clone, Debug)]
-pub struct Diagnosis {
+pub struct SampleDiagnosis {
     pub run: Incarnation,
     /// The rule that matched, if it is built in.
     pub rule: Option<String>,
@@ -21,8 +21,9 @@ pub struct Diagnosis {
     pub has_failed: bool,
 }
 
-impl Diagnosis {
-    pub(crate) fn restrict(&self, ballot: &mut Ballot, verdict: &Attestation, runbooks: &[RunbookSettings]) {
+impl SampleDiagnosis {
+    /// Withdraws from `ballot` whatever this diagnosis does not support, by the rules at the top of this module.
+    pub(crate) fn restrict_ballot(&self, ballot: &mut Ballot, verdict: &Attestation, runbooks: &[RunbookSettings]) {
         if ballot.fault.is_none() {
             return;
         }
@@ -35,7 +36,12 @@ impl Diagnosis {
         let holding = ballot.checks.iter().filter(|(_, holds)| **holds);
         let applicable: Vec<_> = holding.filter_map(|(index, _)| Some(entry_of(*index)?.name)).collect();
         for (index, holds) in &mut ballot.checks {
-            *holds &= entry_of(*index).and_then(|entry| entry.yields_to).is_none_or(|name| !applicable.contains(&name));
+            if let Some(entry) = entry_of(*index)
+                && let Some(preferred) = entry.yields_to
+                && applicable.contains(&preferred)
+            {
+                *holds = false;
+            }
         }
 
         if !self.has_failed || self.run != verdict.incarnation {
@@ -45,7 +51,8 @@ impl Diagnosis {
         }
     }
 
-    fn supports(&self, entry: &Entry, reason: Reason) -> bool {
+    /// Whether `entry` may fix the diagnosed fault. Under a rule that the operator wrote, only its `reason` is known.
+    fn supports(&self, entry: &CatalogueEntry, reason: Reason) -> bool {
         match (&self.rule, reason) {
             (Some(rule), _) => entry.can_fix(rule),
             (None, Reason::DiskFull) => entry.can_fix("disk-full"),
@@ -60,7 +67,8 @@ mod tests {
     use super::*;
 
     fn supported(rule: Option<&str>, reason: Reason) -> Vec<&'static str> {
-        let diagnosis = Diagnosis { run: Incarnation::default(), rule: rule.map(str::to_owned), has_failed: true };
+        let diagnosis =
+            SampleDiagnosis { run: Incarnation::default(), rule: rule.map(str::to_owned), has_failed: true };
         ENTRIES.iter().filter(|entry| diagnosis.supports(entry, reason)).map(|entry| entry.name).collect()
     }
 

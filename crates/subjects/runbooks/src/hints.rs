@@ -1,20 +1,21 @@
 //! Tells the operator which built-in runbooks could fix a problem, and whether they are enabled.
 
 use crate::catalogue::{
-    DISK_WARNING, ENTRIES, Entry, RESTART_WORKLOAD, RESTORE_TOKEN, ROLL_BACK, ROLL_BACK_CONFIG, ROLL_BACK_PREVIOUS,
-    ROLL_BACK_TOKEN, SCRIPT, split_workload,
+    CatalogueEntry, DISK_WARNING, ENTRIES, RESTART_WORKLOAD, RESTORE_TOKEN, ROLL_BACK, ROLL_BACK_CONFIG,
+    ROLL_BACK_PREVIOUS, ROLL_BACK_TOKEN, SCRIPT, split_workload,
 };
 use crate::settings::RunbookSettings;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_settings::platform::platform;
 
-impl Entry {
+impl CatalogueEntry {
     /// Whether this built-in runbook is among the `configured` ones. A runbook that is enabled per Kubernetes workload
     /// counts if it is enabled for at least one.
-    pub fn is_on(&self, configured: &[RunbookSettings]) -> bool {
+    pub fn is_enabled(&self, configured: &[RunbookSettings]) -> bool {
         configured.iter().any(|settings| self.is_source_of(settings))
     }
 
+    /// Whether `settings` were built from this entry, and so run its script.
     pub(crate) fn is_source_of(&self, settings: &RunbookSettings) -> bool {
         matches!(&settings.run[..], [program, _, entry, ..] if program == SCRIPT && entry == self.name)
     }
@@ -27,16 +28,20 @@ pub fn hint_for_fault(rule: &str, binary_changed: bool, configured: &[RunbookSet
 
     // A new release may refuse a configuration that has not changed.
     if binary_changed && fitting.iter().all(|entry| entry.name == ROLL_BACK_CONFIG) {
-        let is_rollback = |entry: &&Entry| [ROLL_BACK, ROLL_BACK_PREVIOUS].contains(&entry.name);
+        let is_rollback = |entry: &&CatalogueEntry| [ROLL_BACK, ROLL_BACK_PREVIOUS].contains(&entry.name);
         fitting.extend(ENTRIES.iter().filter(is_rollback).find(|entry| entry.can_fix(rule)));
     }
 
-    let copy = token_copy(configured).filter(|_| fitting.iter().any(|entry| entry.name == ROLL_BACK_TOKEN));
-    copy.or_else(|| hint(fitting.into_iter(), configured))
+    if fitting.iter().any(|entry| entry.name == ROLL_BACK_TOKEN)
+        && let Some(token_hint) = token_copy_hint(configured)
+    {
+        return Some(token_hint);
+    }
+    hint_for_entries(fitting.into_iter(), configured)
 }
 
 /// Says where the copy of the server token is, if a runbook keeps one, and how to restore it.
-fn token_copy(configured: &[RunbookSettings]) -> Option<String> {
+fn token_copy_hint(configured: &[RunbookSettings]) -> Option<String> {
     let unit_of = |name: &str| {
         configured.iter().find_map(|settings| match &settings.run[..] {
             [program, _, entry, unit, ..] if program == SCRIPT && entry == name => Some(unit),
@@ -62,13 +67,16 @@ pub fn hint_for_warning(cause: PageCause, key: &str, configured: &[RunbookSettin
     if cause != disk_cause || !key.starts_with(key_prefix) {
         return None;
     }
-    hint(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured)
+    hint_for_entries(ENTRIES.iter().filter(|entry| entry.warning == Some(DISK_WARNING)), configured)
 }
 
 /// Suggests the runbook that restarts `workload`, if its kind can be restarted.
 pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Option<String> {
     split_workload(workload)?;
-    Some(match configured.iter().find(|it| it.warning.as_ref().is_some_and(|(_, key)| key == workload)) {
+
+    let is_for_workload =
+        |settings: &&RunbookSettings| settings.warning.as_ref().is_some_and(|(_, key)| key == workload);
+    Some(match configured.iter().find(is_for_workload) {
         Some(settings) => format!("{} is on; see `zeta-bft runbooks`.", settings.runbook.name),
         None => {
             format!(
@@ -79,8 +87,12 @@ pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Op
     })
 }
 
-fn hint<'a>(entries: impl Iterator<Item = &'a Entry>, configured: &[RunbookSettings]) -> Option<String> {
-    let sentences = entries.map(|entry| match (entry.name, entry.is_on(configured), entry.remembers) {
+/// Writes one sentence for each entry: that it is enabled, or how to enable it. `None` if there are no entries.
+fn hint_for_entries<'a>(
+    entries: impl Iterator<Item = &'a CatalogueEntry>,
+    configured: &[RunbookSettings],
+) -> Option<String> {
+    let sentences = entries.map(|entry| match (entry.name, entry.is_enabled(configured), entry.remembers) {
         (name, true, _) => format!("{name} is on; see `zeta-bft runbooks`."),
         (name, false, true) => format!("{name} is off. For next time, {}.", platform().add_runbook(name)),
         (name, false, false) => format!("{name} may help, but is off: {}.", platform().add_runbook(name)),

@@ -8,21 +8,24 @@ use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_host::paths::Paths;
 
 /// How often the warden's status file is read, and how often an agent renews its ballots (its votes on runbooks).
-pub(crate) const POLL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct RunbookContext {
     pub paths: Paths,
     pub policy: Arc<Policy>,
     pub runbooks: Vec<RunbookSettings>,
 }
 
-impl Node {
+impl RunbookContext {
     /// Reads the warden's runbook status. Returns an empty status if the warden has a different configuration. The
     /// status identifies runbooks by index, so it could then refer to the wrong ones.
-    pub(crate) async fn status(&self) -> Status {
+    pub(crate) async fn read_warden_status(&self) -> Status {
         let paths = self.paths.clone();
         let read = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await;
-        read.ok().flatten().filter(|status| status.policy == self.policy.digest.to_string()).unwrap_or_default()
+        match read {
+            Ok(Some(status)) if status.policy == self.policy.digest.to_string() => status,
+            _ => Status::default(),
+        }
     }
 }

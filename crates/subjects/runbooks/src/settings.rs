@@ -2,7 +2,9 @@
 
 mod built_in;
 
-use crate::catalogue::{ENTRIES, Entry, PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG};
+use crate::catalogue::{
+    CatalogueEntry, ENTRIES, PRUNE_IMAGES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,7 +50,7 @@ pub struct RunbookSettings {
 
 /// The facts about a k3s subject that the built-in runbooks need.
 #[derive(Debug)]
-pub struct K3s<'a> {
+pub struct K3sSubject<'a> {
     pub subject: &'a SubjectName,
     pub unit: &'a str,
     pub data_dir: &'a Path,
@@ -84,16 +86,16 @@ enum UserWord {
 }
 
 /// The catalogue's entries that are safe on any node, and are not among the `configured` runbooks.
-pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Item = &'static Entry> {
-    let is_configured = |name: &str| configured.iter().any(|it| it.runbook.name == name);
+pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Item = &'static CatalogueEntry> {
+    let is_configured = |name: &str| configured.iter().any(|settings| settings.runbook.name == name);
     ENTRIES.iter().filter(move |entry| entry.is_safe_anywhere && !is_configured(entry.name))
 }
 
 /// Reads all runbooks, sorted by name.
-pub fn read(
+pub fn read_runbooks(
     tables: &Merged<&BTreeMap<Spanned<String>, RunbookFragment>>,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
-    k3s: &[K3s<'_>],
+    k3s: &[K3sSubject<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
     let mut all = BTreeMap::new();
     let names_any_config = tables.names(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
@@ -101,23 +103,31 @@ pub fn read(
     for (name, header) in tables.names(|tables| *tables) {
         let table = tables.table(|tables| tables.get(name));
         let is_custom = table.get(|it| &it.run).is_some();
-        if let Some(at) = table.get(|it| &it.workloads).filter(|_| is_custom || name != RESTART_WORKLOAD) {
+        let is_built_in = |entry_name: &str| !is_custom && name == entry_name;
+        if let Some(at) = table.get(|it| &it.workloads)
+            && !is_built_in(RESTART_WORKLOAD)
+        {
             return at.refuse(format!("`workloads` belongs to the built-in [runbooks.{RESTART_WORKLOAD}]"));
         }
-        if let Some(at) = table.get(|it| &it.air_gapped).filter(|_| is_custom || name != PRUNE_IMAGES) {
+        if let Some(at) = table.get(|it| &it.air_gapped)
+            && !is_built_in(PRUNE_IMAGES)
+        {
             return at.refuse(format!("`air_gapped` belongs to the built-in [runbooks.{PRUNE_IMAGES}]"));
         }
-        if let Some(at) = table.get(|it| &it.unedited_for).filter(|_| is_custom || name != ROLL_BACK_CONFIG) {
+        if let Some(at) = table.get(|it| &it.unedited_for)
+            && !is_built_in(ROLL_BACK_CONFIG)
+        {
             return at.refuse(format!("`unedited_for` belongs to the built-in [runbooks.{ROLL_BACK_CONFIG}]"));
         }
 
         let runbooks = if is_custom {
-            vec![custom(name, &header, &table, subjects)?]
+            vec![read_custom_runbook(name, &header, &table, subjects)?]
         } else if name == ROLL_BACK_CONFIG && !names_any_config {
             built_in::read(name, &header, &table, k3s)?.into_iter().flat_map(built_in::with_any_config).collect()
         } else {
             built_in::read(name, &header, &table, k3s)?
         };
+
         for settings in runbooks {
             if let Some(earlier) = all.insert(settings.runbook.name.clone(), settings) {
                 return header.refuse(format!("runbook {} is defined twice", earlier.runbook.name));
@@ -130,7 +140,8 @@ pub fn read(
     Ok(all.into_values().collect())
 }
 
-fn custom(
+/// Validates a runbook that the operator defined with a `run` command.
+fn read_custom_runbook(
     name: &str,
     header: &Place,
     table: &Merged<&RunbookFragment>,
@@ -148,7 +159,9 @@ fn custom(
     at.place.check_known("subject", at.value, &subjects.keys().map(SubjectName::as_str).collect::<Vec<_>>())?;
     let (subject, policy) = subjects.iter().find(|(known, _)| known.as_str() == at.value).expect("it is known");
     let as_persona = table.get(|it| &it.user).filter(|at| *at.value == UserWord::Persona);
-    if let Some(at) = as_persona.as_ref().filter(|_| !matches!(policy.kind, SubjectKind::Wrapper(_))) {
+    if let Some(at) = &as_persona
+        && !matches!(policy.kind, SubjectKind::Wrapper(_))
+    {
         return at.refuse(format!("{subject} is not a persona, so its runbooks run as root"));
     }
 
@@ -165,20 +178,24 @@ fn custom(
         at => at.map_or(ChosenBy::Operator, |at| *at.value),
     };
     let is_approved = chosen_by == ChosenBy::Operator;
+
     Ok(RunbookSettings {
         runbook: Runbook {
             name: name.to_owned(),
             subject: subject.clone(),
-            description: description(&table.get(|it| &it.description).ok_or_else(|| missing("description"))?)?,
-            undo: undo.map_or(Ok(Vec::new()), |at| command(&at, is_approved))?,
-            limit: limit(table, Duration::from_mins(1))?,
-            verify: verify(table)?,
+            description: validate_description(&table.get(|it| &it.description).ok_or_else(|| missing("description"))?)?,
+            undo: match undo {
+                Some(at) => validate_command(&at, is_approved)?,
+                None => Vec::new(),
+            },
+            limit: read_time_limit(table, Duration::from_mins(1))?,
+            verify: read_verify_time(table)?,
             chosen_by,
             preventive: false,
         },
-        check: command(&table.get(|it| &it.check).ok_or_else(|| missing("check"))?, false)?,
+        check: validate_command(&table.get(|it| &it.check).ok_or_else(|| missing("check"))?, false)?,
         check_as_root: is_set(table.get(|it| &it.check_as_root)),
-        run: command(&table.get(|it| &it.run).ok_or_else(|| missing("run"))?, is_approved)?,
+        run: validate_command(&table.get(|it| &it.run).ok_or_else(|| missing("run"))?, is_approved)?,
         as_persona: as_persona.is_some(),
         persona_unit: as_persona.map(|_| policy.unit.clone()),
         restart: is_set(table.get(|it| &it.restart)),
@@ -187,15 +204,15 @@ fn custom(
     })
 }
 
-fn limit(table: &Merged<&RunbookFragment>, default: Duration) -> Result<Duration, ConfigError> {
+fn read_time_limit(table: &Merged<&RunbookFragment>, default: Duration) -> Result<Duration, ConfigError> {
     duration(table.get(|it| &it.limit), default, Duration::from_secs(1)..=Duration::from_mins(30))
 }
 
-fn verify(table: &Merged<&RunbookFragment>) -> Result<Duration, ConfigError> {
+fn read_verify_time(table: &Merged<&RunbookFragment>) -> Result<Duration, ConfigError> {
     duration(table.get(|it| &it.verify), Duration::from_mins(5), Duration::from_secs(1)..=Duration::from_hours(1))
 }
 
-fn description(at: &At<'_, String>) -> Result<String, ConfigError> {
+fn validate_description(at: &At<'_, String>) -> Result<String, ConfigError> {
     let text = at.value.trim();
     if text.is_empty() || text.len() > Runbook::MAX_DESCRIPTION || text.contains(char::is_control) {
         return at.refuse(format!("`description` must be one line of 1 to {} bytes", Runbook::MAX_DESCRIPTION));
@@ -205,7 +222,7 @@ fn description(at: &At<'_, String>) -> Result<String, ConfigError> {
 
 /// Validates a runbook's command. Some dangerous commands are allowed only if the operator approves each run
 /// (`is_approved`).
-fn command(at: &At<'_, Vec<String>>, is_approved: bool) -> Result<Vec<String>, ConfigError> {
+fn validate_command(at: &At<'_, Vec<String>>, is_approved: bool) -> Result<Vec<String>, ConfigError> {
     let argv = at.absolute_command()?;
     never::check_command(&argv, is_approved).map_err(|error| at.place.complain(error.to_string()))?;
     Ok(argv)

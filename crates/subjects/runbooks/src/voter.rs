@@ -12,12 +12,12 @@ mod consultation;
 #[cfg(test)]
 mod tests;
 
-use crate::checks::{self, Checker, Round, Runner};
+use crate::checks::{self, CheckRound, CheckRunner, PreconditionChecker};
 use crate::collector;
-use crate::diagnosis::Diagnosis;
-use crate::node::{Node, POLL};
+use crate::diagnosis::SampleDiagnosis;
+use crate::node::{POLL_INTERVAL, RunbookContext};
 use crate::settings::RunbookSettings;
-use consultation::Consultation;
+use consultation::ModelConsultation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -42,11 +42,11 @@ const COLLECTOR_WAIT: Duration = Duration::from_secs(15);
 const REFUSALS_TO_LOG: u32 = 5;
 
 /// The agent's own observations.
-pub trait Observer: Send + Sync {
+pub trait ObservationSource: Send + Sync {
     /// The current verdict on `subject`. `None` if the agent has none, or may not vote.
     fn verdict(&self, subject: &SubjectName) -> impl Future<Output = Option<Attestation>> + Send;
     /// The latest diagnosis of a k3s subject. `None` for other subjects.
-    fn diagnosis(&self, subject: &SubjectName) -> Option<Diagnosis>;
+    fn diagnosis(&self, subject: &SubjectName) -> Option<SampleDiagnosis>;
     /// Evidence to show to the models that choose a runbook, the most important first.
     fn notes(&self, subject: &SubjectName) -> Vec<Note>;
     /// The evidence document for the question with this digest. Only the agent's own model gets it. Empty without
@@ -54,8 +54,8 @@ pub trait Observer: Send + Sync {
     fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static;
 }
 
-pub struct Voter<O> {
-    pub node: Node,
+pub struct RunbookVoter<O> {
+    pub node: RunbookContext,
     pub persona: PersonaId,
     pub vendor: VendorId,
     pub key: SigningKey,
@@ -65,39 +65,39 @@ pub struct Voter<O> {
 }
 
 /// This agent's state in one open runbook vote.
-struct Case {
-    checker: Checker,
-    consultation: Option<Consultation>,
+struct OpenVote {
+    checker: PreconditionChecker,
+    consultation: Option<ModelConsultation>,
     lacks_collector: bool,
     refusals: u32,
 }
 
-impl<O: Observer> Voter<O> {
+impl<O: ObservationSource> RunbookVoter<O> {
     /// Polls the warden for open runbook votes (`calls`), and sends this agent's ballot for each. Never returns.
     pub async fn run(self) {
         self.log_hidden_paths().await;
-        let mut cases = BTreeMap::<SubjectName, Case>::new();
+        let mut cases = BTreeMap::<SubjectName, OpenVote>::new();
         let mut warden = None;
         loop {
-            let mut calls = self.node.status().await.calls;
+            let mut calls = self.node.read_warden_status().await.calls;
             calls.retain(|call| self.may_vote_on(&call.subject));
             cases.retain(|_, case| calls.iter().any(|call| case.checker.is_for(call)));
             for call in &calls {
-                let case = cases.entry(call.subject.clone()).or_insert_with(|| self.open(call));
-                let Some(report) = self.report(call, case).await else { continue };
-                let sent = tokio::time::timeout(BALLOT_TTL, self.send(&mut warden, &report)).await;
+                let case = cases.entry(call.subject.clone()).or_insert_with(|| self.start_vote(call));
+                let Some(report) = self.build_report(call, case).await else { continue };
+                let sent = tokio::time::timeout(BALLOT_TTL, self.send_ballot(&mut warden, &report)).await;
                 let error = sent.unwrap_or_else(|_| Err("timed out".to_owned())).err();
                 case.refusals = if error.is_some() { case.refusals.saturating_add(1) } else { 0 };
                 if case.refusals == REFUSALS_TO_LOG {
                     tracing::warn!(subject = %call.subject, error, "the warden does not accept runbook ballots");
                 }
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn runner(&self) -> Runner {
-        if Manager::of(&self.node.paths) == Manager::Up { Runner::Up } else { Runner::Agent }
+    fn runner(&self) -> CheckRunner {
+        if Manager::of(&self.node.paths) == Manager::Up { CheckRunner::Up } else { CheckRunner::Agent }
     }
 
     fn may_vote_on(&self, subject: &SubjectName) -> bool {
@@ -108,7 +108,7 @@ impl<O: Observer> Voter<O> {
     /// fix the check before a fault occurs.
     async fn log_hidden_paths(&self) {
         for RunbookSettings { runbook, check, check_as_root, .. } in &self.node.runbooks {
-            if self.runner() == Runner::Agent
+            if self.runner() == CheckRunner::Agent
                 && !check_as_root
                 && let Err(error) = checks::require_visible_paths(check).await
             {
@@ -117,27 +117,19 @@ impl<O: Observer> Voter<O> {
         }
     }
 
-    fn open(&self, call: &Call) -> Case {
-        let checker = Checker::start(&self.node.runbooks, call, self.runner(), None);
-        Case { checker, consultation: None, lacks_collector: false, refusals: 0 }
+    fn start_vote(&self, call: &Call) -> OpenVote {
+        let checker = PreconditionChecker::start(&self.node.runbooks, call, self.runner(), None);
+        OpenVote { checker, consultation: None, lacks_collector: false, refusals: 0 }
     }
 
     /// Builds this agent's reply to `call`, the warden's request for ballots. `None` if the agent does not vote now.
-    async fn report(&self, call: &Call, case: &mut Case) -> Option<Report> {
-        let question = call.question.as_ref().filter(|_| call.asked.iter().any(|name| name == self.persona.as_str()));
-        case.consultation = question.map(|question| {
-            let digest = question.digest();
-            let current = case.consultation.take().filter(|consultation| consultation.digest == digest);
-            current.unwrap_or_else(|| {
-                let document = self.observer.document(call.subject.clone(), digest.clone());
-                Consultation::start(self.node.paths.wrapper_socket(&self.persona), digest, document)
-            })
-        });
+    async fn build_report(&self, call: &Call, case: &mut OpenVote) -> Option<Report> {
+        self.update_consultation(call, case);
 
-        let Round { checks: results, mut due, log, .. } = self.round(call, case)?;
+        let CheckRound { checks: results, mut due, log, .. } = self.merged_round(call, case)?;
         let mut preconditions = BTreeMap::new();
         let mut is_for_models = false;
-        for (index, runbook) in checks::wanted(&self.node.runbooks, call) {
+        for (index, runbook) in checks::runbooks_for_call(&self.node.runbooks, call) {
             let holds = match (results.get(&index), self.has_warning(runbook)) {
                 (Some(true), Some(true)) => true,
                 (Some(false), _) | (_, Some(false)) => false,
@@ -158,26 +150,50 @@ impl<O: Observer> Voter<O> {
         let mut ballot = Ballot {
             checks: preconditions,
             due,
-            answer: case.consultation.as_ref().and_then(Consultation::answer),
+            answer: case.consultation.as_ref().and_then(ModelConsultation::answer),
             ..Ballot::new(call, self.node.policy.digest, &verdict, clock::now())
         };
         if let Some(diagnosis) = self.observer.diagnosis(&call.subject) {
-            diagnosis.restrict(&mut ballot, &verdict, &self.node.runbooks);
+            diagnosis.restrict_ballot(&mut ballot, &verdict, &self.node.runbooks);
         }
 
-        let notes = if is_for_models { evidence(self.observer.notes(&call.subject), log) } else { Vec::new() };
+        let notes = if is_for_models { evidence_notes(self.observer.notes(&call.subject), log) } else { Vec::new() };
         Some(Report { ballot: ballot.sign(&self.persona, &self.key), notes })
     }
 
+    /// Keeps the agent's model working on the question in `call`. A new question replaces the running consultation, and
+    /// a call that does not ask this persona ends it.
+    fn update_consultation(&self, call: &Call, case: &mut OpenVote) {
+        let is_asked = call.asked.iter().any(|name| name == self.persona.as_str());
+        let digest = match &call.question {
+            Some(question) if is_asked => question.digest(),
+            _ => {
+                case.consultation = None;
+                return;
+            }
+        };
+        if case.consultation.as_ref().is_some_and(|consultation| consultation.digest == digest) {
+            return;
+        }
+
+        // Stop the previous consultation before the next one starts.
+        case.consultation = None;
+        let document = self.observer.document(call.subject.clone(), digest.clone());
+        case.consultation =
+            Some(ModelConsultation::start(self.node.paths.wrapper_socket(&self.persona), digest, document));
+    }
+
     /// Merges the agent's check results with the collector's. `None` while still waiting for either.
-    fn round(&self, call: &Call, case: &mut Case) -> Option<Round> {
-        let mut round = case.checker.latest()?;
-        if self.runner() == Runner::Up
-            || !checks::wanted(&self.node.runbooks, call).any(|(_, it)| collector::serves(it))
-        {
+    fn merged_round(&self, call: &Call, case: &mut OpenVote) -> Option<CheckRound> {
+        let mut round = case.checker.latest_round()?;
+        let needs_collector = self.runner() != CheckRunner::Up
+            && checks::runbooks_for_call(&self.node.runbooks, call)
+                .any(|(_, runbook)| collector::has_work_for(runbook));
+        if !needs_collector {
             return Some(round);
         }
-        if let Some(collected) = collector::read(&self.node.paths, call) {
+
+        if let Some(collected) = collector::read_results(&self.node.paths, call) {
             round.checks.extend(collected.checks);
             round.due.extend(collected.due);
             round.log = collected.log;
@@ -200,18 +216,21 @@ impl<O: Observer> Voter<O> {
     }
 
     /// Sends a ballot to the warden. `warden` caches the connection, which is kept only if the ballot is accepted.
-    async fn send(&self, warden: &mut Option<Channel>, report: &Report) -> Result<(), String> {
+    async fn send_ballot(&self, warden: &mut Option<Channel>, report: &Report) -> Result<(), String> {
         let channel = match warden.take() {
             Some(channel) => channel,
             None => connect_quietly(&self.node.paths.warden_socket()).await.map_err(|error| error.to_string())?.channel,
         };
+
         let sent = RunbookServiceClient::new(channel.clone()).vote(VoteRequest { report: to_json(report) }).await;
-        sent.map(|_| *warden = Some(channel)).map_err(|status| status.message().to_owned())
+        sent.map_err(|status| status.message().to_owned())?;
+        *warden = Some(channel);
+        Ok(())
     }
 }
 
-/// The agent's notes, then as many of the newest log lines as fit.
-fn evidence(notes: Vec<Note>, log: Vec<String>) -> Vec<Note> {
+/// Builds the evidence for the models: the agent's notes, then as many of the newest log lines as fit the size limit.
+fn evidence_notes(notes: Vec<Note>, log: Vec<String>) -> Vec<Note> {
     let notes = notes.into_iter().map(|note| Note { text: untrusted::line(&note.text), ..note });
     let mut notes = Note::fitting(notes.filter(|note| !note.text.is_empty()), Note::MAX_PER_AGENT / 2);
     let newest_first = log.into_iter().rev().map(|text| Note { kind: NoteKind::Log, text });

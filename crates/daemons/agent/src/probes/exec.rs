@@ -4,7 +4,7 @@ use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
 use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_host::clock;
-use zeta_bft_runbooks::command::{self, Error, Exit};
+use zeta_bft_runbooks::command::{self, CommandExit, CommandRunError};
 use zeta_bft_untrusted::MAX_LINE;
 use zeta_bft_untrusted::quote::{self, Always};
 
@@ -21,14 +21,14 @@ pub(super) async fn run(argv: &[String], root_owned: bool, limit: Duration) -> P
             ProbeOutcome::Failed(ProbeFailure::Silent, describe_exit(argv, &exit))
         }
         Ok(exit) => ProbeOutcome::Failed(ProbeFailure::Unclear, describe_exit(argv, &exit)),
-        Err(Error::TimedOut(_)) => ProbeOutcome::timed_out(limit),
-        Err(Error::NotExecuted(why)) => ProbeOutcome::Unable(format!("{why}. {SANDBOX_HINT}")),
-        Err(Error::Other(why)) => ProbeOutcome::Unable(why),
+        Err(CommandRunError::TimedOut(_)) => ProbeOutcome::timed_out(limit),
+        Err(CommandRunError::NotExecuted(why)) => ProbeOutcome::Unable(format!("{why}. {SANDBOX_HINT}")),
+        Err(CommandRunError::Other(why)) => ProbeOutcome::Unable(why),
     }
 }
 
 /// The exit status and a quote of the output. They are shown after the probe's target, and must fit in that line.
-fn describe_exit(argv: &[String], exit: &Exit) -> String {
+fn describe_exit(argv: &[String], exit: &CommandExit) -> String {
     let status = format!("exit status {}", exit.code);
     let taken = format!("{}: {status}: ", ProbeTarget::Exec { argv: argv.to_vec() }).chars().count();
 

@@ -56,7 +56,7 @@ fn the_rollback_of_the_configuration_waits_ten_minutes_and_offers_other_edits_fo
 fn a_runbook_with_run_is_the_operators_own_even_under_a_catalogue_name() {
     let all = read(&OWN.replace("own", "prune-images"));
     assert_eq!((all[0].run[0].as_str(), all[0].runbook.chosen_by), ("/bin/fix", ChosenBy::Operator));
-    assert!(!ENTRIES.iter().any(|entry| entry.is_on(&all)));
+    assert!(!ENTRIES.iter().any(|entry| entry.is_enabled(&all)));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Reads a `[runbooks.NAME]` table that has no `run` key. Such a table selects the built-in runbook called NAME.
 
-use super::{K3s, RunbookFragment, RunbookSettings, limit, verify};
+use super::{K3sSubject, RunbookFragment, RunbookSettings, read_time_limit, read_verify_time};
 use crate::catalogue::{
-    ENTRIES, Entry, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG, SCRIPT, split_workload,
+    CatalogueEntry, ENTRIES, RESTART_WORKLOAD, ROLL_BACK_ANY_CONFIG, ROLL_BACK_CONFIG, SCRIPT, split_workload,
 };
 use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
@@ -15,13 +15,14 @@ use zeta_bft_settings::toml_source::{Place, remark_on};
 /// The maximum length of a runbook's name.
 const MAX_NAME: usize = 64;
 
+/// Builds the settings of the built-in runbook `name`. `restart-workload` gives one runbook for each listed workload.
 pub(super) fn read(
     name: &str,
     header: &Place,
     table: &Merged<&RunbookFragment>,
-    all_k3s: &[K3s<'_>],
+    all_k3s: &[K3sSubject<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
-    let entry = match (ENTRIES.iter().find(|entry| entry.name == name), custom_key(table)) {
+    let entry = match (ENTRIES.iter().find(|entry| entry.name == name), find_custom_key(table)) {
         (Some(entry), None) => entry,
         (Some(_), Some(key)) => {
             return key.refuse(format!("{name} is built in: remove this key, or add `run` to define your own runbook"));
@@ -33,7 +34,7 @@ pub(super) fn read(
             return header.refuse_with(message, remark_on(name, &known));
         }
     };
-    let k3s = subject(name, header, table, all_k3s)?;
+    let k3s = select_k3s_subject(name, header, table, all_k3s)?;
     let option = script_option(name, table)?;
     let command = |verb| -> Vec<String> {
         let words = [SCRIPT, verb, name, k3s.unit, &k3s.data_dir.to_string_lossy()].map(str::to_owned);
@@ -46,9 +47,9 @@ pub(super) fn read(
             subject: k3s.subject.clone(),
             description: entry.description.to_owned(),
             undo: if entry.has_undo { command("undo") } else { Vec::new() },
-            limit: limit(table, Duration::from_mins(5))?,
-            verify: verify(table)?,
-            chosen_by: chosen_by(entry, table)?,
+            limit: read_time_limit(table, Duration::from_mins(5))?,
+            verify: read_verify_time(table)?,
+            chosen_by: read_chosen_by(entry, table)?,
             preventive: entry.preventive,
         },
         check: command("check"),
@@ -71,6 +72,7 @@ pub(super) fn read(
         }
         None => vec![settings],
     };
+
     // Report a forbidden name or path in the command now, as a configuration error. Otherwise the runbook would be
     // refused only when it is due to run.
     for settings in &all {
@@ -115,7 +117,7 @@ pub(super) fn with_any_config(automatic: RunbookSettings) -> [RunbookSettings; 2
 }
 
 /// Finds a key in `table` that only custom runbooks may set, and returns its location in the configuration file.
-fn custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
+fn find_custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
     let places = [
         table.get(|it| &it.description).map(|at| at.place),
         table.get(|it| &it.check).map(|at| at.place),
@@ -128,12 +130,12 @@ fn custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
     places.into_iter().flatten().next()
 }
 
-fn subject<'a>(
+fn select_k3s_subject<'a>(
     name: &str,
     header: &Place,
     table: &Merged<&RunbookFragment>,
-    all: &'a [K3s<'a>],
-) -> Result<&'a K3s<'a>, ConfigError> {
+    all: &'a [K3sSubject<'a>],
+) -> Result<&'a K3sSubject<'a>, ConfigError> {
     let names: Vec<_> = all.iter().map(|k3s| k3s.subject.as_str()).collect();
     match (table.get(|it| &it.subject), all) {
         (_, []) => header.refuse(format!("{name} needs a k3s subject: {} before you add it", platform().guard_k3s())),
@@ -146,7 +148,7 @@ fn subject<'a>(
     }
 }
 
-fn chosen_by(entry: &Entry, table: &Merged<&RunbookFragment>) -> Result<ChosenBy, ConfigError> {
+fn read_chosen_by(entry: &CatalogueEntry, table: &Merged<&RunbookFragment>) -> Result<ChosenBy, ConfigError> {
     match table.get(|it| &it.chosen_by) {
         Some(at) if entry.needs_operator && *at.value != ChosenBy::Operator => {
             at.refuse(format!("only the operator can start {}: remove `chosen_by`", entry.name))
@@ -157,17 +159,24 @@ fn chosen_by(entry: &Entry, table: &Merged<&RunbookFragment>) -> Result<ChosenBy
     }
 }
 
-fn for_workload(mut settings: RunbookSettings, workload: &str, k3s: &K3s<'_>) -> Result<RunbookSettings, String> {
+/// Specialises the settings of `restart-workload` for one `workload`, written as `NAMESPACE/KIND/NAME`.
+fn for_workload(
+    mut settings: RunbookSettings,
+    workload: &str,
+    k3s: &K3sSubject<'_>,
+) -> Result<RunbookSettings, String> {
     let [namespace, kind, name] = split_workload(workload).ok_or_else(|| {
         format!("invalid workload {workload:?}: write NAMESPACE/KIND/NAME, with Deployment, DaemonSet or StatefulSet")
     })?;
     if !k3s.pod_namespaces.iter().any(|watched| watched == namespace || watched == "*") {
         return Err(format!("pods in {namespace} are not watched: add it to `pod_namespaces` of {}", k3s.subject));
     }
+
     let mut own_name = format!("restart-{namespace}.{}.{name}", kind.to_lowercase());
     if own_name.len() > MAX_NAME {
         own_name = format!("{}-{}", &own_name[..MAX_NAME - 9], &Digest::of(workload.as_bytes()).to_string()[..8]);
     }
+
     settings.runbook.name = own_name;
     settings.runbook.description = format!("Delete the crash-looping pods of {workload:.200} on this node.");
     settings.check.push(workload.to_owned());

@@ -10,13 +10,14 @@ use zeta_bft_core::protocol::runbook::question::ModelAnswer;
 use zeta_bft_core::protocol::types::NodeId;
 use zeta_bft_net::runbook_v1::Answer;
 
-pub(super) struct Consultation {
+/// A background task that asks the model one question. Dropping it stops the task.
+pub(super) struct ModelConsultation {
     pub(super) digest: String,
     answer: watch::Receiver<Option<ModelAnswer>>,
     _task: JoinSet<()>,
 }
 
-impl Consultation {
+impl ModelConsultation {
     pub(super) fn start(
         wrapper: PathBuf,
         digest: String,
@@ -26,7 +27,7 @@ impl Consultation {
         let question = digest.clone();
         let task = async move {
             let answer = ask_wrapper::choose_runbook(&wrapper, &question, &evidence.await).await;
-            sender.send_replace(Some(sanitise(question, answer)));
+            sender.send_replace(Some(sanitise_answer(question, answer)));
         };
         Self { digest, answer, _task: JoinSet::from_iter([task]) }
     }
@@ -37,7 +38,7 @@ impl Consultation {
 }
 
 /// Sanitises and truncates a model's answer, so that the model cannot push its agent's ballot over the size limit.
-pub(super) fn sanitise(question: String, answer: Answer) -> ModelAnswer {
+pub(super) fn sanitise_answer(question: String, answer: Answer) -> ModelAnswer {
     // Replace quotes and backslashes, because each would take four bytes in a signed ballot, which is JSON inside JSON.
     let mut why = zeta_bft_untrusted::line(&answer.why).replace('"', "'").replace('\\', "/");
     why.truncate(why.floor_char_boundary(ModelAnswer::MAX_WHY));

@@ -12,12 +12,12 @@ use zeta_bft_published::warnings::Warning;
 
 struct Crashed;
 
-impl Observer for Crashed {
+impl ObservationSource for Crashed {
     async fn verdict(&self, subject: &SubjectName) -> Option<Attestation> {
         Some(fixture::said(subject.as_str(), Verdict::Down, Some(FaultClass::Crash)))
     }
 
-    fn diagnosis(&self, _: &SubjectName) -> Option<Diagnosis> {
+    fn diagnosis(&self, _: &SubjectName) -> Option<SampleDiagnosis> {
         None
     }
 
@@ -59,22 +59,22 @@ fn call(open: bool) -> Call {
     Call { subject: subject("lior"), episode, nonce, open, healthy: !open, question: None, asked: Vec::new() }
 }
 
-fn voter(runbooks: Vec<RunbookSettings>) -> Voter<Crashed> {
+fn voter(runbooks: Vec<RunbookSettings>) -> RunbookVoter<Crashed> {
     let paths = Paths::below("/nonexistent".as_ref());
     let persona = persona("otto");
     let boards = [(subject("lior"), Board::new(&paths, &persona, &subject("lior")))].into();
-    let node = Node { paths, policy: Arc::new(fixture::policy()), runbooks };
-    Voter { node, persona, vendor: vendor("anthropic"), key: key("otto"), boards, observer: Crashed }
+    let node = RunbookContext { paths, policy: Arc::new(fixture::policy()), runbooks };
+    RunbookVoter { node, persona, vendor: vendor("anthropic"), key: key("otto"), boards, observer: Crashed }
 }
 
 /// The precondition results on the agent's ballot after each check has run once. `None` if the agent does not vote.
-async fn vote(voter: &Voter<Crashed>, call: &Call) -> Option<Vec<(usize, bool)>> {
-    let mut case = voter.open(call);
-    assert_eq!(voter.report(call, &mut case).await, None, "voted before the checks ended");
-    while case.checker.latest().is_none() {
+async fn vote(voter: &RunbookVoter<Crashed>, call: &Call) -> Option<Vec<(usize, bool)>> {
+    let mut case = voter.start_vote(call);
+    assert_eq!(voter.build_report(call, &mut case).await, None, "voted before the checks ended");
+    while case.checker.latest_round().is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let report = voter.report(call, &mut case).await?;
+    let report = voter.build_report(call, &mut case).await?;
     Some(report.ballot.open(&roster()).unwrap().1.checks.into_iter().collect())
 }
 
@@ -107,7 +107,7 @@ async fn a_closed_call_gets_a_ballot_only_while_a_preventive_runbook_has_its_war
 fn a_round_counts_only_for_its_own_call_and_not_for_long() {
     let open = call(true);
     let now = fixture::now();
-    let round = Round {
+    let round = CheckRound {
         nonce: open.nonce.clone(),
         open: true,
         ended_at: now.as_nanos(),
@@ -115,10 +115,10 @@ fn a_round_counts_only_for_its_own_call_and_not_for_long() {
         due: [].into(),
         log: vec![],
     };
-    assert!(round.counts_for(&open, now));
-    assert!(!round.counts_for(&open, now + Duration::from_secs(91)));
-    assert!(!round.counts_for(&call(false), now));
-    assert!(!round.counts_for(&Call { nonce: "next".into(), ..open }, now));
+    assert!(round.is_valid_for(&open, now));
+    assert!(!round.is_valid_for(&open, now + Duration::from_secs(91)));
+    assert!(!round.is_valid_for(&call(false), now));
+    assert!(!round.is_valid_for(&Call { nonce: "next".into(), ..open }, now));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn no_answer_makes_a_ballot_too_large_to_count() {
         let ballot = Ballot {
             checks: (0..MAX_RUNBOOKS).map(|index| (index, false)).collect(),
             due: [(MAX_RUNBOOKS, u64::MAX)].into(),
-            answer: Some(consultation::sanitise("0".repeat(64), answer)),
+            answer: Some(consultation::sanitise_answer("0".repeat(64), answer)),
             ..Ballot::new(&call(true), fixture::policy().digest, &verdict, fixture::now())
         };
         assert!(ballot.sign(&persona("otto"), &key("otto")).open(&roster()).is_some(), "{why}");
@@ -139,7 +139,7 @@ fn no_answer_makes_a_ballot_too_large_to_count() {
 #[test]
 fn the_evidence_keeps_the_newest_log_lines_in_order() {
     let probe = Note { kind: NoteKind::Probe, text: "no\nanswer".into() };
-    let notes = evidence(vec![probe], (1000..2000).map(|number| number.to_string()).collect());
+    let notes = evidence_notes(vec![probe], (1000..2000).map(|number| number.to_string()).collect());
     assert!(to_json(&notes).len() <= Note::MAX_PER_AGENT);
     let texts: Vec<_> = notes.iter().map(|note| note.text.as_str()).collect();
     assert!(matches!(texts[..], ["no answer", .., "1998", "1999"]), "{texts:?}");
@@ -148,7 +148,7 @@ fn the_evidence_keeps_the_newest_log_lines_in_order() {
 #[test]
 fn state_is_remembered_each_minute_but_only_after_unbroken_health() {
     let runbooks = [runbook("true"), RunbookSettings { remember: vec!["/bin/true".into()], ..runbook("true") }];
-    let mut schedule = collector::Schedule::default();
+    let mut schedule = collector::RememberSchedule::default();
     let due = (0..600).filter_map(|second| {
         let now = fixture::now() + Duration::from_secs(second);
         schedule.update(&runbooks, &Status { calls: vec![call(second == 199)], ..Status::default() }, now);
