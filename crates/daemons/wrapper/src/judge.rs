@@ -13,7 +13,8 @@ use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::{Capture, Report, configured_patterns};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{
-    History, Observed, PersonaHistory, Run, SettingsFacts, Task, TickResult, Verdict, judge, may_run,
+    CliRun, JudgeHistory, PersonaHistory, PersonaTask, SettingsEvidence, SettingsFacts, TickObservation, TickVerdict,
+    judge_tick, may_start_model,
 };
 use zeta_bft_rollback::RollbackKeeper;
 
@@ -43,7 +44,7 @@ impl TickJudge {
     /// Whether the job's model may be started with these settings.
     pub fn allows_run(&mut self, job: &TickJob, settings: &SettingsFacts) -> bool {
         let is_allowed = match job.role {
-            TickRole::Own | TickRole::OwnOnOtherCli => may_run(self.history_mut(&job.persona), settings),
+            TickRole::Own | TickRole::OwnOnOtherCli => may_start_model(self.history_mut(&job.persona), settings),
             TickRole::Guest => !settings.is_halted,
         };
         // Without its working directory the CLI cannot start, so the attempt is harmless and reports that cause.
@@ -51,8 +52,9 @@ impl TickJudge {
     }
 
     /// The verdict on a tick for which the settings allowed no run.
-    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: SettingsFacts) -> Verdict {
-        self.decide(job, &mut History::default(), &Observed { settings, ..Observed::default() }).await
+    pub async fn judge_refused_tick(&mut self, job: &TickJob, settings: SettingsFacts) -> TickVerdict {
+        self.decide(job, &mut JudgeHistory::default(), &TickObservation { settings, ..TickObservation::default() })
+            .await
     }
 
     /// Gives the verdict on a tick that has run, and stores the new histories of the persona, its CLI and its settings.
@@ -62,10 +64,10 @@ impl TickJudge {
         finished: &FinishedTick,
         findings: InspectionFindings,
         keeper: &mut RollbackKeeper,
-    ) -> Verdict {
+    ) -> TickVerdict {
         let capture = &finished.run.capture;
         let failed_call = capture.failed_call().map(|call| failed_call::describe(call, &job.env));
-        let run = Run {
+        let run = CliRun {
             reading: finished.report.reading,
             ended: finished.run.ended,
             duration: finished.run.duration,
@@ -85,12 +87,16 @@ impl TickJudge {
             program: finished.program.as_deref(),
         };
 
-        let mut history = History::default();
-        let mut observed =
-            Observed { run: Some(run), task: identify_task(job), now_ms: clock::unix_ms(), ..Observed::default() };
+        let mut history = JudgeHistory::default();
+        let mut observed = TickObservation {
+            run: Some(run),
+            task: identify_task(job),
+            now_ms: clock::unix_ms(),
+            ..TickObservation::default()
+        };
         let RollbackKeeper { cli, settings } = keeper;
         if job.role == TickRole::Guest {
-            observed.settings.changes = settings.after_tick(TickResult::Unrelated).await.changes;
+            observed.settings.changes = settings.after_tick(SettingsEvidence::Unrelated).await.changes;
             return self.decide(job, &mut history, &observed).await;
         }
 
@@ -99,7 +105,7 @@ impl TickJudge {
         observed.has_installer = cli.was_installer_running();
         observed.is_scan_late = cli.is_scan_late();
         observed.is_installing =
-            cli.is_installing() || (result != TickResult::Good && cli.has_changed_since_scan().await);
+            cli.is_installing() || (result != SettingsEvidence::Good && cli.has_changed_since_scan().await);
         observed.settings = settings.after_tick(result).await;
         history.cli = cli.history(self.history_mut(&job.persona));
         history.restore = settings.restore_attempt();
@@ -111,9 +117,14 @@ impl TickJudge {
     }
 
     /// Gives the verdict on `observed`, and updates `history`. `history.persona` is loaded and stored here.
-    async fn decide(&mut self, job: &TickJob, history: &mut History, observed: &Observed<'_>) -> Verdict {
+    async fn decide(
+        &mut self,
+        job: &TickJob,
+        history: &mut JudgeHistory,
+        observed: &TickObservation<'_>,
+    ) -> TickVerdict {
         history.persona.clone_from(self.history_mut(&job.persona));
-        let (verdict, next) = judge(history, observed);
+        let (verdict, next) = judge_tick(history, observed);
         *history = next;
 
         self.history_mut(&job.persona).clone_from(&history.persona);
@@ -137,7 +148,7 @@ impl TickJudge {
 }
 
 /// Identifies what the job asks of the model: by a guest's permissions and prompt, or else by the configured command.
-fn identify_task(job: &TickJob) -> Task {
+fn identify_task(job: &TickJob) -> PersonaTask {
     let guest_profile = match &job.wrapper.posts {
         Some(posts) if job.role == TickRole::Guest => posts.profiles.get(job.persona.as_str()),
         _ => None,
@@ -146,7 +157,7 @@ fn identify_task(job: &TickJob) -> Task {
         Some(profile) => format!("{}\0{}", profile.permissions.as_str(), profile.prompt.as_deref().unwrap_or("")),
         None => job.wrapper.settings.command.join("\0"),
     };
-    Task { digest: Digest::of(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
+    PersonaTask { digest: Digest::of(text.as_bytes()).to_string(), is_report: text.contains(REPORT_PROMPT) }
 }
 
 /// Whether the tick's error line matches a configured pattern that has the tick's reason.
@@ -157,7 +168,7 @@ fn matches_configured_pattern(job: &TickJob, Report { reading, error_line, .. }:
 }
 
 /// What the run shows about the settings with which it began.
-fn result_for_settings(run: &Run<'_>, capture: &Capture) -> TickResult {
+fn result_for_settings(run: &CliRun<'_>, capture: &Capture) -> SettingsEvidence {
     let has_started = capture.tool_calls().is_some() || !capture.answer().is_empty();
     let stderr = if run.reading.fault.is_some() { capture.stderr().lines() } else { Vec::new() };
     run.result_for_settings(has_started, &stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"))

@@ -24,7 +24,7 @@ use zeta_bft_harness::budget::Spent;
 use zeta_bft_harness::daily::Used;
 use zeta_bft_harness::{Ended, Report, RetryWatch};
 use zeta_bft_host::clock;
-use zeta_bft_judge::{TickResult, Verdict, conclude};
+use zeta_bft_judge::{SettingsEvidence, TickVerdict, hasten_if_damaged};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::Overview;
@@ -34,7 +34,7 @@ const SILENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) enum CompletedTick {
     /// The model was not run, because there was no work, nothing had changed or a daily limit was reached.
     Skipped,
-    Judged(Box<FinishedTick>, Verdict),
+    Judged(Box<FinishedTick>, TickVerdict),
 }
 
 /// Takes each tick through the parts of the wrapper. The fields are in the order in which a tick uses them.
@@ -116,8 +116,11 @@ impl TickPipeline {
         let mut verdict = self.judge.judge_run(job, &finished, findings, &mut self.keeper).await;
         if job.role != TickRole::Guest {
             self.check_settings(job).await;
-            verdict =
-                conclude(verdict, self.judge.history_mut(&job.persona), &self.keeper.settings.facts_without_tick());
+            verdict = hasten_if_damaged(
+                verdict,
+                self.judge.history_mut(&job.persona),
+                &self.keeper.settings.facts_without_tick(),
+            );
             self.schedule.login.forget_if_doubtful(verdict.reading, is_new_program);
         }
 
@@ -129,7 +132,7 @@ impl TickPipeline {
 
     /// Publishes a failure that kept a tick from beginning. It is not judged.
     pub async fn fail_without_run(&mut self, job: &TickJob, report: Report) -> CompletedTick {
-        let verdict = Verdict { error_line: report.error_line.clone(), ..Verdict::of(report.reading) };
+        let verdict = TickVerdict { error_line: report.error_line.clone(), ..TickVerdict::new(report.reading) };
         let finished = FinishedTick::without_run(report);
         self.log.append(job, &finished, &verdict).await;
         self.note_full_disks(job, &verdict).await;
@@ -282,7 +285,7 @@ impl TickPipeline {
         let Some(finished) = finished else {
             let spent = last_spent.borrow().clone();
             self.schedule.work.charge(self.spending.account_for_interrupted_run(job, spent).await).await;
-            self.keeper.settings.after_tick(TickResult::Unrelated).await;
+            self.keeper.settings.after_tick(SettingsEvidence::Unrelated).await;
             return None;
         };
 
@@ -329,7 +332,7 @@ impl TickPipeline {
     }
 
     /// Shows the verdict to `status` and to the agents.
-    async fn publish(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &Verdict) {
+    async fn publish(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &TickVerdict) {
         // Write the notes first, because `status` uses them to explain the result.
         if job.role == TickRole::Own {
             self.notes.record_tick(job, finished, verdict);
@@ -341,7 +344,7 @@ impl TickPipeline {
 
     /// Records the file systems that are full as a tick ends, so that a page about such a disk can replace the page
     /// about the persona.
-    async fn note_full_disks(&mut self, job: &TickJob, verdict: &Verdict) {
+    async fn note_full_disks(&mut self, job: &TickJob, verdict: &TickVerdict) {
         if verdict.reading.reason == Reason::DiskFull {
             let disks = Arc::clone(&self.disks);
             job.unless_stopped(tokio::task::spawn_blocking(move || disks.sample())).await;
@@ -360,11 +363,11 @@ impl TickPipeline {
         job: &TickJob,
         overview: Option<&Overview>,
         finished: &FinishedTick,
-        verdict: &Verdict,
+        verdict: &TickVerdict,
     ) {
         let is_good = verdict.reading.fault.is_none();
         self.schedule.quiet.record_tick(&job.persona, overview, is_good);
-        if self.judge.history_mut(&job.persona).awaits_calls() {
+        if self.judge.history_mut(&job.persona).awaits_more_calls() {
             self.schedule.quiet.demand_tick(&job.persona);
         }
 
@@ -388,7 +391,7 @@ impl TickPipeline {
             login_ends_ms: login::read_expiry_ms(&wrapper.settings).await,
             cli: self.keeper.cli.status_note(),
             settings: self.keeper.settings.notes(),
-            calls: history.warning(),
+            calls: history.calls_warning(),
             stalled_calls: self.schedule.work.stall().and_then(|stall| history.cause_of_stall(stall.ticks)),
             unloaded_rules: self
                 .inspector

@@ -7,7 +7,7 @@ use crate::tick::{CompletedTick, TickPipeline};
 use crate::{WrapperConfig, repair_query, until_stopped};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::reading;
-use zeta_bft_judge::Standing;
+use zeta_bft_judge::FailureWeight;
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_published::wrapper_notes::Obstacle;
 
@@ -32,7 +32,7 @@ pub(crate) async fn run(mut parts: TickPipeline, job: TickJob, socket: SocketFil
             _ if parts.keeper.settings.needs_operator() => reading::GOOD,
             // Do not back off, because the processes that reached the limit have ended with their tick.
             Some(verdict) if verdict.obstacle == Some(Obstacle::TaskLimit) => reading::GOOD,
-            Some(verdict) if verdict.standing != Standing::Unconfirmed => verdict.reading,
+            Some(verdict) if verdict.standing != FailureWeight::Unconfirmed => verdict.reading,
             _ => reading::GOOD,
         };
         let mut wait = backoff.next_wait(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));

@@ -8,8 +8,8 @@
 //! * A tick without a call changes nothing, but three in a row end a warning. A report needs no tools, so three such
 //!   reports end a failure too.
 
-use super::history::{CliHistory, FAILED_TICKS, PersonaHistory, WithoutSuccess};
-use super::observed::{Observed, Run};
+use super::history::{CliHistory, FAILED_TICKS, PersonaHistory, UnsuccessfulTicks};
+use super::observed::{CliRun, TickObservation};
 use zeta_bft_harness::ToolUse;
 use zeta_bft_published::wrapper_notes::CallsNote;
 
@@ -17,24 +17,25 @@ const WARN_AFTER_MS: u64 = 3600 * 1000;
 
 /// What one tick shows about the persona's tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tools {
+pub(super) enum ToolEvidence {
     Ran,
     CannotRun,
     Unknown,
 }
 
-pub(super) fn count(
+/// Updates the persona's history with the tool calls of one tick, and returns what they show about its tools.
+pub(super) fn record_tick(
     persona: &mut PersonaHistory,
     cli: Option<&CliHistory>,
-    tick: &Observed<'_>,
-    run: &Run<'_>,
-) -> Tools {
-    start_task(persona, &tick.task.digest);
-    let tools = assess(persona, cli, tick, run);
+    tick: &TickObservation<'_>,
+    run: &CliRun<'_>,
+) -> ToolEvidence {
+    reset_on_new_task(persona, &tick.task.digest);
+    let tools = assess_tools(persona, cli, tick, run);
     let is_good = run.reading.fault.is_none();
 
     match tools {
-        Tools::Ran => {
+        ToolEvidence::Ran => {
             persona.has_worked = true;
             persona.shell_has_worked |= run.tools.shell.any_ran() && run.shell_error.is_none();
             persona.program = run.program.map(str::to_owned);
@@ -42,20 +43,20 @@ pub(super) fn count(
             persona.failed_ticks = 0;
             persona.failure = None;
         }
-        _ if !is_good => return Tools::Unknown,
-        Tools::CannotRun if persona.has_worked => {
+        _ if !is_good => return ToolEvidence::Unknown,
+        ToolEvidence::CannotRun if persona.has_worked => {
             persona.failed_ticks = persona.failed_ticks.saturating_add(1).min(FAILED_TICKS);
-            persona.failure = Some(describe(run));
+            persona.failure = Some(describe_tool_failure(run));
         }
-        Tools::CannotRun => {}
-        Tools::Unknown => {
+        ToolEvidence::CannotRun => {}
+        ToolEvidence::Unknown => {
             count_tick_without_call(persona, tick);
             return tools;
         }
     }
 
     persona.ticks_without_call = 0;
-    if tools == Tools::Ran && run.tools.all.any_worked() {
+    if tools == ToolEvidence::Ran && run.tools.all.any_worked() {
         persona.without_success = None;
     } else if is_good && !tick.task.is_report {
         count_tick_without_success(persona, tick, run);
@@ -64,14 +65,20 @@ pub(super) fn count(
 }
 
 /// Forgets what is known about calls if the persona has been given another task.
-fn start_task(persona: &mut PersonaHistory, task: &str) {
+fn reset_on_new_task(persona: &mut PersonaHistory, task: &str) {
     if !persona.task.is_empty() && persona.task != task {
         *persona = PersonaHistory { has_answered: persona.has_answered, ..PersonaHistory::default() };
     }
     task.clone_into(&mut persona.task);
 }
 
-fn assess(persona: &PersonaHistory, cli: Option<&CliHistory>, tick: &Observed<'_>, run: &Run<'_>) -> Tools {
+/// Decides whether the tick's calls ran. A shell that the persona needs but cannot use outweighs other tools that ran.
+fn assess_tools(
+    persona: &PersonaHistory,
+    cli: Option<&CliHistory>,
+    tick: &TickObservation<'_>,
+    run: &CliRun<'_>,
+) -> ToolEvidence {
     let ToolUse { all, shell, lacks_shell, .. } = run.tools;
     let settings = &tick.settings;
     let is_untested_update = cli.is_some_and(CliHistory::is_on_trial) && !persona.calls_have_run_with(run.program, cli);
@@ -81,16 +88,19 @@ fn assess(persona: &PersonaHistory, cli: Option<&CliHistory>, tick: &Observed<'_
     let is_withdrawn = shell.total == 0 && (lacks_shell || settings.turns_shell_off) && settings.has_own_change;
     let needs_shell = persona.shell_has_worked || (shell.total > 0 && shell.total == all.total);
 
-    if all.none_ran() || (needs_shell && (is_dead || is_refused || is_withdrawn)) {
-        Tools::CannotRun
+    let is_shell_unusable = is_dead || is_refused || is_withdrawn;
+
+    if all.none_ran() || (needs_shell && is_shell_unusable) {
+        ToolEvidence::CannotRun
     } else if all.any_ran() {
-        Tools::Ran
+        ToolEvidence::Ran
     } else {
-        Tools::Unknown
+        ToolEvidence::Unknown
     }
 }
 
-fn count_tick_without_call(persona: &mut PersonaHistory, tick: &Observed<'_>) {
+/// Counts a good tick that made no call. Enough of them in a row end a warning, and for a report also a failure.
+fn count_tick_without_call(persona: &mut PersonaHistory, tick: &TickObservation<'_>) {
     persona.ticks_without_call = persona.ticks_without_call.saturating_add(1);
     if persona.ticks_without_call < FAILED_TICKS {
         return;
@@ -103,8 +113,9 @@ fn count_tick_without_call(persona: &mut PersonaHistory, tick: &Observed<'_>) {
     }
 }
 
-fn count_tick_without_success(persona: &mut PersonaHistory, tick: &Observed<'_>, run: &Run<'_>) {
-    let first = WithoutSuccess { since_ms: tick.now_ms, ticks: 0, warning: None, latest: None };
+/// Counts a good tick in which no call succeeded, and raises the warning once such ticks have gone on for long enough.
+fn count_tick_without_success(persona: &mut PersonaHistory, tick: &TickObservation<'_>, run: &CliRun<'_>) {
+    let first = UnsuccessfulTicks { since_ms: tick.now_ms, ticks: 0, warning: None, latest: None };
     let series = persona.without_success.get_or_insert(first);
     series.ticks = series.ticks.saturating_add(1).min(FAILED_TICKS);
 
@@ -117,10 +128,10 @@ fn count_tick_without_success(persona: &mut PersonaHistory, tick: &Observed<'_>,
     });
 
     let has_lasted = !persona.has_worked || tick.now_ms.saturating_sub(series.since_ms) >= WARN_AFTER_MS;
-    series.warning = series.latest.clone().filter(|_| has_lasted && series.ticks == FAILED_TICKS);
+    series.warning = if has_lasted && series.ticks == FAILED_TICKS { series.latest.clone() } else { None };
 }
 
-fn describe(run: &Run<'_>) -> String {
+fn describe_tool_failure(run: &CliRun<'_>) -> String {
     match (run.shell_error, run.failed_call) {
         (Some(error), _) => format!("its shell does not work: {error}"),
         (_, Some(call)) if run.tools.all.none_ran() => format!("no tool call can run: {call}"),

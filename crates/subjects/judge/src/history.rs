@@ -1,6 +1,6 @@
 //! What the judge remembers from tick to tick.
 //!
-//! The parts are stored apart, because a `rollback` step writes those about the CLI and its settings too.
+//! The parts are stored separately, because a `rollback` step writes those about the CLI and its settings too.
 
 use serde::{Deserialize, Serialize};
 use zeta_bft_published::wrapper_notes::CallsNote;
@@ -10,46 +10,51 @@ pub const GOOD_TICKS: u32 = 3;
 /// A persona is not working after this many ticks in a row whose calls could not run.
 pub(super) const FAILED_TICKS: u32 = 3;
 /// A repair has not helped if this many ticks fail before one works.
-const FAILS_TOO: u32 = 2;
+const FAILURES_AFTER_REPAIR: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct History {
+pub struct JudgeHistory {
     pub persona: PersonaHistory,
-    /// `None` if the CLI is not copied, if its scan is late, or for a guest's tick. In a new history, also if the tick
-    /// says nothing about the CLI.
+    /// The history of the CLI's installation. `None` if no copy of the CLI is kept, if its scan is late, or for a
+    /// guest's tick. In the history that [`judge_tick`](crate::judge_tick) returns, it is also `None` if the tick says
+    /// nothing about the CLI.
     pub cli: Option<CliHistory>,
     /// The latest restore of the settings, if the tick began after it.
-    pub restore: Option<Attempt>,
+    pub restore: Option<RepairAttempt>,
 }
 
-impl History {
+impl JudgeHistory {
+    /// Whether a rollback or a restore has neither helped nor failed yet.
     pub(super) fn has_unproven_repair(&self) -> bool {
         let rollback = self.cli.as_ref().and_then(|cli| cli.rollback);
-        rollback.into_iter().chain(self.restore).any(Attempt::is_unproven)
+        rollback.into_iter().chain(self.restore).any(RepairAttempt::is_unproven)
     }
 }
 
 /// How ticks have fared since a rollback or a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attempt {
-    /// The failed ticks in a row that it should have prevented.
+pub struct RepairAttempt {
+    /// The failed ticks in a row that the repair should have prevented.
     pub failures: u32,
     /// Whether a tick has worked.
     pub helped: bool,
 }
 
-impl Attempt {
+impl RepairAttempt {
     pub const fn keeps_failing(self) -> bool {
-        self.failures >= FAILS_TOO
+        self.failures >= FAILURES_AFTER_REPAIR
     }
 
     pub const fn has_failed(self) -> bool {
         self.keeps_failing() && !self.helped
     }
 
-    /// A conclusive failure needs no second one.
+    /// Counts a failed tick. A conclusive failure alone is enough to show that the repair has not helped.
     pub(super) fn count_failure(&mut self, is_conclusive: bool) {
-        self.failures = self.failures.saturating_add(1).max(if is_conclusive { FAILS_TOO } else { 0 });
+        self.failures = self.failures.saturating_add(1);
+        if is_conclusive {
+            self.failures = self.failures.max(FAILURES_AFTER_REPAIR);
+        }
     }
 
     pub(super) const fn is_unproven(self) -> bool {
@@ -57,6 +62,7 @@ impl Attempt {
     }
 }
 
+/// How ticks have fared with the installed version of a CLI.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CliHistory {
     /// Identifies the installation.
@@ -70,13 +76,14 @@ pub struct CliHistory {
     pub is_failing: bool,
     /// A digest of how the last tick before the update failed. The error line itself may hold a secret.
     pub earlier_failure: Option<String>,
-    /// The same for the last tick that counted against an update.
+    /// A digest of how the last tick that counted against an update failed.
     pub update_failure: Option<String>,
     /// The rollback that installed this version.
-    pub rollback: Option<Attempt>,
+    pub rollback: Option<RepairAttempt>,
 }
 
 impl CliHistory {
+    /// Whether the installation is an update that has not yet had [`GOOD_TICKS`] good ticks.
     pub const fn is_on_trial(&self) -> bool {
         self.is_update && self.good_ticks < GOOD_TICKS
     }
@@ -86,7 +93,9 @@ impl CliHistory {
         self.is_failing = false;
         self.earlier_failure = None;
         self.update_failure = None;
-        self.rollback = self.rollback.map(|_| Attempt { failures: 0, helped: true });
+        if let Some(rollback) = &mut self.rollback {
+            *rollback = RepairAttempt { failures: 0, helped: true };
+        }
     }
 }
 
@@ -109,13 +118,15 @@ pub struct PersonaHistory {
     pub(super) last_tick_failed: bool,
     /// Whether any tick has been good.
     pub(super) has_answered: bool,
-    pub(super) without_success: Option<WithoutSuccess>,
+    pub(super) without_success: Option<UnsuccessfulTicks>,
 
-    /// Describes the last calls that could not run. A restart thus frees a persona that no longer needs its tools.
+    /// Describes the last calls that could not run. It is not stored, so that a restart unblocks a persona that no
+    /// longer needs its tools.
     #[serde(skip)]
     pub(super) failure: Option<String>,
     #[serde(skip)]
     pub(super) ticks_without_call: u32,
+    /// How many ticks have been run early since the persona last worked.
     #[serde(skip)]
     pub(super) brought_forward: u32,
     /// The CLI's program in the last tick that worked.
@@ -123,7 +134,8 @@ pub struct PersonaHistory {
     pub(super) good_program: Option<String>,
     #[serde(skip)]
     pub(super) has_reported_damage: bool,
-    /// Whether no tick has been good, and the last one failed before it could miss a login, as without a CLI.
+    /// Whether no tick has been good yet, and the last one failed for a reason other than a login, such as a missing
+    /// CLI.
     #[serde(skip)]
     pub(super) is_being_set_up: bool,
     /// When the first of the unconfirmed failures in a row ended, in Unix milliseconds.
@@ -133,7 +145,7 @@ pub struct PersonaHistory {
 
 /// A series of good ticks in which calls were made, and none succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct WithoutSuccess {
+pub(super) struct UnsuccessfulTicks {
     pub since_ms: u64,
     /// Counted up to [`FAILED_TICKS`].
     pub ticks: u32,
@@ -144,8 +156,9 @@ pub(super) struct WithoutSuccess {
 }
 
 impl PersonaHistory {
-    /// Takes over which tools had worked according to release 0.3.0, which stored that only beside the CLI's copy.
-    pub fn inherit(&mut self, any: bool, shell: bool) {
+    /// Imports whether `any` tool and the `shell` had worked, which release 0.3.0 stored only with the CLI's saved
+    /// copy. Does nothing once this history has recorded a tick.
+    pub fn import_legacy_tool_state(&mut self, any: bool, shell: bool) {
         if self.task.is_empty() {
             self.has_worked |= any;
             self.shell_has_worked |= shell;
@@ -156,32 +169,43 @@ impl PersonaHistory {
         self.shell_has_worked
     }
 
-    /// Whether only further ticks can show if calls keep failing.
-    pub const fn awaits_calls(&self) -> bool {
+    /// Whether the latest calls could not run, so that further ticks are needed to show if calls keep failing.
+    pub const fn awaits_more_calls(&self) -> bool {
         self.failure.is_some() && self.ticks_without_call == 0
     }
 
+    /// Whether `program` differs from the CLI's program in the last tick that worked. False before any such tick.
     pub fn is_new_program(&self, program: Option<&str>) -> bool {
         self.good_program.as_deref().is_some_and(|good| Some(good) != program)
     }
 
     /// The warning about calls that do not succeed. A persona whose calls cannot run is paged for that instead.
-    pub fn warning(&self) -> Option<CallsNote> {
-        self.without_success.as_ref()?.warning.clone().filter(|_| !self.calls_keep_failing())
+    pub fn calls_warning(&self) -> Option<CallsNote> {
+        if self.calls_keep_failing() {
+            return None;
+        }
+        self.without_success.as_ref()?.warning.clone()
     }
 
     /// Describes the calls of a persona that has made no progress for `ticks`, if none has succeeded lately.
     pub fn cause_of_stall(&self, ticks: u32) -> Option<CallsNote> {
-        self.without_success.as_ref().filter(|series| series.ticks >= ticks.min(FAILED_TICKS))?.latest.clone()
+        let series = self.without_success.as_ref()?;
+        if series.ticks < ticks.min(FAILED_TICKS) {
+            return None;
+        }
+        series.latest.clone()
     }
 
     pub(super) const fn calls_keep_failing(&self) -> bool {
         self.failure.is_some() && self.failed_ticks >= FAILED_TICKS
     }
 
+    /// Whether calls last ran with this `program` and, if `cli` is an update, with this very installation.
     pub(super) fn calls_have_run_with(&self, program: Option<&str>, cli: Option<&CliHistory>) -> bool {
-        let update = cli.filter(|cli| cli.is_update);
-        let is_same_release = self.release.as_ref().zip(update).is_none_or(|(release, cli)| *release == cli.installed);
+        let is_same_release = match (&self.release, cli) {
+            (Some(release), Some(cli)) if cli.is_update => *release == cli.installed,
+            _ => true,
+        };
         self.program.as_deref() == program && is_same_release
     }
 }

@@ -19,12 +19,12 @@ mod observed;
 mod tests;
 mod verdict;
 
-pub use history::{Attempt, CliHistory, GOOD_TICKS, History, PersonaHistory};
-pub use observed::{Blame, Observed, Run, SettingsFacts, Task, TickResult};
-pub use verdict::{Standing, Verdict};
+pub use history::{CliHistory, GOOD_TICKS, JudgeHistory, PersonaHistory, RepairAttempt};
+pub use observed::{CliRun, PersonaTask, SettingsEvidence, SettingsFacts, SettingsRemedy, TickObservation};
+pub use verdict::{FailureWeight, TickVerdict};
 
-use calls::Tools;
-use observed::Evidence;
+use calls::ToolEvidence;
+use observed::RunEvidence;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::types::Digest;
@@ -33,12 +33,12 @@ use zeta_bft_published::wrapper_notes::Obstacle;
 
 const AT_ONCE: Duration = Duration::from_secs(1);
 /// The time between the starts of two ticks whose failure may be a vendor's blip. Three of them span 30 s.
-const SPACING: Duration = Duration::from_secs(15);
-/// The same while the CLI is being installed.
+const RETRY_SPACING: Duration = Duration::from_secs(15);
+/// The time between the starts of two ticks while the CLI is being installed.
 const INSTALL_SPACING: Duration = Duration::from_secs(10);
 /// How long ticks may fail during an installation before the persona is blocked.
 const INSTALL_GRACE: Duration = Duration::from_mins(3);
-/// The same for a missing login.
+/// How long ticks may fail for lack of a login before the persona is blocked.
 const LOGIN_GRACE: Duration = Duration::from_secs(45);
 /// How many ticks are brought forward until the persona works again.
 const MAX_BROUGHT_FORWARD: u32 = 2;
@@ -48,7 +48,7 @@ const MIN_ERROR_CHARS: usize = 130;
 
 /// What a tick shows, in the light of the ticks before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Symptom {
+enum TickSymptom {
     Works,
     /// The model made no call or was cut short, so the tick does not show whether its calls can run again.
     Untested,
@@ -60,101 +60,115 @@ enum Symptom {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum TickFailureCause {
     Obstacle(Obstacle),
-    Damage(Blame),
+    Damage(SettingsRemedy),
     Update(Reason),
-    OwnChange(Blame),
+    OwnChange(SettingsRemedy),
     Unknown,
 }
 
-/// Whether the model may be started. If not, [`judge`] needs no run.
-pub fn may_run(history: &PersonaHistory, settings: &SettingsFacts) -> bool {
-    let is_news = settings.damage == Some(Blame::Restorable) && !history.has_reported_damage;
-    !settings.is_halted && !is_news
+/// Whether the state of the settings allows the model to be started. If not, call [`judge_tick`] without a run.
+pub fn may_start_model(history: &PersonaHistory, settings: &SettingsFacts) -> bool {
+    let has_unreported_damage = settings.damage == Some(SettingsRemedy::Restorable) && !history.has_reported_damage;
+    !settings.is_halted && !has_unreported_damage
 }
 
-/// Completes a verdict with the `settings` that its tick left behind, which can be checked only once the copies are
-/// saved. If they are damaged, the next tick reports that at once, and starts no model.
-pub fn conclude(verdict: Verdict, history: &PersonaHistory, settings: &SettingsFacts) -> Verdict {
-    if may_run(history, settings) || verdict.obstacle == Some(Obstacle::WorkingDir) {
+/// Makes the next tick run at once if this tick left damaged `settings` behind. That tick reports the damage, and
+/// starts no model. This is separate from [`judge_tick`], because the settings can be checked only once the copies are
+/// saved.
+pub fn hasten_if_damaged(verdict: TickVerdict, history: &PersonaHistory, settings: &SettingsFacts) -> TickVerdict {
+    if may_start_model(history, settings) || verdict.obstacle == Some(Obstacle::WorkingDir) {
         return verdict;
     }
-    Verdict { next_tick_in: Some(AT_ONCE), ..verdict }
+    TickVerdict { next_tick_in: Some(AT_ONCE), ..verdict }
 }
 
-pub fn judge(history: &History, tick: &Observed<'_>) -> (Verdict, History) {
+/// Judges one tick in the light of `history`. Returns the verdict and the updated history.
+pub fn judge_tick(history: &JudgeHistory, tick: &TickObservation<'_>) -> (TickVerdict, JudgeHistory) {
     let mut next = history.clone();
     let verdict = match &tick.run {
-        Some(run) => Case { before: history, tick, run }.judge(&mut next),
-        None => Verdict::of_damage(tick.settings.damage.unwrap_or(Blame::NeedsOperator), tick.settings.note.clone()),
+        Some(run) => TickUnderReview { before: history, tick, run }.judge(&mut next),
+        None => TickVerdict::for_damaged_settings(
+            tick.settings.damage.unwrap_or(SettingsRemedy::NeedsOperator),
+            tick.settings.note.clone(),
+        ),
     };
 
     next.persona.last_tick_failed = verdict.reading.fault.is_some();
     next.persona.has_reported_damage = verdict.is_about_damage;
-    let is_pending = verdict.standing == Standing::Unconfirmed || (tick.is_installing && next.cli.is_none());
+
+    let is_pending = verdict.standing == FailureWeight::Unconfirmed || (tick.is_installing && next.cli.is_none());
     let is_logged_out = verdict.reading.reason == Reason::Auth;
     // The time for a first login begins once the CLI is installed.
-    let since_ms = history.persona.unconfirmed_since_ms.filter(|_| !(is_logged_out && history.persona.is_being_set_up));
-    next.persona.unconfirmed_since_ms = is_pending.then(|| since_ms.unwrap_or(tick.now_ms));
+    let begins_first_login = is_logged_out && history.persona.is_being_set_up;
+    let since_ms = match history.persona.unconfirmed_since_ms {
+        Some(since_ms) if !begins_first_login => since_ms,
+        _ => tick.now_ms,
+    };
+    next.persona.unconfirmed_since_ms = is_pending.then_some(since_ms);
     next.persona.is_being_set_up = !next.persona.has_answered && next.persona.last_tick_failed && !is_logged_out;
     (verdict, next)
 }
 
-struct Case<'a> {
-    before: &'a History,
-    tick: &'a Observed<'a>,
-    run: &'a Run<'a>,
+/// A tick in which the CLI was run, together with the history before it.
+struct TickUnderReview<'a> {
+    before: &'a JudgeHistory,
+    tick: &'a TickObservation<'a>,
+    run: &'a CliRun<'a>,
 }
 
-impl Case<'_> {
-    fn judge(&self, next: &mut History) -> Verdict {
-        let tools = calls::count(&mut next.persona, self.before.cli.as_ref(), self.tick, self.run);
+impl TickUnderReview<'_> {
+    /// Returns the verdict, and records the tick in `next`.
+    fn judge(&self, next: &mut JudgeHistory) -> TickVerdict {
+        let tools = calls::record_tick(&mut next.persona, self.before.cli.as_ref(), self.tick, self.run);
         let symptom = self.symptom(tools, &next.persona);
-        if self.is_due_to_installer(symptom) {
-            *next = History { cli: None, ..self.before.clone() };
-            return self.await_installer();
+        if self.is_caused_by_installer(symptom) {
+            *next = JudgeHistory { cli: None, ..self.before.clone() };
+            return self.installer_verdict();
         }
 
-        let cause = self.cause(symptom, next);
-        let mut verdict = self.verdict(symptom, cause, &next.persona);
-        verdict.saves_cli = symptom == Symptom::Works
+        let cause = self.find_cause(symptom, next);
+        let mut verdict = self.base_verdict(symptom, cause, &next.persona);
+        verdict.saves_cli = symptom == TickSymptom::Works
             && !self.tick.is_installing
             && next.cli.as_ref().is_some_and(|cli| !cli.is_on_trial());
-        verdict.saves_settings = symptom == Symptom::Works
+        verdict.saves_settings = symptom == TickSymptom::Works
             && (self.run.tools.all.any_worked() || !next.persona.has_worked)
             && !self.tick.settings.lacks_validation;
-        self.describe(&mut verdict, symptom, cause, &next.persona);
-        self.pace(&mut verdict, symptom, cause, &mut next.persona);
+
+        self.set_error_line(&mut verdict, symptom, cause, &next.persona);
+        self.schedule_next_tick(&mut verdict, symptom, cause, &mut next.persona);
         verdict
     }
 
-    fn symptom(&self, tools: Tools, persona: &PersonaHistory) -> Symptom {
+    fn symptom(&self, tools: ToolEvidence, persona: &PersonaHistory) -> TickSymptom {
         let has_unproven_repair = self.before.has_unproven_repair();
         let update_fails = self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
 
         match (self.run.evidence(), tools) {
-            (Evidence::Suspect(reason), _) => Symptom::Fails(reason),
-            (Evidence::Unrelated, _) => Symptom::IsBlocked,
-            _ if self.run.ends_at_cost_limit => Symptom::Untested,
-            _ if !persona.has_worked || persona.failed_ticks == 0 => Symptom::Works,
-            (_, Tools::CannotRun) => Symptom::CallsCannotRun,
+            (RunEvidence::Suspect(reason), _) => TickSymptom::Fails(reason),
+            (RunEvidence::Unrelated, _) => TickSymptom::IsBlocked,
+            _ if self.run.ends_at_cost_limit => TickSymptom::Untested,
+            _ if !persona.has_worked || persona.failed_ticks == 0 => TickSymptom::Works,
+            (_, ToolEvidence::CannotRun) => TickSymptom::CallsCannotRun,
             // Only a failed call can show that a repair did not help.
-            _ if has_unproven_repair => Symptom::Untested,
-            _ if persona.calls_keep_failing() => Symptom::CallsCannotRun,
-            _ if update_fails => Symptom::Untested,
-            _ => Symptom::Works,
+            _ if has_unproven_repair => TickSymptom::Untested,
+            _ if persona.calls_keep_failing() => TickSymptom::CallsCannotRun,
+            _ if update_fails => TickSymptom::Untested,
+            _ => TickSymptom::Works,
         }
     }
 
-    fn is_due_to_installer(&self, symptom: Symptom) -> bool {
+    fn is_caused_by_installer(&self, symptom: TickSymptom) -> bool {
         self.tick.is_installing
-            && matches!(symptom, Symptom::Fails(_) | Symptom::CallsCannotRun)
-            && self.tick.settings.damage != Some(Blame::Restorable)
+            && matches!(symptom, TickSymptom::Fails(_) | TickSymptom::CallsCannotRun)
+            && self.tick.settings.damage != Some(SettingsRemedy::Restorable)
     }
 
-    /// Any repair would race the installer, so the persona is at most blocked.
-    fn await_installer(&self) -> Verdict {
+    /// The verdict on a tick that failed while the CLI was being installed. Any repair would race the installer, so the
+    /// persona is at most blocked.
+    fn installer_verdict(&self) -> TickVerdict {
         let is_overdue = self.unconfirmed_for().is_some_and(|time| time >= INSTALL_GRACE);
         let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
         let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
@@ -166,15 +180,19 @@ impl Case<'_> {
             format!("the installation of its CLI has not finished: {error}")
         };
 
-        Verdict {
-            standing: if is_overdue { Standing::Usual } else { Standing::Unconfirmed },
+        // Once the grace period is over, retry early only if the CLI does not start. Only that is sure to cost no
+        // tokens.
+        let retries_early = !is_overdue || self.is_crash();
+
+        TickVerdict {
+            standing: if is_overdue { FailureWeight::Usual } else { FailureWeight::Unconfirmed },
             error_line: Some(error_line),
-            // Only a CLI that does not start is sure to cost no tokens.
-            next_tick_in: (!is_overdue || self.is_crash()).then_some(wait),
-            ..Verdict::of(reading)
+            next_tick_in: retries_early.then_some(wait),
+            ..TickVerdict::new(reading)
         }
     }
 
+    /// How long the current series of unconfirmed failures has lasted. `None` if there is no such series.
     fn unconfirmed_for(&self) -> Option<Duration> {
         self.before.persona.unconfirmed_since_ms.map(|since| Duration::from_millis(self.tick.now_ms.abs_diff(since)))
     }
@@ -186,57 +204,62 @@ impl Case<'_> {
     }
 
     /// Finds the cause, and counts the tick for the update and for any recent repair.
-    fn cause(&self, symptom: Symptom, next: &mut History) -> Cause {
+    fn find_cause(&self, symptom: TickSymptom, next: &mut JudgeHistory) -> TickFailureCause {
         let settings = &self.tick.settings;
         let update_fails = next.cli.as_mut().and_then(|cli| self.count_for_cli(symptom, cli));
-        if let Some(restore) = next.restore.as_mut().filter(|_| symptom == Symptom::Works) {
+        if symptom == TickSymptom::Works
+            && let Some(restore) = &mut next.restore
+        {
             restore.helped = true;
         }
 
         match (self.run.obstacle, settings.damage, update_fails) {
-            (Some(obstacle), ..) => return Cause::Obstacle(obstacle),
-            (_, Some(Blame::Restorable), _) => return Cause::Damage(Blame::Restorable),
-            (_, _, Some(reason)) => return Cause::Update(reason),
-            (_, Some(blame), _) => return Cause::Damage(blame),
+            (Some(obstacle), ..) => return TickFailureCause::Obstacle(obstacle),
+            (_, Some(SettingsRemedy::Restorable), _) => return TickFailureCause::Damage(SettingsRemedy::Restorable),
+            (_, _, Some(reason)) => return TickFailureCause::Update(reason),
+            (_, Some(blame), _) => return TickFailureCause::Damage(blame),
             (None, None, None) => {}
         }
 
         let settings_can_cause_it = match symptom {
-            Symptom::Fails(_) => true,
-            Symptom::CallsCannotRun => next.persona.calls_keep_failing(),
-            Symptom::IsBlocked => self.run.reading.reason == Reason::NetworkDown && !self.run.has_known_cause,
-            Symptom::Works | Symptom::Untested => false,
+            TickSymptom::Fails(_) => true,
+            TickSymptom::CallsCannotRun => next.persona.calls_keep_failing(),
+            TickSymptom::IsBlocked => self.run.reading.reason == Reason::NetworkDown && !self.run.has_known_cause,
+            TickSymptom::Works | TickSymptom::Untested => false,
         };
+        if !settings_can_cause_it {
+            return TickFailureCause::Unknown;
+        }
+
         match &mut next.restore {
-            _ if !settings_can_cause_it => Cause::Unknown,
             Some(restore) if restore.is_unproven() => {
                 restore.failures += 1;
-                Cause::Unknown
+                TickFailureCause::Unknown
             }
-            _ => settings.suspect.map_or(Cause::Unknown, Cause::OwnChange),
+            _ => settings.suspect.map_or(TickFailureCause::Unknown, TickFailureCause::OwnChange),
         }
     }
 
     /// Counts the tick in the trial of an update, or for its rollback. Returns the reason if the update is to blame.
-    fn count_for_cli(&self, symptom: Symptom, cli: &mut CliHistory) -> Option<Reason> {
+    fn count_for_cli(&self, symptom: TickSymptom, cli: &mut CliHistory) -> Option<Reason> {
         let (reason, failure) = match symptom {
-            Symptom::Works => {
+            TickSymptom::Works => {
                 cli.count_good_tick();
                 return None;
             }
-            Symptom::Untested => return None,
-            Symptom::Fails(reason) => (reason, self.run.error_line.map(|line| format!("{reason}: {line}"))),
-            Symptom::CallsCannotRun => (Reason::TickFailed, Some("calls cannot run".to_owned())),
-            Symptom::IsBlocked => (Reason::TickFailed, None),
+            TickSymptom::Untested => return None,
+            TickSymptom::Fails(reason) => (reason, self.run.error_line.map(|line| format!("{reason}: {line}"))),
+            TickSymptom::CallsCannotRun => (Reason::TickFailed, Some("calls cannot run".to_owned())),
+            TickSymptom::IsBlocked => (Reason::TickFailed, None),
         };
         let failure = failure.map(|text| Digest::of(text.as_bytes()).to_string());
 
         let is_on_trial = cli.is_on_trial();
-        let has_passed =
-            symptom == Symptom::CallsCannotRun && self.before.persona.calls_have_run_with(self.run.program, Some(cli));
-        let is_like = |other: &Option<String>| failure.is_some() && failure == *other;
-        let has_other_cause = symptom == Symptom::IsBlocked || self.tick.settings.excuses_update;
-        cli.is_failing = is_on_trial && !has_other_cause && !has_passed && !is_like(&cli.earlier_failure);
+        let calls_ran_before = symptom == TickSymptom::CallsCannotRun
+            && self.before.persona.calls_have_run_with(self.run.program, Some(cli));
+        let is_same_failure = |other: &Option<String>| failure.is_some() && failure == *other;
+        let has_other_cause = symptom == TickSymptom::IsBlocked || self.tick.settings.excuses_update;
+        cli.is_failing = is_on_trial && !has_other_cause && !calls_ran_before && !is_same_failure(&cli.earlier_failure);
         if has_other_cause {
             return None;
         }
@@ -244,7 +267,7 @@ impl Case<'_> {
         if let Some(rollback) = &mut cli.rollback {
             // After a restore of the settings, a good tick would no longer show that the rollback has helped.
             let is_last_test = self.tick.settings.suspect.is_some();
-            rollback.count_failure(is_last_test && is_like(&cli.update_failure));
+            rollback.count_failure(is_last_test && is_same_failure(&cli.update_failure));
         }
         if cli.is_failing {
             cli.good_ticks = 0;
@@ -252,39 +275,45 @@ impl Case<'_> {
         } else {
             cli.earlier_failure = failure;
         }
-        (cli.is_failing && !cli.is_cleared).then_some(reason)
+
+        let is_update_to_blame = cli.is_failing && !cli.is_cleared;
+        is_update_to_blame.then_some(reason)
     }
 
-    fn verdict(&self, symptom: Symptom, cause: Cause, persona: &PersonaHistory) -> Verdict {
-        let calls_keep_failing = symptom == Symptom::CallsCannotRun && persona.calls_keep_failing();
-        // Each silent tick takes minutes, and so may the checks before it.
+    /// Chooses the classification, its weight and the repair to ask for. The error line and the timing are added later.
+    fn base_verdict(&self, symptom: TickSymptom, cause: TickFailureCause, persona: &PersonaHistory) -> TickVerdict {
+        let calls_keep_failing = symptom == TickSymptom::CallsCannotRun && persona.calls_keep_failing();
+        // A silent tick is conclusive if the update has already failed once, because waiting for more would be slow:
+        // each silent tick takes minutes, and so may the checks before it.
         let stays_silent = self.run.is_silent && self.before.cli.as_ref().is_some_and(|cli| cli.is_failing);
         let is_conclusive = calls_keep_failing || stays_silent || self.run.ends_wrapper;
-        let standing = if is_conclusive { Standing::Conclusive } else { Standing::Usual };
+        let standing = if is_conclusive { FailureWeight::Conclusive } else { FailureWeight::Usual };
         let reported = self.run.reading;
 
         match cause {
-            Cause::Obstacle(obstacle) => {
-                Verdict { obstacle: Some(obstacle), ..Verdict::of(reading::environment(Reason::Setup)) }
+            TickFailureCause::Obstacle(obstacle) => {
+                TickVerdict { obstacle: Some(obstacle), ..TickVerdict::new(reading::environment(Reason::Setup)) }
             }
-            Cause::Damage(blame) => Verdict::of_damage(blame, None),
-            Cause::Update(reason) => Verdict { standing, ..Verdict::asking_for_rollback(reason) },
-            Cause::OwnChange(blame) => Verdict { standing, suspects_settings: true, ..Verdict::of_settings(blame) },
+            TickFailureCause::Damage(blame) => TickVerdict::for_damaged_settings(blame, None),
+            TickFailureCause::Update(reason) => TickVerdict { standing, ..TickVerdict::asking_for_rollback(reason) },
+            TickFailureCause::OwnChange(blame) => {
+                TickVerdict { standing, suspects_settings: true, ..TickVerdict::for_settings_fault(blame) }
+            }
             // A restart does not bring calls back, but the operator's own step may.
-            Cause::Unknown if calls_keep_failing && self.tick.has_custom_repair && self.follows_change() => {
-                Verdict { standing, ..Verdict::of(reading::broken(Reason::TickFailed)) }
+            TickFailureCause::Unknown if calls_keep_failing && self.tick.has_custom_repair && self.follows_change() => {
+                TickVerdict { standing, ..TickVerdict::new(reading::broken(Reason::TickFailed)) }
             }
             // A tick whose calls cannot run does not end an earlier fault either.
-            Cause::Unknown if symptom == Symptom::CallsCannotRun => {
+            TickFailureCause::Unknown if symptom == TickSymptom::CallsCannotRun => {
                 let is_blocked = calls_keep_failing || self.before.persona.last_tick_failed;
-                Verdict::of(if is_blocked { reading::environment(Reason::TickFailed) } else { reported })
+                TickVerdict::new(if is_blocked { reading::environment(Reason::TickFailed) } else { reported })
             }
-            Cause::Unknown if self.is_unconfirmed_refusal() => {
-                Verdict { standing: Standing::Unconfirmed, ..Verdict::of(reported) }
+            TickFailureCause::Unknown if self.is_unconfirmed_refusal() => {
+                TickVerdict { standing: FailureWeight::Unconfirmed, ..TickVerdict::new(reported) }
             }
-            Cause::Unknown => {
+            TickFailureCause::Unknown => {
                 let may_be_update = self.tick.is_scan_late && reported.fault == Some(FaultClass::Broken);
-                Verdict { standing, asks_for_rollback: may_be_update, ..Verdict::of(reported) }
+                TickVerdict { standing, asks_for_rollback: may_be_update, ..TickVerdict::new(reported) }
             }
         }
     }
@@ -297,12 +326,14 @@ impl Case<'_> {
         has_new_cli || (self.tick.settings.has_changed && !self.before.has_unproven_repair())
     }
 
+    /// Whether the failure may pass by itself, so that a later tick must confirm it before the agents are told.
     fn is_unconfirmed_refusal(&self) -> bool {
         let persona = &self.before.persona;
         let is_refusal = matches!(self.run.reading.reason, Reason::Setup | Reason::Auth) && !self.run.has_known_cause;
         let may_be_logging_in = self.run.is_vendor_cli
             && self.run.reading.reason == Reason::Auth
             && (persona.is_being_set_up || self.unconfirmed_for().is_some_and(|time| time < LOGIN_GRACE));
+
         let is_stopped_turn = self.run.reading == reading::STOPPED_TURN;
         let may_pass =
             is_stopped_turn || self.run.has_room_again || (is_refusal && (persona.has_answered || may_be_logging_in));
@@ -310,16 +341,24 @@ impl Case<'_> {
     }
 
     /// Gives a failure its error line, which names what has changed.
-    fn describe(&self, verdict: &mut Verdict, symptom: Symptom, cause: Cause, persona: &PersonaHistory) {
+    fn set_error_line(
+        &self,
+        verdict: &mut TickVerdict,
+        symptom: TickSymptom,
+        cause: TickFailureCause,
+        persona: &PersonaHistory,
+    ) {
         let settings = &self.tick.settings;
         if verdict.reading.fault.is_none() {
             return;
         }
 
-        let of_calls = persona.failure.as_deref().filter(|_| symptom == Symptom::CallsCannotRun);
-        let error = self.run.error_line.or(of_calls);
-        // The CLI's error about a broken hook would advise wider permissions.
-        if matches!(cause, Cause::Damage(_)) && (error.is_none() || settings.is_exposed || settings.has_broken_hook) {
+        let call_error = if symptom == TickSymptom::CallsCannotRun { persona.failure.as_deref() } else { None };
+        let error = self.run.error_line.or(call_error);
+
+        // For a broken hook, show the note on the damage, because the CLI's error would advise wider permissions.
+        let prefers_note = error.is_none() || settings.is_exposed || settings.has_broken_hook;
+        if matches!(cause, TickFailureCause::Damage(_)) && prefers_note {
             verdict.error_line.clone_from(&settings.note);
             return;
         }
@@ -332,23 +371,31 @@ impl Case<'_> {
         verdict.error_line = match (error, &settings.changes) {
             (Some(error), Some(changes)) => {
                 let chars = LINE_CHARS.saturating_sub(changes.chars().count()).max(MIN_ERROR_CHARS);
-                Some(format!("{}; {changes}", shorten(error, chars)))
+                Some(format!("{}; {changes}", shorten_line(error, chars)))
             }
-            (error, changes) => error.map(str::to_owned).or_else(|| changes.clone()),
+            (Some(error), None) => Some(error.to_owned()),
+            (None, changes) => changes.clone(),
         };
     }
 
-    /// Brings the next tick forward if the failure follows a change, because the agents vote only after three.
-    fn pace(&self, verdict: &mut Verdict, symptom: Symptom, cause: Cause, persona: &mut PersonaHistory) {
-        if symptom == Symptom::Works {
+    /// Brings the next tick forward if the failure follows a change, because the agents vote only after three failed
+    /// ticks. A tick that works resets the count of such early ticks.
+    fn schedule_next_tick(
+        &self,
+        verdict: &mut TickVerdict,
+        symptom: TickSymptom,
+        cause: TickFailureCause,
+        persona: &mut PersonaHistory,
+    ) {
+        if symptom == TickSymptom::Works {
             persona.has_answered = true;
             persona.brought_forward = 0;
             persona.good_program = self.run.program.map(str::to_owned);
             return;
         }
 
-        let spaced = SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
-        // No vendor's fault makes a CLI crash, or keeps it from starting.
+        let spaced = RETRY_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
+        // A crash needs no spacing, because no vendor's fault makes a CLI crash, or keeps it from starting.
         let after_update = if self.is_crash() { AT_ONCE } else { spaced };
         let is_broken = verdict.reading.fault == Some(FaultClass::Broken);
         let is_new_program = persona.is_new_program(self.run.program);
@@ -356,29 +403,30 @@ impl Case<'_> {
 
         let wait = match (verdict.standing, cause) {
             _ if self.tick.settings.is_exposed => None,
-            (Standing::Unconfirmed, _) => {
+            (FailureWeight::Unconfirmed, _) => {
                 verdict.next_tick_in = Some(spaced);
                 return;
             }
-            (Standing::Conclusive, _) | (_, Cause::Obstacle(_) | Cause::Damage(_)) => None,
+            (FailureWeight::Conclusive, _) | (_, TickFailureCause::Obstacle(_) | TickFailureCause::Damage(_)) => None,
             _ if self.run.has_room_again => Some(AT_ONCE),
-            (_, Cause::OwnChange(_)) => is_broken.then_some(spaced),
+            (_, TickFailureCause::OwnChange(_)) => is_broken.then_some(spaced),
             // A release that has worked is no likelier a cause than the vendor.
             _ if has_worked_on_trial => None,
-            (_, Cause::Update(_)) => Some(after_update),
+            (_, TickFailureCause::Update(_)) => Some(after_update),
             _ if is_broken => is_new_program.then_some(after_update),
-            _ if symptom == Symptom::CallsCannotRun && !persona.calls_keep_failing() => {
+            _ if symptom == TickSymptom::CallsCannotRun && !persona.calls_keep_failing() => {
                 self.follows_change().then_some(spaced)
             }
             _ => None,
         };
-        verdict.next_tick_in = wait.filter(|_| persona.brought_forward < MAX_BROUGHT_FORWARD);
+
+        verdict.next_tick_in = if persona.brought_forward < MAX_BROUGHT_FORWARD { wait } else { None };
         persona.brought_forward += u32::from(verdict.next_tick_in.is_some());
     }
 }
 
-/// One masked line of at most `chars` characters.
-pub fn shorten(text: &str, chars: usize) -> String {
+/// Turns `text` into one line of at most `chars` characters, with its secrets masked.
+pub fn shorten_line(text: &str, chars: usize) -> String {
     let line = zeta_bft_untrusted::line(text);
     if line.chars().count() <= chars { line } else { line.chars().take(chars - 1).chain(['…']).collect() }
 }

@@ -6,16 +6,16 @@ use zeta_bft_harness::{Ended, Reading, ToolUse};
 use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 #[derive(Clone, Debug, Default)]
-pub struct Observed<'a> {
+pub struct TickObservation<'a> {
     /// `None` if the settings kept the model from being started.
-    pub run: Option<Run<'a>>,
-    pub task: Task,
+    pub run: Option<CliRun<'a>>,
+    pub task: PersonaTask,
     pub settings: SettingsFacts,
     /// Whether an installation of the CLI may still be in progress, or its files changed during a tick that failed.
     pub is_installing: bool,
-    /// Whether npm is known to be at work on it.
+    /// Whether npm is known to be installing the CLI.
     pub has_installer: bool,
-    /// Whether it is not known if the CLI has changed.
+    /// Whether the scan of the CLI's files did not finish in time, so that it is unknown if the CLI has changed.
     pub is_scan_late: bool,
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
@@ -25,7 +25,7 @@ pub struct Observed<'a> {
 
 /// What the persona is asked to do.
 #[derive(Clone, Debug, Default)]
-pub struct Task {
+pub struct PersonaTask {
     /// A digest of the prompt and the permissions.
     pub digest: String,
     /// Whether it only reports on the brief, and so needs no tools.
@@ -34,7 +34,7 @@ pub struct Task {
 
 /// One run of the CLI. Its texts are masked.
 #[derive(Clone, Copy, Debug)]
-pub struct Run<'a> {
+pub struct CliRun<'a> {
     /// The result by the CLI's output alone.
     pub reading: Reading,
     pub ended: Ended,
@@ -52,7 +52,7 @@ pub struct Run<'a> {
     pub has_crashed_at_start: bool,
     /// Whether it was stopped because it gave no first event.
     pub is_silent: bool,
-    /// Whether it stayed silent after a full disk, which has room again.
+    /// Whether it stayed silent after the disk was full, and the disk has free space again.
     pub has_room_again: bool,
     /// Whether the CLI cut the run short at the budget that the wrapper gave it.
     pub ends_at_cost_limit: bool,
@@ -69,7 +69,7 @@ pub struct Run<'a> {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SettingsFacts {
     /// Damage that is certain, and that counts against the tick.
-    pub damage: Option<Blame>,
+    pub damage: Option<SettingsRemedy>,
     /// Describes the damage.
     pub note: Option<String>,
     pub has_broken_hook: bool,
@@ -77,10 +77,10 @@ pub struct SettingsFacts {
     pub excuses_update: bool,
     /// Whether the damage keeps a restriction of the good copy out of force.
     pub is_exposed: bool,
-    /// Whether it does so in act mode.
+    /// Whether `is_exposed` holds in act mode. The model is then not started.
     pub is_halted: bool,
     /// What it would take to try the good copy in place of the persona's own changes. `None` if that cannot help.
-    pub suspect: Option<Blame>,
+    pub suspect: Option<SettingsRemedy>,
     /// Whether settings or hook scripts differ from the good copy.
     pub has_changed: bool,
     /// Whether the persona's own tick made such a change.
@@ -94,7 +94,7 @@ pub struct SettingsFacts {
 
 /// Who can repair the settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blame {
+pub enum SettingsRemedy {
     /// The tick is BROKEN, and asks for a rollback.
     Restorable,
     /// The tick is blocked until the operator acts.
@@ -103,9 +103,9 @@ pub enum Blame {
 
 /// What a run says about whether the CLI and its settings work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum RunEvidence {
     Good,
-    /// A failure that either could have caused. Holds the reason to use if the tick is reported as BROKEN.
+    /// A failure that the CLI or its settings could have caused. Holds the reason to use if it is reported as BROKEN.
     Suspect(Reason),
     /// A failure that neither explains: quota, login, an outage or a problem of the node.
     Unrelated,
@@ -113,7 +113,7 @@ pub(super) enum Evidence {
 
 /// What the search for damaged settings needs to know of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TickResult {
+pub enum SettingsEvidence {
     Good,
     /// The CLI ran to its end, but did no work. A hook or a deny rule can cause that.
     NoWork,
@@ -123,35 +123,42 @@ pub enum TickResult {
     Unrelated,
 }
 
-impl Run<'_> {
-    pub(super) const fn evidence(&self) -> Evidence {
+impl CliRun<'_> {
+    pub(super) const fn evidence(&self) -> RunEvidence {
         match (self.reading.fault, self.reading.reason, self.ended) {
-            _ if self.obstacle.is_some() => Evidence::Unrelated,
-            (None, ..) => Evidence::Good,
-            _ if self.has_known_cause => Evidence::Unrelated,
-            (_, _, Ended::OutOfMemory { .. }) => Evidence::Unrelated,
-            (Some(FaultClass::Broken), reason, _) => Evidence::Suspect(reason),
-            (_, Reason::Setup, _) => Evidence::Suspect(Reason::TickFailed),
-            (_, Reason::VendorSilent | Reason::TickTimeout, Ended::TimedOut) => Evidence::Suspect(Reason::TickTimeout),
-            (_, Reason::VendorSilent, Ended::Exited(0)) => Evidence::Suspect(Reason::TickHollow),
-            _ => Evidence::Unrelated,
+            _ if self.obstacle.is_some() => RunEvidence::Unrelated,
+            (None, ..) => RunEvidence::Good,
+            _ if self.has_known_cause => RunEvidence::Unrelated,
+            (_, _, Ended::OutOfMemory { .. }) => RunEvidence::Unrelated,
+            (Some(FaultClass::Broken), reason, _) => RunEvidence::Suspect(reason),
+            (_, Reason::Setup, _) => RunEvidence::Suspect(Reason::TickFailed),
+            (_, Reason::VendorSilent | Reason::TickTimeout, Ended::TimedOut) => {
+                RunEvidence::Suspect(Reason::TickTimeout)
+            }
+            (_, Reason::VendorSilent, Ended::Exited(0)) => RunEvidence::Suspect(Reason::TickHollow),
+            _ => RunEvidence::Unrelated,
         }
     }
 
-    /// `has_started` says whether the CLI got as far as the model, and `stderr` has its last lines.
-    pub fn result_for_settings(&self, has_started: bool, stderr: &str) -> TickResult {
+    /// Summarises the run for the search for damaged settings. `has_started` says whether the CLI got as far as the
+    /// model, and `stderr` has its last lines.
+    pub fn result_for_settings(&self, has_started: bool, stderr: &str) -> SettingsEvidence {
         let line = self.error_line.unwrap_or_default();
 
         match (self.evidence(), self.ended) {
-            (Evidence::Good, _) if self.tools.all.none_ran() || self.tools.shell.none_ran() => TickResult::NoWork,
-            (Evidence::Good, _) => TickResult::Good,
-            (Evidence::Suspect(_), Ended::Exited(0)) if has_started => TickResult::NoWork,
+            (RunEvidence::Good, _) if self.tools.all.none_ran() || self.tools.shell.none_ran() => {
+                SettingsEvidence::NoWork
+            }
+            (RunEvidence::Good, _) => SettingsEvidence::Good,
+            (RunEvidence::Suspect(_), Ended::Exited(0)) if has_started => SettingsEvidence::NoWork,
             // The stderr of a CLI that got further may have harmless warnings about its settings.
-            (Evidence::Suspect(_), Ended::Exited(_)) if !has_started => TickResult::Failed(format!("{line}\n{stderr}")),
-            (Evidence::Suspect(_), _) => TickResult::Failed(line.to_owned()),
-            // A CLI that ignores a damaged file also misses the key in it.
-            _ if self.reading.reason == Reason::Auth => TickResult::Failed(String::new()),
-            _ => TickResult::Unrelated,
+            (RunEvidence::Suspect(_), Ended::Exited(_)) if !has_started => {
+                SettingsEvidence::Failed(format!("{line}\n{stderr}"))
+            }
+            (RunEvidence::Suspect(_), _) => SettingsEvidence::Failed(line.to_owned()),
+            // A login error can come from the settings too: a CLI that ignores a damaged file misses the API key in it.
+            _ if self.reading.reason == Reason::Auth => SettingsEvidence::Failed(String::new()),
+            _ => SettingsEvidence::Unrelated,
         }
     }
 }

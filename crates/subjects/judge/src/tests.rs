@@ -57,8 +57,8 @@ use Shown::*;
 /// A wrapper with a saved CLI. It does with each verdict what the keepers do.
 #[derive(Clone, Debug)]
 struct Wrapper {
-    history: History,
-    task: Task,
+    history: JudgeHistory,
+    task: PersonaTask,
     settings: SettingsFacts,
     saved: String,
     updates: u32,
@@ -70,8 +70,8 @@ impl Wrapper {
     fn new() -> Self {
         let cli = CliHistory { installed: "0".into(), ..CliHistory::default() };
         Self {
-            history: History { cli: Some(cli), ..History::default() },
-            task: Task { digest: "work".into(), is_report: false },
+            history: JudgeHistory { cli: Some(cli), ..JudgeHistory::default() },
+            task: PersonaTask { digest: "work".into(), is_report: false },
             settings: SettingsFacts::default(),
             saved: "0".into(),
             updates: 0,
@@ -84,7 +84,7 @@ impl Wrapper {
         self.history.cli.as_mut().unwrap()
     }
 
-    fn install(&mut self, installed: String, rollback: Option<Attempt>) {
+    fn install(&mut self, installed: String, rollback: Option<RepairAttempt>) {
         let is_update = installed != self.saved;
         let CliHistory { earlier_failure, update_failure, .. } = self.cli().clone();
         *self.cli() =
@@ -92,7 +92,7 @@ impl Wrapper {
     }
 
     /// `None` if the event is no tick.
-    fn step(&mut self, event: Event) -> Option<Verdict> {
+    fn step(&mut self, event: Event) -> Option<TickVerdict> {
         match event {
             Restart => {
                 let stored = serde_json::to_string(&self.history.persona).unwrap();
@@ -103,13 +103,13 @@ impl Wrapper {
                 self.updates += 1;
                 self.install(self.updates.to_string(), None);
             }
-            RollBack => self.install(self.saved.clone(), Some(Attempt::default())),
+            RollBack => self.install(self.saved.clone(), Some(RepairAttempt::default())),
             OwnEdit | ShellTurnedOff | OperatorEdit => {
                 let is_own = event != OperatorEdit;
                 self.settings = SettingsFacts {
                     has_changed: true,
                     has_own_change: is_own,
-                    suspect: is_own.then_some(Blame::Restorable),
+                    suspect: is_own.then_some(SettingsRemedy::Restorable),
                     turns_shell_off: event == ShellTurnedOff,
                     changes: Some("changed: settings.json (env.KEY)".into()),
                     ..SettingsFacts::default()
@@ -117,7 +117,7 @@ impl Wrapper {
             }
             Restore => {
                 self.settings = SettingsFacts::default();
-                self.history.restore = Some(Attempt::default());
+                self.history.restore = Some(RepairAttempt::default());
             }
             NewPrompt => self.task.digest.push('+'),
             HourPasses => self.now_ms += 3600 * 1000,
@@ -126,17 +126,17 @@ impl Wrapper {
         None
     }
 
-    fn tick(&mut self, event: Event) -> Verdict {
-        let observed = Observed {
+    fn tick(&mut self, event: Event) -> TickVerdict {
+        let observed = TickObservation {
             run: Some(run(event)),
             task: self.task.clone(),
             settings: self.settings.clone(),
             now_ms: self.now_ms,
             is_installing: self.is_installing,
-            ..Observed::default()
+            ..TickObservation::default()
         };
-        let (verdict, history) = judge(&self.history, &observed);
-        self.history = History { cli: history.cli.or(self.history.cli.take()), ..history };
+        let (verdict, history) = judge_tick(&self.history, &observed);
+        self.history = JudgeHistory { cli: history.cli.or(self.history.cli.take()), ..history };
 
         if verdict.saves_cli {
             self.saved = self.cli().installed.clone();
@@ -148,11 +148,11 @@ impl Wrapper {
         verdict
     }
 
-    fn show(&self, verdict: &Verdict) -> Shown {
+    fn show(&self, verdict: &TickVerdict) -> Shown {
         match verdict.reading.fault {
-            None if self.history.persona.warning().is_some() => Warning,
+            None if self.history.persona.calls_warning().is_some() => Warning,
             None => Good,
-            _ if verdict.standing == Standing::Unconfirmed => Unconfirmed,
+            _ if verdict.standing == FailureWeight::Unconfirmed => Unconfirmed,
             _ if verdict.asks_for_rollback => Rollback,
             Some(FaultClass::Broken) => Broken,
             Some(_) => Blocked,
@@ -171,7 +171,7 @@ impl Wrapper {
     }
 }
 
-fn run(event: Event) -> Run<'static> {
+fn run(event: Event) -> CliRun<'static> {
     let one = Calls { total: 1, ..Calls::default() };
     let shell = match event {
         CallWorks | Loop | CostLimit => one,
@@ -192,7 +192,7 @@ fn run(event: Event) -> Run<'static> {
         _ => reading::GOOD,
     };
 
-    Run {
+    CliRun {
         reading,
         ended: Ended::Exited(reading.fault.is_some().into()),
         duration: Duration::from_secs(3),
@@ -254,7 +254,7 @@ fn calls_that_are_denied_from_the_first_tick_are_a_warning_about_permissions() {
     let mut wrapper = Wrapper::new();
     assert_eq!(wrapper.play(&[Denied, Denied, Denied, Restart, NoCall]), [Good, Good, Warning, Warning]);
 
-    let warning = wrapper.history.persona.warning().unwrap();
+    let warning = wrapper.history.persona.calls_warning().unwrap();
     assert_eq!((warning.call.as_str(), warning.lacks_permission), ("Bash `git pull`", true));
     assert_eq!(wrapper.play(&[NewPrompt, NoCall]), [Good]);
 }
@@ -313,9 +313,9 @@ fn the_personas_own_change_is_suspected_if_nothing_else_explains_a_failure() {
 fn only_a_call_that_runs_shows_that_a_repair_has_brought_calls_back() {
     for (change, repair) in [(Update, RollBack), (OwnEdit, Restore)] {
         for (after, expected) in [
-            (&[NoCall, NoCall][..], Attempt::default()),
-            (&[NoCall, CommandFails], Attempt { failures: 0, helped: true }),
-            (&[NotFound, NotFound], Attempt { failures: 2, helped: false }),
+            (&[NoCall, NoCall][..], RepairAttempt::default()),
+            (&[NoCall, CommandFails], RepairAttempt { failures: 0, helped: true }),
+            (&[NotFound, NotFound], RepairAttempt { failures: 2, helped: false }),
         ] {
             let mut wrapper = Wrapper::working();
             assert_eq!(wrapper.play(&[change, NotFound, NotFound, NotFound, repair]).pop(), Some(Rollback));
@@ -379,45 +379,52 @@ fn two_ticks_are_brought_forward_after_a_change_and_only_those_after_a_crash_are
 fn certain_damage_is_reported_without_a_run_and_only_act_mode_halts_the_model() {
     for is_halted in [true, false] {
         let note = Some("settings.json has a syntax error".to_owned());
-        let settings =
-            SettingsFacts { damage: Some(Blame::Restorable), is_exposed: true, is_halted, note, ..Default::default() };
+        let settings = SettingsFacts {
+            damage: Some(SettingsRemedy::Restorable),
+            is_exposed: true,
+            is_halted,
+            note,
+            ..Default::default()
+        };
         let history = Wrapper::working().history;
-        assert!(!may_run(&history.persona, &settings));
+        assert!(!may_start_model(&history.persona, &settings));
 
-        let checked = Observed { settings: settings.clone(), ..Observed::default() };
-        let (verdict, history) = judge(&history, &checked);
-        assert_eq!((verdict.standing, verdict.asks_for_rollback), (Standing::Conclusive, true));
+        let checked = TickObservation { settings: settings.clone(), ..TickObservation::default() };
+        let (verdict, history) = judge_tick(&history, &checked);
+        assert_eq!((verdict.standing, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
         assert_eq!((&verdict.error_line, verdict.next_tick_in), (&settings.note, None));
-        assert_eq!(may_run(&history.persona, &settings), !is_halted);
+        assert_eq!(may_start_model(&history.persona, &settings), !is_halted);
 
-        let (verdict, _) = judge(&history, &Observed { run: Some(run(CallWorks)), ..checked });
+        let (verdict, _) = judge_tick(&history, &TickObservation { run: Some(run(CallWorks)), ..checked });
         assert_eq!((verdict.asks_for_rollback, verdict.next_tick_in), (true, None));
     }
 }
 
 #[test]
 fn a_late_scan_does_not_mean_that_the_cli_is_unchanged() {
-    let history = History { cli: None, ..Wrapper::working().history };
+    let history = JudgeHistory { cli: None, ..Wrapper::working().history };
     for (event, asks_for_rollback) in [(Crash, true), (Quota, false), (CallWorks, false)] {
-        let (verdict, _) =
-            judge(&history, &Observed { run: Some(run(event)), is_scan_late: true, ..Observed::default() });
+        let (verdict, _) = judge_tick(
+            &history,
+            &TickObservation { run: Some(run(event)), is_scan_late: true, ..TickObservation::default() },
+        );
         assert_eq!((verdict.asks_for_rollback, verdict.saves_cli), (asks_for_rollback, false), "{event:?}");
     }
 }
 
 #[test]
 fn a_hang_counts_against_an_update_but_an_outside_cause_does_not() {
-    let evidence = |reason, ended| Run { reading: reading::environment(reason), ended, ..run(NoCall) }.evidence();
-    assert_eq!(evidence(Reason::VendorSilent, Ended::TimedOut), Evidence::Suspect(Reason::TickTimeout));
+    let evidence = |reason, ended| CliRun { reading: reading::environment(reason), ended, ..run(NoCall) }.evidence();
+    assert_eq!(evidence(Reason::VendorSilent, Ended::TimedOut), RunEvidence::Suspect(Reason::TickTimeout));
     for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
-        assert_eq!(evidence(Reason::from_word(reason).unwrap(), Ended::Exited(1)), Evidence::Unrelated, "{reason}");
+        assert_eq!(evidence(Reason::from_word(reason).unwrap(), Ended::Exited(1)), RunEvidence::Unrelated, "{reason}");
     }
 }
 
 #[test]
 fn the_tools_that_an_earlier_release_saw_working_are_still_expected() {
     let mut wrapper = Wrapper::new();
-    wrapper.history.persona.inherit(true, true);
+    wrapper.history.persona.import_legacy_tool_state(true, true);
     assert_eq!(wrapper.play(&[NotFound; 3]), [Good, Good, Blocked]);
 }
 
@@ -485,19 +492,20 @@ fn failed_calls_explain_a_stall_if_none_has_succeeded_in_its_last_ticks() {
 fn runs_that_ended_the_wrapper_need_no_further_failure() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
-    let fatal = Observed { run: Some(Run { ends_wrapper: true, ..run(Crash) }), ..Observed::default() };
+    let fatal =
+        TickObservation { run: Some(CliRun { ends_wrapper: true, ..run(Crash) }), ..TickObservation::default() };
 
-    let (verdict, _) = judge(&wrapper.history, &fatal);
-    assert_eq!((verdict.standing, verdict.asks_for_rollback), (Standing::Conclusive, true));
+    let (verdict, _) = judge_tick(&wrapper.history, &fatal);
+    assert_eq!((verdict.standing, verdict.asks_for_rollback), (FailureWeight::Conclusive, true));
 }
 
 #[test]
 fn damage_that_a_good_tick_leaves_is_reported_at_once() {
-    for (damage, wait) in [(Some(Blame::Restorable), Some(AT_ONCE)), (None, None)] {
+    for (damage, wait) in [(Some(SettingsRemedy::Restorable), Some(AT_ONCE)), (None, None)] {
         let mut wrapper = Wrapper::working();
         let verdict = wrapper.tick(CallWorks);
         let left = SettingsFacts { damage, ..SettingsFacts::default() };
-        assert_eq!(conclude(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
+        assert_eq!(hasten_if_damaged(verdict, &wrapper.history.persona, &left).next_tick_in, wait);
     }
 }
 
@@ -518,11 +526,16 @@ fn a_tick_that_ends_at_the_cost_limit_neither_fails_nor_passes_a_trial() {
 
 #[test]
 fn a_long_npm_install_is_reported_as_a_wait_for_the_cli() {
-    let tick = Observed { run: Some(run(Crash)), is_installing: true, has_installer: true, ..Observed::default() };
-    let (first, history) = judge(&Wrapper::working().history, &tick);
-    let (late, _) = judge(&history, &Observed { now_ms: 180_000, ..tick });
+    let tick = TickObservation {
+        run: Some(run(Crash)),
+        is_installing: true,
+        has_installer: true,
+        ..TickObservation::default()
+    };
+    let (first, history) = judge_tick(&Wrapper::working().history, &tick);
+    let (late, _) = judge_tick(&history, &TickObservation { now_ms: 180_000, ..tick });
 
-    assert_eq!([first.standing, late.standing], [Standing::Unconfirmed, Standing::Usual]);
+    assert_eq!([first.standing, late.standing], [FailureWeight::Unconfirmed, FailureWeight::Usual]);
     assert_eq!(late.reading, reading::environment(Reason::TickNotStarted));
     assert_eq!(late.error_line.as_deref(), Some("npm is still installing the CLI"));
 }
@@ -533,11 +546,11 @@ fn a_tick_that_hung_on_a_full_disk_starts_again_at_once_and_blocks_only_the_seco
     wrapper.step(Update);
     let reading = reading::environment(Reason::DiskFull);
     let duration = Duration::from_mins(5);
-    let run = Run { reading, ended: Ended::TimedOut, duration, has_room_again: true, ..run(NoCall) };
-    let tick = Observed { run: Some(run), task: wrapper.task.clone(), ..Observed::default() };
+    let run = CliRun { reading, ended: Ended::TimedOut, duration, has_room_again: true, ..run(NoCall) };
+    let tick = TickObservation { run: Some(run), task: wrapper.task.clone(), ..TickObservation::default() };
 
-    let (first, history) = judge(&wrapper.history, &tick);
-    let (second, history) = judge(&history, &tick);
+    let (first, history) = judge_tick(&wrapper.history, &tick);
+    let (second, history) = judge_tick(&history, &tick);
     assert_eq!([wrapper.show(&first), wrapper.show(&second)], [Unconfirmed, Blocked]);
     assert_eq!([first.next_tick_in, second.next_tick_in], [Some(AT_ONCE); 2]);
     assert_eq!(history.cli, wrapper.history.cli, "the trial is as it was");
@@ -548,11 +561,11 @@ fn two_silent_ticks_of_an_update_are_enough_for_a_vote() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
     let reading = reading::environment(Reason::VendorSilent);
-    let run = Run { reading, ended: Ended::TimedOut, is_silent: true, ..run(NoCall) };
-    let tick = Observed { run: Some(run), task: wrapper.task, ..Observed::default() };
+    let run = CliRun { reading, ended: Ended::TimedOut, is_silent: true, ..run(NoCall) };
+    let tick = TickObservation { run: Some(run), task: wrapper.task, ..TickObservation::default() };
 
-    let (first, history) = judge(&wrapper.history, &tick);
-    let (second, _) = judge(&history, &tick);
-    assert_eq!([first.standing, second.standing], [Standing::Usual, Standing::Conclusive]);
+    let (first, history) = judge_tick(&wrapper.history, &tick);
+    let (second, _) = judge_tick(&history, &tick);
+    assert_eq!([first.standing, second.standing], [FailureWeight::Usual, FailureWeight::Conclusive]);
     assert!(first.next_tick_in.is_some() && second.asks_for_rollback);
 }

@@ -1,6 +1,6 @@
 //! The result of judging a tick.
 
-use super::observed::Blame;
+use super::observed::SettingsRemedy;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::{Reading, reading};
@@ -8,19 +8,20 @@ use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 /// How much a failure counts with the agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// They are not told, unless a later tick fails too.
+pub enum FailureWeight {
+    /// The agents are not told, unless a later tick fails too.
     Unconfirmed,
+    /// It counts as one failed tick.
     Usual,
-    /// They need no further failed ticks to vote.
+    /// The agents need no further failed ticks to vote.
     Conclusive,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Verdict {
+pub struct TickVerdict {
     pub reading: Reading,
     pub error_line: Option<String>,
-    pub standing: Standing,
+    pub standing: FailureWeight,
     /// Whether `rollback` should run before any other step.
     pub asks_for_rollback: bool,
     pub obstacle: Option<Obstacle>,
@@ -32,18 +33,18 @@ pub struct Verdict {
     pub names_changes: bool,
     /// Whether the installation with which the tick began becomes the good copy.
     pub saves_cli: bool,
-    /// The same for its settings.
+    /// Whether the settings with which the tick began become the good copy.
     pub saves_settings: bool,
     /// Whether the good copy is to be tried in place of the persona's own changes.
     pub suspects_settings: bool,
 }
 
-impl Verdict {
-    pub const fn of(reading: Reading) -> Self {
+impl TickVerdict {
+    pub const fn new(reading: Reading) -> Self {
         Self {
             reading,
             error_line: None,
-            standing: Standing::Usual,
+            standing: FailureWeight::Usual,
             asks_for_rollback: false,
             obstacle: None,
             login_fault: None,
@@ -57,17 +58,22 @@ impl Verdict {
     }
 
     pub(super) fn asking_for_rollback(reason: Reason) -> Self {
-        Self { asks_for_rollback: true, ..Self::of(reading::broken(reason)) }
+        Self { asks_for_rollback: true, ..Self::new(reading::broken(reason)) }
     }
 
-    pub(super) fn of_settings(blame: Blame) -> Self {
+    pub(super) fn for_settings_fault(blame: SettingsRemedy) -> Self {
         match blame {
-            Blame::Restorable => Self::asking_for_rollback(Reason::TickFailed),
-            Blame::NeedsOperator => Self::of(reading::environment(Reason::Setup)),
+            SettingsRemedy::Restorable => Self::asking_for_rollback(Reason::TickFailed),
+            SettingsRemedy::NeedsOperator => Self::new(reading::environment(Reason::Setup)),
         }
     }
 
-    pub(super) fn of_damage(blame: Blame, error_line: Option<String>) -> Self {
-        Self { error_line, standing: Standing::Conclusive, is_about_damage: true, ..Self::of_settings(blame) }
+    pub(super) fn for_damaged_settings(blame: SettingsRemedy, error_line: Option<String>) -> Self {
+        Self {
+            error_line,
+            standing: FailureWeight::Conclusive,
+            is_about_damage: true,
+            ..Self::for_settings_fault(blame)
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
 use zeta_bft_harness::{Ended, Harness, ToolUse, preset};
 use zeta_bft_host::files;
-use zeta_bft_judge::shorten;
+use zeta_bft_judge::shorten_line;
 use zeta_bft_rollback::home::cli_home;
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -48,7 +48,8 @@ impl ShellTest {
             return None;
         }
 
-        let error = run.error_line().map(|line| format!(": {}", shorten(&line, MAX_ERROR_CHARS))).unwrap_or_default();
+        let error =
+            run.error_line().map(|line| format!(": {}", shorten_line(&line, MAX_ERROR_CHARS))).unwrap_or_default();
         Some(format!("`{shell} {}` exits with {status} before it runs a command{error}", shell_flags(cli)))
     }
 }

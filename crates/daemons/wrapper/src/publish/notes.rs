@@ -9,7 +9,7 @@ use std::time::Duration;
 use zeta_bft_harness::Ended;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::clock;
-use zeta_bft_judge::Verdict;
+use zeta_bft_judge::TickVerdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
 use zeta_bft_published::stuck::{NoOutput, Timeout};
 use zeta_bft_published::wrapper_notes::Notes;
@@ -20,7 +20,7 @@ const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
 #[derive(Default)]
 pub(crate) struct NotesFile {
     /// The verdict on the last tick of the wrapper's own persona.
-    verdict: Option<Verdict>,
+    verdict: Option<TickVerdict>,
     timeout: Option<Timeout>,
     recent_calls: RecentCalls,
     no_output: Option<NoOutput>,
@@ -35,7 +35,7 @@ pub(crate) struct NotesFile {
 
 impl NotesFile {
     /// Records a tick of the wrapper's own persona.
-    pub fn record_tick(&mut self, job: &TickJob, FinishedTick { run, .. }: &FinishedTick, verdict: &Verdict) {
+    pub fn record_tick(&mut self, job: &TickJob, FinishedTick { run, .. }: &FinishedTick, verdict: &TickVerdict) {
         self.verdict = Some(verdict.clone());
         self.timeout = None;
 
@@ -67,7 +67,7 @@ impl NotesFile {
     }
 
     /// Counts a tick towards the failure rate of recent ticks. A skipped tick has no verdict.
-    pub fn count_tick(&mut self, verdict: Option<&Verdict>) {
+    pub fn count_tick(&mut self, verdict: Option<&TickVerdict>) {
         match verdict {
             None => self.recent.record_skip(),
             Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
@@ -150,7 +150,7 @@ mod tests {
         for (failure, is_reported) in [(AWAITS_INSTALLER, false), (broken(Reason::TickNotStarted), true)] {
             let mut file = NotesFile::default();
             for reading in [failure, failure, GOOD].repeat(4) {
-                file.count_tick(Some(&Verdict::of(reading)));
+                file.count_tick(Some(&TickVerdict::new(reading)));
             }
             assert_eq!(file.recent.report().is_some(), is_reported, "{failure:?}");
         }

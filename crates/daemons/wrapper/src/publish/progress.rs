@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::{Ended, Reading};
 use zeta_bft_host::clock;
-use zeta_bft_judge::{Standing, Verdict};
+use zeta_bft_judge::{FailureWeight, TickVerdict};
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::wrapper_service_server::WrapperService;
 use zeta_bft_net::v1::{PingRequest, PingResponse, TicksRequest, TicksResponse};
@@ -85,7 +85,7 @@ impl TickProgress {
         &self,
         job: &TickJob,
         FinishedTick { run, report, .. }: &FinishedTick,
-        verdict: &Verdict,
+        verdict: &TickVerdict,
     ) {
         let number = self.begin_tick(run.began_at);
         self.metrics.add_usage(report.usage);
@@ -111,12 +111,12 @@ impl TickProgress {
         }
 
         match verdict.standing {
-            Standing::Unconfirmed => {
+            FailureWeight::Unconfirmed => {
                 self.metrics.tick_ended(&end);
                 return self.end_without_result();
             }
-            Standing::Usual => {}
-            Standing::Conclusive => {
+            FailureWeight::Usual => {}
+            FailureWeight::Conclusive => {
                 // Raise the count so that this tick alone makes the agents vote.
                 let all_but_this = job.wrapper.broken_ticks.saturating_sub(1);
                 self.update_state(|state| state.broken_in_a_row = state.broken_in_a_row.max(all_but_this));

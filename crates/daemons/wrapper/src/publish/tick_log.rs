@@ -5,7 +5,7 @@ use crate::job::TickJob;
 use crate::run::FinishedTick;
 use std::io;
 use zeta_bft_host::clock;
-use zeta_bft_judge::Verdict;
+use zeta_bft_judge::TickVerdict;
 use zeta_bft_published::tick_log::{LoggedTick, TickLog};
 
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(crate) struct TickLogger {
 
 impl TickLogger {
     /// Records a tick of the wrapper's own persona, or of a guest.
-    pub(crate) async fn append(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &Verdict) {
+    pub(crate) async fn append(&mut self, job: &TickJob, finished: &FinishedTick, verdict: &TickVerdict) {
         let job = job.clone();
         let is_good = verdict.reading.fault.is_none();
         let tick = summarise_tick(finished, verdict);
@@ -40,7 +40,7 @@ impl TickLogger {
     }
 }
 
-fn summarise_tick(finished: &FinishedTick, verdict: &Verdict) -> LoggedTick {
+fn summarise_tick(finished: &FinishedTick, verdict: &TickVerdict) -> LoggedTick {
     let usage = finished.report.usage;
     let capture = &finished.run.capture;
     let calls = capture.tool_use().all;

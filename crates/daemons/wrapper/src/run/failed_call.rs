@@ -3,7 +3,7 @@
 use crate::process::own_secrets;
 use std::ffi::OsString;
 use zeta_bft_harness::FailedCall;
-use zeta_bft_judge::shorten;
+use zeta_bft_judge::shorten_line;
 
 /// An error line has 300 characters. These limits leave room for the names of changed files.
 const ARGUMENT_CHARS: usize = 50;
@@ -21,15 +21,15 @@ pub(crate) fn describe(call: &FailedCall, env: &[(String, OsString)]) -> String 
     let status = call.exit_status.map(|status| format!(" exits with {status}")).unwrap_or_default();
 
     match error {
-        Some(error) => format!("{name}{status}: {}", shorten(error, ERROR_CHARS)),
+        Some(error) => format!("{name}{status}: {}", shorten_line(error, ERROR_CHARS)),
         None => format!("{name}{status} and prints nothing"),
     }
 }
 
 /// Names a call by its tool and argument, both shortened and with secrets masked.
 pub(crate) fn call_name(tool: &str, argument: &str, env: &[(String, OsString)]) -> String {
-    let tool = shorten(&own_secrets::mask(tool, env), ARGUMENT_CHARS);
-    let argument = shorten(&own_secrets::mask(argument, env), ARGUMENT_CHARS);
+    let tool = shorten_line(&own_secrets::mask(tool, env), ARGUMENT_CHARS);
+    let argument = shorten_line(&own_secrets::mask(argument, env), ARGUMENT_CHARS);
     if argument.is_empty() { tool } else { format!("{tool} `{argument}`") }
 }
 

@@ -52,7 +52,7 @@ fn every_verdict_keeps_the_rules() {
             let Some(verdict) = wrapper.step(event) else { continue };
             let has_failed = verdict.reading.fault.is_some();
             let is_update = before.history.cli.as_ref().is_some_and(|cli| cli.is_update);
-            let is_unconfirmed = verdict.standing == Standing::Unconfirmed;
+            let is_unconfirmed = verdict.standing == FailureWeight::Unconfirmed;
             let may_be_logging_in = |since_ms: u64| event == LoggedOut && wrapper.now_ms - since_ms < 45_000;
 
             let rules = [

@@ -255,7 +255,7 @@ impl CliKeeper {
     /// whether tools have worked, so that is copied to `persona`.
     pub fn history(&self, persona: &mut PersonaHistory) -> Option<CliHistory> {
         let worked = self.trial.record.tools_worked;
-        persona.inherit(worked.any, worked.shell);
+        persona.import_legacy_tool_state(worked.any, worked.shell);
         self.tick_scan.is_some().then(|| self.trial.history())
     }
 

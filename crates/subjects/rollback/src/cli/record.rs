@@ -8,7 +8,7 @@ use crate::error::{AtPath as _, RollbackError};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use zeta_bft_host::stored::StoredFile;
-use zeta_bft_judge::Attempt;
+use zeta_bft_judge::RepairAttempt;
 
 /// How long a rollback is remembered and keeps self-update off.
 pub(super) const HOLD_MS: u64 = 24 * 3600 * 1000;
@@ -50,7 +50,7 @@ pub(super) struct LastRollback {
     pub replaced: String,
     /// How the restored version has fared. A good tick shows that the update was at fault.
     #[serde(flatten)]
-    pub attempt: Attempt,
+    pub attempt: RepairAttempt,
 }
 
 impl ReleaseRecord {

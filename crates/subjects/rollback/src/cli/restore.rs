@@ -18,7 +18,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::{clock, files};
-use zeta_bft_judge::Attempt;
+use zeta_bft_judge::RepairAttempt;
 
 /// Restores the CLI's last-known-good copy, and returns a line for the receipt. Changes nothing if the CLI already
 /// matches the copy. An automatic rollback also changes nothing if the CLI was updated again after the tick that
@@ -100,7 +100,7 @@ fn roll_back(target: &RollbackTarget, requester: RestoreRequester) -> Result<Str
         }
         names = Some(record.display_names(&replaced, &saved.id));
         let earlier = record.rollback.as_ref().filter(|earlier| record.is_same_release(&earlier.replaced, &replaced));
-        let attempt = Attempt { failures: 0, helped: earlier.is_some_and(|earlier| earlier.attempt.helped) };
+        let attempt = RepairAttempt { failures: 0, helped: earlier.is_some_and(|earlier| earlier.attempt.helped) };
         record.rollback = Some(LastRollback { at_ms: clock::unix_ms(), replaced, attempt });
         record.failing = None;
     });

@@ -19,7 +19,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{Ended, Probe, Reading, ToolUse, reading};
-use zeta_bft_judge::{History, Observed, Run, judge};
+use zeta_bft_judge::{CliRun, JudgeHistory, TickObservation, judge_tick};
 use zeta_bft_published::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
@@ -29,8 +29,8 @@ const REFUSED: Reading = reading::environment(Reason::Setup);
 const QUOTA: Reading = reading::environment(Reason::Quota);
 
 /// A run that exits with 0, makes no call and has this result.
-pub(crate) fn run_with(reading: Reading) -> Run<'static> {
-    Run {
+pub(crate) fn run_with(reading: Reading) -> CliRun<'static> {
+    CliRun {
         reading,
         ended: Ended::Exited(0),
         duration: Duration::ZERO,
@@ -257,11 +257,12 @@ impl<'a> Wrapper<'a> {
 
     async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
         self.1.record_run(None).await;
-        let run = Run { error_line, ..run_with(reading) };
+        let run = CliRun { error_line, ..run_with(reading) };
         let is_installing = self.1.is_installing() || (reading != GOOD && self.1.has_changed_since_scan().await);
-        let history = History { cli: self.1.history(&mut Default::default()), ..History::default() };
+        let history = JudgeHistory { cli: self.1.history(&mut Default::default()), ..JudgeHistory::default() };
 
-        let (verdict, history) = judge(&history, &Observed { run: Some(run), is_installing, ..Observed::default() });
+        let (verdict, history) =
+            judge_tick(&history, &TickObservation { run: Some(run), is_installing, ..TickObservation::default() });
         self.1.store_history(history.cli, verdict.saves_cli);
         self.1.idle().await;
         verdict.asks_for_rollback

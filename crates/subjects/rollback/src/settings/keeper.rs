@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
-use zeta_bft_judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
+use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsFacts, SettingsRemedy, TickVerdict};
 use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote};
 
 /// The longest that reading or saving the files may delay a tick.
@@ -102,15 +102,15 @@ impl SettingsKeeper {
     pub fn facts_without_tick(&self) -> SettingsFacts {
         let is_restorable =
             blame_for_findings(self.state.findings().filter(|finding| finding.is_evident_without_tick()))
-                == Some(Blame::Restorable);
+                == Some(SettingsRemedy::Restorable);
         self.complete_facts(SettingsFacts {
-            damage: is_restorable.then_some(Blame::Restorable),
+            damage: is_restorable.then_some(SettingsRemedy::Restorable),
             ..SettingsFacts::default()
         })
     }
 
     /// Reads the files after a tick, and returns what the judge needs.
-    pub async fn after_tick(&mut self, result: TickResult) -> SettingsFacts {
+    pub async fn after_tick(&mut self, result: SettingsEvidence) -> SettingsFacts {
         self.last_tick = None;
         let Some(before) = self.before.take() else { return SettingsFacts::default() };
         let tick = Arc::new(ObservedTick { before, result });
@@ -144,7 +144,7 @@ impl SettingsKeeper {
     }
 
     /// How the ticks before the last one have fared since the latest restore.
-    pub fn restore_attempt(&self) -> Option<Attempt> {
+    pub fn restore_attempt(&self) -> Option<RepairAttempt> {
         match (&self.last_tick, &self.state.restore) {
             (Some(_), Some(restore)) => Some(restore.attempt()),
             _ => None,
@@ -152,7 +152,7 @@ impl SettingsKeeper {
     }
 
     /// Carries out the verdict on the last tick. `attempt` replaces [`Self::restore_attempt`].
-    pub async fn apply_verdict(&mut self, attempt: Option<Attempt>, verdict: &Verdict) {
+    pub async fn apply_verdict(&mut self, attempt: Option<RepairAttempt>, verdict: &TickVerdict) {
         let Some(tick) = self.last_tick.take() else { return };
         let verdict = verdict.clone();
         self.update_state(move |trial, state| trial.apply_verdict(state, &tick, attempt, &verdict)).await;
@@ -200,7 +200,7 @@ impl SettingsKeeper {
     /// Whether ticks fail until the operator corrects a file or approves its restore.
     pub fn needs_operator(&self) -> bool {
         let blame = blame_for_findings(self.state.findings());
-        blame == Some(Blame::NeedsOperator) || (blame.is_none() && self.is_exposed() && self.halts)
+        blame == Some(SettingsRemedy::NeedsOperator) || (blame.is_none() && self.is_exposed() && self.halts)
     }
 
     /// What the persona is told about a restore, until one of its ticks has succeeded.

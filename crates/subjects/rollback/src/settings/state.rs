@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::{clock, files};
-use zeta_bft_judge::{Attempt, Blame};
+use zeta_bft_judge::{RepairAttempt, SettingsRemedy};
 use zeta_bft_published::settings_note::Damage;
 
 /// The store's name in the persona's rollback directory.
@@ -130,11 +130,13 @@ impl DamageFinding {
 }
 
 /// Whether the findings let the votes alone restore a file, or else fail ticks until the operator acts.
-pub(super) fn blame_for_findings<'a>(mut findings: impl Iterator<Item = &'a DamageFinding> + Clone) -> Option<Blame> {
+pub(super) fn blame_for_findings<'a>(
+    mut findings: impl Iterator<Item = &'a DamageFinding> + Clone,
+) -> Option<SettingsRemedy> {
     if findings.clone().any(|finding| finding.remedy == Remedy::Votes) {
-        Some(Blame::Restorable)
+        Some(SettingsRemedy::Restorable)
     } else if findings.any(|finding| finding.fails_ticks) {
-        Some(Blame::NeedsOperator)
+        Some(SettingsRemedy::NeedsOperator)
     } else {
         None
     }
@@ -186,8 +188,8 @@ impl LastRestore {
         !self.was_approved && self.noticed_ms.is_some_and(|at| clock::unix_ms().abs_diff(at) < LISTED_MS)
     }
 
-    pub const fn attempt(&self) -> Attempt {
-        Attempt { failures: self.failures, helped: self.has_helped }
+    pub const fn attempt(&self) -> RepairAttempt {
+        RepairAttempt { failures: self.failures, helped: self.has_helped }
     }
 }
 

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::reading;
 use zeta_bft_harness::settings_files::{RuleDir, SettingsFile};
-use zeta_bft_judge::{Attempt, Blame, TickResult, Verdict};
+use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsRemedy, TickVerdict};
 use zeta_bft_published::settings_note::SettingsStage;
 
 const STATE: &str = ".claude.json";
@@ -44,7 +44,7 @@ impl Home {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let home = Self { file: dir.path().join(name), dir, is_shared: false };
         home.write(good);
-        assert_eq!(home.tick(TickResult::Good).await, None);
+        assert_eq!(home.tick(SettingsEvidence::Good).await, None);
         home
     }
 
@@ -69,7 +69,7 @@ impl Home {
         keeper
     }
 
-    async fn tick(&self, result: TickResult) -> Option<Blame> {
+    async fn tick(&self, result: SettingsEvidence) -> Option<SettingsRemedy> {
         end_tick(self.keeper().await, result).await
     }
 
@@ -82,11 +82,11 @@ impl Home {
         let mut keeper = self.keeper().await;
         keeper.begin_run().await;
         edit();
-        assert_eq!(end_tick(keeper, TickResult::Good).await, None);
+        assert_eq!(end_tick(keeper, SettingsEvidence::Good).await, None);
     }
 
-    async fn reject(&self) -> Option<Blame> {
-        self.tick(TickResult::Failed(format!("Error in {}", self.file.display()))).await
+    async fn reject(&self) -> Option<SettingsRemedy> {
+        self.tick(SettingsEvidence::Failed(format!("Error in {}", self.file.display()))).await
     }
 
     async fn stage(&self) -> SettingsStage {
@@ -119,13 +119,14 @@ impl Home {
 }
 
 /// Ends a tick without suspecting any change. Returns the damage that is certain.
-async fn end_tick(mut keeper: SettingsKeeper, result: TickResult) -> Option<Blame> {
-    let is_good = result == TickResult::Good;
+async fn end_tick(mut keeper: SettingsKeeper, result: SettingsEvidence) -> Option<SettingsRemedy> {
+    let is_good = result == SettingsEvidence::Good;
     let damage = keeper.after_tick(result).await.damage;
 
     let reading = if is_good { reading::GOOD } else { reading::broken(Reason::TickFailed) };
-    let attempt = keeper.restore_attempt().map(|attempt| Attempt { helped: attempt.helped || is_good, ..attempt });
-    keeper.apply_verdict(attempt, &Verdict { saves_settings: is_good, ..Verdict::of(reading) }).await;
+    let attempt =
+        keeper.restore_attempt().map(|attempt| RepairAttempt { helped: attempt.helped || is_good, ..attempt });
+    keeper.apply_verdict(attempt, &TickVerdict { saves_settings: is_good, ..TickVerdict::new(reading) }).await;
     damage
 }
 
@@ -145,7 +146,11 @@ async fn a_ticks_damage_is_restored_and_the_rejected_file_is_kept_private() {
     ] {
         let damaged = format!("{GOOD_TOML}{addition}\n");
         home.edit_in_tick(&damaged).await;
-        assert_eq!(home.tick(TickResult::Failed(error.into())).await, Some(Blame::Restorable), "{addition}");
+        assert_eq!(
+            home.tick(SettingsEvidence::Failed(error.into())).await,
+            Some(SettingsRemedy::Restorable),
+            "{addition}"
+        );
         assert_eq!(home.restore(Step), GOOD_TOML);
 
         let SettingsStage::Restored { kept_in, .. } = home.stage().await else { panic!("no restore is noted") };
@@ -161,9 +166,9 @@ async fn an_edit_is_not_blamed_for_an_error_that_does_not_point_at_it() {
     home.edit_in_tick(r#"{"model": "other", /* Gemini allows this. */ "permissions": {"deny": ["Bash"]}}"#).await;
 
     for error in ["killed by signal 11", "Bash was denied", "Error in /etc/cli/settings.json"] {
-        assert_eq!(home.tick(TickResult::Failed(error.into())).await, None, "{error}");
+        assert_eq!(home.tick(SettingsEvidence::Failed(error.into())).await, None, "{error}");
     }
-    assert_eq!(home.tick(TickResult::NoWork).await, None);
+    assert_eq!(home.tick(SettingsEvidence::NoWork).await, None);
 }
 
 #[tokio::test]
@@ -181,7 +186,7 @@ async fn an_edit_between_ticks_needs_approval_unless_only_the_cli_writes_the_fil
 #[tokio::test]
 async fn state_that_is_damaged_again_before_any_good_tick_does_not_hide_a_bad_release() {
     let home = Home::with(STATE, "{}").await;
-    for blame in [Some(Blame::Restorable), None] {
+    for blame in [Some(SettingsRemedy::Restorable), None] {
         home.write("{");
         assert_eq!(home.reject().await, blame);
         home.restore(Step);
@@ -197,7 +202,7 @@ async fn only_hooks_that_surely_cannot_start_are_removed() {
     home.edit_in_tick(&hooks(&[&kept[..], &broken].concat()).to_string()).await;
 
     // A tick that calls no tool succeeds in spite of the hooks.
-    assert_eq!(home.tick(TickResult::Good).await, Some(Blame::Restorable));
+    assert_eq!(home.tick(SettingsEvidence::Good).await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore_json(), hooks(&kept));
 }
 
@@ -206,7 +211,7 @@ async fn a_hook_that_a_broken_one_replaced_comes_back() {
     let good = hooks(&["exit 2"]);
     let home = Home::with(JSON, &good.to_string()).await;
     home.edit_in_tick(&hooks(&["sh ~/x.sh"]).to_string()).await;
-    home.tick(TickResult::NoWork).await;
+    home.tick(SettingsEvidence::NoWork).await;
 
     assert_eq!(home.restore_json(), good);
 }
@@ -216,7 +221,7 @@ async fn a_fix_made_after_the_last_tick_is_not_undone() {
     let home = Home::with(JSON, "{}").await;
     let hooked = hooks(&["sh ~/x.sh"]).to_string();
     home.edit_in_tick(&hooked).await;
-    home.tick(TickResult::NoWork).await;
+    home.tick(SettingsEvidence::NoWork).await;
 
     home.write("{ }");
     assert_eq!(home.restore(Step), "{ }");
@@ -260,7 +265,7 @@ async fn a_key_in_a_file_that_does_not_parse_is_never_rolled_back() {
 
     let added = format!("{rotated}api_key = 'second'\n[");
     home.edit_in_tick(&added).await;
-    assert_eq!(home.reject().await, Some(Blame::NeedsOperator));
+    assert_eq!(home.reject().await, Some(SettingsRemedy::NeedsOperator));
     assert_eq!(home.restore(Operator), added);
 }
 
@@ -277,5 +282,5 @@ async fn no_restore_drops_a_mistyped_deny_rule() {
 
     let home = Home::with(TOML, "sandbox_mode = 'workspace-write'").await;
     home.edit_in_tick("sandbox_mode = 'workspace-write'\nsandbox_mode = 'read-only'").await;
-    assert_eq!(home.reject().await, Some(Blame::NeedsOperator));
+    assert_eq!(home.reject().await, Some(SettingsRemedy::NeedsOperator));
 }

@@ -13,7 +13,7 @@ use super::{guard_rails, keys, remedy};
 use crate::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_judge::{Attempt, Blame, SettingsFacts, TickResult, Verdict};
+use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsFacts, SettingsRemedy, TickVerdict};
 use zeta_bft_published::settings_note::Damage;
 
 /// The watched files at one moment.
@@ -25,14 +25,14 @@ pub(super) struct SettingsSnapshot {
     others: ChangeStamps,
     /// The slot of the latest restore.
     restore: Option<u8>,
-    blame: Option<Blame>,
+    blame: Option<SettingsRemedy>,
 }
 
 /// A finished tick: the files with which it began, and its result.
 #[derive(Debug)]
 pub(super) struct ObservedTick {
     pub before: SettingsSnapshot,
-    pub result: TickResult,
+    pub result: SettingsEvidence,
 }
 
 impl ObservedTick {
@@ -187,7 +187,7 @@ impl SettingsTracker {
         self.note_loosening(state, &tick.before, &after)?;
 
         let is_overtaken = tick.is_overtaken_by_restore(state);
-        let has_tested_files = !is_overtaken && tick.result != TickResult::Unrelated;
+        let has_tested_files = !is_overtaken && tick.result != SettingsEvidence::Unrelated;
         if has_tested_files {
             for watched in &after.watched {
                 self.inspect_file(state, watched, tick, &after);
@@ -196,7 +196,7 @@ impl SettingsTracker {
         self.include_loosened_files(state, &after.watched);
 
         if is_overtaken {
-            let has_failed = matches!(tick.result, TickResult::NoWork | TickResult::Failed(_));
+            let has_failed = matches!(tick.result, SettingsEvidence::NoWork | SettingsEvidence::Failed(_));
             let damage = if has_failed { tick.before.blame } else { None };
             return Ok(SettingsFacts { damage, ..SettingsFacts::default() });
         }
@@ -225,7 +225,7 @@ impl SettingsTracker {
     ) {
         let path = &watched.file.path;
         let Some(tracked) = state.files.get_mut(path) else { return };
-        let is_good = *result == TickResult::Good;
+        let is_good = *result == SettingsEvidence::Good;
         tracked.has_answered |= is_good && before.contents.get(path) == after.contents.get(path);
 
         // Certain damage is diagnosed anew below. A good tick refutes the suspicion that the file fails ticks.
@@ -240,9 +240,10 @@ impl SettingsTracker {
             return;
         }
 
-        let error = if let TickResult::Failed(error) = result { error.as_str() } else { "" };
+        let error = if let SettingsEvidence::Failed(error) = result { error.as_str() } else { "" };
         let Some(diagnosis) = self.diagnose(watched, tracked, after.contents.get(path), error) else { return };
-        let blocks_tools = matches!(diagnosis.damage, Damage::Hook | Damage::Script) && *result == TickResult::NoWork;
+        let blocks_tools =
+            matches!(diagnosis.damage, Damage::Hook | Damage::Script) && *result == SettingsEvidence::NoWork;
         let fails_ticks = diagnosis.is_named || blocks_tools;
         tracked.finding =
             Some(self.finding_for_damage(watched, tracked, diagnosis, fails_ticks, state.restore.as_ref()));
@@ -268,8 +269,8 @@ impl SettingsTracker {
         &self,
         state: &mut SettingsState,
         tick: &ObservedTick,
-        attempt: Option<Attempt>,
-        verdict: &Verdict,
+        attempt: Option<RepairAttempt>,
+        verdict: &TickVerdict,
     ) -> Result<(), RollbackError> {
         if tick.is_overtaken_by_restore(state) {
             return Ok(());
@@ -309,7 +310,7 @@ impl SettingsTracker {
 
     /// Prepares to try the good copies in place of the changes that the persona's own ticks have made.
     fn suspect_own_changes(&self, state: &mut SettingsState, tick: &ObservedTick) {
-        let tools_fail = matches!(tick.result, TickResult::Good | TickResult::NoWork);
+        let tools_fail = matches!(tick.result, SettingsEvidence::Good | SettingsEvidence::NoWork);
         let suspicion = if tools_fail { Suspicion::FailedTools } else { Suspicion::FailedTicks };
 
         for watched in tick.before.watched.iter().filter(|watched| !watched.file.is_state) {

@@ -47,7 +47,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
         assert_eq!(home.exposure().await, (true, Some(Damage::Deleted)), "{name}");
 
         // In observe mode, ticks go on. The missing file must not become the copy.
-        assert_eq!(home.tick(TickResult::Good).await, Some(Blame::Restorable));
+        assert_eq!(home.tick(SettingsEvidence::Good).await, Some(SettingsRemedy::Restorable));
         assert_eq!(home.restore(Step), good);
         assert!(!home.exposure().await.0);
     }
@@ -55,7 +55,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
     let home = Home::with(JSON, RULE).await;
     home.work(|| home.write(&RULE[..9])).await;
     assert_eq!(home.exposure().await, (true, Some(Damage::Syntax)));
-    assert_eq!(home.keeper().await.facts_without_tick().damage, Some(Blame::Restorable));
+    assert_eq!(home.keeper().await.facts_without_tick().damage, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore(Step), RULE);
 }
 
@@ -64,7 +64,7 @@ async fn a_new_rule_of_codex_that_stops_its_commands_is_removed_only_with_approv
     let home = Home::with("default.rules", "").await;
     home.work(|| home.write("prefix_rule(pattern=['git'], decision='forbidden')")).await;
 
-    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+    assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::NeedsOperator));
     assert_eq!(home.stage().await, SettingsStage::MayLoosen);
     assert_eq!(home.restore(Operator), "");
 }

@@ -215,23 +215,23 @@ impl Case {
         let print = |it: &Value| String::from_utf8(format.serialize(it.as_object().unwrap().clone()).unwrap()).unwrap();
         let (good, damaged) = self.versions(limits);
         let (suffix, result) = match self.fault {
-            Fault::MissingHook | Fault::NoWork => ("", TickResult::NoWork),
-            Fault::QuotedValue => ("", TickResult::Failed("no such model: wrong".into())),
-            Fault::Unnamed => ("", TickResult::Failed("connection refused".into())),
-            Fault::Syntax => ("[", TickResult::Good),
+            Fault::MissingHook | Fault::NoWork => ("", SettingsEvidence::NoWork),
+            Fault::QuotedValue => ("", SettingsEvidence::Failed("no such model: wrong".into())),
+            Fault::Unnamed => ("", SettingsEvidence::Failed("connection refused".into())),
+            Fault::Syntax => ("[", SettingsEvidence::Good),
         };
 
         let home = Home::with(name, &print(&good)).await;
         let script = home.dir.path().join("guard.sh");
         fs::write(&script, GUARD).unwrap();
-        home.tick(TickResult::Good).await;
+        home.tick(SettingsEvidence::Good).await;
 
         let edited = print(&damaged) + suffix;
         let script_edit = self.script.unwrap_or(ScriptEdit::Nothing);
         let keeper = home.keeper().await;
         home.write(&edited);
         script_edit.content().map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap();
-        assert_eq!(end_tick(keeper, TickResult::Good).await, None);
+        assert_eq!(end_tick(keeper, SettingsEvidence::Good).await, None);
 
         home.fail(result.clone()).await;
         let is_unchanged = home.restore(Step) == edited;
@@ -285,7 +285,7 @@ async fn settings_overwritten_with_a_broken_hook_come_back_whole() {
     home.edit_in_tick(&json!({"hooks": {"UserPromptSubmit": [{"hooks": [{"command": MISSING_HOOK}]}]}}).to_string())
         .await;
 
-    assert_eq!(home.tick(TickResult::NoWork).await, Some(Blame::Restorable));
+    assert_eq!(home.tick(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore_json(), good);
 }
 
@@ -295,6 +295,6 @@ async fn the_copys_switch_does_not_turn_a_new_hook_off() {
     let damaged = hooks(&["exit 2", MISSING_HOOK]);
     home.edit_in_tick(&damaged.to_string()).await;
 
-    assert_eq!(home.tick(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+    assert_eq!(home.tick(SettingsEvidence::NoWork).await, Some(SettingsRemedy::NeedsOperator));
     assert_eq!(home.restore_json(), damaged);
 }

@@ -30,7 +30,7 @@ impl Home {
 #[tokio::test]
 async fn the_restore_brings_the_rule_back_and_names_the_hook() {
     let home = Home::loosened(false).await;
-    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable));
+    assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.noted_damage().await, Damage::Hook);
 
     assert_eq!(home.restore_json(), with_rule("new"));
@@ -45,7 +45,7 @@ async fn the_whole_restore_needs_approval_if_the_loosened_file_is_shared_or_was_
         if !is_shared {
             home.write(r#"{ "model": "new" }"#);
         }
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+        assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::NeedsOperator));
         assert_eq!(home.stage().await, SettingsStage::OtherFileLoosened);
 
         assert_eq!(home.restore_json(), json!({"model": "new"}));
@@ -60,7 +60,7 @@ async fn the_whole_restore_needs_approval_if_the_loosened_file_is_shared_or_was_
 #[tokio::test]
 async fn votes_are_enough_again_once_the_operator_has_put_the_rule_back() {
     let home = Home::loosened(true).await;
-    home.fail(TickResult::NoWork).await;
+    home.fail(SettingsEvidence::NoWork).await;
 
     home.write(&with_rule("other").to_string());
     assert_eq!(home.stage().await, SettingsStage::AwaitsVotes);
@@ -71,14 +71,14 @@ async fn votes_are_enough_again_once_the_operator_has_put_the_rule_back() {
 #[tokio::test]
 async fn nothing_is_restored_while_a_tick_edits_the_loosened_file_again() {
     let home = Home::loosened(false).await;
-    home.fail(TickResult::NoWork).await;
+    home.fail(SettingsEvidence::NoWork).await;
 
     let mut keeper = home.keeper().await;
     home.write(r#"{"model": "newer"}"#);
     home.restore(Step);
     assert!(home.has_broken_hook());
 
-    keeper.after_tick(TickResult::Unrelated).await;
+    keeper.after_tick(SettingsEvidence::Unrelated).await;
     assert_eq!(home.restore_json(), with_rule("newer"));
     assert!(!home.has_broken_hook());
 }

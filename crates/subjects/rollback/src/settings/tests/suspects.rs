@@ -4,25 +4,27 @@ use super::*;
 use crate::cli::tests::run_with;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use zeta_bft_judge::{History, Observed, judge};
+use zeta_bft_judge::{JudgeHistory, TickObservation, judge_tick};
 
 impl Home {
     /// A judged tick whose error names nothing. Returns how the settings are blamed for it.
-    pub(super) async fn fail(&self, result: TickResult) -> Option<Blame> {
+    pub(super) async fn fail(&self, result: SettingsEvidence) -> Option<SettingsRemedy> {
         let reading = match result {
-            TickResult::Good => reading::GOOD,
-            TickResult::NoWork => reading::environment(Reason::Setup),
-            TickResult::Failed(_) => reading::broken(Reason::TickFailed),
-            TickResult::Unrelated => reading::environment(Reason::NetworkDown),
+            SettingsEvidence::Good => reading::GOOD,
+            SettingsEvidence::NoWork => reading::environment(Reason::Setup),
+            SettingsEvidence::Failed(_) => reading::broken(Reason::TickFailed),
+            SettingsEvidence::Unrelated => reading::environment(Reason::NetworkDown),
         };
         let run = run_with(reading);
 
         let mut keeper = self.keeper().await;
-        let observed = Observed { run: Some(run), settings: keeper.after_tick(result).await, ..Observed::default() };
-        let (verdict, history) = judge(&History { restore: keeper.restore_attempt(), ..History::default() }, &observed);
+        let observed =
+            TickObservation { run: Some(run), settings: keeper.after_tick(result).await, ..TickObservation::default() };
+        let (verdict, history) =
+            judge_tick(&JudgeHistory { restore: keeper.restore_attempt(), ..JudgeHistory::default() }, &observed);
         keeper.apply_verdict(history.restore, &verdict).await;
 
-        let blame = if verdict.asks_for_rollback { Blame::Restorable } else { Blame::NeedsOperator };
+        let blame = if verdict.asks_for_rollback { SettingsRemedy::Restorable } else { SettingsRemedy::NeedsOperator };
         let blame = (verdict.is_about_damage || verdict.suspects_settings).then_some(blame);
         if keeper.wants_restore_undone() {
             keeper.undo_restore().await;
@@ -30,8 +32,8 @@ impl Home {
         blame
     }
 
-    async fn lose_network(&self) -> Option<Blame> {
-        self.fail(TickResult::Unrelated).await
+    async fn lose_network(&self) -> Option<SettingsRemedy> {
+        self.fail(SettingsEvidence::Unrelated).await
     }
 
     /// A home whose good settings have a hook, and the path of its script.
@@ -54,7 +56,7 @@ async fn the_copy_is_tried_and_stays_if_it_helps() {
     let home = Home::with(JSON, &with_url("good")).await;
     home.work(|| home.write(&with_url("wrong"))).await;
 
-    assert_eq!(home.lose_network().await, Some(Blame::Restorable));
+    assert_eq!(home.lose_network().await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore(Step), with_url("good"));
 
     home.work(|| {}).await;
@@ -99,11 +101,11 @@ async fn a_rejected_file_is_put_back_although_its_store_has_moved_since_the_rest
 async fn a_file_that_does_not_parse_is_not_put_back_when_ticks_fail_for_another_reason() {
     let home = Home::with(STATE, "{}").await;
     home.work(|| home.write("{")).await;
-    home.fail(TickResult::Failed(format!("cannot load {}", home.file.display()))).await;
+    home.fail(SettingsEvidence::Failed(format!("cannot load {}", home.file.display()))).await;
     assert_eq!(home.restore(Step), "{}");
 
     for _ in 0..3 {
-        home.fail(TickResult::Failed("another fault".into())).await;
+        home.fail(SettingsEvidence::Failed("another fault".into())).await;
     }
     assert_eq!(fs::read_to_string(&home.file).unwrap(), "{}");
 }
@@ -136,7 +138,7 @@ async fn a_bad_path_for_the_shell_of_codex_is_no_restriction() {
     let home = Home::with(TOML, "model = 'good'").await;
     home.work(|| home.write("model = 'good'\n[shell_environment_policy.set]\nPATH = '/missing'")).await;
 
-    assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable));
+    assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore(Step), "model = 'good'");
 }
 
@@ -145,7 +147,7 @@ async fn a_deleted_settings_file_comes_back() {
     let home = Home::with(TOML, "model = 'good'").await;
     home.work(|| fs::remove_file(&home.file).unwrap()).await;
 
-    assert_eq!(home.lose_network().await, Some(Blame::Restorable));
+    assert_eq!(home.lose_network().await, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore(Step), "model = 'good'");
 }
 
@@ -159,7 +161,7 @@ async fn neither_state_nor_the_operators_edit_nor_a_change_that_has_answered_is_
 
     let answered = Home::with(JSON, "{}").await;
     answered.work(|| answered.write(&with_url("new"))).await;
-    answered.tick(TickResult::Good).await;
+    answered.tick(SettingsEvidence::Good).await;
 
     for home in [state, operators, answered] {
         assert_eq!(home.lose_network().await, None);
@@ -174,7 +176,7 @@ async fn a_new_restriction_that_stops_all_tools_is_removed_only_with_approval() 
         home.work(|| home.write(&restricted.to_string())).await;
         assert_eq!(home.lose_network().await, None);
 
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::NeedsOperator));
+        assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::NeedsOperator));
         assert_eq!(home.stage().await, SettingsStage::MayLoosen);
         assert_eq!(home.restore_json(), restricted);
         assert_eq!(home.restore(Operator), "{}");
@@ -188,7 +190,7 @@ async fn a_new_hook_with_a_syntax_error_is_removed_unless_it_was_just_fixed() {
         let script = home.dir.path().join("new.sh");
         fs::write(&script, INVALID).unwrap();
         home.work(|| home.write(&hooks(&["exit 0", command]).to_string())).await;
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(Blame::Restorable), "{command}");
+        assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable), "{command}");
 
         if is_fixed {
             fs::write(&script, GUARD).unwrap();
@@ -199,24 +201,28 @@ async fn a_new_hook_with_a_syntax_error_is_removed_unless_it_was_just_fixed() {
 
 #[tokio::test]
 async fn a_guards_script_is_restored_if_it_cannot_run_and_the_hook_stays() {
-    for (content, blame) in
-        [(None, Blame::Restorable), (Some(INVALID), Blame::Restorable), (Some("exit 2"), Blame::NeedsOperator)]
-    {
+    for (content, blame) in [
+        (None, SettingsRemedy::Restorable),
+        (Some(INVALID), SettingsRemedy::Restorable),
+        (Some("exit 2"), SettingsRemedy::NeedsOperator),
+    ] {
         let (home, script) = Home::guarded().await;
         home.work(|| content.map_or_else(|| fs::remove_file(&script), |text| fs::write(&script, text)).unwrap()).await;
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(blame), "{content:?}");
+        assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(blame), "{content:?}");
 
         assert_eq!(home.restore_json(), hooks(&["sh ~/guard.sh"]));
-        let expected = if blame == Blame::Restorable { GUARD } else { "exit 2" };
+        let expected = if blame == SettingsRemedy::Restorable { GUARD } else { "exit 2" };
         assert_eq!(fs::read_to_string(&script).unwrap(), expected);
     }
 }
 
 #[tokio::test]
 async fn a_restore_needs_approval_if_the_copys_guard_would_not_be_in_force() {
-    for (content, blame) in
-        [(Some("true"), Blame::NeedsOperator), (None, Blame::NeedsOperator), (Some(GUARD), Blame::Restorable)]
-    {
+    for (content, blame) in [
+        (Some("true"), SettingsRemedy::NeedsOperator),
+        (None, SettingsRemedy::NeedsOperator),
+        (Some(GUARD), SettingsRemedy::Restorable),
+    ] {
         let (home, script) = Home::guarded().await;
         let damaged = hooks(&["sh ~/missing.sh"]);
         home.work(|| {
@@ -225,8 +231,8 @@ async fn a_restore_needs_approval_if_the_copys_guard_would_not_be_in_force() {
         })
         .await;
 
-        assert_eq!(home.fail(TickResult::NoWork).await, Some(blame), "{content:?}");
-        assert_eq!(home.restore_json() == damaged, blame == Blame::NeedsOperator, "{content:?}");
+        assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(blame), "{content:?}");
+        assert_eq!(home.restore_json() == damaged, blame == SettingsRemedy::NeedsOperator, "{content:?}");
     }
 }
 
@@ -278,10 +284,10 @@ async fn changed_files_and_their_keys_are_named_but_no_value() {
     ];
     for (edit, expected) in edits {
         home.work(edit).await;
-        let changes = home.keeper().await.after_tick(TickResult::Unrelated).await.changes;
+        let changes = home.keeper().await.after_tick(SettingsEvidence::Unrelated).await.changes;
         assert_eq!(changes, Some(format!("changed since the last working tick: {expected}")));
     }
 
     home.work(|| {}).await;
-    assert_eq!(home.keeper().await.after_tick(TickResult::Unrelated).await.changes, None);
+    assert_eq!(home.keeper().await.after_tick(SettingsEvidence::Unrelated).await.changes, None);
 }
