@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use zeta_bft_config::Settings;
-use zeta_bft_diagnosis::settings::{DiagnosisSettings, Skipped};
+use zeta_bft_diagnosis::settings::{DiagnosisSettings, SkipReason};
 use zeta_bft_harness::question::runs_without_tools;
 
 /// Describes when `[diagnosis]` sends evidence, and which personas it asks or skips.
@@ -12,7 +12,11 @@ pub(super) fn overview(node: &Settings, diagnosis: &DiagnosisSettings) -> String
             .into(),
         "  if one cannot answer, they go to the next".to_owned(),
         "  to see what is sent, run `zeta-bft explain SUBJECT --evidence`".to_owned(),
-        format!("  questions per day: {}, of which {} about one subject", diagnosis.per_day, diagnosis.per_subject()),
+        format!(
+            "  questions per day: {}, of which {} about one subject",
+            diagnosis.per_day,
+            diagnosis.daily_limit_per_subject()
+        ),
     ];
 
     for name in &diagnosis.personas {
@@ -27,8 +31,8 @@ pub(super) fn overview(node: &Settings, diagnosis: &DiagnosisSettings) -> String
 
     for (name, why) in &diagnosis.skipped {
         let why = match why {
-            Skipped::KeepsTools => "its CLI's tools cannot be turned off; to ask it anyway, list it in `personas`",
-            Skipped::NotNamed => "it is not listed in `personas`",
+            SkipReason::KeepsTools => "its CLI's tools cannot be turned off; to ask it anyway, list it in `personas`",
+            SkipReason::NotNamed => "it is not listed in `personas`",
         };
         lines.push(format!("  skips {name} ({}): {why}", node.personas[name].vendor));
     }

@@ -4,7 +4,7 @@ use zeta_bft_cli::output::plain;
 use zeta_bft_cli::terminal::{Terminal, Tone};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_diagnosis::store;
-use zeta_bft_diagnosis::summary::Summary;
+use zeta_bft_diagnosis::summary::DiagnosisSummary;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::diagnoses as posts;
@@ -14,7 +14,7 @@ use zeta_bft_status::health::{Assessment, Health};
 /// The models' diagnoses of one subject.
 pub(super) struct Diagnoses {
     is_configured: bool,
-    summaries: Vec<Summary>,
+    summaries: Vec<DiagnosisSummary>,
     from_tick: Option<IncidentDiagnosis>,
     from_question: Option<IncidentDiagnosis>,
     /// Why there is no question about the present fault.
@@ -67,7 +67,7 @@ impl Diagnoses {
 
     pub(super) fn add_to_json(&self, json: &mut serde_json::Value) {
         if self.is_configured {
-            json["diagnoses"] = self.summaries.iter().map(Summary::to_json).collect();
+            json["diagnoses"] = self.summaries.iter().map(DiagnosisSummary::to_json).collect();
             json["diagnosis_note"] = serde_json::json!(self.note);
         }
         if let Some(diagnosis) = self.from_question.as_ref().or(self.from_tick.as_ref()) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tonic::Code;
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_diagnosis::store;
-use zeta_bft_diagnosis::summary::{State, Summary};
+use zeta_bft_diagnosis::summary::{DiagnosisState, DiagnosisSummary};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::diagnosis_v1::StartRequest;
@@ -60,7 +60,7 @@ fn to_failure(silence: Silence) -> Failure {
 }
 
 /// Waits until the question `id` is finished. Gives up after `limit`, or soon if the warden no longer lists it.
-fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<Summary> {
+fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: bool) -> Option<DiagnosisSummary> {
     let deadline = clock::now() + limit;
     let mut listed_at = clock::now();
     let mut shown = None;
@@ -68,7 +68,7 @@ fn wait_for_answers(paths: &Paths, id: u64, limit: Duration, shows_progress: boo
     while clock::now() < deadline.min(listed_at + ORDER_TIMEOUT) {
         std::thread::sleep(POLL_INTERVAL);
         let Some(summary) = store::read(paths).into_iter().find(|summary| summary.id == id) else { continue };
-        if matches!(summary.state, State::Done | State::NotAsked) {
+        if matches!(summary.state, DiagnosisState::Done | DiagnosisState::NotAsked) {
             return Some(summary);
         }
 

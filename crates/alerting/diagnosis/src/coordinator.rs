@@ -2,15 +2,15 @@
 //!
 //! It has no timer while no inquiry is under way.
 
-pub use crate::inquiry::Progress;
-pub use crate::ledger::Refusal;
+pub use crate::inquiry::InquiryProgress;
+pub use crate::ledger::InquiryRefusal;
 
 use crate::inquiry::Inquiry;
-use crate::ledger::{Context, Ledger};
+use crate::ledger::{InquiryLedger, LedgerContext};
 use crate::selection;
 use crate::settings::DiagnosisSettings;
 use crate::store;
-use crate::summary::Summary;
+use crate::summary::DiagnosisSummary;
 use std::io;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -23,37 +23,37 @@ use zeta_bft_host::rate::Sparing;
 use zeta_bft_paging::pager::{PageChange, Pager};
 use zeta_bft_status::overview::Overview;
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub enum Input {
+pub enum CoordinatorInput {
     Page(PageChange),
     /// A report from the process `pid`, which must be the agent of a persona that was asked.
     Report {
         pid: u32,
         id: u64,
-        progress: Progress,
+        progress: InquiryProgress,
     },
     /// The operator's own question. The reply is its id.
     Start {
         subject: String,
-        reply: oneshot::Sender<Result<u64, Refusal>>,
+        reply: oneshot::Sender<Result<u64, InquiryRefusal>>,
     },
 }
 
-pub struct Coordinator {
+pub struct DiagnosisCoordinator {
     pub paths: Paths,
     pub settings: DiagnosisSettings,
     pub pager: Pager,
-    pub inputs: mpsc::UnboundedReceiver<Input>,
+    pub inputs: mpsc::UnboundedReceiver<CoordinatorInput>,
 }
 
-impl Coordinator {
+impl DiagnosisCoordinator {
     /// Runs until `overview`, which reads the node's state, returns `None`.
     pub async fn run<F: Future<Output = Option<Overview>>>(mut self, overview: impl Fn() -> F) {
         let paths = self.paths.clone();
         let mut ledger = spawn_blocking(move || store::load(&paths)).await.unwrap_or_default();
         let (saved, to_save) = watch::channel(ledger.clone());
-        tokio::spawn(keep_saved(self.paths.clone(), to_save));
+        tokio::spawn(save_on_change(self.paths.clone(), to_save));
 
         let mut is_published = false;
         let mut errors = Sparing::default();
@@ -61,71 +61,84 @@ impl Coordinator {
             let is_busy = !is_published || !ledger.inquiries().iter().all(Inquiry::is_finished);
             let input = tokio::select! {
                 Some(input) = self.inputs.recv() => Some(input),
-                () = tokio::time::sleep(POLL), if is_busy => None,
+                () = tokio::time::sleep(POLL_INTERVAL), if is_busy => None,
                 else => return,
             };
 
             let Some(node) = overview().await else { return };
-            step(&mut ledger, input, Context { settings: &self.settings, node: &node, now_ms: clock::unix_ms() });
+            apply_input(
+                &mut ledger,
+                input,
+                LedgerContext { settings: &self.settings, node: &node, now_ms: clock::unix_ms() },
+            );
             if is_published && *saved.borrow() == ledger {
                 continue;
             }
 
-            log_stages(&saved.send_replace(ledger.clone()), &ledger);
+            log_stage_changes(&saved.send_replace(ledger.clone()), &ledger);
             let result = self.publish(ledger.clone()).await;
             is_published = result.is_ok();
-            if let Some(error) = result.err().filter(|_| errors.say(clock::now()).is_some()) {
+            if let Err(error) = result
+                && errors.say(clock::now()).is_some()
+            {
                 error!(%error, "cannot publish the diagnoses, so no model is asked");
             }
             self.update_pages(&ledger);
         }
     }
 
-    async fn publish(&self, ledger: Ledger) -> io::Result<()> {
+    async fn publish(&self, ledger: InquiryLedger) -> io::Result<()> {
         let paths = self.paths.clone();
         let time_limit = self.settings.time_limit;
         spawn_blocking(move || store::publish(&paths, &ledger, time_limit)).await?
     }
 
-    /// The pager ignores a diagnosis that it already has. A new fault without answers removes the previous one's.
-    fn update_pages(&self, ledger: &Ledger) {
+    /// Hands the pager the diagnosis for each open page. The pager ignores one that it already has.
+    ///
+    /// If a new fault has no answers, the previous fault's diagnosis is removed from the page.
+    fn update_pages(&self, ledger: &InquiryLedger) {
         for inquiry in ledger.inquiries().iter().filter(|it| it.fingerprint.is_some() && !it.pages.is_empty()) {
-            self.pager.set_diagnosis(inquiry.pages.clone(), Summary::new(inquiry).page_text());
+            self.pager.set_diagnosis(inquiry.pages.clone(), DiagnosisSummary::new(inquiry).page_text());
         }
     }
 }
 
-fn step(ledger: &mut Ledger, input: Option<Input>, context: Context<'_>) {
+/// Applies `input`, if there is one, to the ledger, and then advances all inquiries.
+fn apply_input(ledger: &mut InquiryLedger, input: Option<CoordinatorInput>, context: LedgerContext<'_>) {
     match input {
-        Some(Input::Page(PageChange::Raised(page))) => ledger.paged(page, context),
-        Some(Input::Page(PageChange::StillOpen(open))) => ledger.keep_pages(|page| open.contains(page), context.now_ms),
-        Some(Input::Report { pid, id, progress }) => {
-            let pid_of = |persona| selection::subject(context.node, SubjectName::agent(persona).as_str())?.pid;
+        Some(CoordinatorInput::Page(PageChange::Raised(page))) => ledger.on_page_raised(page, context),
+        Some(CoordinatorInput::Page(PageChange::StillOpen(open))) => {
+            ledger.retain_open_pages(|page| open.contains(page), context.now_ms)
+        }
+        Some(CoordinatorInput::Report { pid, id, progress }) => {
+            let pid_of = |persona| selection::find_subject(context.node, SubjectName::agent(persona).as_str())?.pid;
             if let Some(persona) = context.settings.personas.iter().find(|persona| pid_of(*persona) == Some(pid)) {
-                ledger.report(id, persona.as_str(), progress, context);
+                ledger.on_agent_report(id, persona.as_str(), progress, context);
             }
         }
-        Some(Input::Start { subject, reply }) => {
-            let _ = reply.send(ledger.start(subject, context));
+        Some(CoordinatorInput::Start { subject, reply }) => {
+            let _ = reply.send(ledger.start_operator_inquiry(subject, context));
         }
         None => {}
     }
     ledger.advance(context);
 }
 
+/// Logs each inquiry that is new or has changed its stage.
+///
 /// The answers themselves are not logged, because the log can be evidence for a later question.
-fn log_stages(before: &Ledger, after: &Ledger) {
+fn log_stage_changes(before: &InquiryLedger, after: &InquiryLedger) {
     let is_new = |it: &&Inquiry| before.inquiries().iter().all(|old| old.id != it.id || old.stage != it.stage);
-    for summary in after.inquiries().iter().filter(is_new).map(Summary::new) {
-        let Summary { id, subject, workload, note, opinions, .. } = summary;
+    for summary in after.inquiries().iter().filter(is_new).map(DiagnosisSummary::new) {
+        let DiagnosisSummary { id, subject, workload, note, opinions, .. } = summary;
         let valid = opinions.iter().filter(|opinion| opinion.reply.is_valid()).count();
         let note = note.unwrap_or_else(|| format!("Finished. Valid answers: {valid} of {}.", opinions.len()));
         info!(id, subject, workload, "diagnosis: {note}");
     }
 }
 
-/// Copies the ledger to the disk, for which nothing else waits.
-async fn keep_saved(paths: Paths, mut ledgers: watch::Receiver<Ledger>) {
+/// Writes the ledger to disk whenever it changes. This is a task of its own, so that a slow disk delays nothing else.
+async fn save_on_change(paths: Paths, mut ledgers: watch::Receiver<InquiryLedger>) {
     let mut errors = Sparing::default();
     while ledgers.changed().await.is_ok() {
         let paths = paths.clone();

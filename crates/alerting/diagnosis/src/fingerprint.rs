@@ -9,7 +9,7 @@ const MAX_CODE_DIGITS: usize = 3;
 
 /// A digest of an error line without the words that vary from run to run: dates, and all that contain a digit,
 /// except for error codes.
-pub fn of(error: &str) -> u64 {
+pub fn from_error_line(error: &str) -> u64 {
     let varies = |word: &str| word.contains(char::is_numeric) || DATE_WORDS.split(' ').any(|date| date == word);
     let words = error.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_');
 
@@ -17,7 +17,9 @@ pub fn of(error: &str) -> u64 {
     let mut follows_code_word = false;
     for word in words.filter(|word| !word.is_empty()) {
         let is_code = follows_code_word && is_short_number(word);
-        stable.extend((is_code || !varies(word)).then_some(word));
+        if is_code || !varies(word) {
+            stable.push(word);
+        }
         follows_code_word = CODE_WORDS.iter().any(|known| known.eq_ignore_ascii_case(word));
     }
 
@@ -31,14 +33,14 @@ fn is_short_number(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::of;
+    use super::from_error_line;
 
     #[test]
     fn times_and_ids_do_not_make_a_new_fault_but_other_words_do() {
-        let first = of("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/token");
-        assert_eq!(first, of("Feb  1 00:00:12 app[204]: web-77fb-bcdfg cannot open /var/lib/k3s/token"));
-        assert_ne!(first, of("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/config"));
-        assert_ne!(of("exit status 1"), of("exit status 137"));
-        assert_eq!(of("ERROR 12:00:01 failed"), of("ERROR 13:00:02 failed"));
+        let first = from_error_line("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/token");
+        assert_eq!(first, from_error_line("Feb  1 00:00:12 app[204]: web-77fb-bcdfg cannot open /var/lib/k3s/token"));
+        assert_ne!(first, from_error_line("Jan 31 23:59:01 app[17]: web-5d9c-xkqzt cannot open /var/lib/k3s/config"));
+        assert_ne!(from_error_line("exit status 1"), from_error_line("exit status 137"));
+        assert_eq!(from_error_line("ERROR 12:00:01 failed"), from_error_line("ERROR 13:00:02 failed"));
     }
 }

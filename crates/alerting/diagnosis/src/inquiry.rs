@@ -8,14 +8,14 @@ use zeta_bft_untrusted as untrusted;
 
 /// A subject, or one workload of a k3s subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Target {
+pub(crate) struct InquiryTarget {
     pub subject: String,
     pub workload: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub(crate) enum InquiryStage {
     /// No persona has been chosen yet.
     Waiting,
     /// The agents fetch the evidence, which shows whether the fault is new.
@@ -29,7 +29,7 @@ pub(crate) enum Stage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub(crate) struct ChosenPersona {
     pub persona: String,
     pub vendor: String,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Member {
 /// What an agent tells the warden about a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Progress {
+pub enum InquiryProgress {
     /// The agent has the evidence. Equal fingerprints mean the same fault. There is none without an error line.
     Collected {
         fingerprint: Option<u64>,
@@ -45,11 +45,11 @@ pub enum Progress {
     Replied(Reply),
 }
 
-/// All times are Unix milliseconds, because an inquiry outlives a reboot.
+/// One question about one fault. All times are Unix milliseconds, because an inquiry outlives a reboot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Inquiry {
     pub id: u64,
-    pub target: Target,
+    pub target: InquiryTarget,
     /// The subject's episode at its latest page.
     pub episode: String,
     pub by_operator: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Inquiry {
     pub pages: BTreeSet<Topic>,
     /// When the fault last paged, or its last page was resolved.
     pub seen_ms: u64,
-    pub stage: Stage,
+    pub stage: InquiryStage,
     pub stage_since_ms: u64,
     pub asked_ms: Option<u64>,
     pub fingerprint: Option<u64>,
@@ -66,21 +66,21 @@ pub(crate) struct Inquiry {
     /// How many earlier questions about this fault no model answered.
     pub retries: u32,
     /// The chosen personas that have not replied yet.
-    pub pending: Vec<Member>,
+    pub pending: Vec<ChosenPersona>,
     pub opinions: Vec<Opinion>,
 }
 
 impl Inquiry {
     /// Whether agents are working on it.
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.stage, Stage::Collecting | Stage::Asking)
+        matches!(self.stage, InquiryStage::Collecting | InquiryStage::Asking)
     }
 
     pub(crate) fn is_finished(&self) -> bool {
-        !self.is_running() && self.stage != Stage::Waiting
+        !self.is_running() && self.stage != InquiryStage::Waiting
     }
 
-    pub(crate) fn enter(&mut self, stage: Stage, now_ms: u64) {
+    pub(crate) fn enter_stage(&mut self, stage: InquiryStage, now_ms: u64) {
         self.stage = stage;
         self.stage_since_ms = now_ms;
     }
@@ -90,9 +90,9 @@ impl Inquiry {
         self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != Reply::OverLimit)
     }
 
-    pub(crate) fn record(&mut self, Member { persona, vendor }: Member, reply: Reply) {
+    pub(crate) fn record_reply(&mut self, ChosenPersona { persona, vendor }: ChosenPersona, reply: Reply) {
         self.pending.retain(|member| member.persona != persona);
-        self.opinions.push(Opinion { persona, vendor, reply: sanitised(reply) });
+        self.opinions.push(Opinion { persona, vendor, reply: sanitise_reply(reply) });
         self.opinions.sort_by(|one, other| one.persona.cmp(&other.persona));
     }
 }
@@ -102,8 +102,8 @@ pub(crate) fn has_responded(opinion: &Opinion) -> bool {
     !matches!(opinion.reply, Reply::Failed { .. } | Reply::OverLimit)
 }
 
-/// An honest agent has done this already.
-fn sanitised(mut reply: Reply) -> Reply {
+/// Reduces each text in `reply` to one safe line. An honest agent has done this already, but a faulty one may not have.
+fn sanitise_reply(mut reply: Reply) -> Reply {
     let texts = match &mut reply {
         Reply::Diagnosed(found) => found.evidence.iter_mut().chain([&mut found.cause, &mut found.next_step]).collect(),
         Reply::Dropped { why } | Reply::Failed { why } => vec![why],

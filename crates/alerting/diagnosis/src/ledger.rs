@@ -10,9 +10,9 @@
 mod tests;
 
 use crate::fingerprint;
-use crate::inquiry::{Inquiry, Progress, Stage, Target, has_responded};
-use crate::request::Request;
-use crate::selection::{self, Fitness, VENDORS};
+use crate::inquiry::{Inquiry, InquiryProgress, InquiryStage, InquiryTarget, has_responded};
+use crate::request::DiagnosisRequest;
+use crate::selection::{self, Fitness, VENDORS_TO_ASK};
 use crate::settings::DiagnosisSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,7 @@ const MAX_RUNNING: usize = 2;
 
 /// The inputs of one step.
 #[derive(Clone, Copy)]
-pub(crate) struct Context<'a> {
+pub(crate) struct LedgerContext<'a> {
     pub settings: &'a DiagnosisSettings,
     pub node: &'a Overview,
     pub now_ms: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Context<'a> {
 
 /// Why the operator's question is not asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum InquiryRefusal {
     #[error("the warden does not guard this subject")]
     UnknownSubject,
     #[error("no persona of another vendor is healthy, free of a hold and allowed by [diagnosis]")]
@@ -54,47 +54,47 @@ pub enum Refusal {
 
 /// The questions of one UTC day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Usage {
+struct DailyQuestionCounts {
     day: u64,
     total: u32,
     by_subject: BTreeMap<String, u32>,
     by_workloads: u32,
 }
 
-impl Usage {
+impl DailyQuestionCounts {
     /// Counts a question if the limits allow it, and returns the inquiry's next stage.
-    fn admit(&mut self, inquiry: &Inquiry, Context { settings, now_ms, .. }: Context<'_>) -> Stage {
+    fn admit(&mut self, inquiry: &Inquiry, LedgerContext { settings, now_ms, .. }: LedgerContext<'_>) -> InquiryStage {
         let day = now_ms / DAY_MS;
         if day != self.day {
             *self = Self { day, ..Self::default() };
         }
 
-        let own = match inquiry.target.workload {
+        let target_count = match inquiry.target.workload {
             Some(_) => &mut self.by_workloads,
             None => self.by_subject.entry(inquiry.target.subject.clone()).or_default(),
         };
         if self.total >= settings.per_day {
-            return Stage::NodeLimit(settings.per_day);
+            return InquiryStage::NodeLimit(settings.per_day);
         }
-        if *own >= settings.per_subject() {
-            return Stage::SubjectLimit(settings.per_subject());
+        if *target_count >= settings.daily_limit_per_subject() {
+            return InquiryStage::SubjectLimit(settings.daily_limit_per_subject());
         }
 
-        *own += 1;
+        *target_count += 1;
         self.total += 1;
-        Stage::Asking
+        InquiryStage::Asking
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ledger {
+pub(crate) struct InquiryLedger {
     last_id: u64,
-    usage: Usage,
+    usage: DailyQuestionCounts,
     /// Oldest first.
     inquiries: Vec<Inquiry>,
 }
 
-impl Ledger {
+impl InquiryLedger {
     pub(crate) fn inquiries(&self) -> &[Inquiry] {
         &self.inquiries
     }
@@ -105,20 +105,21 @@ impl Ledger {
         self
     }
 
-    pub(crate) fn requests(&self, time_limit: Duration) -> Vec<Request> {
-        let request = |inquiry: &Inquiry| Request {
+    pub(crate) fn open_requests(&self, time_limit: Duration) -> Vec<DiagnosisRequest> {
+        let request = |inquiry: &Inquiry| DiagnosisRequest {
             id: inquiry.id,
             subject: inquiry.target.subject.clone(),
             workload: inquiry.target.workload.clone(),
             asked: inquiry.pending.iter().map(|member| member.persona.clone()).collect(),
-            may_ask: inquiry.stage == Stage::Asking,
+            may_ask: inquiry.stage == InquiryStage::Asking,
             time_limit,
         };
         self.inquiries.iter().filter(|inquiry| inquiry.is_running()).map(request).collect()
     }
 
-    pub(crate) fn paged(&mut self, page: Topic, context: Context<'_>) {
-        let Some(target) = selection::target_of(&page, context.node) else { return };
+    /// Adds `page` to the unfinished inquiry about its target, or opens one. Ignores a page that needs no diagnosis.
+    pub(crate) fn on_page_raised(&mut self, page: Topic, context: LedgerContext<'_>) {
+        let Some(target) = selection::diagnosis_target(&page, context.node) else { return };
         let mut unfinished = self.inquiries.iter_mut().filter(|it| !it.is_finished() && !it.by_operator);
         if let Some(inquiry) = unfinished.find(|inquiry| inquiry.target == target) {
             inquiry.pages.insert(page);
@@ -131,7 +132,7 @@ impl Ledger {
     }
 
     /// Forgets the pages for which `is_open` returns false.
-    pub(crate) fn keep_pages(&mut self, is_open: impl Fn(&Topic) -> bool, now_ms: u64) {
+    pub(crate) fn retain_open_pages(&mut self, is_open: impl Fn(&Topic) -> bool, now_ms: u64) {
         for inquiry in self.inquiries.iter_mut().filter(|inquiry| !inquiry.pages.iter().all(&is_open)) {
             inquiry.pages.retain(&is_open);
             inquiry.seen_ms = now_ms;
@@ -139,17 +140,21 @@ impl Ledger {
     }
 
     /// Opens the operator's own inquiry, and returns its id.
-    pub(crate) fn start(&mut self, subject: String, context: Context<'_>) -> Result<u64, Refusal> {
-        let target = Target { subject, workload: None };
+    pub(crate) fn start_operator_inquiry(
+        &mut self,
+        subject: String,
+        context: LedgerContext<'_>,
+    ) -> Result<u64, InquiryRefusal> {
+        let target = InquiryTarget { subject, workload: None };
         let mut under_way = self.inquiries.iter().filter(|it| it.by_operator && !it.is_finished());
         if let Some(inquiry) = under_way.find(|inquiry| inquiry.target == target) {
             return Ok(inquiry.id);
         }
 
-        let mut inquiry = self.new_inquiry(target, context).ok_or(Refusal::UnknownSubject)?;
+        let mut inquiry = self.new_inquiry(target, context).ok_or(InquiryRefusal::UnknownSubject)?;
         inquiry.by_operator = true;
-        if selection::choose(&inquiry, &context.settings.personas, context.node).is_empty() {
-            return Err(Refusal::NoPersona);
+        if selection::choose_personas(&inquiry, &context.settings.personas, context.node).is_empty() {
+            return Err(InquiryRefusal::NoPersona);
         }
 
         self.inquiries.retain(|earlier| !earlier.by_operator || earlier.target != inquiry.target);
@@ -157,17 +162,21 @@ impl Ledger {
         Ok(self.last_id)
     }
 
-    fn new_inquiry(&mut self, target: Target, Context { node, now_ms, .. }: Context<'_>) -> Option<Inquiry> {
+    fn new_inquiry(
+        &mut self,
+        target: InquiryTarget,
+        LedgerContext { node, now_ms, .. }: LedgerContext<'_>,
+    ) -> Option<Inquiry> {
         // Wrappers remember ids, so an id must not come back even if the ledger is lost.
         self.last_id = now_ms.max(self.last_id.saturating_add(1));
         Some(Inquiry {
             id: self.last_id,
-            episode: selection::subject(node, &target.subject)?.episode.clone(),
+            episode: selection::find_subject(node, &target.subject)?.episode.clone(),
             target,
             by_operator: false,
             pages: BTreeSet::new(),
             seen_ms: now_ms,
-            stage: Stage::Waiting,
+            stage: InquiryStage::Waiting,
             stage_since_ms: now_ms,
             asked_ms: None,
             fingerprint: None,
@@ -179,25 +188,36 @@ impl Ledger {
     }
 
     /// Takes an agent's report. It is ignored unless the inquiry waits for that persona.
-    pub(crate) fn report(&mut self, id: u64, persona: &str, progress: Progress, context: Context<'_>) {
+    pub(crate) fn on_agent_report(
+        &mut self,
+        id: u64,
+        persona: &str,
+        progress: InquiryProgress,
+        context: LedgerContext<'_>,
+    ) {
         let Some(index) = self.inquiries.iter().position(|inquiry| inquiry.id == id) else { return };
         let inquiry = &mut self.inquiries[index];
         let Some(member) = inquiry.pending.iter().find(|member| member.persona == persona).cloned() else { return };
 
         match (inquiry.stage, progress) {
-            (Stage::Collecting, Progress::Collected { fingerprint }) => self.identify(index, fingerprint, context),
-            (Stage::Asking, Progress::Replied(reply @ (Reply::OverLimit | Reply::Failed { .. }))) => {
-                inquiry.record(member, reply);
-                replace(inquiry, context);
+            (InquiryStage::Collecting, InquiryProgress::Collected { fingerprint }) => {
+                self.on_evidence_collected(index, fingerprint, context)
             }
-            (Stage::Asking, Progress::Replied(reply))
-            | (Stage::Collecting, Progress::Replied(reply @ Reply::Failed { .. })) => inquiry.record(member, reply),
+            (InquiryStage::Asking, InquiryProgress::Replied(reply @ (Reply::OverLimit | Reply::Failed { .. }))) => {
+                inquiry.record_reply(member, reply);
+                ask_replacement(inquiry, context);
+            }
+            (InquiryStage::Asking, InquiryProgress::Replied(reply))
+            | (InquiryStage::Collecting, InquiryProgress::Replied(reply @ Reply::Failed { .. })) => {
+                inquiry.record_reply(member, reply)
+            }
             _ => {}
         }
     }
 
-    /// Decides whether an inquiry's fault is known, or else whether the models may be asked.
-    fn identify(&mut self, index: usize, fingerprint: Option<u64>, context: Context<'_>) {
+    /// Merges the inquiry at `index` into an earlier one with the same fingerprint. If there is none, or that one
+    /// deserves a retry, lets the models be asked, within the day's limits.
+    fn on_evidence_collected(&mut self, index: usize, fingerprint: Option<u64>, context: LedgerContext<'_>) {
         let mut inquiry = self.inquiries.remove(index);
         inquiry.fingerprint =
             Some(fingerprint.unwrap_or_else(|| self.assumed_fingerprint(&inquiry.target, context.node)));
@@ -215,15 +235,16 @@ impl Ledger {
                 Some(known) => {
                     let Inquiry { pages, episode, seen_ms, .. } = inquiry;
                     let has_recurred = known.has_recurred || known.pages.is_empty();
-                    return self.inquiries.push(Inquiry { pages, episode, seen_ms, has_recurred, ..known });
+                    self.inquiries.push(Inquiry { pages, episode, seen_ms, has_recurred, ..known });
+                    return;
                 }
                 None => {}
             }
         }
 
-        let stage = if inquiry.by_operator { Stage::Asking } else { self.usage.admit(&inquiry, context) };
-        inquiry.enter(stage, context.now_ms);
-        inquiry.asked_ms = (stage == Stage::Asking).then_some(context.now_ms);
+        let stage = if inquiry.by_operator { InquiryStage::Asking } else { self.usage.admit(&inquiry, context) };
+        inquiry.enter_stage(stage, context.now_ms);
+        inquiry.asked_ms = (stage == InquiryStage::Asking).then_some(context.now_ms);
         self.inquiries.push(inquiry);
     }
 
@@ -234,95 +255,109 @@ impl Ledger {
         Some(self.inquiries.remove(index))
     }
 
-    /// An error line can be missing for a moment, as after a restart, so the fault of an open page is taken to last.
-    /// Otherwise only the fault's class tells it from others.
-    fn assumed_fingerprint(&self, target: &Target, node: &Overview) -> u64 {
+    /// The fingerprint for evidence that has no error line.
+    ///
+    /// The line can be missing for a moment, as after a restart, so the fingerprint of the target's open page is
+    /// reused. Without an open page, the fingerprint is that of the fault's class.
+    fn assumed_fingerprint(&self, target: &InquiryTarget, node: &Overview) -> u64 {
         let mut open = self.inquiries.iter().filter(|it| it.target == *target && !it.pages.is_empty());
-        let class = selection::subject(node, &target.subject).and_then(|subject| subject.fault_class.as_deref());
-        open.find_map(|inquiry| inquiry.fingerprint).unwrap_or_else(|| fingerprint::of(class.unwrap_or_default()))
+        if let Some(known) = open.find_map(|inquiry| inquiry.fingerprint) {
+            return known;
+        }
+
+        let class = selection::find_subject(node, &target.subject).and_then(|subject| subject.fault_class.as_deref());
+        fingerprint::from_error_line(class.unwrap_or_default())
     }
 
     /// Finishes, forgets and starts the inquiries that are due.
-    pub(crate) fn advance(&mut self, context: Context<'_>) {
+    pub(crate) fn advance(&mut self, context: LedgerContext<'_>) {
         for inquiry in self.inquiries.iter_mut().filter(|inquiry| inquiry.is_running()) {
             finish_if_due(inquiry, context);
         }
-        self.forget(context.now_ms);
+        self.forget_old_inquiries(context.now_ms);
 
         for index in 0..self.inquiries.len() {
-            if self.has_turn(&self.inquiries[index]) {
-                assign(&mut self.inquiries[index], context);
+            if self.may_start(&self.inquiries[index]) {
+                assign_personas(&mut self.inquiries[index], context);
             }
         }
     }
 
-    /// The workloads of a k3s take turns, so that they cannot hold up every other subject.
-    fn has_turn(&self, inquiry: &Inquiry) -> bool {
+    /// Whether a waiting inquiry may start now. Only one runs for each subject, so that the workloads of a k3s cannot
+    /// hold up every other subject.
+    fn may_start(&self, inquiry: &Inquiry) -> bool {
         let running: Vec<_> = self.inquiries.iter().filter(|other| other.is_running()).collect();
-        inquiry.stage == Stage::Waiting
+        inquiry.stage == InquiryStage::Waiting
             && running.len() < MAX_RUNNING
             && running.iter().all(|other| other.target.subject != inquiry.target.subject)
     }
 
-    fn forget(&mut self, now_ms: u64) {
+    fn forget_old_inquiries(&mut self, now_ms: u64) {
         self.inquiries.retain(|inquiry| {
             let has_answer = inquiry.opinions.iter().any(|opinion| opinion.reply.is_valid());
-            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < if has_answer { DAY_MS } else { HOUR_MS };
-            !inquiry.pages.is_empty() || (is_recent && (inquiry.by_operator || inquiry.asked_ms.is_some()))
+            let keep_for_ms = if has_answer { DAY_MS } else { HOUR_MS };
+            let is_recent = now_ms.abs_diff(inquiry.seen_ms) < keep_for_ms;
+            let is_question = inquiry.by_operator || inquiry.asked_ms.is_some();
+            !inquiry.pages.is_empty() || (is_recent && is_question)
         });
 
         while self.inquiries.len() > MAX_INQUIRIES {
-            let value = |it: &Inquiry| (it.is_running(), it.by_operator || it.was_asked(), it.seen_ms);
-            let least = self.inquiries.iter().min_by_key(|inquiry| value(inquiry)).map(|inquiry| inquiry.id);
-            self.inquiries.retain(|inquiry| Some(inquiry.id) != least);
+            let importance = |it: &Inquiry| (it.is_running(), it.by_operator || it.was_asked(), it.seen_ms);
+            let least_important = self.inquiries.iter().min_by_key(|it| importance(it)).map(|it| it.id);
+            self.inquiries.retain(|inquiry| Some(inquiry.id) != least_important);
         }
     }
 }
 
 /// The time in the current stage. A clock that was set back counts too, so that no inquiry gets stuck.
-fn elapsed(inquiry: &Inquiry, now_ms: u64) -> Duration {
+fn time_in_stage(inquiry: &Inquiry, now_ms: u64) -> Duration {
     Duration::from_millis(now_ms.abs_diff(inquiry.stage_since_ms))
 }
 
-fn assign(inquiry: &mut Inquiry, Context { settings, node, now_ms }: Context<'_>) {
-    let chosen = selection::choose(inquiry, &settings.personas, node);
-    let is_complete = chosen.iter().filter(|(fitness, _)| *fitness != Fitness::Untried).count() == VENDORS;
+/// Chooses the personas for a waiting inquiry, and starts it. Unless the operator asked, it goes on waiting while there
+/// is no persona, and for up to [`SETTLE_LIMIT`] while a better choice may come.
+fn assign_personas(inquiry: &mut Inquiry, LedgerContext { settings, node, now_ms }: LedgerContext<'_>) {
+    let chosen = selection::choose_personas(inquiry, &settings.personas, node);
+    let is_complete = chosen.iter().filter(|(fitness, _)| *fitness != Fitness::Untried).count() == VENDORS_TO_ASK;
     let may_improve = !is_complete && selection::is_settling(&settings.personas, node);
-    let should_wait = chosen.is_empty() || (may_improve && elapsed(inquiry, now_ms) < SETTLE_LIMIT);
+    let should_wait = chosen.is_empty() || (may_improve && time_in_stage(inquiry, now_ms) < SETTLE_LIMIT);
     if should_wait && !inquiry.by_operator {
         return;
     }
 
     inquiry.pending = chosen.into_iter().map(|(_, member)| member).collect();
-    inquiry.enter(Stage::Collecting, now_ms);
+    inquiry.enter_stage(InquiryStage::Collecting, now_ms);
 }
 
 fn deserves_retry(known: &Inquiry, now_ms: u64) -> bool {
-    !known.opinions.iter().any(has_responded) && known.retries < MAX_RETRIES && elapsed(known, now_ms) >= RETRY_AFTER
+    !known.opinions.iter().any(has_responded)
+        && known.retries < MAX_RETRIES
+        && time_in_stage(known, now_ms) >= RETRY_AFTER
 }
 
 /// Asks another persona instead of one that could not answer, unless the time is up. A persona that seldom calls its
 /// model can look healthy without quota or login.
-fn replace(inquiry: &mut Inquiry, Context { settings, node, now_ms }: Context<'_>) {
-    if inquiry.asked_ms.is_some_and(|asked| Duration::from_millis(now_ms.abs_diff(asked)) >= settings.time_limit) {
+fn ask_replacement(inquiry: &mut Inquiry, LedgerContext { settings, node, now_ms }: LedgerContext<'_>) {
+    let since_asked = inquiry.asked_ms.map(|asked| Duration::from_millis(now_ms.abs_diff(asked)));
+    if since_asked.is_some_and(|waited| waited >= settings.time_limit) {
         return;
     }
 
-    let others = selection::choose(inquiry, &settings.personas, node);
+    let others = selection::choose_personas(inquiry, &settings.personas, node);
     inquiry.pending.extend(others.into_iter().map(|(_, member)| member));
-    inquiry.enter(Stage::Asking, now_ms);
+    inquiry.enter_stage(InquiryStage::Asking, now_ms);
 }
 
-fn finish_if_due(inquiry: &mut Inquiry, Context { settings, now_ms, .. }: Context<'_>) {
-    let limit = if inquiry.stage == Stage::Asking { settings.time_limit + REPORT_LIMIT } else { COLLECT_LIMIT };
-    if elapsed(inquiry, now_ms) >= limit {
+fn finish_if_due(inquiry: &mut Inquiry, LedgerContext { settings, now_ms, .. }: LedgerContext<'_>) {
+    let limit = if inquiry.stage == InquiryStage::Asking { settings.time_limit + REPORT_LIMIT } else { COLLECT_LIMIT };
+    if time_in_stage(inquiry, now_ms) >= limit {
         for member in inquiry.pending.clone() {
             let why = format!("its agent did not report within {} s", limit.as_secs());
-            inquiry.record(member, Reply::Failed { why });
+            inquiry.record_reply(member, Reply::Failed { why });
         }
     }
 
     if inquiry.pending.is_empty() {
-        inquiry.enter(Stage::Done, now_ms);
+        inquiry.enter_stage(InquiryStage::Done, now_ms);
     }
 }

@@ -8,7 +8,7 @@ use zeta_bft_host::polled::PolledFile;
 const MAX_BYTES: u64 = 64 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct DiagnosisRequest {
     pub id: u64,
     pub subject: String,
     /// If the request is about a workload of a k3s subject, the key of its warning.
@@ -21,11 +21,11 @@ pub struct Request {
     pub time_limit: Duration,
 }
 
-pub(crate) fn file(paths: &Paths) -> PolledFile<Vec<Request>> {
+pub(crate) fn requests_file(paths: &Paths) -> PolledFile<Vec<DiagnosisRequest>> {
     PolledFile::new(paths.warden_socket().with_file_name("diagnosis-requests.json"), MAX_BYTES)
 }
 
 /// Reads the open requests. There are none without `[diagnosis]`.
-pub fn read(paths: &Paths) -> Vec<Request> {
-    file(paths).read().unwrap_or_default()
+pub fn read(paths: &Paths) -> Vec<DiagnosisRequest> {
+    requests_file(paths).read().unwrap_or_default()
 }

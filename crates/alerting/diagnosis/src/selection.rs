@@ -2,7 +2,7 @@
 //!
 //! A held persona is not asked, and no model sees another's answer. If only one vendor is left, it is asked alone.
 
-use crate::inquiry::{Inquiry, Member, Target, has_responded};
+use crate::inquiry::{ChosenPersona, Inquiry, InquiryTarget, has_responded};
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -15,7 +15,7 @@ use zeta_bft_status::problems::{Kind, Severity};
 use zeta_bft_status::wording::is_fleet_hold;
 
 /// How many vendors are asked.
-pub(crate) const VENDORS: usize = 2;
+pub(crate) const VENDORS_TO_ASK: usize = 2;
 
 /// How likely a persona's model is to answer, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,24 +23,24 @@ pub(crate) enum Fitness {
     Healthy,
     /// It is healthy, but has a warning, such as ticks that often fail.
     Troubled,
-    /// Its wrapper answers, but has not finished a tick. A reserve of the guard posts can stay so.
+    /// Its wrapper answers, but has not finished a tick. A persona in reserve for the guard posts can stay like this.
     Untried,
 }
 
-pub(crate) fn subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectView> {
+pub(crate) fn find_subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectView> {
     node.view.subjects.iter().find(|subject| subject.name == name)
 }
 
 /// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
-pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
+pub(crate) fn diagnosis_target(page: &Topic, node: &Overview) -> Option<InquiryTarget> {
     let cause = page.known_cause()?;
     // The evidence for failed sandboxes would be containerd's log, which also names pods that are not watched.
     if cause == PageCause::Workload && !page.is_about_sandboxes() {
         let problem = node.problems.iter().find(|it| it.kind == Kind::Workload && it.key == page.reason)?;
-        return Some(Target { subject: problem.subject.clone()?, workload: page.reason.clone() });
+        return Some(InquiryTarget { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }
 
-    let subject = subject(node, page.subject.as_ref()?)?;
+    let subject = find_subject(node, page.subject.as_ref()?)?;
     let found = health::assess(&node.view, subject);
     let reasons = [page.reason.as_deref().and_then(Reason::from_word), found.reason];
     if reasons.iter().flatten().any(|reason| matches!(reason, Reason::Quota | Reason::Auth)) {
@@ -60,24 +60,28 @@ pub(crate) fn target_of(page: &Topic, node: &Overview) -> Option<Target> {
         | PageCause::ApprovalWanted
         | PageCause::TicksFail => true,
         PageCause::CopiedAside | PageCause::LeftStopped => true,
-        // These are about the means of watching the subject.
+        // These are faults of the monitoring, not of the subject.
         PageCause::Credential | PageCause::CheckFails | PageCause::Equivocation | PageCause::Dissent => false,
         _ => matches!(found.health, Health::Failing | Health::Blocked),
     };
-    is_failing.then(|| Target { subject: subject.name.clone(), workload: None })
+    is_failing.then(|| InquiryTarget { subject: subject.name.clone(), workload: None })
 }
 
 /// The personas that `inquiry` still needs, each of another vendor. There may be too few.
-pub(crate) fn choose(inquiry: &Inquiry, allowed: &[PersonaId], node: &Overview) -> Vec<(Fitness, Member)> {
+pub(crate) fn choose_personas(
+    inquiry: &Inquiry,
+    allowed: &[PersonaId],
+    node: &Overview,
+) -> Vec<(Fitness, ChosenPersona)> {
     let replied = inquiry.opinions.iter().filter(|opinion| has_responded(opinion));
     let mut vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
     vendors.extend(inquiry.pending.iter().map(|member| member.vendor.clone()));
-    let wanted = VENDORS.saturating_sub(vendors.len());
-    vendors.extend(subject(node, &inquiry.target.subject).and_then(|failing| failing.vendor.clone()));
+    let wanted = VENDORS_TO_ASK.saturating_sub(vendors.len());
+    vendors.extend(find_subject(node, &inquiry.target.subject).and_then(|failing| failing.vendor.clone()));
 
     let unasked = allowed.iter().filter(|name| inquiry.opinions.iter().all(|it| it.persona != name.as_str()));
     let free = unasked.filter(|name| !is_held(name.as_str(), inquiry, node));
-    let mut candidates: Vec<_> = free.filter_map(|name| candidate(name.as_str(), node)).collect();
+    let mut candidates: Vec<_> = free.filter_map(|name| rate_candidate(name.as_str(), node)).collect();
 
     candidates.sort_by_key(|(fitness, _)| *fitness);
     candidates.retain(|(_, member)| vendors.insert(member.vendor.clone()));
@@ -87,19 +91,23 @@ pub(crate) fn choose(inquiry: &Inquiry, allowed: &[PersonaId], node: &Overview) 
 
 /// Whether a better choice may be possible in a moment, because the warden or a persona has only just started.
 pub(crate) fn is_settling(allowed: &[PersonaId], node: &Overview) -> bool {
-    let mut personas = allowed.iter().filter_map(|name| subject(node, name.as_str()));
+    let mut personas = allowed.iter().filter_map(|name| find_subject(node, name.as_str()));
     node.is_starting() || personas.any(|persona| health::assess(&node.view, persona).health == Health::Unknown)
 }
 
-/// A hold on the whole node does not stop the operator's own question.
+/// Whether a hold keeps `persona` from being asked. A hold on the whole node does not stop the operator's own question.
 fn is_held(persona: &str, inquiry: &Inquiry, node: &Overview) -> bool {
     let mut holds = node.view.holds.iter().filter(|hold| !is_fleet_hold(hold));
-    holds.any(|hold| hold.subject.as_ref().map_or(!inquiry.by_operator, |held| held == persona))
+    holds.any(|hold| match &hold.subject {
+        Some(held) => held == persona,
+        None => !inquiry.by_operator,
+    })
 }
 
-fn candidate(persona: &str, node: &Overview) -> Option<(Fitness, Member)> {
+/// Rates how likely `persona` is to answer. `None` if it cannot be asked.
+fn rate_candidate(persona: &str, node: &Overview) -> Option<(Fitness, ChosenPersona)> {
     let agent = node.view.personas.iter().find(|agent| agent.persona == persona && health::can_vote(agent))?;
-    let found = health::assess(&node.view, subject(node, persona)?);
+    let found = health::assess(&node.view, find_subject(node, persona)?);
     let has_warning =
         node.problems.iter().any(|it| it.subject.as_deref() == Some(persona) && it.severity > Severity::Notice);
 
@@ -109,5 +117,5 @@ fn candidate(persona: &str, node: &Overview) -> Option<(Fitness, Member)> {
         (_, Some(FirstTick::Running)) => Fitness::Untried,
         _ => return None,
     };
-    Some((fitness, Member { persona: agent.persona.clone(), vendor: agent.vendor.clone() }))
+    Some((fitness, ChosenPersona { persona: agent.persona.clone(), vendor: agent.vendor.clone() }))
 }

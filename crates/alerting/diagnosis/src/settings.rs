@@ -9,10 +9,10 @@ use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{ConfigError, Merged, count, duration};
 use zeta_bft_settings::toml_source::Written;
 
-const PER_DAY: u32 = 10;
+const DEFAULT_PER_DAY: u32 = 10;
 const MAX_PER_DAY: u32 = 1000;
 const MIN_PER_SUBJECT: u32 = 3;
-const TIME_LIMIT: Duration = Duration::from_mins(2);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_mins(2);
 const TIME_LIMITS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_mins(15);
 
 /// `[diagnosis]`
@@ -28,7 +28,7 @@ pub struct DiagnosisFragment {
 pub struct DiagnosisSettings {
     /// The personas that may be asked, in order of preference.
     pub personas: Vec<PersonaId>,
-    pub skipped: BTreeMap<PersonaId, Skipped>,
+    pub skipped: BTreeMap<PersonaId, SkipReason>,
     /// Questions per UTC day. One question goes to up to two models.
     pub per_day: u32,
     /// How long one model may take.
@@ -37,14 +37,14 @@ pub struct DiagnosisSettings {
 
 impl DiagnosisSettings {
     /// The share of a day's questions that one subject, or all workloads together, may cause.
-    pub fn per_subject(&self) -> u32 {
+    pub fn daily_limit_per_subject(&self) -> u32 {
         self.per_day.div_ceil(2).max(MIN_PER_SUBJECT).min(self.per_day)
     }
 }
 
 /// Why a persona is never asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Skipped {
+pub enum SkipReason {
     KeepsTools,
     NotNamed,
 }
@@ -56,21 +56,25 @@ pub fn from_table(
     members: &[PersonaId],
     keeps_tools: impl Fn(&PersonaId) -> bool,
 ) -> Result<DiagnosisSettings, ConfigError> {
-    let (personas, why_skipped) = match named(table, members)? {
-        Some(named) => (named, Skipped::NotNamed),
-        None => (members.iter().filter(|member| !keeps_tools(member)).cloned().collect(), Skipped::KeepsTools),
+    let (personas, why_skipped) = match named_personas(table, members)? {
+        Some(named) => (named, SkipReason::NotNamed),
+        None => (members.iter().filter(|member| !keeps_tools(member)).cloned().collect(), SkipReason::KeepsTools),
     };
     let skipped = members.iter().filter(|member| !personas.contains(member));
 
     Ok(DiagnosisSettings {
         skipped: skipped.map(|member| (member.clone(), why_skipped)).collect(),
         personas,
-        per_day: count("per_day", table.get(|keys| &keys.per_day), PER_DAY, MAX_PER_DAY)?,
-        time_limit: duration(table.get(|keys| &keys.time_limit), TIME_LIMIT, TIME_LIMITS)?,
+        per_day: count("per_day", table.get(|keys| &keys.per_day), DEFAULT_PER_DAY, MAX_PER_DAY)?,
+        time_limit: duration(table.get(|keys| &keys.time_limit), DEFAULT_TIME_LIMIT, TIME_LIMITS)?,
     })
 }
 
-fn named(table: &Merged<&DiagnosisFragment>, members: &[PersonaId]) -> Result<Option<Vec<PersonaId>>, ConfigError> {
+/// The members that `personas` lists, in its order. `None` if the key is not set.
+fn named_personas(
+    table: &Merged<&DiagnosisFragment>,
+    members: &[PersonaId],
+) -> Result<Option<Vec<PersonaId>>, ConfigError> {
     let Some(list) = table.get(|keys| &keys.personas) else { return Ok(None) };
     if list.value.is_empty() {
         return list.refuse("`personas` is empty: name at least one, or remove [diagnosis] to ask no model");

@@ -6,9 +6,9 @@
 //! | `RUN/warden/diagnosis-ledger.json` | warden, root | Everything. It survives a restart even if the disk is full. |
 //! | `STATE/warden/diagnosis-ledger.json` | warden, root | A copy that survives a reboot. |
 
-use crate::ledger::Ledger;
+use crate::ledger::InquiryLedger;
 use crate::request;
-use crate::summary::{self, Summary};
+use crate::summary::{self, DiagnosisSummary};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
@@ -17,76 +17,79 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::stored::StoredFile;
 
-const LEDGER: &str = "diagnosis-ledger.json";
+const LEDGER_FILE_NAME: &str = "diagnosis-ledger.json";
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "version")]
-enum Stored {
+enum VersionedLedger {
     #[serde(rename = "1")]
-    V1(Ledger),
+    V1(InquiryLedger),
 }
 
-fn public(paths: &Paths) -> PolledFile<Vec<Summary>> {
+fn public_file(paths: &Paths) -> PolledFile<Vec<DiagnosisSummary>> {
     PolledFile::new(paths.warden_socket().with_file_name("diagnoses.json"), MAX_BYTES)
 }
 
-fn private(paths: &Paths) -> PolledFile<Stored> {
-    PolledFile::new(paths.warden_socket().with_file_name(LEDGER), MAX_BYTES).private()
+fn private_file(paths: &Paths) -> PolledFile<VersionedLedger> {
+    PolledFile::new(paths.warden_socket().with_file_name(LEDGER_FILE_NAME), MAX_BYTES).private()
 }
 
-fn durable(paths: &Paths) -> StoredFile<Stored> {
-    StoredFile::new(paths.state().join("warden").join(LEDGER)).max_bytes(MAX_BYTES).no_follow()
+fn durable_file(paths: &Paths) -> StoredFile<VersionedLedger> {
+    StoredFile::new(paths.state().join("warden").join(LEDGER_FILE_NAME)).max_bytes(MAX_BYTES).no_follow()
 }
 
 /// The recent diagnoses without their quotes, oldest first.
-pub fn read_public(paths: &Paths) -> Vec<Summary> {
-    recent(public(paths).read().unwrap_or_default())
+pub fn read_public(paths: &Paths) -> Vec<DiagnosisSummary> {
+    without_expired(public_file(paths).read().unwrap_or_default())
 }
 
 /// The recent diagnoses, oldest first. They have their quotes if this user may read them.
-pub fn read(paths: &Paths) -> Vec<Summary> {
-    match private(paths).read() {
-        Ok(Stored::V1(ledger)) => recent(summary::of_ledger(&ledger)),
+pub fn read(paths: &Paths) -> Vec<DiagnosisSummary> {
+    match private_file(paths).read() {
+        Ok(VersionedLedger::V1(ledger)) => without_expired(summary::visible_summaries(&ledger)),
         Err(_) => read_public(paths),
     }
 }
 
-fn recent(mut summaries: Vec<Summary>) -> Vec<Summary> {
+fn without_expired(mut summaries: Vec<DiagnosisSummary>) -> Vec<DiagnosisSummary> {
     summaries.retain(|summary| !summary.has_expired(clock::unix_ms()));
     summaries
 }
 
 /// Removes what an earlier warden published, because `[diagnosis]` is now off.
 pub fn withdraw(paths: &Paths) {
-    let _ = request::file(paths).remove();
-    let _ = public(paths).remove();
-    let _ = private(paths).remove();
+    let _ = request::requests_file(paths).remove();
+    let _ = public_file(paths).remove();
+    let _ = private_file(paths).remove();
 }
 
-pub(crate) fn load(paths: &Paths) -> Ledger {
-    if let Ok(Stored::V1(ledger)) = private(paths).read() {
+pub(crate) fn load(paths: &Paths) -> InquiryLedger {
+    if let Ok(VersionedLedger::V1(ledger)) = private_file(paths).read() {
         return ledger;
     }
 
-    let file = durable(paths);
+    let file = durable_file(paths);
     match file.read() {
-        Ok(Stored::V1(ledger)) => ledger.without_unfinished(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ledger::default(),
+        Ok(VersionedLedger::V1(ledger)) => ledger.without_unfinished(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => InquiryLedger::default(),
         Err(error) => {
             tracing::warn!(%error, "ignoring {}; earlier faults may be asked about again", file.path().display());
-            Ledger::default()
+            InquiryLedger::default()
         }
     }
 }
 
+/// Writes the summaries, the ledger and the open requests to the runtime directory.
+///
 /// The requests come last, so that no model is asked before the question has been counted.
-pub(crate) fn publish(paths: &Paths, ledger: &Ledger, time_limit: Duration) -> io::Result<()> {
-    public(paths).write(&summary::of_ledger(ledger).into_iter().map(Summary::without_quotes).collect())?;
-    private(paths).write(&Stored::V1(ledger.clone()))?;
-    request::file(paths).write(&ledger.requests(time_limit))
+pub(crate) fn publish(paths: &Paths, ledger: &InquiryLedger, time_limit: Duration) -> io::Result<()> {
+    public_file(paths)
+        .write(&summary::visible_summaries(ledger).into_iter().map(DiagnosisSummary::without_quotes).collect())?;
+    private_file(paths).write(&VersionedLedger::V1(ledger.clone()))?;
+    request::requests_file(paths).write(&ledger.open_requests(time_limit))
 }
 
-pub(crate) fn save(paths: &Paths, ledger: Ledger) -> io::Result<()> {
-    durable(paths).write(&Stored::V1(ledger))
+pub(crate) fn save(paths: &Paths, ledger: InquiryLedger) -> io::Result<()> {
+    durable_file(paths).write(&VersionedLedger::V1(ledger))
 }

@@ -1,8 +1,8 @@
 //! An inquiry as the operator sees it: in `explain`, on the status page and in a page.
 
-use crate::inquiry::{Inquiry, Stage};
-use crate::ledger::{DAY_MS, Ledger, Refusal};
-use crate::selection::VENDORS;
+use crate::inquiry::{Inquiry, InquiryStage};
+use crate::ledger::{DAY_MS, InquiryLedger, InquiryRefusal};
+use crate::selection::VENDORS_TO_ASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeta_bft_paging::notice::{SEPARATOR, time};
@@ -17,7 +17,7 @@ const OPERATOR_CURRENT_MS: u64 = 3600 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum DiagnosisState {
     Waiting,
     Asking,
     Done,
@@ -25,7 +25,7 @@ pub enum State {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct DiagnosisSummary {
     pub id: u64,
     pub subject: String,
     pub workload: Option<String>,
@@ -34,7 +34,7 @@ pub struct Summary {
     has_recurred: bool,
     /// Whether a page about this fault is unresolved.
     pub page_open: bool,
-    pub state: State,
+    pub state: DiagnosisState,
     /// Why there are no answers, or none yet.
     pub note: Option<String>,
     pub asked_ms: Option<u64>,
@@ -43,21 +43,22 @@ pub struct Summary {
     pub opinions: Vec<Opinion>,
 }
 
-/// The inquiries that are worth showing, oldest first: the latest about each target, and those that explain an open page.
-pub(crate) fn of_ledger(ledger: &Ledger) -> Vec<Summary> {
+/// The inquiries that are worth showing, oldest first: the latest about each target, and those that explain an open
+/// page.
+pub(crate) fn visible_summaries(ledger: &InquiryLedger) -> Vec<DiagnosisSummary> {
     let all = ledger.inquiries();
     let is_shown = |(index, inquiry): &(usize, &Inquiry)| {
         let is_latest = all[index + 1..].iter().all(|later| later.target != inquiry.target || later.by_operator);
         is_latest || inquiry.by_operator || (inquiry.was_asked() && !inquiry.pages.is_empty())
     };
-    all.iter().enumerate().filter(is_shown).map(|(_, inquiry)| Summary::new(inquiry)).collect()
+    all.iter().enumerate().filter(is_shown).map(|(_, inquiry)| DiagnosisSummary::new(inquiry)).collect()
 }
 
-impl Summary {
+impl DiagnosisSummary {
     pub(crate) fn new(inquiry: &Inquiry) -> Self {
-        let (state, note) = state_of(inquiry);
+        let (state, note) = state_and_note(inquiry);
         // No model may see another's answer before it has given its own.
-        let opinions = if inquiry.stage == Stage::Done { &inquiry.opinions[..] } else { &[] };
+        let opinions = if inquiry.stage == InquiryStage::Done { &inquiry.opinions[..] } else { &[] };
 
         Self {
             id: inquiry.id,
@@ -77,7 +78,7 @@ impl Summary {
 
     #[must_use]
     pub(crate) fn without_quotes(mut self) -> Self {
-        diagnoses(&mut self.opinions).for_each(|found| found.evidence.clear());
+        diagnoses_mut(&mut self.opinions).for_each(|found| found.evidence.clear());
         self
     }
 
@@ -137,14 +138,17 @@ impl Summary {
 
     /// The answers as fields of a page, without their quotes. `None` if there is no valid answer.
     pub(crate) fn page_text(&self) -> Option<String> {
-        let asked_at = self.asked_at().filter(|_| self.has_answer())?;
+        if !self.has_answer() {
+            return None;
+        }
+        let asked_at = self.asked_at()?;
 
         let mut opinions = self.opinions.clone();
         opinions.sort_by_key(|opinion| !opinion.reply.is_valid());
-        opinions.truncate(VENDORS);
-        for found in diagnoses(&mut opinions) {
-            shorten(&mut found.cause);
-            shorten(&mut found.next_step);
+        opinions.truncate(VENDORS_TO_ASK);
+        for found in diagnoses_mut(&mut opinions) {
+            shorten_for_page(&mut found.cause);
+            shorten_for_page(&mut found.next_step);
         }
 
         let mut fields = opinion::render(&opinions);
@@ -176,7 +180,7 @@ impl Summary {
     }
 }
 
-fn diagnoses(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
+fn diagnoses_mut(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
     opinions.iter_mut().filter_map(|opinion| match &mut opinion.reply {
         Reply::Diagnosed(found) => Some(found),
         _ => None,
@@ -184,31 +188,38 @@ fn diagnoses(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
 }
 
 /// Shortens a model's text until it fits into a page once it is quoted.
-fn shorten(text: &mut String) {
+fn shorten_for_page(text: &mut String) {
     while untrusted::quoted(text).len() > MAX_PAGE_FIELD {
         text.truncate(text.floor_char_boundary(text.len() * 9 / 10));
         text.push('…');
     }
 }
 
-fn state_of(inquiry: &Inquiry) -> (State, Option<String>) {
+fn state_and_note(inquiry: &Inquiry) -> (DiagnosisState, Option<String>) {
     let subject = &inquiry.target.subject;
     let pending = Vec::from_iter(inquiry.pending.iter().map(|member| member.persona.as_str())).join(" and ");
     let over_limit =
         |limit: String| format!("Not asked: {limit}. To ask anyway, run `zeta-bft explain {subject} --ask`.");
 
     let (state, note) = match inquiry.stage {
-        Stage::Waiting => (State::Waiting, "Waiting until a healthy persona of another vendor is free.".to_owned()),
-        Stage::Collecting => (State::Waiting, "Collecting the evidence.".to_owned()),
-        Stage::Asking => (State::Asking, format!("Waiting for {pending} to answer.")),
-        Stage::Done if inquiry.opinions.is_empty() => (State::NotAsked, format!("Not asked: {}.", Refusal::NoPersona)),
-        Stage::Done => return (State::Done, None),
-        Stage::NodeLimit(limit) => {
-            (State::NotAsked, over_limit(format!("the daily limit is reached (per_day = {limit})")))
+        InquiryStage::Waiting => {
+            (DiagnosisState::Waiting, "Waiting until a healthy persona of another vendor is free.".to_owned())
         }
-        Stage::SubjectLimit(limit) => {
+        InquiryStage::Collecting => (DiagnosisState::Waiting, "Collecting the evidence.".to_owned()),
+        InquiryStage::Asking => (DiagnosisState::Asking, format!("Waiting for {pending} to answer.")),
+        InquiryStage::Done if inquiry.opinions.is_empty() => {
+            (DiagnosisState::NotAsked, format!("Not asked: {}.", InquiryRefusal::NoPersona))
+        }
+        InquiryStage::Done => return (DiagnosisState::Done, None),
+        InquiryStage::NodeLimit(limit) => {
+            (DiagnosisState::NotAsked, over_limit(format!("the daily limit is reached (per_day = {limit})")))
+        }
+        InquiryStage::SubjectLimit(limit) => {
             let about = if inquiry.target.workload.is_some() { "workloads" } else { subject };
-            (State::NotAsked, over_limit(format!("the daily limit of {limit} questions about {about} is reached")))
+            (
+                DiagnosisState::NotAsked,
+                over_limit(format!("the daily limit of {limit} questions about {about} is reached")),
+            )
         }
     };
     (state, Some(note))

@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::runbook::to_json;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_diagnosis::coordinator::Progress;
+use zeta_bft_diagnosis::coordinator::InquiryProgress;
 use zeta_bft_diagnosis::fingerprint;
-use zeta_bft_diagnosis::request::{self, Request};
+use zeta_bft_diagnosis::request::{self, DiagnosisRequest};
 use zeta_bft_net::diagnosis_v1::ReportRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
 use zeta_bft_net::grpc::client::connect_quietly;
@@ -51,7 +51,7 @@ pub(super) async fn serve(settings: Arc<Settings>, persona: PersonaId) {
 struct DiagnosisJob {
     settings: Arc<Settings>,
     persona: PersonaId,
-    request: Request,
+    request: DiagnosisRequest,
 }
 
 impl DiagnosisJob {
@@ -59,7 +59,7 @@ impl DiagnosisJob {
         let (may_ask, permission) = watch::channel(false);
         let task = async move {
             if let Some(reply) = self.ask_model(permission).await {
-                self.keep_reporting(Progress::Replied(reply)).await;
+                self.keep_reporting(InquiryProgress::Replied(reply)).await;
             }
         };
         RunningJob { may_ask, _task: JoinSet::from_iter([task]) }
@@ -73,10 +73,10 @@ impl DiagnosisJob {
             Err(why) => return Some(Reply::Failed { why: format!("not asked, because there is no evidence: {why}") }),
         };
 
-        let fingerprint = evidence.main_error.as_deref().map(fingerprint::of);
+        let fingerprint = evidence.main_error.as_deref().map(fingerprint::from_error_line);
         let is_allowed = tokio::select! {
             allowed = may_ask.wait_for(|may_ask| *may_ask) => allowed.is_ok(),
-            () = self.keep_reporting(Progress::Collected { fingerprint }) => false,
+            () = self.keep_reporting(InquiryProgress::Collected { fingerprint }) => false,
         };
         if !is_allowed {
             return None;
@@ -86,7 +86,7 @@ impl DiagnosisJob {
         Some(ask_wrapper::diagnose(&wrapper, &self.request, &evidence.text).await)
     }
 
-    async fn keep_reporting(&self, progress: Progress) {
+    async fn keep_reporting(&self, progress: InquiryProgress) {
         loop {
             if let Err(error) = self.report(&progress).await {
                 tracing::debug!(error, "cannot report on a diagnosis; will retry");
@@ -95,7 +95,7 @@ impl DiagnosisJob {
         }
     }
 
-    async fn report(&self, progress: &Progress) -> Result<(), String> {
+    async fn report(&self, progress: &InquiryProgress) -> Result<(), String> {
         let warden = connect_quietly(&self.settings.paths.warden_socket()).await.map_err(|error| error.to_string())?;
         let report = ReportRequest { id: self.request.id, progress: to_json(progress) };
         let sent = DiagnosisServiceClient::new(warden.channel).report(report).await;

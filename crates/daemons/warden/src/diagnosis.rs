@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
-use zeta_bft_diagnosis::coordinator::{Coordinator, Input};
+use zeta_bft_diagnosis::coordinator::{CoordinatorInput, DiagnosisCoordinator};
 use zeta_bft_net::diagnosis_v1 as v1;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_server::{DiagnosisService, DiagnosisServiceServer};
 use zeta_bft_net::grpc::server::peer;
@@ -23,7 +23,7 @@ pub(super) fn start_coordinator(
     mailbox: Mailbox,
     pager: Pager,
     tasks: &mut JoinSet<()>,
-) -> mpsc::UnboundedSender<Input> {
+) -> mpsc::UnboundedSender<CoordinatorInput> {
     let (sender, inputs) = mpsc::unbounded_channel();
     let Some(settings) = node.diagnosis.clone() else {
         zeta_bft_diagnosis::store::withdraw(&node.paths);
@@ -36,25 +36,25 @@ pub(super) fn start_coordinator(
         let tracker = mailbox.tracker.clone();
         async move { mailbox.look(move |facts| committee.overview(facts, &tracker, None)).await.ok() }
     };
-    tasks.spawn(Coordinator { paths: node.paths.clone(), settings, pager, inputs }.run(overview));
+    tasks.spawn(DiagnosisCoordinator { paths: node.paths.clone(), settings, pager, inputs }.run(overview));
     sender
 }
 
 struct DiagnosisSocket {
     callers: AllowedCallers,
-    coordinator: mpsc::UnboundedSender<Input>,
+    coordinator: mpsc::UnboundedSender<CoordinatorInput>,
 }
 
 pub(super) fn add_service(
     routes: Routes,
-    coordinator: &mpsc::UnboundedSender<Input>,
+    coordinator: &mpsc::UnboundedSender<CoordinatorInput>,
     callers: AllowedCallers,
 ) -> Routes {
     routes.add_service(DiagnosisServiceServer::new(DiagnosisSocket { callers, coordinator: coordinator.clone() }))
 }
 
 impl DiagnosisSocket {
-    fn send_to_coordinator(&self, input: Input) -> Result<(), Status> {
+    fn send_to_coordinator(&self, input: CoordinatorInput) -> Result<(), Status> {
         self.coordinator.send(input).map_err(|_| Status::unimplemented("the warden runs without [diagnosis]"))
     }
 }
@@ -69,7 +69,7 @@ impl DiagnosisService for DiagnosisSocket {
 
         let v1::ReportRequest { id, progress } = request.into_inner();
         let progress = serde_json::from_str(&progress).map_err(|_| Status::invalid_argument("malformed report"))?;
-        self.send_to_coordinator(Input::Report { pid: peer.pid, id, progress })?;
+        self.send_to_coordinator(CoordinatorInput::Report { pid: peer.pid, id, progress })?;
         Ok(Response::new(v1::ReportResponse {}))
     }
 
@@ -80,7 +80,7 @@ impl DiagnosisService for DiagnosisSocket {
         operators.check(peer(&request)?)?;
 
         let (reply, replied) = oneshot::channel();
-        self.send_to_coordinator(Input::Start { subject: request.into_inner().subject, reply })?;
+        self.send_to_coordinator(CoordinatorInput::Start { subject: request.into_inner().subject, reply })?;
         let started = replied.await.map_err(|_| WardenStopping)?;
         let id = started.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         Ok(Response::new(v1::StartResponse { id }))

@@ -327,7 +327,7 @@ fn serve_sockets<B: Backend>(
     committee: Committee,
     mailbox: &Mailbox,
     pager: &Pager,
-    coordinator: &mpsc::UnboundedSender<coordinator::Input>,
+    coordinator: &mpsc::UnboundedSender<coordinator::CoordinatorInput>,
 ) -> Result<[Server; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.

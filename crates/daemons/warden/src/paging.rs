@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use zeta_bft_alerter::Starts;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_diagnosis::coordinator::Input;
+use zeta_bft_diagnosis::coordinator::CoordinatorInput;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, PageChange, WardenLink};
@@ -23,7 +23,7 @@ const BOOT_TIME: Duration = Duration::from_secs(120);
 pub(crate) struct PagerLink {
     pub mailbox: Mailbox,
     pub metrics: WardenMetrics,
-    pub coordinator: mpsc::UnboundedSender<Input>,
+    pub coordinator: mpsc::UnboundedSender<CoordinatorInput>,
 }
 
 impl WardenLink for PagerLink {
@@ -46,7 +46,7 @@ impl WardenLink for PagerLink {
 
     fn pages_changed(&self, change: PageChange) {
         // The channel is closed without `[diagnosis]`.
-        let _ = self.coordinator.send(Input::Page(change));
+        let _ = self.coordinator.send(CoordinatorInput::Page(change));
     }
 
     fn set_undelivered(&self, count: u32) {

@@ -8,7 +8,7 @@ use crate::board::{IncidentRow, PostsBoard, format_time};
 use crate::state::IncidentDiagnosis;
 use crate::{layout, status};
 use zeta_bft_diagnosis::store;
-use zeta_bft_diagnosis::summary::Summary;
+use zeta_bft_diagnosis::summary::DiagnosisSummary;
 use zeta_bft_host::paths::Paths;
 
 /// The diagnosis that a tick wrote for this episode of `subject`.
@@ -19,7 +19,11 @@ pub fn read_tick_diagnosis(paths: &Paths, subject: &str, episode: &str) -> Optio
 
 /// Finds the newest answered question about this episode of `subject`, or about its current fault. Returns the first
 /// answer that has a diagnosis, in the form of a tick's diagnosis.
-pub fn diagnosis_from_answers(summaries: &[Summary], subject: &str, episode: &str) -> Option<IncidentDiagnosis> {
+pub fn diagnosis_from_answers(
+    summaries: &[DiagnosisSummary],
+    subject: &str,
+    episode: &str,
+) -> Option<IncidentDiagnosis> {
     let about_subject =
         summaries.iter().rev().filter(|summary| summary.subject == subject && summary.workload.is_none());
     about_subject.filter(|summary| summary.page_open || summary.episode == episode).find_map(|summary| {

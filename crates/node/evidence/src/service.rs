@@ -18,7 +18,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{OnceCell, Semaphore};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_diagnosis::request::{self, Request};
+use zeta_bft_diagnosis::request::{self, DiagnosisRequest};
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::socket::listen;
 
@@ -49,7 +49,7 @@ struct OpenQuestion {
 }
 
 /// Gets the evidence for a diagnosis. The error holds no evidence.
-pub async fn fetch(settings: &Settings, request: &Request) -> Result<Evidence, String> {
+pub async fn fetch(settings: &Settings, request: &DiagnosisRequest) -> Result<Evidence, String> {
     fetch_or_collect(settings, &QuestionId::Diagnosis { id: request.id }, &request.subject, request.workload.as_deref())
         .await
 }
@@ -172,10 +172,8 @@ impl EvidenceServer {
 
 /// Reads the diagnoses and runbook questions that the warden has published.
 fn open_questions(paths: &Paths) -> Vec<OpenQuestion> {
-    let diagnoses = request::read(paths).into_iter().map(|Request { id, subject, workload, .. }| OpenQuestion {
-        question: QuestionId::Diagnosis { id },
-        subject,
-        workload,
+    let diagnoses = request::read(paths).into_iter().map(|DiagnosisRequest { id, subject, workload, .. }| {
+        OpenQuestion { question: QuestionId::Diagnosis { id }, subject, workload }
     });
 
     let calls = zeta_bft_published::runbooks::read(paths).unwrap_or_default().calls;

@@ -79,7 +79,8 @@ pub(super) async fn read_ticks(
 
 fn save_error_digest(paths: &Paths, subject: &SubjectView, line: &str, read_ns: u64) {
     // A page must go out even if this fails. The next read tries again.
-    let _ = error_digests::save(paths, &subject.name, ErrorDigest { digest: fingerprint::of(line), read_ns });
+    let _ =
+        error_digests::save(paths, &subject.name, ErrorDigest { digest: fingerprint::from_error_line(line), read_ns });
 }
 
 /// Asks the agents about k3s or another watched service. The answers are sorted by persona.

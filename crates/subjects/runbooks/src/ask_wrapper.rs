@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-use zeta_bft_diagnosis::request::Request;
+use zeta_bft_diagnosis::request::DiagnosisRequest;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
@@ -22,7 +22,7 @@ const REPORT_GRACE: Duration = Duration::from_secs(10);
 const MAX_RESPONSE: usize = 4 * MAX_ANSWER;
 
 /// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
-pub async fn diagnose(wrapper: &Path, request: &Request, evidence: &str) -> Reply {
+pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str) -> Reply {
     let outcome = poll_until_answered(|| async {
         let question = DiagnoseRequest { request: request.id, evidence: evidence.to_owned() };
         Ok(connect_to_wrapper(wrapper).await?.diagnose(question).await?.into_inner().outcome)

@@ -1,5 +1,5 @@
 use super::*;
-use crate::summary::{self, Summary};
+use crate::summary::{self, DiagnosisSummary};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
 use zeta_bft_published::opinion::Diagnosis;
@@ -9,7 +9,7 @@ use zeta_bft_status::problems::{Kind, Problem, Severity};
 const COMMITTEE: [(&str, &str); 5] = [("a1", "a"), ("a2", "a"), ("b1", "b"), ("c1", "c"), ("d1", "d")];
 
 struct World {
-    ledger: Ledger,
+    ledger: InquiryLedger,
     settings: DiagnosisSettings,
     node: Overview,
     now_ms: u64,
@@ -24,7 +24,8 @@ impl World {
             per_day: 4,
             time_limit: Duration::from_mins(2),
         };
-        let mut world = Self { ledger: Ledger::default(), settings, node: Overview::default(), now_ms: 100 * DAY_MS };
+        let mut world =
+            Self { ledger: InquiryLedger::default(), settings, node: Overview::default(), now_ms: 100 * DAY_MS };
         world.node.view.threshold = 2;
         world.node.view.subjects.push(SubjectView { name: "k3s".into(), ..SubjectView::default() });
 
@@ -53,8 +54,8 @@ impl World {
     }
 
     /// Runs one step, and then restarts the warden.
-    fn step<T>(&mut self, input: impl FnOnce(&mut Ledger, Context<'_>) -> T) -> T {
-        let context = Context { settings: &self.settings, node: &self.node, now_ms: self.now_ms };
+    fn step<T>(&mut self, input: impl FnOnce(&mut InquiryLedger, LedgerContext<'_>) -> T) -> T {
+        let context = LedgerContext { settings: &self.settings, node: &self.node, now_ms: self.now_ms };
         let output = input(&mut self.ledger, context);
         self.ledger.advance(context);
         self.ledger = serde_json::from_value(serde_json::json!(self.ledger)).unwrap();
@@ -68,28 +69,28 @@ impl World {
 
     fn page(&mut self, cause: &str, subject: &str) {
         let page = Topic { cause: cause.into(), subject: Some(subject.into()), reason: None };
-        self.step(|ledger, context| ledger.paged(page, context));
+        self.step(|ledger, context| ledger.on_page_raised(page, context));
     }
 
     fn resolve(&mut self) {
-        self.step(|ledger, context| ledger.keep_pages(|_| false, context.now_ms));
+        self.step(|ledger, context| ledger.retain_open_pages(|_| false, context.now_ms));
     }
 
     fn asked(&self) -> Vec<String> {
-        self.ledger.requests(Duration::ZERO).into_iter().flat_map(|request| request.asked).collect()
+        self.ledger.open_requests(Duration::ZERO).into_iter().flat_map(|request| request.asked).collect()
     }
 
-    fn report(&mut self, persona: &str, progress: Progress) {
-        let id = self.ledger.requests(Duration::ZERO)[0].id;
-        self.step(|ledger, context| ledger.report(id, persona, progress, context));
+    fn report(&mut self, persona: &str, progress: InquiryProgress) {
+        let id = self.ledger.open_requests(Duration::ZERO)[0].id;
+        self.step(|ledger, context| ledger.on_agent_report(id, persona, progress, context));
     }
 
     /// Plays the agents' part. Returns whether the models were asked.
     fn serve(&mut self, fingerprint: u64, reply: &Reply) -> bool {
-        self.report(&self.asked()[0], Progress::Collected { fingerprint: Some(fingerprint) });
+        self.report(&self.asked()[0], InquiryProgress::Collected { fingerprint: Some(fingerprint) });
         let asked = self.asked();
         for persona in &asked {
-            self.report(persona, Progress::Replied(reply.clone()));
+            self.report(persona, InquiryProgress::Replied(reply.clone()));
         }
         !asked.is_empty()
     }
@@ -99,8 +100,8 @@ impl World {
         self.serve(fingerprint, &answer(&format!("fault {fingerprint}")))
     }
 
-    fn shown(&self) -> Summary {
-        summary::of_ledger(&self.ledger).pop().unwrap()
+    fn shown(&self) -> DiagnosisSummary {
+        summary::visible_summaries(&self.ledger).pop().unwrap()
     }
 }
 
@@ -130,7 +131,10 @@ fn a_question_waits_for_a_persona_that_is_healthy_and_not_held() {
     world.page("failing", "k3s");
     world.wait(Duration::from_hours(2));
     assert!(world.asked().is_empty());
-    assert_eq!(world.step(|ledger, context| ledger.start("k3s".into(), context)), Err(Refusal::NoPersona));
+    assert_eq!(
+        world.step(|ledger, context| ledger.start_operator_inquiry("k3s".into(), context)),
+        Err(InquiryRefusal::NoPersona)
+    );
 
     world.node.view.holds.clear();
     world.wait(Duration::ZERO);
@@ -169,11 +173,11 @@ fn failing_workloads_take_turns_and_failed_sandboxes_get_none() {
         let problem = Problem::new(Kind::Workload, Severity::Warning, "", "").about("k3s");
         world.node.problems.push(Problem { key: key.clone(), ..problem });
         let page = Topic { cause: "workload".into(), subject: None, reason: key };
-        world.step(|ledger, context| ledger.paged(page, context));
+        world.step(|ledger, context| ledger.on_page_raised(page, context));
     }
 
     for key in ["web", "db"] {
-        let [request] = &world.ledger.requests(Duration::ZERO)[..] else { panic!("{:?}", world.ledger) };
+        let [request] = &world.ledger.open_requests(Duration::ZERO)[..] else { panic!("{:?}", world.ledger) };
         assert_eq!((request.subject.as_str(), request.workload.as_deref()), ("k3s", Some(key)));
         assert!(world.serve(1, &Reply::Unknown));
     }
@@ -190,7 +194,7 @@ fn a_fault_is_asked_about_once_however_it_pages() {
     }
 
     world.page("failing", "k3s");
-    world.report("a1", Progress::Collected { fingerprint: None });
+    world.report("a1", InquiryProgress::Collected { fingerprint: None });
     assert!(world.asked().is_empty());
 
     assert!(!world.shown().page_text().unwrap().contains("earlier"));
@@ -227,7 +231,7 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
     assert_eq!([1, 2].map(|fault| world.asks_about("k3s", fault)), [true, false]);
     assert!(world.shown().note.unwrap().contains("per_day = 4"));
 
-    world.step(|ledger, context| ledger.start("k3s".into(), context)).unwrap();
+    world.step(|ledger, context| ledger.start_operator_inquiry("k3s".into(), context)).unwrap();
     assert!(world.serve(1, &Reply::Unknown));
     assert_eq!(world.ledger.usage.total, 4);
 
@@ -239,14 +243,14 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
 fn a_persona_that_cannot_answer_is_replaced_while_there_is_time() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    world.report("a1", Progress::Collected { fingerprint: Some(1) });
-    world.report("b1", Progress::Replied(Reply::OverLimit));
+    world.report("a1", InquiryProgress::Collected { fingerprint: Some(1) });
+    world.report("b1", InquiryProgress::Replied(Reply::OverLimit));
     assert_eq!(world.asked(), ["a1", "c1"]);
-    world.report("c1", Progress::Replied(Reply::Failed { why: "no quota".into() }));
+    world.report("c1", InquiryProgress::Replied(Reply::Failed { why: "no quota".into() }));
     assert_eq!(world.asked(), ["a1", "d1"]);
 
     world.wait(world.settings.time_limit);
-    world.report("a1", Progress::Replied(Reply::Failed { why: "timed out".into() }));
+    world.report("a1", InquiryProgress::Replied(Reply::Failed { why: "timed out".into() }));
     assert_eq!(world.asked(), ["d1"]);
 }
 
@@ -268,9 +272,9 @@ fn a_question_that_no_model_answered_is_tried_twice_more() {
 fn an_answer_is_hidden_until_the_other_agent_has_reported_or_timed_out() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    world.report("a1", Progress::Collected { fingerprint: Some(1) });
+    world.report("a1", InquiryProgress::Collected { fingerprint: Some(1) });
     for (persona, text) in [("d1", "unasked"), ("a1", "first"), ("a1", "second")] {
-        world.report(persona, Progress::Replied(answer(text)));
+        world.report(persona, InquiryProgress::Replied(answer(text)));
     }
     assert_eq!(world.shown().opinions, []);
 

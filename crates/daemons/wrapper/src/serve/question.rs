@@ -190,7 +190,7 @@ impl QuestionService for QuestionHandler {
         let open_ids: BTreeSet<_> = open.iter().map(|request| request.id).collect();
         let request =
             open.into_iter().find(|request| request.id == id && request.may_ask && request.asked.contains(&persona));
-        let diagnosis::Request { subject, time_limit, .. } = request.ok_or_else(unknown_question_status)?;
+        let diagnosis::DiagnosisRequest { subject, time_limit, .. } = request.ok_or_else(unknown_question_status)?;
 
         self.forget(|old| matches!(old, QuestionKey::Diagnosis { request } if !open_ids.contains(request)));
 

@@ -76,9 +76,10 @@ fn last_good_run(events: &[String], since_us: u64) -> Option<GoodRun<'_>> {
 
 /// The masked lines of `log` that are not in `usual`, whatever their times and ids.
 pub(super) fn remove_usual_lines(log: &str, usual: &str) -> String {
-    let usual: BTreeSet<_> = mask_lines(usual).lines().map(fingerprint::of).collect();
+    let usual: BTreeSet<_> = mask_lines(usual).lines().map(fingerprint::from_error_line).collect();
     // Mask the whole log, because a line of a private key is recognised only beside the others.
-    Vec::from_iter(mask_lines(log).lines().filter(|line| !usual.contains(&fingerprint::of(line)))).join("\n")
+    Vec::from_iter(mask_lines(log).lines().filter(|line| !usual.contains(&fingerprint::from_error_line(line))))
+        .join("\n")
 }
 
 #[cfg(test)]
