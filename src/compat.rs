@@ -36,7 +36,9 @@ pub mod observe {
     pub use crate::compat::k3s;
     pub mod ticks {
         pub use zeta_bft_harness::{
-            Ended, HOLLOW, Outcome, Probe, Reading, Tail, classify, plain, probed, resume_at, wants_probe,
+            FinishedRun as Outcome, HOLLOW, ProcessEnd as Ended, StreamTail as Tail, TickClassification as Reading,
+            VersionProbeResult as Probe, apply_probe_result as probed, classify, parse_resume_time as resume_at, plain,
+            wants_probe,
         };
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
-use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_posts::daemon::{self as post, PostConfig};
 
@@ -31,10 +31,10 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Err(Failure::new(format!("there is no guard post {number}: [posts] has count = {count}")));
     }
 
-    let (relay, written) = Relay::start()?;
+    let (relay, written) = OutputRelay::start()?;
     log_through_relay(relay.clone());
 
-    let output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
+    let output = if super::brief_log::is_selected() { OutputRelay::discarding() } else { relay.clone() };
     let config =
         PostConfig { number, paths: paths.clone(), posts: Arc::new(posts), evidence: BRIEF_EVIDENCE, relay: output };
 

@@ -11,9 +11,9 @@ use zeta_bft_config::{Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::node_brief::Evidence;
-use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::settings::{Reporting, default_probe};
+use zeta_bft_harness::node_brief::EvidenceCollector;
+use zeta_bft_harness::relay::OutputRelay;
+use zeta_bft_harness::settings::{ReportingSettings, default_probe};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::wrapper::RESTART_STATUS;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
@@ -25,7 +25,7 @@ use zeta_bft_wrapper::{self as wrapper, WrapperConfig, WrapperError, WrapperExit
 pub(super) const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 
 /// Collects the lines about one subject for the brief on the node that a persona's tick receives.
-pub(super) const BRIEF_EVIDENCE: Evidence = |paths, view, subject, limit| {
+pub(super) const BRIEF_EVIDENCE: EvidenceCollector = |paths, view, subject, limit| {
     Box::pin(async move {
         let problems = client::with_timeout(limit, client::fetch_overview(&paths)).await.unwrap_or_default().problems;
         let listed = ListedSubject { view: &view, problems: &problems, subject: &subject };
@@ -56,7 +56,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     loaded::publish_wrapper(paths, &args.persona, &settings);
     let WrapperSettings { mut persona, users, agent_uid, mut posts, ping, broken_ticks, has_custom_repair, rollback } =
         settings;
-    let (relay, written) = Relay::start()?;
+    let (relay, written) = OutputRelay::start()?;
     log_through_relay(relay.clone());
 
     if !args.command.is_empty()
@@ -85,7 +85,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         persona.harness = Harness::of_command(&args.command).or(persona.harness);
         persona.command = args.command;
         persona.work.ends_with_prompt = false;
-        persona.work.reporting = Reporting::default();
+        persona.work.reporting = ReportingSettings::default();
     }
 
     let own_uid = rustix::process::geteuid().as_raw();
@@ -112,7 +112,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         tracing::warn!(%error, "cannot detach from the terminal; a tick that prompts there will hang until tick_limit");
     }
 
-    let tick_output = if super::brief_log::is_selected() { Relay::discard() } else { relay.clone() };
+    let tick_output = if super::brief_log::is_selected() { OutputRelay::discarding() } else { relay.clone() };
     daemon::block_on(args.parent, |shutdown| async move {
         let result = wrapper::run(config, keeper, tick_output, shutdown).await;
         relay.close().await;
@@ -162,6 +162,6 @@ fn with_hint(error: WrapperError) -> Failure {
 }
 
 /// Sends log events through the relay, so that a stalled log reader cannot make this process look hung.
-pub(super) fn log_through_relay(relay: Relay) {
+pub(super) fn log_through_relay(relay: OutputRelay) {
     daemon::start_log_to(move || relay.clone(), false);
 }

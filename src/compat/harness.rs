@@ -1,15 +1,17 @@
 //! Keeps the public API `zeta_bft::harness` of earlier releases working.
 
 pub use zeta_bft_harness::{
-    BLOCKED_RETRY_MAX, Ended, FaultPattern, HOLLOW, Harness, Invocation, LineRegex, Outcome, Permissions, Probe,
-    Reading, Tail, Unsupported, Usage, classify, plain, probed, resume_at, wants_probe,
+    BLOCKED_RETRY_MAX, FaultPattern, FinishedRun as Outcome, HOLLOW, Harness, LineRegex, Permissions,
+    PresetOptions as Invocation, ProcessEnd as Ended, StreamTail as Tail, TickClassification as Reading,
+    TokenUsage as Usage, UnsupportedPermissions as Unsupported, VersionProbeResult as Probe,
+    apply_probe_result as probed, classify, parse_resume_time as resume_at, plain, wants_probe,
 };
 
 use std::time::Duration;
 
 /// The last bytes of a tick's stdout and stderr, and a summary of its JSON events.
 #[derive(Debug, Default)]
-pub struct Capture(zeta_bft_harness::Capture);
+pub struct Capture(zeta_bft_harness::OutputCapture);
 
 impl Capture {
     pub fn push_stdout(&mut self, bytes: &[u8]) {

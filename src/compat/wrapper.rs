@@ -5,23 +5,23 @@ use super::config::settings::PersonaSettings;
 use crate::protocol::policy::Timing;
 use crate::protocol::types::PersonaId;
 use std::io;
-use zeta_bft_harness::relay::{self, Sink, Written};
+use zeta_bft_harness::relay::{self, StandardStream, WriterFinished};
 use zeta_bft_wrapper as wrapper;
 
 pub use zeta_bft_wrapper::WrapperError;
 
 /// A handle for queueing lines of output. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Relay(relay::Relay);
+pub struct Relay(relay::OutputRelay);
 
 impl Relay {
     /// Starts the thread that writes to this process's stdout and stderr.
-    pub fn start() -> io::Result<(Self, Written)> {
-        relay::Relay::start().map(|(relay, written)| (Self(relay), written))
+    pub fn start() -> io::Result<(Self, WriterFinished)> {
+        relay::OutputRelay::start().map(|(relay, written)| (Self(relay), written))
     }
 
     /// Queues a line, or drops it if the queue stays full.
-    pub async fn pass(&self, sink: Sink, line: Vec<u8>) {
+    pub async fn pass(&self, sink: StandardStream, line: Vec<u8>) {
         self.0.pass(sink, line).await;
     }
 

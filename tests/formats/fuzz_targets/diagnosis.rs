@@ -1,7 +1,7 @@
 //! Fuzzes the excerpt of a log that a model gets, and the check of the answer that it returns.
 
 use super::{Reader, framed, is_plain};
-use zeta_bft_harness::question::final_output;
+use zeta_bft_harness::question::extract_answer;
 use zeta_bft_harness::{Classifier, Harness};
 use zeta_bft_published::opinion::{HEADING, MAX_EVIDENCE, Opinion, Reply, render_with_quotes};
 
@@ -40,7 +40,7 @@ pub(crate) fn answer(data: &[u8]) {
     let evidence = String::from_utf8_lossy(input.frame());
     let mut capture = Classifier::new(cli, &[], "custom", &[]).capture();
     capture.push_stdout(input.0);
-    let Some(answer) = final_output(&capture) else { return };
+    let Some(answer) = extract_answer(&capture) else { return };
 
     assert!(Reply::check(&answer, "").diagnosis().is_none(), "accepted without evidence");
     let reply = Reply::check(&answer, &evidence);

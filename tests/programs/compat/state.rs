@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use testkit::whole::{contains, read_whole};
 use zeta_bft_core::protocol::record::RetriesToday;
-use zeta_bft_harness::budget::{Price, Spent};
+use zeta_bft_harness::budget::{RunSpending, TokenPrice};
 use zeta_bft_harness::session_totals::SessionTotals;
 use zeta_bft_harness::{Classifier, Harness};
 use zeta_bft_published::outages::Record;
@@ -114,10 +114,10 @@ fn the_released_ledger_records_still_count_their_retries() {
 
 #[test]
 fn the_released_price_of_a_token_still_prices_a_killed_tick() {
-    let prices: BTreeMap<String, Price> = read_whole(&V0_7.read("files/prices.json"));
+    let prices: BTreeMap<String, TokenPrice> = read_whole(&V0_7.read("files/prices.json"));
     let mut killed = Classifier::new(Some(Harness::Claude), &[], "", &[]).capture();
     killed.push_stdout(br#"{"type":"assistant","message":{"usage":{"input_tokens":500}}}"#);
-    assert_eq!(Spent::of(&killed).charge(Some(prices["otto/claude"]), None), 1000);
+    assert_eq!(RunSpending::from_capture(&killed).chargeable_micros(Some(prices["otto/claude"]), None), 1000);
 }
 
 #[test]

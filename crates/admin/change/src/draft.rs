@@ -297,7 +297,7 @@ fn add_member(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Resu
         // caller asks for a real CLI.
         if Manager::of(paths) == Manager::Up && member.model.is_none() {
             keys.push(("command", vec!["/bin/sh", "-c", "date; cat /proc/loadavg"].into()));
-        } else if let Some(harness) = preset::of_vendor(&member.vendor) {
+        } else if let Some(harness) = preset::harness_for_vendor(&member.vendor) {
             keys.push(("harness", harness.name().into()));
         } else {
             let known: BTreeSet<_> = Harness::ALL.iter().map(|harness| harness.vendor()).collect();

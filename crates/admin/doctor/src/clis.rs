@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{default_family, model_family, preset, selected_model};
+use zeta_bft_harness::{default_model_vendor, model_vendor, preset, selected_model};
 use zeta_bft_untrusted as untrusted;
 
 pub const SHARED_FAMILY_FIX: &str = "set `model` so that each member runs a different vendor's model";
@@ -41,7 +41,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
     let vendor = persona.vendor.as_str();
     let Some(cli) = persona.cli() else { return vec![(vendor, None)] };
     let family_of_model = |model: &str| {
-        let family = model_family(model).unwrap_or(vendor);
+        let family = model_vendor(model).unwrap_or(vendor);
         (family, Some(format!("{} with {}", cli.name(), untrusted::line(model))))
     };
 
@@ -49,7 +49,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
         Some(model) => family_of_model(model),
         None => {
             let choice = preset::adapter(cli).foreign_default.map(|model| format!(", which can choose {}", model.name));
-            (default_family(cli), Some(format!("{}{}", cli.name(), choice.unwrap_or_default())))
+            (default_model_vendor(cli), Some(format!("{}{}", cli.name(), choice.unwrap_or_default())))
         }
     };
 

@@ -7,7 +7,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Harness, Invocation, preset};
+use zeta_bft_harness::{Harness, PresetOptions, preset};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
@@ -109,7 +109,7 @@ fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
 /// Whether the persona runs a CLI preset with a prompt that the operator wrote. False for a persona with its own
 /// `command`, because `permissions` does not apply to that.
 fn has_own_job(persona: &PersonaSettings, cli: Harness) -> bool {
-    let built_in = [REPORT_PROMPT, preset::default_prompt_for(cli, &Invocation::default())];
+    let built_in = [REPORT_PROMPT, preset::default_prompt_for(cli, &PresetOptions::default())];
     let is_built_in = |last: &String| built_in.iter().any(|prompt| last.ends_with(prompt));
     persona.work.ends_with_prompt && !persona.command.last().is_some_and(is_built_in)
 }

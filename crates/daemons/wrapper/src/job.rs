@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::relay::Relay;
-use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::relay::OutputRelay;
+use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::paths::Manager;
 
@@ -44,8 +44,8 @@ pub(crate) struct TickJob {
     /// The value of `ZETA_BFT_REPAIR`.
     pub under_repair: String,
     /// Forwards the output to the log, or to the guard post. It closes when that post disconnects.
-    pub relay: Relay,
-    pub reporting: Reporting,
+    pub relay: OutputRelay,
+    pub reporting: ReportingSettings,
     /// Whether a guard post waits for the result, so that `quiet_interval` must not skip the tick.
     pub needs_result: bool,
     /// The brief from the guard post that requested the tick.
@@ -56,7 +56,7 @@ pub(crate) struct TickJob {
 
 impl TickJob {
     /// A tick of the wrapper's own persona, as it is configured.
-    pub fn for_own_persona(wrapper: Arc<WrapperConfig>, relay: Relay, stopped: watch::Receiver<bool>) -> Self {
+    pub fn for_own_persona(wrapper: Arc<WrapperConfig>, relay: OutputRelay, stopped: watch::Receiver<bool>) -> Self {
         Self {
             persona: wrapper.persona.clone(),
             role: TickRole::Own,

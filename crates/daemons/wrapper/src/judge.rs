@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_harness::brief::REPORT_PROMPT;
-use zeta_bft_harness::{Capture, Report, configured_patterns};
+use zeta_bft_harness::{OutputCapture, TickReport, configured_patterns};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{
     CliRun, JudgeHistory, PersonaHistory, PersonaTask, SettingsEvidence, SettingsFacts, TickObservation, TickVerdict,
@@ -161,14 +161,14 @@ fn identify_task(job: &TickJob) -> PersonaTask {
 }
 
 /// Whether the tick's error line matches a configured pattern that has the tick's reason.
-fn matches_configured_pattern(job: &TickJob, Report { reading, error_line, .. }: &Report) -> bool {
+fn matches_configured_pattern(job: &TickJob, TickReport { reading, error_line, .. }: &TickReport) -> bool {
     let mut configured =
         configured_patterns(&job.wrapper.settings.patterns).filter(|pattern| pattern.reason == reading.reason);
     error_line.as_ref().is_some_and(|line| configured.any(|pattern| pattern.regex.is_match(line)))
 }
 
 /// What the run shows about the settings with which it began.
-fn result_for_settings(run: &CliRun<'_>, capture: &Capture) -> SettingsEvidence {
+fn result_for_settings(run: &CliRun<'_>, capture: &OutputCapture) -> SettingsEvidence {
     let has_started = capture.tool_calls().is_some() || !capture.answer().is_empty();
     let stderr = if run.reading.fault.is_some() { capture.stderr().lines() } else { Vec::new() };
     run.result_for_settings(has_started, &stderr[stderr.len().saturating_sub(STDERR_LINES)..].join("\n"))

@@ -47,8 +47,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::node_brief::Evidence;
-use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::node_brief::EvidenceCollector;
+use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -90,7 +90,7 @@ pub struct WrapperConfig {
     /// Whether the persona has a runbook or a step that can fix more than a restart or a rollback does.
     pub has_custom_repair: bool,
     /// Without this, a brief has only the node's status and its list of problems.
-    pub brief_evidence: Option<Evidence>,
+    pub brief_evidence: Option<EvidenceCollector>,
 }
 
 impl WrapperConfig {
@@ -133,7 +133,7 @@ pub enum WrapperExit {
 pub async fn run(
     config: WrapperConfig,
     keeper: RollbackKeeper,
-    relay: Relay,
+    relay: OutputRelay,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<WrapperExit, WrapperError> {
     process::tree::become_subreaper().map_err(WrapperError::Subreaper)?;

@@ -30,7 +30,7 @@ pub(crate) fn is_missing(directory: &str) -> bool {
 /// Asks the warden for the mount points of the full file systems that may hold the node's `directory`. Returns `None`
 /// if the warden cannot tell yet.
 pub(crate) async fn ask_for_full_mounts(paths: &Paths, directory: &str) -> Option<BTreeSet<String>> {
-    let problems = node_brief::overview(paths, POLL_INTERVAL).await?.problems;
+    let problems = node_brief::fetch_overview(paths, POLL_INTERVAL).await?.problems;
     if problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none()) {
         return None;
     }

@@ -24,9 +24,9 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
-use zeta_bft_harness::budget::Spent;
-use zeta_bft_harness::relay::{Relay, Sink};
-use zeta_bft_harness::{Capture, Ended, Outcome, RetryWatch, error_line};
+use zeta_bft_harness::budget::RunSpending;
+use zeta_bft_harness::relay::{OutputRelay, StandardStream};
+use zeta_bft_harness::{FinishedRun, OutputCapture, ProcessEnd, RetryWatch, error_line};
 use zeta_bft_host::paths::Manager;
 
 /// How often orphans of a running tick are reaped.
@@ -43,13 +43,13 @@ pub(super) struct CommandRun {
     pub duration: Duration,
     /// For how long it had printed nothing when it ended.
     pub silence: Duration,
-    pub ended: Ended,
-    pub capture: Capture,
+    pub ended: ProcessEnd,
+    pub capture: OutputCapture,
     pub spawn_error: Option<String>,
 }
 
 impl CommandRun {
-    pub fn outcome(&self) -> Outcome<'_> {
+    pub fn outcome(&self) -> FinishedRun<'_> {
         self.capture.outcome(self.ended, self.duration)
     }
 
@@ -74,9 +74,9 @@ pub(super) struct TickWatches {
     pub silence: Option<silence::SilenceWatch>,
     pub runaway: runaway::RunawayWatch,
     /// Receives what the run has spent, even if it is interrupted.
-    pub spent: watch::Sender<Spent>,
+    pub spent: watch::Sender<RunSpending>,
     /// Receives the run's output.
-    pub relay: Relay,
+    pub relay: OutputRelay,
     /// Receives the time of the run's latest output.
     pub last_output: watch::Sender<Timestamp>,
 }
@@ -109,7 +109,7 @@ impl CommandRunner<'_> {
     /// Runs a check for at most `total`. `None` if the wrapper is stopped first.
     pub async fn run_check(&self, argv: &[String], total: Duration) -> Option<CommandRun> {
         let limits = TimeLimits { total, after_success: None };
-        self.run_as(RunPurpose::Check, argv, limits, Capture::default()).await
+        self.run_as(RunPurpose::Check, argv, limits, OutputCapture::default()).await
     }
 
     /// Runs `argv` until it exits or a limit or a watch stops it, and then kills the processes that it has left behind.
@@ -119,7 +119,7 @@ impl CommandRunner<'_> {
         purpose: RunPurpose<'_>,
         argv: &[String],
         limits: TimeLimits,
-        capture: Capture,
+        capture: OutputCapture,
     ) -> Option<CommandRun> {
         let watches = if let RunPurpose::Tick(watches) = purpose { Some(watches) } else { None };
         let relay = watches.map(|watches| &watches.relay);
@@ -142,7 +142,7 @@ impl CommandRunner<'_> {
                     Some(dir) if !dir.is_dir() => format!("cannot enter working_dir {}: {error}", dir.display()),
                     _ => format!("cannot start {program}: {error}"),
                 });
-                let ended = Ended::NotStarted;
+                let ended = ProcessEnd::NotStarted;
                 return Some(CommandRun {
                     began_at,
                     duration: elapsed(),
@@ -164,41 +164,53 @@ impl CommandRunner<'_> {
         };
         let mut readers = tokio::task::JoinSet::new();
         if let Some(pipe) = child.stdout.take() {
-            readers.spawn(capture_stream(pipe, Sink::Stdout, Arc::clone(&capture), log.clone(), last_output.clone()));
+            readers.spawn(capture_stream(
+                pipe,
+                StandardStream::Stdout,
+                Arc::clone(&capture),
+                log.clone(),
+                last_output.clone(),
+            ));
         }
         if let Some(pipe) = child.stderr.take() {
-            readers.spawn(capture_stream(pipe, Sink::Stderr, Arc::clone(&capture), log.clone(), last_output.clone()));
+            readers.spawn(capture_stream(
+                pipe,
+                StandardStream::Stderr,
+                Arc::clone(&capture),
+                log.clone(),
+                last_output.clone(),
+            ));
         }
 
         let pid = child.id();
         let has_event = || capture.lock().unwrap_or_else(PoisonError::into_inner).has_event();
         let stays_silent = async {
             watches?.silence.as_ref()?.until_silent_too_long(pid?, has_event).await;
-            Some(Ended::TimedOut)
+            Some(ProcessEnd::TimedOut)
         };
         let fills_disk = async {
             watches?.runaway.until_detected().await;
-            Some(Ended::TimedOut)
+            Some(ProcessEnd::TimedOut)
         };
         let ended = tokio::select! {
             biased;
             () = until_stopped(self.stopped.clone()) => None,
             ended = wait_for_exit(&mut child, is_beside_tick) => Some(ended),
-            () = tokio::time::sleep(limits.total) => Some(Ended::TimedOut),
+            () = tokio::time::sleep(limits.total) => Some(ProcessEnd::TimedOut),
             Some(ended) = stays_silent => Some(ended),
             Some(ended) = fills_disk => Some(ended),
             () = until_retried_too_long(&capture, watches.map(|watches| watches.retries), elapsed) => {
                 tracing::warn!(persona = %self.persona, "the CLI only retries its request; stopping it");
-                Some(Ended::TimedOut)
+                Some(ProcessEnd::TimedOut)
             }
             () = until_hung_after_success(&capture, limits.after_success) => {
                 tracing::warn!(persona = %self.persona, "the CLI reported success but did not exit; stopping it");
-                Some(Ended::TimedOut)
+                Some(ProcessEnd::TimedOut)
             }
         };
         let duration = elapsed();
         let silence = zeta_bft_host::clock::now().saturating_since(*last_output.borrow());
-        if ended == Some(Ended::TimedOut) {
+        if ended == Some(ProcessEnd::TimedOut) {
             capture.lock().unwrap_or_else(PoisonError::into_inner).ignore_further_events();
         }
 
@@ -213,7 +225,7 @@ impl CommandRunner<'_> {
         let mut capture = std::mem::take(&mut *capture.lock().unwrap_or_else(PoisonError::into_inner));
         capture.mask_answer(|answer| secrets.mask_values(answer));
         if let Some(watches) = watches {
-            watches.spent.send_replace(Spent::of(&capture));
+            watches.spent.send_replace(RunSpending::from_capture(&capture));
         }
 
         let mut ended = ended?;
@@ -250,17 +262,17 @@ impl CommandRunner<'_> {
 }
 
 /// The error line for a command that has failed without printing one.
-pub(super) fn describe_silent_failure(ended: Ended, limit: Duration) -> String {
+pub(super) fn describe_silent_failure(ended: ProcessEnd, limit: Duration) -> String {
     match ended {
-        Ended::TimedOut => format!("no result within tick_limit ({})", humantime::format_duration(limit)),
-        Ended::OutOfMemory { .. } => "killed by the kernel: out of memory".to_owned(),
-        Ended::Signalled(signal) => format!("killed by signal {signal}"),
-        Ended::Exited(_) | Ended::NotStarted => "the command printed no error message".to_owned(),
+        ProcessEnd::TimedOut => format!("no result within tick_limit ({})", humantime::format_duration(limit)),
+        ProcessEnd::OutOfMemory { .. } => "killed by the kernel: out of memory".to_owned(),
+        ProcessEnd::Signalled(signal) => format!("killed by signal {signal}"),
+        ProcessEnd::Exited(_) | ProcessEnd::NotStarted => "the command printed no error message".to_owned(),
     }
 }
 
 /// Completes once the CLI has reported success and then printed nothing for `grace`.
-async fn until_hung_after_success(capture: &Mutex<Capture>, grace: Option<Duration>) {
+async fn until_hung_after_success(capture: &Mutex<OutputCapture>, grace: Option<Duration>) {
     let Some(grace) = grace else { return std::future::pending().await };
     let mut printed_before = 0;
     loop {
@@ -275,12 +287,16 @@ async fn until_hung_after_success(capture: &Mutex<Capture>, grace: Option<Durati
 }
 
 /// Completes once the CLI has retried its request for too long.
-async fn until_retried_too_long(capture: &Mutex<Capture>, watch: Option<RetryWatch>, elapsed: impl Fn() -> Duration) {
+async fn until_retried_too_long(
+    capture: &Mutex<OutputCapture>,
+    watch: Option<RetryWatch>,
+    elapsed: impl Fn() -> Duration,
+) {
     let Some(mut watch) = watch else { return std::future::pending().await };
     loop {
         tokio::time::sleep(RETRY_CHECK_INTERVAL).await;
         let mut capture = capture.lock().unwrap_or_else(PoisonError::into_inner);
-        capture.note_time(elapsed());
+        capture.record_activity_time(elapsed());
         if capture.has_retried_too_long(&mut watch, elapsed()) {
             return;
         }
@@ -288,16 +304,18 @@ async fn until_retried_too_long(capture: &Mutex<Capture>, watch: Option<RetryWat
 }
 
 /// Waits for the command to exit. Unless it runs beside a tick, also reaps orphans while it waits.
-async fn wait_for_exit(child: &mut Child, is_beside_tick: bool) -> Ended {
+async fn wait_for_exit(child: &mut Child, is_beside_tick: bool) -> ProcessEnd {
     loop {
         match tokio::time::timeout(REAP_INTERVAL, child.wait()).await {
             Ok(Ok(status)) => {
                 // An exited process has either a status code or a signal.
-                return status.code().map_or_else(|| Ended::Signalled(status.signal().unwrap_or(0)), Ended::Exited);
+                return status
+                    .code()
+                    .map_or_else(|| ProcessEnd::Signalled(status.signal().unwrap_or(0)), ProcessEnd::Exited);
             }
             Ok(Err(error)) => {
                 tracing::error!(%error, "cannot wait for the tick's process");
-                return Ended::Signalled(0);
+                return ProcessEnd::Signalled(0);
             }
             Err(_) if is_beside_tick => {}
             Err(_) => tree::reap_orphans(Some(child)).await,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::Known;
-use zeta_bft_harness::pace::untested_repair;
+use zeta_bft_harness::pace::untested_repair_id;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
@@ -55,7 +55,7 @@ pub(crate) async fn wait_for_untested_repair(paths: &Paths, own: &str, tested: O
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(view) = fetch_view(paths, Some(own), LONG_TIMEOUT).await
             && let Some(subject) = view.subjects.iter().find(|subject| subject.name == own)
-            && let Some(repair) = untested_repair(subject)
+            && let Some(repair) = untested_repair_id(subject)
             && tested.as_ref() != Some(&repair)
         {
             return repair;

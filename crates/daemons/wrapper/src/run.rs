@@ -11,7 +11,9 @@ use crate::process::{CommandRun, TickWatches, TimeLimits, describe_silent_failur
 use jiff::tz::TimeZone;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::{self as harness, Capture, Classifier, Ended, Probe, Report, reading};
+use zeta_bft_harness::{
+    self as harness, Classifier, OutputCapture, ProcessEnd, TickReport, VersionProbeResult, reading,
+};
 use zeta_bft_published::runaway::Runaway;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
@@ -20,7 +22,7 @@ const EXIT_GRACE: Duration = Duration::from_secs(15);
 /// A tick that has ended, before it is judged.
 pub(crate) struct FinishedTick {
     pub run: CommandRun,
-    pub report: Report,
+    pub report: TickReport,
     pub start: StartupState,
     /// Identifies the CLI with which a tick of the wrapper's own persona began.
     pub program: Option<String>,
@@ -36,7 +38,7 @@ pub(crate) struct FinishedTick {
 }
 
 impl FinishedTick {
-    fn new(run: CommandRun, report: Report) -> Self {
+    fn new(run: CommandRun, report: TickReport) -> Self {
         Self {
             run,
             report,
@@ -51,10 +53,10 @@ impl FinishedTick {
     }
 
     /// A tick that failed before its command could run.
-    pub fn without_run(report: Report) -> Self {
+    pub fn without_run(report: TickReport) -> Self {
         let began_at = zeta_bft_host::clock::now();
-        let ended = Ended::NotStarted;
-        let capture = Capture::default();
+        let ended = ProcessEnd::NotStarted;
+        let capture = OutputCapture::default();
         let run = CommandRun {
             began_at,
             duration: Duration::ZERO,
@@ -67,7 +69,7 @@ impl FinishedTick {
     }
 
     /// A run that was stopped because a disk is full or filling up. It says nothing about the CLI's health or start-up.
-    fn stopped_for_disk(run: CommandRun, report: Report, error_line: String) -> Self {
+    fn stopped_for_disk(run: CommandRun, report: TickReport, error_line: String) -> Self {
         let mut disk_report = disk_full_report(error_line);
         disk_report.usage = report.usage;
         Self::new(run, disk_report)
@@ -77,13 +79,13 @@ impl FinishedTick {
     /// would end this wrapper too, before the agents could vote for a rollback.
     pub fn for_fatal_runs(runs: u32) -> Self {
         let error_line = format!("the wrapper was ended during each of the last {runs} runs of the updated CLI");
-        let report = Report::new(reading::broken(Reason::TickFailed), Some(error_line));
+        let report = TickReport::new(reading::broken(Reason::TickFailed), Some(error_line));
         Self { ends_wrapper: true, ..Self::without_run(report) }
     }
 }
 
-pub(crate) fn disk_full_report(error_line: String) -> Report {
-    Report::new(reading::environment(Reason::DiskFull), Some(error_line))
+pub(crate) fn disk_full_report(error_line: String) -> TickReport {
+    TickReport::new(reading::environment(Reason::DiskFull), Some(error_line))
 }
 
 pub(crate) enum TickOutcome {
@@ -120,7 +122,7 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
         return Some(FinishedTick { runaway: Some(runaway), ..finished });
     }
 
-    let has_hung_at_start = run.ended == Ended::TimedOut && !run.capture.has_event();
+    let has_hung_at_start = run.ended == ProcessEnd::TimedOut && !run.capture.has_event();
     if room != DiskSpaceState::Enough && has_hung_at_start {
         let report = classify(TimeZone::UTC);
         let finished =
@@ -140,7 +142,7 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
         && let Some(argv) = &job.probe
     {
         let probed = probe::run(&runner, argv, probe::TIME_LIMIT).await?;
-        report.reading = harness::probed(report.reading, probed.result);
+        report.reading = harness::apply_probe_result(report.reading, probed.result);
         report.error_line = probed.error_line.or(report.error_line);
     }
 
@@ -149,8 +151,8 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
             StartupState::Failed => format!("the CLI printed no event within {} s", FAIL_AFTER.as_secs()),
             _ => describe_silent_failure(run.ended, total),
         };
-        report.error_line = Some(match classifier.last_on_stderr(&run.capture) {
-            Some(line) if run.ended == Ended::TimedOut => {
+        report.error_line = Some(match classifier.last_stderr_line(&run.capture) {
+            Some(line) if run.ended == ProcessEnd::TimedOut => {
                 format!("{failure}; last on stderr: {}", own_secrets::mask(&line, runner.env))
             }
             _ => failure,
@@ -163,13 +165,13 @@ pub(crate) async fn run_and_classify(job: &TickJob, watches: TickWatches) -> Opt
 pub(crate) async fn probe_only(job: &TickJob) -> Option<TickOutcome> {
     let Some(argv) = &job.probe else { return Some(TickOutcome::Skipped) };
     let probed = probe::run(&job.runner(), argv, probe::TIME_LIMIT).await?;
-    if probed.result != Probe::Fails {
+    if probed.result != VersionProbeResult::Fails {
         return Some(TickOutcome::Skipped);
     }
 
     let is_missing = program::fingerprint(&job.argv, job.working_dir()).await.is_none();
     let reason = if is_missing { Reason::TickNotStarted } else { Reason::CliBroken };
-    let report = Report::new(reading::broken(reason), probed.error_line);
+    let report = TickReport::new(reading::broken(reason), probed.error_line);
     Some(TickOutcome::Finished(FinishedTick::without_run(report).into()))
 }
 

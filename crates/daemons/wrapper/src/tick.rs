@@ -20,9 +20,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_harness::budget::Spent;
-use zeta_bft_harness::daily::Used;
-use zeta_bft_harness::{Ended, Report, RetryWatch};
+use zeta_bft_harness::budget::RunSpending;
+use zeta_bft_harness::daily::UsageCounts;
+use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{SettingsEvidence, TickVerdict, hasten_if_damaged};
 use zeta_bft_published::wrapper_notes::Notes;
@@ -131,7 +131,7 @@ impl TickPipeline {
     }
 
     /// Publishes a failure that kept a tick from beginning. It is not judged.
-    pub async fn fail_without_run(&mut self, job: &TickJob, report: Report) -> CompletedTick {
+    pub async fn fail_without_run(&mut self, job: &TickJob, report: TickReport) -> CompletedTick {
         let verdict = TickVerdict { error_line: report.error_line.clone(), ..TickVerdict::new(report.reading) };
         let finished = FinishedTick::without_run(report);
         self.log.append(job, &finished, &verdict).await;
@@ -189,7 +189,7 @@ impl TickPipeline {
     /// Judges and publishes a tick whose settings allow no run.
     async fn refuse_tick(&mut self, job: &TickJob) -> CompletedTick {
         let verdict = self.judge.judge_refused_tick(job, self.keeper.settings.facts_without_tick()).await;
-        let finished = FinishedTick::without_run(Report::new(verdict.reading, None));
+        let finished = FinishedTick::without_run(TickReport::new(verdict.reading, None));
         self.publish(job, &finished, &verdict).await;
         if job.role == TickRole::Own {
             self.update_schedule(job, None, &finished, &verdict).await;
@@ -269,7 +269,7 @@ impl TickPipeline {
         let disks = Arc::clone(&self.disks);
         let silence = SilenceWatch { must_be_prompt, run_dir, start, disks, room: watch::Sender::default() };
         let runaway = RunawayWatch::new(&job.wrapper, Arc::clone(&self.disks));
-        let (spent, last_spent) = watch::channel(Spent::default());
+        let (spent, last_spent) = watch::channel(RunSpending::default());
         let (last_output, outputs) = watch::channel(clock::now());
         let watches = TickWatches {
             retries,
@@ -292,7 +292,7 @@ impl TickPipeline {
         if let Some(runaway) = finished.runaway.clone() {
             self.schedule.blocks.add(&job.persona, runaway).await;
         }
-        self.notes.is_silent &= finished.run.ended == Ended::TimedOut;
+        self.notes.is_silent &= finished.run.ended == ProcessEnd::TimedOut;
         if job.role == TickRole::Own {
             self.keeper.cli.record_run(finished.start.is_prompt()).await;
         }
@@ -378,7 +378,7 @@ impl TickPipeline {
             let plain_answer = is_plain_answer.then(|| capture.answer());
 
             self.schedule.quiet.postpone_recheck(clock::now());
-            let used = Used::by_run(finished.report.usage, finished.charge_micros);
+            let used = UsageCounts::from_run(finished.report.usage, finished.charge_micros);
             self.schedule.work.record_run(&job.runner(), is_good, used, plain_answer).await;
             self.write_notes(&job.wrapper).await;
         }

@@ -4,7 +4,7 @@
 //! An unknown option is an error. Dropping it could lift a restriction on the CLI, and copying it could pass one
 //! persona's instructions to another.
 
-use zeta_bft_harness::adapter::Flag;
+use zeta_bft_harness::adapter::OptionRole;
 use zeta_bft_harness::{Harness, Permissions, preset};
 
 /// A wrapper's CLI settings. They also apply when that wrapper runs another persona's tick.
@@ -68,22 +68,24 @@ impl CommandLine {
             let mut value = || attached.or_else(|| words.next()).ok_or_else(unknown);
             let flag = match adapter.options.iter().find(|(_, names)| names.contains(&name)) {
                 Some((flag, _)) => Some(*flag),
-                None if name == "--model" => Some(Flag::Model),
+                None if name == "--model" => Some(OptionRole::Model),
                 None => None,
             };
 
             match flag {
                 None if name == "--" => prompts.extend(words.by_ref()),
                 None => return Err(unknown()),
-                Some(Flag::Prompt) => prompts.push(value()?),
-                Some(Flag::Model) => model = Some(value()?.to_owned()),
-                Some(Flag::Kept) => extra_args.extend([name, value()?].map(str::to_owned)),
-                Some(Flag::Format) => _ = value()?,
-                Some(Flag::Mode) => permissions = permissions_for_mode(value()?).ok_or_else(unknown)?,
-                Some(Flag::Headless | Flag::Edit | Flag::Full) if attached.is_some() => return Err(unknown()),
-                Some(Flag::Headless) => {}
-                Some(Flag::Edit) => permissions = Permissions::Edit,
-                Some(Flag::Full) => permissions = Permissions::Full,
+                Some(OptionRole::Prompt) => prompts.push(value()?),
+                Some(OptionRole::Model) => model = Some(value()?.to_owned()),
+                Some(OptionRole::Kept) => extra_args.extend([name, value()?].map(str::to_owned)),
+                Some(OptionRole::Format) => _ = value()?,
+                Some(OptionRole::Mode) => permissions = permissions_for_mode(value()?).ok_or_else(unknown)?,
+                Some(OptionRole::Headless | OptionRole::Edit | OptionRole::Full) if attached.is_some() => {
+                    return Err(unknown());
+                }
+                Some(OptionRole::Headless) => {}
+                Some(OptionRole::Edit) => permissions = Permissions::Edit,
+                Some(OptionRole::Full) => permissions = Permissions::Full,
             }
         }
 
@@ -114,7 +116,7 @@ fn permissions_for_mode(value: &str) -> Option<Permissions> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_harness::Invocation;
+    use zeta_bft_harness::PresetOptions;
 
     fn parse(line: &str) -> Result<CommandLine, UnrecognisedCommand> {
         CommandLine::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
@@ -126,7 +128,8 @@ mod tests {
             for permissions in [Permissions::Default, Permissions::Edit, Permissions::Full] {
                 let model = Some("large");
                 let prompt = Some("-do a=b");
-                let Ok(argv) = harness.argv(&Invocation { model, prompt, permissions, ..Invocation::default() }) else {
+                let Ok(argv) = harness.argv(&PresetOptions { model, prompt, permissions, ..PresetOptions::default() })
+                else {
                     continue;
                 };
                 let found = CommandLine::parse(&argv).unwrap_or_else(|error| panic!("{argv:?} {error}"));

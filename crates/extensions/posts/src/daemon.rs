@@ -34,7 +34,7 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_backend::watchdog::Watchdog;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::node_brief;
-use zeta_bft_harness::relay::Relay;
+use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::service_manager::{notify, set_status};
@@ -54,8 +54,8 @@ pub struct PostConfig {
     pub number: u32,
     pub paths: Paths,
     pub posts: Arc<PostsConfig>,
-    pub evidence: node_brief::Evidence,
-    pub relay: Relay,
+    pub evidence: node_brief::EvidenceCollector,
+    pub relay: OutputRelay,
 }
 
 struct GuardPost<B> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use zeta_bft_core::wire::v1::TickName;
 use zeta_bft_settings::platform::platform;
 
-pub use zeta_bft_harness::settings::{Limits, Tier};
+pub use zeta_bft_harness::settings::{DailyLimits, Tier};
 
 /// The checked `[posts]` configuration.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct PostsPlan {
     /// The personas in default order. Without rotation, the first `count` personas work at the posts. The rest are
     /// reserves, which take over when one of those cannot work.
     pub personas: Vec<PersonaPlan>,
-    pub line_limits: BTreeMap<String, Limits>,
+    pub line_limits: BTreeMap<String, DailyLimits>,
     pub rotation: Option<Rotation>,
     pub failover: FailoverTiming,
     pub refused: Vec<RefusedPlacement>,
@@ -27,7 +27,7 @@ impl PostsPlan {
     /// Whether any persona or vendor has a daily limit.
     pub fn has_limits(&self) -> bool {
         let persona_limits = self.personas.iter().map(|persona| persona.limits);
-        persona_limits.chain(self.line_limits.values().copied()).any(Limits::is_set)
+        persona_limits.chain(self.line_limits.values().copied()).any(DailyLimits::is_set)
     }
 
     pub fn persona(&self, name: &str) -> Option<&PersonaPlan> {
@@ -55,7 +55,7 @@ pub struct PersonaPlan {
     pub interval: Duration,
     /// The longest wait before retrying a vendor, even if the vendor names a later reset time.
     pub blocked_retry_max: Duration,
-    pub limits: Limits,
+    pub limits: DailyLimits,
 }
 
 /// Where and how a tick runs: the vendor, the wrapper (`member`), the model tier and the CLI (`harness`).

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::Permissions;
-use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::settings::ReportingSettings;
 
 #[derive(Clone, Debug)]
 pub struct PostsConfig {
@@ -31,7 +31,7 @@ pub struct PostsConfig {
 #[derive(Clone, Debug)]
 pub struct PersonaProfile {
     pub prompt: Option<String>,
-    pub reporting: Reporting,
+    pub reporting: ReportingSettings,
     pub permissions: Permissions,
     pub tick_limit: Duration,
     pub rules: Option<String>,

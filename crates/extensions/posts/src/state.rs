@@ -4,8 +4,8 @@ use super::facts::WardenOrders;
 use super::plan::{PersonaPlan, Placement, PostsPlan, millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft_harness::daily::{DayCount, Used};
-use zeta_bft_harness::settings::Limits;
+use zeta_bft_harness::daily::{DayCount, UsageCounts};
+use zeta_bft_harness::settings::DailyLimits;
 use zeta_bft_published::recent_ticks::RecentTicks;
 
 /// Together, the guests of a vendor may use its daily limits divided by this number.
@@ -193,19 +193,19 @@ impl FailoverCause {
 pub struct DailyUsage {
     /// Days since 1970, in UTC.
     pub day: u64,
-    pub personas: BTreeMap<String, Used>,
-    pub lines: BTreeMap<String, Used>,
+    pub personas: BTreeMap<String, UsageCounts>,
+    pub lines: BTreeMap<String, UsageCounts>,
     /// The part of `lines` (usage per vendor) that came from ticks run in another persona's wrapper.
-    pub guests: BTreeMap<String, Used>,
+    pub guests: BTreeMap<String, UsageCounts>,
     /// The questions to each member's model. They are not included in the other fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub questions: BTreeMap<String, Used>,
+    pub questions: BTreeMap<String, UsageCounts>,
 }
 
 /// A daily usage and the allowance that it counts against, which is `limits` divided by `parts`.
 pub(crate) struct LimitShare {
-    pub used: Used,
-    pub limits: Limits,
+    pub used: UsageCounts,
+    pub limits: DailyLimits,
     pub parts: u32,
 }
 
@@ -223,12 +223,12 @@ impl DailyUsage {
     /// Whether `member` may be asked no more questions today, because its persona or vendor has reached a daily limit.
     pub fn is_at_question_limit(&self, plan: &PostsPlan, member: &str) -> bool {
         let Some(persona) = plan.persona(member) else { return false };
-        if self.persona_usage(member).exhausts(persona.limits, 1) {
+        if self.persona_usage(member).reaches_any_limit(persona.limits, 1) {
             return true;
         }
 
         let Some(line) = &persona.vendor else { return false };
-        plan.line_limits.get(line).is_some_and(|limits| self.line_usage(plan, line).exhausts(*limits, 1))
+        plan.line_limits.get(line).is_some_and(|limits| self.line_usage(plan, line).reaches_any_limit(*limits, 1))
     }
 
     /// The vendor's daily allowances that a tick of `persona` at `placement` counts against: the whole one, and the
@@ -273,15 +273,20 @@ impl DailyUsage {
     }
 
     /// What a persona has used today, in ticks and questions together.
-    pub(crate) fn persona_usage(&self, name: &str) -> Used {
-        self.personas.get(name).into_iter().chain(self.questions.get(name)).copied().fold(Used::default(), Used::plus)
+    pub(crate) fn persona_usage(&self, name: &str) -> UsageCounts {
+        self.personas
+            .get(name)
+            .into_iter()
+            .chain(self.questions.get(name))
+            .copied()
+            .fold(UsageCounts::default(), UsageCounts::plus)
     }
 
     /// What has been used of a vendor today, in ticks and questions together.
-    pub(crate) fn line_usage(&self, plan: &PostsPlan, line: &str) -> Used {
+    pub(crate) fn line_usage(&self, plan: &PostsPlan, line: &str) -> UsageCounts {
         let members = plan.personas.iter().filter(|persona| persona.vendor.as_deref() == Some(line));
         let questions = members.filter_map(|member| self.questions.get(&member.name));
-        questions.chain(self.lines.get(line)).copied().fold(Used::default(), Used::plus)
+        questions.chain(self.lines.get(line)).copied().fold(UsageCounts::default(), UsageCounts::plus)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::Settings;
 use std::collections::BTreeSet;
-use zeta_bft_harness::settings::Limits;
+use zeta_bft_harness::settings::DailyLimits;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_posts::plan::Placement;
 
@@ -34,7 +34,7 @@ pub fn ineffective_limit_notes(settings: &Settings) -> Vec<String> {
 
 fn notes_for_placements<'a>(
     name: &str,
-    limits: Limits,
+    limits: DailyLimits,
     places: impl Iterator<Item = &'a Placement>,
 ) -> BTreeSet<String> {
     let clis = places.filter_map(|place| Harness::from_name(&place.harness));
@@ -42,7 +42,7 @@ fn notes_for_placements<'a>(
 }
 
 /// A note if `cli` does not report what one of `limits` counts. `is_plain` says that it is run with plain text output.
-fn note_for_cli(name: &str, limits: Limits, cli: Harness, is_plain: bool) -> Option<String> {
+fn note_for_cli(name: &str, limits: DailyLimits, cli: Harness, is_plain: bool) -> Option<String> {
     let reports = preset::adapter(cli).reports;
     let cli = cli.name();
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy};
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
-use zeta_bft_harness::settings::{Footprint, PersonaSettings};
+use zeta_bft_harness::settings::{PersonaFootprint, PersonaSettings};
 use zeta_bft_posts::settings::PostsConfig;
 
 /// The settings that a wrapper starts with. None depends on the mode or on the guarded services, because a change
@@ -29,7 +29,7 @@ pub struct WrapperSettings {
 #[derive(Debug)]
 pub struct RollbackSettings {
     pub consent: Consent,
-    pub personas: BTreeMap<PersonaId, Footprint>,
+    pub personas: BTreeMap<PersonaId, PersonaFootprint>,
 }
 
 impl WrapperSettings {
@@ -68,8 +68,8 @@ impl WrapperSettings {
 }
 
 /// The user, program and files of each persona's CLI.
-pub fn persona_footprints(node: &Settings) -> BTreeMap<PersonaId, Footprint> {
-    let footprint = |id, persona: &PersonaSettings| Footprint {
+pub fn persona_footprints(node: &Settings) -> BTreeMap<PersonaId, PersonaFootprint> {
+    let footprint = |id, persona: &PersonaSettings| PersonaFootprint {
         uid: subject_uid(node, &SubjectName::wrapper(id)),
         program: persona.command[0].clone(),
         likely_cli: persona.likely_cli(),

@@ -18,7 +18,7 @@ use zeta_bft_status::site::Site;
 /// The command that logs the persona's CLI in. It is meant for root's shell, or for the operator's under `up`. The
 /// persona can choose no part of it.
 pub(crate) fn login_command(settings: &Settings, site: &Site, persona: &PersonaId) -> Option<String> {
-    let words = zeta_bft_harness::login::command(settings.personas.get(persona)?)?;
+    let words = zeta_bft_harness::login::start_command(settings.personas.get(persona)?)?;
     let login = words.iter().map(|word| shell_quoted(word)).collect::<Vec<_>>().join(" ");
     if !site.on_systemd {
         return Some(login);

@@ -5,11 +5,13 @@ mod files;
 mod login;
 mod question;
 
-pub use files::{Files, GivenId, Installation, MovedBy, Rules, Sessions, Storage, UserDir};
-pub use login::{Login, LoginEnd};
-pub use question::{Asking, EmptyHome, Extras, Hooks, Isolation, QuestionMode};
+pub use files::{
+    CliFiles, DirOverride, InstallationSpec, RuleDirSpec, SessionHandling, SessionIdPolicy, SessionStorage, UserDir,
+};
+pub use login::{LoginExpiry, LoginSpec};
+pub use question::{EmptyHome, HookLocations, QuestionContext, QuestionExtras, QuestionIsolation, QuestionMode};
 
-use super::pattern::{Pattern, Rule};
+use super::pattern::{Pattern, WordingRule};
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// The default prompt for a tick. Claude Code uses `<<autonomous-loop>>` instead.
@@ -22,7 +24,7 @@ pub(super) const PROMPT_WITHOUT_SHELL: &str = "Check the health of this node and
     need an approval that cannot be given in this run.";
 
 #[derive(Debug)]
-pub struct Adapter {
+pub struct CliAdapter {
     /// The value of the `harness` setting.
     pub name: &'static str,
     pub program: &'static str,
@@ -39,8 +41,8 @@ pub struct Adapter {
     /// Flags and flag values that let the model write files or run commands.
     pub grants: &'static [&'static str],
     /// The CLI's structured output format, if any.
-    pub(crate) format: Option<Format>,
-    pub(crate) layout: Layout,
+    pub(crate) format: Option<EventFormat>,
+    pub(crate) layout: ErrorLayout,
     /// Whether the CLI can exit 0 with no output after an API error.
     pub hides_api_errors: bool,
     /// Whether the CLI exits with the HTTP status modulo 256 after an API error.
@@ -51,7 +53,7 @@ pub struct Adapter {
     /// a model's answer.
     pub(crate) error_output: Pattern,
     /// Patterns that map the CLI's error text to a cause, such as quota or login.
-    pub(crate) rules: &'static [Rule],
+    pub(crate) rules: &'static [WordingRule],
     /// Matches the CLI's internal errors, which it reports as if the API had refused the request.
     pub(crate) internal_errors: Option<Pattern>,
     /// The models that it runs by default, if they are not its own vendor's.
@@ -61,16 +63,17 @@ pub struct Adapter {
     /// The names of its headless subcommand. Empty if it has none.
     pub subcommands: &'static [&'static str],
     /// The options of a hand-written command that a preset can reproduce.
-    pub options: &'static [(Flag, &'static [&'static str])],
-    /// The flags in `extra_args` that replace `headless`.
+    pub options: &'static [(OptionRole, &'static [&'static str])],
+    /// If `extra_args` has one of these flags, the preset leaves out the `headless` arguments.
     pub overridable: &'static [&'static str],
     pub extra_directory: ExtraDirectory,
-    pub reports: Reports,
+    pub reports: UsageReporting,
     /// The flag that limits a run's cost, in US dollars.
     pub budget_flag: Option<&'static str>,
     /// The flag with which `stream-json` output reports hooks.
     pub hook_flag: Option<&'static str>,
-    /// The arguments with which it loads its settings and stops, for lack of a prompt. `None` if it needs no such check.
+    /// The arguments with which it loads its settings and stops, for lack of a prompt. `None` if it needs no such
+    /// check.
     pub validation: Option<&'static [&'static str]>,
     /// Whether it exits when a tool call needs approval, instead of only failing that call.
     pub stops_at_denial: bool,
@@ -78,27 +81,28 @@ pub struct Adapter {
     pub uses_login_shell: bool,
     /// The variables by which it marks the commands that it runs. `NAME=VALUE` is a marker only with that value.
     pub child_markers: &'static [&'static str],
-    pub files: Files,
-    pub sessions: Sessions,
-    pub login: Login,
+    pub files: CliFiles,
+    pub sessions: SessionHandling,
+    pub login: LoginSpec,
     pub question: QuestionMode,
-    pub installation: Installation,
+    pub installation: InstallationSpec,
 }
 
-/// The usage in a CLI's structured result. `None` for a figure that it never has.
+/// Which usage figures a CLI's structured result has, and what each covers. `None` for a figure that it never has.
 #[derive(Clone, Copy, Debug)]
-pub struct Reports {
-    pub tokens: Option<Covers>,
-    pub cost: Option<Covers>,
+pub struct UsageReporting {
+    pub tokens: Option<UsageScope>,
+    pub cost: Option<UsageScope>,
 }
 
-/// What a figure covers if the run has resumed a session.
+/// Whether a usage figure of a resumed session covers only this run, or the whole session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Covers {
+pub enum UsageScope {
     Run,
     Session,
 }
 
+/// A family of models from a vendor other than the CLI's own.
 #[derive(Clone, Copy, Debug)]
 pub struct ForeignModel {
     pub vendor: &'static str,
@@ -107,7 +111,7 @@ pub struct ForeignModel {
 
 /// What an option on a CLI's command line does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flag {
+pub enum OptionRole {
     /// Its value is the prompt.
     Prompt,
     /// Its value is the model, as that of `--model` always is.
@@ -135,7 +139,8 @@ pub enum ExtraDirectory {
     ToEdit(&'static str),
 }
 
-impl Adapter {
+impl CliAdapter {
+    /// Appends `prompt` to `argv`, with the flag that this CLI needs before it.
     pub fn push_prompt(&self, argv: &mut Vec<String>, prompt: &str) {
         let words = [self.prompt_flag, prompt];
         if self.prompt_flag.ends_with('=') {
@@ -148,10 +153,13 @@ impl Adapter {
     /// Whether this command line makes the CLI print its structured output.
     pub fn selects_json(&self, command: &[String]) -> bool {
         let words = option_words(command);
-        let uses = |flag| self.headless.contains(&flag);
+        let supports = |flag| self.headless.contains(&flag);
+        if supports("--json") && words.contains(&"--json") {
+            return true;
+        }
+
         let format = words.windows(2).rfind(|pair| pair[0] == "--output-format");
-        (uses("--json") && words.contains(&"--json"))
-            || (uses("--output-format") && format.is_some_and(|pair| pair[1].ends_with("json")))
+        supports("--output-format") && format.is_some_and(|pair| pair[1].ends_with("json"))
     }
 }
 
@@ -164,12 +172,12 @@ pub(super) fn option_words(argv: &[String]) -> Vec<&str> {
 /// The flags that a CLI's `help` lists. One that a description only mentions does not count.
 pub(super) fn listed_flags(help: &str) -> Vec<&str> {
     let names_in = |line| str::split(line, [' ', ',', '=', '[']).filter(|word| !word.is_empty());
-    help.lines().flat_map(|line| names_in(line).take_while(|it| it.starts_with('-'))).collect()
+    help.lines().flat_map(|line| names_in(line).take_while(|word| word.starts_with('-'))).collect()
 }
 
 /// The schema of the JSON events that a CLI prints on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum EventFormat {
     Claude,
     Codex,
     Gemini,
@@ -180,7 +188,7 @@ pub(super) enum Format {
 /// Where a CLI prints the errors that it reports as plain text. If the CLI itself crashes, that output always goes to
 /// stderr.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(super) enum ErrorLayout {
     /// Errors go to stderr, and stdout holds only the answer.
     Stderr,
     /// A failed run prints its error on stdout instead of an answer.

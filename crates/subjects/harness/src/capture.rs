@@ -1,37 +1,37 @@
 //! A bounded summary of a tick's output, updated while the tick runs.
 
-use super::activity::{self, Activity, Summary};
-use super::adapter::{Adapter, Format};
-use super::budget::Spent;
+use super::activity::{self, Activity, ResultSummary};
+use super::adapter::{CliAdapter, EventFormat};
+use super::budget::RunSpending;
 use super::error_text::CliError;
-use super::events::{Event, result_fields};
-use super::json_stream::{Item, JsonStream};
+use super::events::{CliEvent, result_fields};
+use super::json_stream::{JsonStream, StreamItem};
 use super::open_calls::OpenCall;
-use super::outcome::{Ended, Outcome};
+use super::outcome::{FinishedRun, ProcessEnd};
 use super::retries::{Retries, RetryWatch};
 use super::rule_errors::{self, RuleErrors};
-use super::tail::Tail;
+use super::tail::StreamTail;
 use super::tool_use::{FailedCall, ToolUse};
-use super::usage::Meter;
+use super::usage::UsageMeter;
 use super::wordings::CANCELLED;
-use super::work::Work;
+use super::work::WorkEvidence;
 use super::{locks, sessions};
 use serde_json::Value;
 use std::time::Duration;
 
 /// How many bytes are kept from the start of each stream.
-const HEAD: usize = 4096;
+const HEAD_BYTES: usize = 4096;
 /// A model that has been silent for longer, or for over half of its tick, is not taken to be working.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
 
 /// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `Capture::default()` keeps the
 /// bytes but parses no events.
 #[derive(Debug, Default)]
-pub struct Capture {
-    adapter: Option<&'static Adapter>,
+pub struct OutputCapture {
+    adapter: Option<&'static CliAdapter>,
     stdout_head: Vec<u8>,
-    stdout: Tail,
-    stderr: Tail,
+    stdout: StreamTail,
+    stderr: StreamTail,
     /// Stays empty for Codex, whose stderr can hold the conversation.
     stderr_head: Vec<u8>,
     /// The number of the model's events at the last output on stderr.
@@ -47,40 +47,40 @@ pub struct Capture {
     /// another turn.
     result_left_tasks: bool,
     /// The latest event that affects the outcome. `None` if the output is not structured.
-    pub(super) last_event: Option<Event>,
+    pub(super) last_event: Option<CliEvent>,
     pub(super) quota_reset: Option<u64>,
-    pub(super) meter: Meter,
-    pub(super) work: Work,
+    pub(super) meter: UsageMeter,
+    pub(super) work: WorkEvidence,
     /// The model's answer as JSON. Set only if the CLI was given a JSON schema and reports this answer separately from
     /// its text.
     pub(super) structured_answer: Option<String>,
     /// The latest error event. Cleared when the model produces more output.
     pub(super) pending_error: Option<CliError>,
     retries: Retries,
-    /// The CLI has reported a result after real work, and has not begun another turn.
+    /// Whether the CLI has reported a result after real work, and has not begun another turn.
     worked: bool,
     /// How far into the tick the model or one of its tools was last seen to work.
     active_at: Option<Duration>,
-    /// The number of the model's events at that time.
+    /// The number of the model's events at `active_at`.
     events_seen: u64,
     /// Whether grok has listed its commands. It has no other event until its vendor answers.
     has_listed_commands: bool,
 }
 
-impl Capture {
-    pub(super) fn new(adapter: Option<&'static Adapter>) -> Self {
+impl OutputCapture {
+    pub(super) fn new(adapter: Option<&'static CliAdapter>) -> Self {
         Self { adapter, ..Self::default() }
     }
 
     /// Adds bytes of standard output. How the stream is split into calls makes no difference.
     pub fn push_stdout(&mut self, bytes: &[u8]) {
-        self.stdout_head.extend(bytes.iter().take(HEAD.saturating_sub(self.stdout_head.len())));
+        self.stdout_head.extend(bytes.iter().take(HEAD_BYTES.saturating_sub(self.stdout_head.len())));
         self.stdout.push(bytes);
         let Some(adapter) = self.adapter else { return };
         for byte in bytes {
             match self.json.push(*byte) {
-                Some(Item::Object(object)) => self.record(adapter, &object),
-                Some(Item::Text) => self.saw_text = true,
+                Some(StreamItem::Object(object)) => self.record_object(adapter, &object),
+                Some(StreamItem::Text) => self.saw_text = true,
                 None => {}
             }
         }
@@ -89,37 +89,40 @@ impl Capture {
     pub fn push_stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
         self.events_at_stderr = self.work.model_events;
-        if self.adapter.is_some_and(|adapter| adapter.format == Some(Format::Codex)) {
-            bytes.iter().for_each(|byte| self.read_codex_log(*byte));
+        if self.adapter.is_some_and(|adapter| adapter.format == Some(EventFormat::Codex)) {
+            for byte in bytes {
+                self.push_codex_log_byte(*byte);
+            }
         } else {
-            self.stderr_head.extend(bytes.iter().take(HEAD - self.stderr_head.len()));
+            self.stderr_head.extend(bytes.iter().take(HEAD_BYTES - self.stderr_head.len()));
         }
-        // Once the model has acted, such a notice may come from one of its tools.
-        if let (Some(adapter), Some(Event::Started)) = (self.adapter, &self.last_event) {
-            self.retries.read_notices(adapter, &String::from_utf8_lossy(bytes));
+
+        // Count retry notices only until the model has acted. After that, they may come from one of its tools.
+        if let (Some(adapter), Some(CliEvent::Started)) = (self.adapter, &self.last_event) {
+            self.retries.record_stderr_notices(adapter, &String::from_utf8_lossy(bytes));
         }
     }
 
-    fn read_codex_log(&mut self, byte: u8) {
+    fn push_codex_log_byte(&mut self, byte: u8) {
         if byte == b'\n' {
             if let Some(error) = activity::codex_router_error(&String::from_utf8_lossy(&self.stderr_line)) {
                 self.work.record_router_error(error);
             }
             self.stderr_line.clear();
-        } else if self.stderr_line.len() < HEAD {
+        } else if self.stderr_line.len() < HEAD_BYTES {
             self.stderr_line.push(byte);
         }
     }
 
-    pub fn outcome(&self, ended: Ended, duration: Duration) -> Outcome<'_> {
-        Outcome { ended, duration, stdout: self.stdout(), stderr: self.stderr() }
+    pub fn outcome(&self, ended: ProcessEnd, duration: Duration) -> FinishedRun<'_> {
+        FinishedRun { ended, duration, stdout: self.stdout(), stderr: self.stderr() }
     }
 
-    pub fn stdout(&self) -> &Tail {
+    pub fn stdout(&self) -> &StreamTail {
         &self.stdout
     }
 
-    pub fn stderr(&self) -> &Tail {
+    pub fn stderr(&self) -> &StreamTail {
         &self.stderr
     }
 
@@ -137,7 +140,7 @@ impl Capture {
         self.work.tool_use()
     }
 
-    /// The most telling failed shell command, or else the most telling failed call.
+    /// The failed call that best explains a problem: a shell command if any failed, and among those the gravest kind.
     pub fn failed_call(&self) -> Option<&FailedCall> {
         self.work.failed_call()
     }
@@ -157,13 +160,14 @@ impl Capture {
         self.work.open_calls.latest()
     }
 
+    /// The CLI's complaints about rule files that it could not load, and about hooks that could not start.
     pub fn rule_errors(&self) -> RuleErrors {
-        let unloaded = rule_errors::unloaded(&String::from_utf8_lossy(&self.stderr_head));
+        let unloaded = rule_errors::find_load_error(&String::from_utf8_lossy(&self.stderr_head));
         RuleErrors { unloaded, ..self.rule_errors.clone() }
     }
 
     /// Like [`Self::answer`], but the start of stdout if the output is not structured.
-    pub fn shown_answer(&self) -> String {
+    pub fn answer_or_stdout(&self) -> String {
         match self.last_event {
             Some(_) => self.answer().to_owned(),
             None => String::from_utf8_lossy(&self.stdout_head).into_owned(),
@@ -183,13 +187,13 @@ impl Capture {
     }
 
     /// The lock files that the command or its tools complained about. The paths are untrusted, and may be relative.
-    pub fn locks(&self) -> Vec<String> {
+    pub fn blocking_lock_files(&self) -> Vec<String> {
         let mut found = self.work.locks.clone();
-        locks::collect(&self.stderr.text(), &mut found);
+        locks::collect_lock_paths(&self.stderr.text(), &mut found);
         match &self.last_event {
-            Some(Event::Failed(error)) => locks::collect(&error.text, &mut found),
+            Some(CliEvent::Failed(error)) => locks::collect_lock_paths(&error.text, &mut found),
             Some(_) => {}
-            None => locks::collect(&self.stdout.text(), &mut found),
+            None => locks::collect_lock_paths(&self.stdout.text(), &mut found),
         }
         found
     }
@@ -197,7 +201,7 @@ impl Capture {
     /// Whether the model gave its answer, and the CLI then reported only that something was cancelled. If the CLI also
     /// exits 0, that error comes from its own shutdown.
     pub(super) fn is_cancelled_after_answer(&self) -> bool {
-        let Some(Event::Failed(error)) = &self.last_event else { return false };
+        let Some(CliEvent::Failed(error)) = &self.last_event else { return false };
         self.work.answer_is_final && self.pending_error.is_none() && CANCELLED.is_match(&error.text)
     }
 
@@ -208,16 +212,18 @@ impl Capture {
 
     /// Whether the CLI has reported success and has no work left.
     pub fn is_finished(&self) -> bool {
-        matches!(self.last_event, Some(Event::Succeeded)) && !self.result_left_tasks
+        matches!(self.last_event, Some(CliEvent::Succeeded)) && !self.result_left_tasks
     }
 
-    /// Whether the CLI only retries its request and should be stopped, `elapsed` into the tick. Ask about once a second.
+    /// Whether the CLI only retries its request and should be stopped, `elapsed` into the tick. Ask about once a
+    /// second.
     pub fn has_retried_too_long(&self, watch: &mut RetryWatch, elapsed: Duration) -> bool {
         watch.has_expired(&self.retries, elapsed)
     }
 
-    /// Dates the output so far, `elapsed` into the tick. Call this about once a second.
-    pub fn note_time(&mut self, elapsed: Duration) {
+    /// Records that the tick is active at `elapsed`, if the model has produced an event since the last call, or a tool
+    /// is running. Call this about once a second.
+    pub fn record_activity_time(&mut self, elapsed: Duration) {
         if self.work.model_events > self.events_seen || self.work.awaits_result {
             self.events_seen = self.work.model_events;
             self.active_at = Some(elapsed);
@@ -234,8 +240,8 @@ impl Capture {
         self.work.model_events > self.events_at_stderr
     }
 
-    pub fn spent(&self) -> Spent {
-        self.meter.spent()
+    pub fn spending(&self) -> RunSpending {
+        self.meter.spending()
     }
 
     /// Stops parsing JSON events. Call this before killing the CLI, because a result that it prints in response to the
@@ -244,7 +250,7 @@ impl Capture {
         self.adapter = None;
     }
 
-    fn record(&mut self, adapter: &Adapter, object: &Value) {
+    fn record_object(&mut self, adapter: &CliAdapter, object: &Value) {
         self.has_listed_commands |= object["type"] == "available_commands";
 
         // Decide whether this JSON is a CLI event. If the output began with plain text, the JSON is taken as part of
@@ -257,25 +263,26 @@ impl Capture {
         }
 
         self.rule_errors.record_hook(object);
-        let Some((format, event)) = adapter.format.zip(Event::parse(adapter, object)) else { return };
+        let Some(format) = adapter.format else { return };
+        let Some(event) = CliEvent::parse(adapter, object) else { return };
         if self.session_id.is_none() {
-            self.session_id = session.filter(|id| sessions::is_id(id)).map(str::to_owned);
+            self.session_id = session.filter(|id| sessions::is_uuid(id)).map(str::to_owned);
         }
 
         self.retries.record(adapter, &event);
         match event {
-            Event::QuotaReset(at) => self.quota_reset = at,
-            Event::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),
-            Event::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
-            Event::RequestUsage => self.meter.record_request(object),
-            Event::Thoughts => self.meter.record_thoughts(object),
-            Event::Succeeded | Event::Failed(_) => self.record_result(format, event, result_fields(object)),
-            Event::Retry(ref error) | Event::Error(ref error) => {
+            CliEvent::QuotaReset(at) => self.quota_reset = at,
+            CliEvent::BackgroundTaskStarted => self.background_tasks = self.background_tasks.saturating_add(1),
+            CliEvent::BackgroundTaskEnded => self.background_tasks = self.background_tasks.saturating_sub(1),
+            CliEvent::RequestUsage => self.meter.record_request(object),
+            CliEvent::Thoughts => self.meter.record_thoughts(object),
+            CliEvent::Succeeded | CliEvent::Failed(_) => self.record_result(format, event, result_fields(object)),
+            CliEvent::Retry(ref error) | CliEvent::Error(ref error) => {
                 self.pending_error = Some(error.clone());
                 self.worked = false;
                 self.last_event = Some(event);
             }
-            Event::Started | Event::Progress => {
+            CliEvent::Started | CliEvent::Progress => {
                 self.meter.record_message(&object["message"]);
                 let before = self.work.model_events;
                 self.work.record(format, Activity::parse(format, object));
@@ -288,27 +295,33 @@ impl Capture {
         }
     }
 
-    fn record_result(&mut self, format: Format, mut event: Event, fields: &Value) {
-        let summary = Summary::parse(fields);
+    fn record_result(&mut self, format: EventFormat, mut event: CliEvent, fields: &Value) {
+        let summary = ResultSummary::parse(fields);
         self.result_left_tasks = self.background_tasks > 0;
         // When a background task ends, Claude can print a second, empty result. Keep the first result's success.
         if self.worked && summary.turns == Some(0) {
-            self.last_event = Some(Event::Succeeded);
+            self.last_event = Some(CliEvent::Succeeded);
             return;
         }
-        self.structured_answer = fields.get("structured_output").filter(|it| it.is_object()).map(Value::to_string);
+
+        let structured_answer = fields.get("structured_output").filter(|answer| answer.is_object());
+        self.structured_answer = structured_answer.map(Value::to_string);
         self.meter.record_result(fields);
+
         match (&mut event, &self.last_event) {
-            (Event::Failed(result), Some(Event::Error(detail))) => result.complete_from(detail),
+            (CliEvent::Failed(result), Some(CliEvent::Error(detail))) => result.complete_from(detail),
             // A success event straight after a failure does not cancel the failure.
-            (Event::Succeeded, Some(Event::Failed(_))) => return,
-            (Event::Succeeded, Some(Event::Error(stop))) if format == Format::Gemini && stop.kind.is_some() => {
-                event = Event::Failed(stop.clone());
+            (CliEvent::Succeeded, Some(CliEvent::Failed(_))) => return,
+            (CliEvent::Succeeded, Some(CliEvent::Error(stop)))
+                if format == EventFormat::Gemini && stop.kind.is_some() =>
+            {
+                event = CliEvent::Failed(stop.clone());
             }
-            (Event::Succeeded, _) => self.work.record_success(format, &summary),
+            (CliEvent::Succeeded, _) => self.work.record_success(format, &summary),
             _ => {}
         }
-        self.worked = matches!(event, Event::Succeeded) && self.work.shortfall(format).is_none();
+
+        self.worked = matches!(event, CliEvent::Succeeded) && self.work.shortfall(format).is_none();
         self.last_event = Some(event);
     }
 }

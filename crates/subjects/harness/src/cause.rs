@@ -1,6 +1,6 @@
 //! Decides whether a CLI's error has a cause outside the CLI: by HTTP status and error type, then by wording.
 
-use super::adapter::Adapter;
+use super::adapter::CliAdapter;
 use super::error_text::CliError;
 use super::wordings::{
     ACCOUNT, API, API_MARKER, CAPACITY, CRASH, FILE_ERROR, GENERIC, HTTP_STATUS, INSTALLATION, REQUIRED_MCP, RESOURCES,
@@ -9,27 +9,32 @@ use super::wordings::{
 use zeta_bft_core::protocol::evidence::Reason;
 
 /// The external cause of an error, such as a quota or an outage. `None` if the CLI itself may be at fault.
-pub(super) fn of(adapter: &Adapter, error: &CliError) -> Option<Reason> {
-    named(adapter, error).or_else(|| {
-        let account = || ACCOUNT.iter().find(|rule| rule.pattern.is_match(&error.text)).map(|rule| rule.reason);
-        is_refusal(adapter, error).then(|| account().unwrap_or(Reason::Setup))
-    })
+pub(super) fn external_cause(adapter: &CliAdapter, error: &CliError) -> Option<Reason> {
+    if let Some(reason) = recognised_cause(adapter, error) {
+        return Some(reason);
+    }
+    if !is_api_refusal(adapter, error) {
+        return None;
+    }
+
+    let account_rule = ACCOUNT.iter().find(|rule| rule.pattern.is_match(&error.text));
+    Some(account_rule.map_or(Reason::Setup, |rule| rule.reason))
 }
 
 /// The cause that an error's HTTP status, type or known wording indicates.
-pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
+pub(super) fn recognised_cause(adapter: &CliAdapter, error: &CliError) -> Option<Reason> {
     let text = error.text.as_str();
     if REQUIRED_MCP.is_match(text) {
         return exhausted_resource(error).or(Some(Reason::Setup));
     }
 
-    let wording = |allowed: fn(Reason) -> bool| {
+    let by_wording = |allowed: fn(Reason) -> bool| {
         let mut rules = adapter.rules.iter().chain(API).chain(GENERIC).filter(|rule| allowed(rule.reason));
         rules.find(|rule| rule.pattern.is_match(text)).map(|rule| rule.reason)
     };
 
     let status = error.status.filter(|status| (400..600).contains(status));
-    if let Some(status) = status.or_else(|| HTTP_STATUS.capture(text)?.parse().ok()) {
+    if let Some(status) = status.or_else(|| HTTP_STATUS.first_capture(text)?.parse().ok()) {
         // Classify by HTTP status first. Where vendors use one 4xx status for several causes, use the error's type or
         // text to choose among them.
         return Some(match status {
@@ -40,20 +45,27 @@ pub(super) fn named(adapter: &Adapter, error: &CliError) -> Option<Reason> {
             // The API answers in JSON. A web page comes from a proxy or a bot filter in front of it.
             403 if WEB_PAGE.is_match(text) => Reason::NetworkDown,
             403 => {
-                wording(|reason| matches!(reason, Reason::Quota | Reason::Setup)).or(error.kind).unwrap_or(Reason::Auth)
+                let quota_or_setup = by_wording(|reason| matches!(reason, Reason::Quota | Reason::Setup));
+                quota_or_setup.or(error.kind).unwrap_or(Reason::Auth)
             }
-            _ => error
-                .kind
-                .or_else(|| wording(|reason| is_account(reason) || reason == Reason::Setup))
-                .unwrap_or(Reason::Setup),
+            _ => match error.kind {
+                Some(reason) => reason,
+                None => {
+                    by_wording(|reason| is_account_problem(reason) || reason == Reason::Setup).unwrap_or(Reason::Setup)
+                }
+            },
         });
     }
 
-    error
-        .kind
-        .or_else(|| exhausted_resource(error))
-        .or_else(|| is_about_own_file(error).then_some(Reason::Setup))
-        .or_else(|| if is_crash(error) { None } else { wording(|_| true) })
+    if let Some(reason) = error.kind.or_else(|| exhausted_resource(error)) {
+        Some(reason)
+    } else if is_about_own_file(error) {
+        Some(Reason::Setup)
+    } else if is_crash(error) {
+        None
+    } else {
+        by_wording(|_| true)
+    }
 }
 
 /// Whether the CLI cannot use one of its settings or state files. A damaged installation is BROKEN instead.
@@ -67,9 +79,13 @@ pub fn is_request_too_large(error_line: &str) -> bool {
 }
 
 /// Whether the error is the vendor's API rejecting a request, rather than a crash or an internal error of the CLI.
-pub(super) fn is_refusal(adapter: &Adapter, error: &CliError) -> bool {
-    let internal = adapter.internal_errors.as_ref().is_some_and(|errors| errors.is_match(&error.text));
-    !is_crash(error) && ((error.from_api && !internal) || API_MARKER.is_match(&error.text))
+pub(super) fn is_api_refusal(adapter: &CliAdapter, error: &CliError) -> bool {
+    if is_crash(error) {
+        return false;
+    }
+
+    let is_internal = adapter.internal_errors.as_ref().is_some_and(|errors| errors.is_match(&error.text));
+    (error.from_api && !is_internal) || API_MARKER.is_match(&error.text)
 }
 
 pub(super) fn is_crash(error: &CliError) -> bool {
@@ -78,7 +94,7 @@ pub(super) fn is_crash(error: &CliError) -> bool {
 
 /// Whether `reason` is a login or quota problem. Such a problem must not be classified as `setup`, which can cause a
 /// rollback of a CLI update.
-pub(super) fn is_account(reason: Reason) -> bool {
+pub(super) fn is_account_problem(reason: Reason) -> bool {
     matches!(reason, Reason::Auth | Reason::Quota)
 }
 

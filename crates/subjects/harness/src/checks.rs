@@ -4,9 +4,9 @@ mod reporting;
 mod tick_command;
 mod work;
 
-pub use reporting::reporting;
-pub use tick_command::{text, word};
-pub use work::{limits, refuse_without_member};
+pub use reporting::validate_reporting;
+pub use tick_command::{validate_argument_name, validate_argument_text};
+pub use work::{refuse_wrapper_keys, validate_limits};
 
 use super::settings::PersonaSettings;
 use super::{BLOCKED_RETRY_MAX, FaultPattern, default_patterns};
@@ -47,7 +47,7 @@ pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Dura
 pub const TICK_LIMITS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(7 * 24);
 
 /// Validates the configuration of persona `name`, whose TOML table starts at `header`.
-pub fn persona(
+pub fn validate_persona(
     keys: &Merged<&PersonaFragment>,
     name: &str,
     header: &Place,
@@ -61,17 +61,22 @@ pub fn persona(
     let vendor = VendorId::new(value).map_err(|error| place.complain(error.to_string()))?;
     let tick = tick_command::resolve(keys, name, header)?;
 
+    let working_dir = match keys.get(|p| &p.working_dir) {
+        Some(at) if !at.value.starts_with('/') => return at.refuse("working_dir must be an absolute path"),
+        at => at.map(|at| PathBuf::from(at.value)),
+    };
+
     Ok(PersonaSettings {
-        working_dir: match keys.get(|p| &p.working_dir) {
-            Some(at) if !at.value.starts_with('/') => return at.refuse("working_dir must be an absolute path"),
-            at => at.map(|at| PathBuf::from(at.value)),
+        working_dir,
+        patterns: [compile_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
+        probe: match keys.get(|p| &p.probe) {
+            Some(at) => optional_command(at)?,
+            None => tick.default_probe.clone(),
         },
-        patterns: [configured_patterns(keys)?, default_patterns(vendor.as_str())].concat(),
-        probe: keys.get(|p| &p.probe).map_or(Ok(tick.default_probe.clone()), optional_command)?,
         blocked_retry_max: duration(keys.get(|p| &p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
-        install_paths: keys.get(|p| &p.install_paths).map_or(Ok(Vec::new()), absolute_paths)?,
-        settings_files: keys.get(|p| &p.settings_files).map_or(Ok(Vec::new()), absolute_paths)?,
-        work: work::settings(keys, &tick)?,
+        install_paths: absolute_paths(keys.get(|p| &p.install_paths))?,
+        settings_files: absolute_paths(keys.get(|p| &p.settings_files))?,
+        work: work::validate_settings(keys, &tick)?,
         tick_interval: duration(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
         tick_limit: duration(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         vendor,
@@ -87,16 +92,25 @@ pub fn persona(
 /// Validates an optional command. An empty list gives `None`, so that users can turn off a command set by default or by
 /// an earlier file.
 fn optional_command(at: At<'_, Vec<String>>) -> Result<Option<Vec<String>>, ConfigError> {
-    (!at.value.is_empty()).then(|| at.command()).transpose()
+    if at.value.is_empty() {
+        return Ok(None);
+    }
+    at.command().map(Some)
 }
 
-fn absolute_paths(at: At<'_, Vec<String>>) -> Result<Vec<PathBuf>, ConfigError> {
-    let checked =
-        at.value.iter().map(|path| check_normal(path.strip_suffix('/').unwrap_or(path)).map(|()| path.into()));
-    checked.collect::<Result<_, _>>().or_else(|error| at.refuse(error.to_string()))
+/// Validates a list of absolute paths, each of which may end with a slash. A key that is not set gives an empty list.
+fn absolute_paths(written: Option<At<'_, Vec<String>>>) -> Result<Vec<PathBuf>, ConfigError> {
+    let Some(at) = written else { return Ok(Vec::new()) };
+
+    for path in at.value {
+        if let Err(error) = check_normal(path.strip_suffix('/').unwrap_or(path)) {
+            return at.refuse(error.to_string());
+        }
+    }
+    Ok(at.value.iter().map(PathBuf::from).collect())
 }
 
-fn configured_patterns(keys: &Merged<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
+fn compile_patterns(keys: &Merged<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
     let Some(list) = keys.last_list(|p| p.patterns.as_ref()) else { return Ok(Vec::new()) };
     let compile = |pattern: &PatternFragment| {
         let At { value, place } = list.at(&pattern.regex);

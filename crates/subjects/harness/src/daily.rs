@@ -1,7 +1,7 @@
-//! Counts ticks, their tokens and their cost per UTC day, for the daily [`Limits`].
+//! Counts ticks, their tokens and their cost per UTC day, for the daily [`DailyLimits`].
 
-use crate::Usage;
-use crate::settings::Limits;
+use crate::TokenUsage;
+use crate::settings::DailyLimits;
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::clock;
 use zeta_bft_published::wrapper_notes::SpentLimit;
@@ -14,7 +14,7 @@ pub fn today() -> u64 {
 }
 
 /// Converts US dollars to millionths of one.
-pub fn micros(usd: f64) -> u64 {
+pub fn usd_to_micros(usd: f64) -> u64 {
     (usd * 1e6).round() as u64
 }
 
@@ -23,21 +23,22 @@ pub fn micros(usd: f64) -> u64 {
 pub struct DayCount {
     /// Days since 1970, in UTC.
     pub day: u64,
-    pub used: Used,
+    pub used: UsageCounts,
 }
 
 impl DayCount {
-    pub fn on(self, day: u64) -> Used {
-        if self.day == day { self.used } else { Used::default() }
+    pub fn used_on(self, day: u64) -> UsageCounts {
+        if self.day == day { self.used } else { UsageCounts::default() }
     }
 
-    pub fn add(&mut self, day: u64, more: Used) {
-        *self = Self { day, used: self.on(day).plus(more) };
+    pub fn add(&mut self, day: u64, more: UsageCounts) {
+        *self = Self { day, used: self.used_on(day).plus(more) };
     }
 }
 
+/// Ticks, cost and tokens that count towards the daily limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Used {
+pub struct UsageCounts {
     pub ticks: u32,
     /// Millionths of a US dollar.
     pub cost_micros: u64,
@@ -50,10 +51,10 @@ const fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-impl Used {
-    /// What a run adds to a count that already has its tick.
-    pub fn by_run(usage: Option<Usage>, cost_micros: u64) -> Self {
-        Self { ticks: 0, cost_micros, tokens: usage.map_or(0, Usage::uncached) }
+impl UsageCounts {
+    /// The cost and tokens of one run. The tick itself is not included, because it has already been counted.
+    pub fn from_run(usage: Option<TokenUsage>, cost_micros: u64) -> Self {
+        Self { ticks: 0, cost_micros, tokens: usage.map_or(0, TokenUsage::tokens_without_cache_reads) }
     }
 
     #[must_use]
@@ -66,21 +67,27 @@ impl Used {
     }
 
     /// Whether any count has reached 1/`parts` of its daily limit.
-    pub fn exhausts(self, limits: Limits, parts: u32) -> bool {
-        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts) || self.spent_limit(limits, parts).is_some()
+    pub fn reaches_any_limit(self, limits: DailyLimits, parts: u32) -> bool {
+        limits.ticks.is_some_and(|limit| self.ticks >= limit / parts)
+            || self.reached_spending_limit(limits, parts).is_some()
     }
 
-    /// The limit on cost or tokens, of which 1/`parts` is used up.
-    pub fn spent_limit(self, limits: Limits, parts: u32) -> Option<SpentLimit> {
-        let cost = limits.cost_usd.filter(|_| self.cost_left(limits, parts) == Some(0));
-        let tokens = limits.tokens.filter(|limit| self.tokens >= (limit / u64::from(parts)).max(1));
+    /// The cost limit, or else the token limit, if the count has reached 1/`parts` of it.
+    pub fn reached_spending_limit(self, limits: DailyLimits, parts: u32) -> Option<SpentLimit> {
+        if let Some(limit) = limits.cost_usd
+            && self.cost_left(limits, parts) == Some(0)
+        {
+            return Some(SpentLimit::Cost { micros: self.cost_micros, limit: usd_to_micros(limit) });
+        }
 
-        let cost = cost.map(|limit| SpentLimit::Cost { micros: self.cost_micros, limit: micros(limit) });
-        cost.or(tokens.map(|limit| SpentLimit::Tokens { used: self.tokens, limit }))
+        let limit = limits.tokens?;
+        let share = (limit / u64::from(parts)).max(1);
+        (self.tokens >= share).then_some(SpentLimit::Tokens { used: self.tokens, limit })
     }
 
     /// The millionths of a dollar that are left of 1/`parts` of the cost limit. `None` without such a limit.
-    pub fn cost_left(self, limits: Limits, parts: u32) -> Option<u64> {
-        limits.cost_usd.map(|limit| micros(limit / f64::from(parts)).max(1).saturating_sub(self.cost_micros))
+    pub fn cost_left(self, limits: DailyLimits, parts: u32) -> Option<u64> {
+        let share = usd_to_micros(limits.cost_usd? / f64::from(parts)).max(1);
+        Some(share.saturating_sub(self.cost_micros))
     }
 }

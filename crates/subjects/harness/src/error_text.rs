@@ -1,9 +1,9 @@
 //! Separates a CLI's final error from answers, warnings, retries and stack traces.
 
-use super::adapter::{Adapter, Layout};
-use super::outcome::{Ended, Outcome};
+use super::adapter::{CliAdapter, ErrorLayout};
+use super::outcome::{FinishedRun, ProcessEnd};
 use super::pattern::Pattern;
-use super::tail::Tail;
+use super::tail::StreamTail;
 use super::wordings::{LOGIN_PROMPT, REQUIRED_MCP, UNCAUGHT};
 use zeta_bft_core::protocol::evidence::Reason;
 
@@ -68,16 +68,22 @@ impl CliError {
     }
 
     /// The line to show to the operator.
-    pub fn line(&self) -> Option<String> {
+    pub fn summary_line(&self) -> Option<String> {
         let mut lines = self.text.lines().map(str::trim);
-        let line = if self.unmarked { lines.next_back() } else { lines.next() }?;
+        let mut line = if self.unmarked { lines.next_back()? } else { lines.next()? };
+
         // Skip the long path of the report file, which Gemini prints before the error message.
-        let after_path = line.split_once("Full report available at: ").and_then(|(_, rest)| rest.split_once(' '));
-        let line = after_path.map_or(line, |(_, message)| message);
+        if let Some((_, rest)) = line.split_once("Full report available at: ")
+            && let Some((_, message)) = rest.split_once(' ')
+        {
+            line = message;
+        }
+
         let is_json_fragment = line.ends_with('{') || line.starts_with('}');
-        if is_json_fragment && let Some(message) = JSON_MESSAGE.capture(&self.text) {
+        if is_json_fragment && let Some(message) = JSON_MESSAGE.first_capture(&self.text) {
             return Some(message.to_owned());
         }
+
         Some(match lines.next() {
             Some(detail) if line.ends_with(':') && !self.unmarked => format!("{line} {detail}"),
             _ => line.to_owned(),
@@ -86,94 +92,111 @@ impl CliError {
 }
 
 /// Finds an error that the CLI printed in place of, or after, the model's answer.
-pub(super) fn in_answer(adapter: &Adapter, answer: &str) -> Option<CliError> {
+pub(super) fn find_in_answer(adapter: &CliAdapter, answer: &str) -> Option<CliError> {
     let answer = answer.trim().replace('’', "'");
     let start = adapter.error_output.regex().find(&answer)?.start();
     Some(CliError::from_api(answer[start..].trim_start_matches(['.', '!', ':'])))
 }
 
 /// Reads stdout as the error message, if this CLI prints errors on stdout and has exited with a failure.
-pub(super) fn instead_of_answer(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError> {
+pub(super) fn find_instead_of_answer(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
     let lines = tick.stdout.lines();
-    let applies = adapter.layout == Layout::ReplacesAnswer
-        && matches!(tick.ended, Ended::Exited(1..))
+    let applies = adapter.layout == ErrorLayout::ReplacesAnswer
+        && matches!(tick.ended, ProcessEnd::Exited(1..))
         && (1..=MAX_STDOUT_ERROR_LINES).contains(&lines.len());
+    if !applies {
+        return None;
+    }
+
     let text = lines.join("\n");
     // Claude Code prints API errors as "problem · remedy", so that separator marks the error as coming from the API.
-    applies.then(|| CliError { from_api: text.contains(" · "), ..CliError::new(&text) })
+    Some(CliError { from_api: text.contains(" · "), ..CliError::new(&text) })
 }
 
 /// The last error on stdout. Call this only if stdout cannot hold a model's answer.
-pub(super) fn on_stdout(tick: Outcome<'_>) -> Option<CliError> {
+pub(super) fn find_on_stdout(tick: FinishedRun<'_>) -> Option<CliError> {
+    if has_json(tick.stdout) {
+        return None;
+    }
+
     let text = tick.stdout.text();
-    last_error(&significant_lines(&text), |line| ERROR_START.is_match(line)).filter(|_| !has_json(tick.stdout))
+    last_error(&significant_lines(&text), |line| ERROR_START.is_match(line))
 }
 
 /// Whether the stream seems to contain JSON: any line starts with `{` or ends with `}`.
-pub(super) fn has_json(stream: &Tail) -> bool {
+pub(super) fn has_json(stream: &StreamTail) -> bool {
     stream.text().lines().any(|line| line.starts_with('{') || line.ends_with('}'))
 }
 
 /// Whether stderr holds a transcript of the conversation with the model.
-pub(super) fn has_transcript(adapter: &Adapter, stderr: &Tail) -> bool {
-    adapter.layout == Layout::Transcript && stderr.text().lines().any(is_speaker)
+pub(super) fn has_transcript(adapter: &CliAdapter, stderr: &StreamTail) -> bool {
+    adapter.layout == ErrorLayout::Transcript && stderr.text().lines().any(is_speaker_heading)
 }
 
-fn is_speaker(line: &str) -> bool {
+/// Whether `line` is a heading with which a transcript begins a turn.
+fn is_speaker_heading(line: &str) -> bool {
     matches!(line, "user" | "codex" | "thinking" | "exec")
 }
 
 /// The final error on stderr. A retry notice counts only if the CLI was still retrying at the time limit.
-pub(super) fn on_stderr(adapter: &Adapter, tick: Outcome<'_>) -> Option<CliError> {
+pub(super) fn find_on_stderr(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<CliError> {
     let text = tick.stderr.text();
     let lines = significant_lines(&text);
-    let speaker_cut_off = adapter.layout == Layout::Transcript && tick.stderr.total() > Tail::KEPT as u64;
+    let speaker_cut_off = adapter.layout == ErrorLayout::Transcript && tick.stderr.total() > StreamTail::KEPT as u64;
     let error = if speaker_cut_off || has_transcript(adapter, tick.stderr) {
-        let last_turn = lines.rsplit(|line| is_speaker(line)).next()?;
+        let last_turn = lines.rsplit(|line| is_speaker_heading(line)).next()?;
         let error = last_error(last_turn, |line| TRANSCRIPT_ERROR_START.is_match(line)).filter(|e| !e.unmarked)?;
-        CliError { from_api: tick.ended != Ended::TimedOut, ..error }
+        CliError { from_api: tick.ended != ProcessEnd::TimedOut, ..error }
     } else {
         let error = last_error(&lines, |line| ERROR_START.is_match(line) || adapter.error_output.is_match(line))?;
         let from_api = adapter.error_output.is_match(&error.text) || is_thrown_by_api_client(&text, &error);
         CliError { from_api, ..error }
     };
-    if tick.ended == Ended::TimedOut || !RETRY.is_match(&error.text) {
+
+    if tick.ended == ProcessEnd::TimedOut || !RETRY.is_match(&error.text) {
         return Some(error);
     }
+
+    // The CLI got past the retry, so only a message after the last retry notice can be the error.
     let lines: Vec<_> = error.text.lines().collect();
     let after_retry = lines.rsplit(|line| RETRY.is_match(line)).next()?;
     let next_message = after_retry.iter().position(|line| line.starts_with(char::is_alphabetic))?;
     last_error(&after_retry[next_message..], |_| false)
 }
 
-/// Whether the first stack frame after `error` is in an API client. The CLI then prints a refusal as if it were a crash.
+/// Whether the first stack frame after `error` is in an API client. The CLI then prints a refusal as if it were a
+/// crash.
 fn is_thrown_by_api_client(stderr: &str, error: &CliError) -> bool {
-    let after = error.text.lines().next().and_then(|first| stderr.rsplit_once(first)).map_or("", |(_, rest)| rest);
-    after.lines().find(|line| line.trim_start().starts_with("at ")).is_some_and(|it| API_CLIENT_FRAME.is_match(it))
+    let Some(first_line) = error.text.lines().next() else { return false };
+    let Some((_, after_error)) = stderr.rsplit_once(first_line) else { return false };
+
+    let first_frame = after_error.lines().find(|line| line.trim_start().starts_with("at "));
+    first_frame.is_some_and(|frame| API_CLIENT_FRAME.is_match(frame))
 }
 
 /// The lines of stderr, last first, except those about tools, add-ons or telemetry. What remains may concern a request
 /// to the model, and includes warnings, logs and retry notices.
-pub(super) fn request_lines(stderr: &Tail) -> Vec<CliError> {
+pub(super) fn request_lines(stderr: &StreamTail) -> Vec<CliError> {
     stderr.text().lines().rev().filter(|line| !SIDE_REQUEST.is_match(line)).map(CliError::new).collect()
 }
 
 /// Whether a line of stderr says that a request to the model will be retried.
 pub(super) fn is_retry_notice(line: &str) -> bool {
+    // The cheap substring test, for "Retrying" and "retrying", avoids compiling the patterns for ordinary output.
     line.contains("etrying") && RETRY.is_match(line) && !SIDE_REQUEST.is_match(line)
 }
 
 /// The most informative line of any failed program's output. It is untrusted text.
-pub fn error_line(run: Outcome<'_>) -> Option<String> {
+pub fn error_line(run: FinishedRun<'_>) -> Option<String> {
     [run.stderr, run.stdout]
         .into_iter()
         .filter_map(|stream| last_error(&significant_lines(&stream.text()), |line| ERROR_START.is_match(line)))
         .min_by_key(|error| error.unmarked)?
-        .line()
+        .summary_line()
 }
 
 /// The line with which the CLI asked for a login, if that is among the last things that it printed.
-pub(super) fn login_prompt(adapter: &Adapter, tick: Outcome<'_>) -> Option<String> {
+pub(super) fn login_prompt(adapter: &CliAdapter, tick: FinishedRun<'_>) -> Option<String> {
     if has_transcript(adapter, tick.stderr) {
         return None;
     }
@@ -183,15 +206,16 @@ pub(super) fn login_prompt(adapter: &Adapter, tick: Outcome<'_>) -> Option<Strin
 }
 
 /// The lines that the CLI itself wrote to stderr. A transcript has none, because it also holds the output of tools.
-pub(super) fn own_stderr(adapter: &Adapter, stderr: &Tail) -> Vec<String> {
-    let may_be_cut_off = adapter.layout == Layout::Transcript && stderr.total() > Tail::KEPT as u64;
+pub(super) fn own_stderr_lines(adapter: &CliAdapter, stderr: &StreamTail) -> Vec<String> {
+    let may_be_cut_off = adapter.layout == ErrorLayout::Transcript && stderr.total() > StreamTail::KEPT as u64;
     if may_be_cut_off || has_transcript(adapter, stderr) { Vec::new() } else { stderr.lines() }
 }
 
-pub(super) fn has_uncaught_exception(adapter: &Adapter, stderr: &Tail) -> bool {
-    own_stderr(adapter, stderr).iter().any(|line| UNCAUGHT.is_match(line))
+pub(super) fn has_uncaught_exception(adapter: &CliAdapter, stderr: &StreamTail) -> bool {
+    own_stderr_lines(adapter, stderr).iter().any(|line| UNCAUGHT.is_match(line))
 }
 
+/// The non-empty lines of `text`, without stack frames, warnings and other [`NOISE`].
 fn significant_lines(text: &str) -> Vec<&str> {
     let is_noise = |line: &str| NOISE.is_match(line) && !REQUIRED_MCP.is_match(line);
     text.split(['\n', '\r']).map(str::trim_end).filter(|line| !line.is_empty() && !is_noise(line)).collect()
@@ -206,5 +230,9 @@ fn last_error(lines: &[&str], is_start: impl Fn(&str) -> bool) -> Option<CliErro
     if start.is_none() {
         lines = &lines[lines.len().saturating_sub(UNMARKED_LINES)..];
     }
-    (!lines.is_empty()).then(|| CliError { unmarked: start.is_none(), ..CliError::new(&lines.join("\n")) })
+
+    if lines.is_empty() {
+        return None;
+    }
+    Some(CliError { unmarked: start.is_none(), ..CliError::new(&lines.join("\n")) })
 }

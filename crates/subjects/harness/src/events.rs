@@ -1,12 +1,12 @@
 //! Translates each CLI's JSON output to one set of events.
 
-use super::adapter::{Adapter, Format, Layout};
-use super::error_text::{CliError, in_answer};
+use super::adapter::{CliAdapter, ErrorLayout, EventFormat};
+use super::error_text::{CliError, find_in_answer};
 use serde_json::Value;
 use zeta_bft_core::protocol::evidence::Reason;
 
 #[derive(Clone, Debug)]
-pub(super) enum Event {
+pub(super) enum CliEvent {
     /// The session or a turn started.
     Started,
     /// The model answered or used a tool, so earlier errors are resolved.
@@ -27,48 +27,49 @@ pub(super) enum Event {
     Thoughts,
 }
 
-impl Event {
+impl CliEvent {
     /// Translates one JSON object into an event. `None` if the object says nothing about the tick's outcome.
-    pub fn parse(adapter: &Adapter, object: &Value) -> Option<Self> {
+    pub fn parse(adapter: &CliAdapter, object: &Value) -> Option<Self> {
         match adapter.format? {
-            Format::Claude => claude(adapter, object),
-            Format::Codex => codex(object),
-            Format::Gemini => gemini(object),
-            Format::Grok => grok(object),
-            Format::Agy => agy(object),
+            EventFormat::Claude => parse_claude_event(adapter, object),
+            EventFormat::Codex => parse_codex_event(object),
+            EventFormat::Gemini => parse_gemini_event(object),
+            EventFormat::Grok => parse_grok_event(object),
+            EventFormat::Agy => parse_agy_event(object),
         }
     }
 }
 
-fn claude(adapter: &Adapter, event: &Value) -> Option<Event> {
+fn parse_claude_event(adapter: &CliAdapter, event: &Value) -> Option<CliEvent> {
     let api_error = |message: &str| CliError {
         status: event["error_status"].as_u64(),
-        kind: claude_error_type(text(&event["error"])),
+        kind: claude_error_reason(json_text(&event["error"])),
         ..CliError::from_api(message)
     };
 
-    Some(match (text(&event["type"]), text(&event["subtype"])) {
-        ("system", "init") => Event::Started,
-        ("system", "task_started") => Event::BackgroundTaskStarted,
-        ("system", "task_notification") => Event::BackgroundTaskEnded,
-        ("system", "thinking_tokens") => Event::Thoughts,
-        ("system", "api_retry") => Event::Retry(api_error(&match event["error_status"].as_u64() {
-            Some(status) => format!("retrying after HTTP {status} ({})", text(&event["error"])),
+    Some(match (json_text(&event["type"]), json_text(&event["subtype"])) {
+        ("system", "init") => CliEvent::Started,
+        ("system", "task_started") => CliEvent::BackgroundTaskStarted,
+        ("system", "task_notification") => CliEvent::BackgroundTaskEnded,
+        ("system", "thinking_tokens") => CliEvent::Thoughts,
+        ("system", "api_retry") => CliEvent::Retry(api_error(&match event["error_status"].as_u64() {
+            Some(status) => format!("retrying after HTTP {status} ({})", json_text(&event["error"])),
             None => "retrying after a connection error".to_owned(),
         })),
         ("assistant", _) if event["error"].is_string() => {
-            Event::Error(api_error(text(&event["message"]["content"][0]["text"])))
+            CliEvent::Error(api_error(json_text(&event["message"]["content"][0]["text"])))
         }
-        ("assistant" | "user", _) => Event::Progress,
+        ("assistant" | "user", _) => CliEvent::Progress,
         ("rate_limit_event", _) => {
             let info = &event["rate_limit_info"];
-            Event::QuotaReset(info["resetsAt"].as_u64().filter(|_| info["status"] == "rejected"))
+            let is_exhausted = info["status"] == "rejected";
+            CliEvent::QuotaReset(if is_exhausted { info["resetsAt"].as_u64() } else { None })
         }
         ("result", subtype) if event["is_error"] == true || subtype.starts_with("error") => {
             let last_error = event["errors"].as_array().and_then(|errors| errors.last());
             let fields = [&event["result"], &event["error"]["message"]].into_iter().chain(last_error);
-            let message = fields.map(text).find(|message| !message.is_empty()).unwrap_or(subtype);
-            Event::Failed(CliError {
+            let message = fields.map(json_text).find(|message| !message.is_empty()).unwrap_or(subtype);
+            CliEvent::Failed(CliError {
                 status: event["api_error_status"].as_u64(),
                 kind: subtype.starts_with("error_max_").then_some(Reason::Setup),
                 // A failed result with the subtype "success" means that the CLI worked, but the last message was an API
@@ -79,16 +80,16 @@ fn claude(adapter: &Adapter, event: &Value) -> Option<Event> {
         }
         ("result", "success") => {
             let model_answered = event["usage"]["output_tokens"].as_u64().is_some_and(|tokens| tokens > 0);
-            if model_answered && adapter.layout != Layout::EndsAnswer {
-                return Some(Event::Succeeded);
+            if model_answered && adapter.layout != ErrorLayout::EndsAnswer {
+                return Some(CliEvent::Succeeded);
             }
-            in_answer(adapter, text(&event["result"])).map_or(Event::Succeeded, Event::Failed)
+            find_in_answer(adapter, json_text(&event["result"])).map_or(CliEvent::Succeeded, CliEvent::Failed)
         }
         _ => return None,
     })
 }
 
-fn claude_error_type(name: &str) -> Option<Reason> {
+fn claude_error_reason(name: &str) -> Option<Reason> {
     match name {
         "authentication_failed" | "oauth_org_not_allowed" | "cloud_credential_error" => Some(Reason::Auth),
         "account_on_hold" | "verification_required" => Some(Reason::Auth),
@@ -99,50 +100,61 @@ fn claude_error_type(name: &str) -> Option<Reason> {
     }
 }
 
-fn codex(event: &Value) -> Option<Event> {
-    let message = text(&event["message"]);
-    Some(match text(&event["type"]) {
-        "thread.started" | "turn.started" => Event::Started,
+fn parse_codex_event(event: &Value) -> Option<CliEvent> {
+    let message = json_text(&event["message"]);
+    Some(match json_text(&event["type"]) {
+        "thread.started" | "turn.started" => CliEvent::Started,
         // An item of type `error` is only a warning, so it counts as neither progress nor failure.
-        "item.started" | "item.updated" | "item.completed" if event["item"]["type"] != "error" => Event::Progress,
-        "error" if message.starts_with("Reconnecting") => Event::Retry(CliError::new(message)),
-        "error" => Event::Error(CliError::from_api(message)),
-        "turn.failed" => Event::Failed(CliError::from_api(text(&event["error"]["message"]))),
-        "turn.completed" => Event::Succeeded,
+        "item.started" | "item.updated" | "item.completed" if event["item"]["type"] != "error" => CliEvent::Progress,
+        "error" if message.starts_with("Reconnecting") => CliEvent::Retry(CliError::new(message)),
+        "error" => CliEvent::Error(CliError::from_api(message)),
+        "turn.failed" => CliEvent::Failed(CliError::from_api(json_text(&event["error"]["message"]))),
+        "turn.completed" => CliEvent::Succeeded,
         _ => return None,
     })
 }
 
-fn gemini(event: &Value) -> Option<Event> {
+fn parse_gemini_event(event: &Value) -> Option<CliEvent> {
     let error = &event["error"];
     let failed = || {
-        let message = match text(&error["type"]) {
-            "" | "Error" | "unknown" => text(&error["message"]).to_owned(),
-            name => format!("{name}: {}", text(&error["message"])),
+        let message = match json_text(&error["type"]) {
+            "" | "Error" | "unknown" => json_text(&error["message"]).to_owned(),
+            name => format!("{name}: {}", json_text(&error["message"])),
         };
-        Event::Failed(CliError { status: error["code"].as_u64(), ..CliError::new(&message) })
+        CliEvent::Failed(CliError { status: error["code"].as_u64(), ..CliError::new(&message) })
     };
-    Some(match text(&event["type"]) {
-        "init" => Event::Started,
-        "message" | "tool_use" | "tool_result" if event["role"] != "user" => Event::Progress,
+    Some(match json_text(&event["type"]) {
+        "init" => CliEvent::Started,
+        "message" | "tool_use" | "tool_result" if event["role"] != "user" => CliEvent::Progress,
         "error" => {
-            let message = text(&event["message"]);
-            let other = || (event["severity"] == "error").then(|| CliError::from_api(message));
-            Event::Error(gemini_stop(message).or_else(other)?)
+            let message = json_text(&event["message"]);
+            match gemini_stop_error(message) {
+                Some(stop) => CliEvent::Error(stop),
+                None if event["severity"] == "error" => CliEvent::Error(CliError::from_api(message)),
+                None => return None,
+            }
         }
-        "result" if event["status"] == "success" => Event::Succeeded,
+        "result" if event["status"] == "success" => CliEvent::Succeeded,
         "result" if event["status"] == "error" => failed(),
         "" if error["type"].is_string() && error["message"].is_string() => failed(),
         "" if event["response"].is_string() && event.get("stats").is_some() => {
-            let warnings = event["warnings"].as_array().filter(|_| text(&event["response"]).trim().is_empty());
-            warnings.and_then(|all| gemini_stop(text(all.last()?))).map_or(Event::Succeeded, Event::Failed)
+            if json_text(&event["response"]).trim().is_empty()
+                && let Some(warnings) = event["warnings"].as_array()
+                && let Some(last_warning) = warnings.last()
+                && let Some(stop) = gemini_stop_error(json_text(last_warning))
+            {
+                CliEvent::Failed(stop)
+            } else {
+                CliEvent::Succeeded
+            }
         }
         _ => return None,
     })
 }
 
-/// The error, if gemini ends the model's turn with this message. It then exits with 0, and may report success.
-fn gemini_stop(message: &str) -> Option<CliError> {
+/// Recognises a message with which gemini ends the model's turn early. The CLI then exits with 0, and may report
+/// success.
+fn gemini_stop_error(message: &str) -> Option<CliError> {
     const STOPS: [(&str, Reason); 6] = [
         // These depend on what the model happened to write, so they say nothing about the CLI or its settings.
         ("Loop detected", Reason::TickHollow),
@@ -156,34 +168,36 @@ fn gemini_stop(message: &str) -> Option<CliError> {
     Some(CliError { kind: Some(*reason), ..CliError::new(message) })
 }
 
-fn grok(event: &Value) -> Option<Event> {
-    Some(match text(&event["type"]) {
-        "text" | "thought" | "tool_call" | "tool_call_update" => Event::Progress,
-        "error" => Event::Failed(CliError::from_api(event["message"].as_str()?)),
-        "usage" => Event::RequestUsage,
-        "end" => Event::Succeeded,
+fn parse_grok_event(event: &Value) -> Option<CliEvent> {
+    Some(match json_text(&event["type"]) {
+        "text" | "thought" | "tool_call" | "tool_call_update" => CliEvent::Progress,
+        "error" => CliEvent::Failed(CliError::from_api(event["message"].as_str()?)),
+        "usage" => CliEvent::RequestUsage,
+        "end" => CliEvent::Succeeded,
         "" if event["text"].is_string() && (event["stopReason"].is_string() || event["usage"].is_object()) => {
-            Event::Succeeded
+            CliEvent::Succeeded
         }
         _ => return None,
     })
 }
 
-fn agy(event: &Value) -> Option<Event> {
+fn parse_agy_event(event: &Value) -> Option<CliEvent> {
     let step = &event["step_update"];
     let result = result_fields(event);
-    Some(match (text(&event["event"]), text(&step["step_type"])) {
-        ("init", _) => Event::Started,
-        ("step_update", "agent_response" | "tool") => Event::Progress,
+    Some(match (json_text(&event["event"]), json_text(&step["step_type"])) {
+        ("init", _) => CliEvent::Started,
+        ("step_update", "agent_response" | "tool") => CliEvent::Progress,
         ("step_update", "error_message") => {
-            Event::Retry(CliError::new(step["error"].as_str().unwrap_or(text(&step["text_delta"]))))
+            CliEvent::Retry(CliError::new(step["error"].as_str().unwrap_or(json_text(&step["text_delta"]))))
         }
         // With `--output-format json`, agy prints the result's fields at the top level, without an event name.
         (name @ ("result" | ""), _) if name == "result" || result["conversation_id"].is_string() => {
-            match (result["status"].as_str()?, result["error"].as_str().unwrap_or(text(&result["error"]["message"]))) {
-                ("SUCCESS", _) => Event::Succeeded,
-                (status, "") => Event::Failed(CliError::from_api(&format!("agy ended with status {status}"))),
-                (_, error) => Event::Failed(CliError::from_api(error)),
+            let status = result["status"].as_str()?;
+            let error = result["error"].as_str().unwrap_or(json_text(&result["error"]["message"]));
+            match (status, error) {
+                ("SUCCESS", _) => CliEvent::Succeeded,
+                (status, "") => CliEvent::Failed(CliError::from_api(&format!("agy ended with status {status}"))),
+                (_, error) => CliEvent::Failed(CliError::from_api(error)),
             }
         }
         _ => return None,
@@ -196,6 +210,7 @@ pub(super) fn result_fields(event: &Value) -> &Value {
     if event["event"] == "result" { &event["result"] } else { event }
 }
 
-pub(super) fn text(value: &Value) -> &str {
+/// The content of a JSON string. Empty for any other value.
+pub(super) fn json_text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

@@ -22,9 +22,10 @@ const FAMILIES: &[(&str, &[&str])] = &[
 ];
 
 /// The vendor of a model, from a name such as `claude-sonnet-4.5` or `Gemini 3.5 Flash (High)`.
-pub fn model_family(model: &str) -> Option<&'static str> {
-    let has = |name: &&str| model.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case(name));
-    FAMILIES.iter().find(|(_, names)| names.iter().any(has)).map(|(vendor, _)| *vendor)
+pub fn model_vendor(model: &str) -> Option<&'static str> {
+    let is_in_model =
+        |name: &&str| model.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case(name));
+    FAMILIES.iter().find(|(_, names)| names.iter().any(is_in_model)).map(|(vendor, _)| *vendor)
 }
 
 /// The model that a CLI's command line selects.
@@ -33,6 +34,6 @@ pub fn selected_model(argv: &[String]) -> Option<&str> {
 }
 
 /// The vendor of the model that this CLI uses by default.
-pub fn default_family(cli: Harness) -> &'static str {
+pub fn default_model_vendor(cli: Harness) -> &'static str {
     cli.adapter().foreign_default.map_or(cli.vendor(), |model| model.vendor)
 }

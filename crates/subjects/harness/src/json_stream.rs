@@ -15,7 +15,7 @@ const MAX_DEPTH: usize = 32;
 /// The most bytes kept of one top-level object. If it is still larger after its members are truncated, it is dropped.
 const MAX_OBJECT: usize = 128 * 1024;
 
-pub(super) enum Item {
+pub(super) enum StreamItem {
     Object(Value),
     /// A line that is not JSON.
     Text,
@@ -31,7 +31,7 @@ pub(super) struct JsonStream {
 
 impl JsonStream {
     /// Consumes one byte. Returns an item if this byte completes one.
-    pub fn push(&mut self, byte: u8) -> Option<Item> {
+    pub fn push(&mut self, byte: u8) -> Option<StreamItem> {
         let line_start = !std::mem::replace(&mut self.mid_line, byte != b'\n');
         self.skip_line &= !line_start;
         if self.skip_line {
@@ -49,9 +49,12 @@ impl JsonStream {
             if object.depth == 0 {
                 let parsed = serde_json::from_str(&String::from_utf8_lossy(&object.kept));
                 self.object = None;
-                return Some(parsed.map_or(Item::Text, Item::Object));
+                return Some(parsed.map_or(StreamItem::Text, StreamItem::Object));
             }
-            return (object.kept.len() > MAX_OBJECT).then(|| self.skip());
+            if object.kept.len() > MAX_OBJECT {
+                return Some(self.skip_rest_of_line());
+            }
+            return None;
         }
 
         match byte {
@@ -59,16 +62,16 @@ impl JsonStream {
             b']' if self.in_array => self.in_array = false,
             b',' if self.in_array => {}
             _ if byte.is_ascii_whitespace() => {}
-            _ => return Some(self.skip()),
+            _ => return Some(self.skip_rest_of_line()),
         }
         None
     }
 
-    fn skip(&mut self) -> Item {
+    fn skip_rest_of_line(&mut self) -> StreamItem {
         self.object = None;
         self.in_array = false;
         self.skip_line = true;
-        Item::Text
+        StreamItem::Text
     }
 }
 
@@ -83,9 +86,10 @@ struct PartialObject {
 }
 
 impl PartialObject {
+    /// Adds one byte of the object. A member that grows too large or too deep is replaced by `null`.
     fn push(&mut self, byte: u8) {
         let keep = match &mut self.string {
-            Some(string) if string.escaped || byte != b'"' => string.keeps(byte),
+            Some(string) if string.escaped || byte != b'"' => string.consume(byte),
             Some(_) => {
                 self.string = None;
                 true
@@ -96,9 +100,10 @@ impl PartialObject {
             }
         };
 
+        let is_member_too_large = self.depth > 1 && self.kept.len() > self.member_start + MAX_MEMBER;
         if self.dropping_member {
             self.dropping_member = self.depth > 1;
-        } else if self.depth > MAX_DEPTH || (self.depth > 1 && self.kept.len() > self.member_start + MAX_MEMBER) {
+        } else if self.depth > MAX_DEPTH || is_member_too_large {
             self.kept.truncate(self.member_start);
             self.kept.extend(b"null");
             self.dropping_member = true;
@@ -143,11 +148,14 @@ struct PartialString {
 }
 
 impl PartialString {
-    /// Whether to keep the next byte. A string is never cut inside an escape sequence or a character.
-    fn keeps(&mut self, byte: u8) -> bool {
+    /// Consumes the string's next byte, and returns whether to keep it. A string is never cut inside an escape sequence
+    /// or a character.
+    fn consume(&mut self, byte: u8) -> bool {
         // A character of UTF-8 has up to three continuation bytes.
         let is_inside_character = byte & 0xc0 == 0x80 && self.length < MAX_STRING + 3;
-        self.cut |= self.length >= MAX_STRING && !self.escaped && self.hex_digits_left == 0 && !is_inside_character;
+        let is_inside_escape = self.escaped || self.hex_digits_left > 0;
+        self.cut |= self.length >= MAX_STRING && !is_inside_escape && !is_inside_character;
+
         self.length = self.length.saturating_add(1);
         self.hex_digits_left = if self.escaped && byte == b'u' { 4 } else { self.hex_digits_left.saturating_sub(1) };
         self.escaped = !self.escaped && byte == b'\\';

@@ -1,11 +1,11 @@
 //! Adapters for the vendors' CLIs: how to run each one headless, and how to classify what it printed.
 //!
-//! A [`Harness`] builds the command line. While a tick runs, a [`Capture`] keeps a bounded summary of its output. A
-//! [`Classifier`] turns that into a [`Report`]. The data for each CLI is one file under `clis/`.
+//! A [`Harness`] builds the command line. While a tick runs, an [`OutputCapture`] keeps a bounded summary of its
+//! output. A [`Classifier`] turns that into a [`TickReport`]. The data for each CLI is one file under `clis/`.
 //!
-//! [`checks`] turns a persona's [`fragments`] into its [`settings`]. [`daily`], [`pace`] and [`node_brief`] serve both the
-//! wrapper's own tick loop and the guard posts. Only [`relay`], which forwards a tick's output, and [`node_brief`] do I/O.
-//! All output is untrusted: memory is bounded and no input can cause a panic.
+//! [`checks`] turns a persona's [`fragments`] into its [`settings`]. [`daily`], [`pace`] and [`node_brief`] serve both
+//! the wrapper's own tick loop and the guard posts. Only [`relay`], which forwards a tick's output, and [`node_brief`]
+//! do I/O. All output is untrusted: memory is bounded and no input can cause a panic.
 
 mod activity;
 pub mod adapter;
@@ -49,25 +49,25 @@ mod usage;
 mod wordings;
 mod work;
 
-pub use capture::Capture;
+pub use capture::OutputCapture;
 pub use cause::is_request_too_large;
-pub use classifier::{Classifier, Report, classify};
+pub use classifier::{Classifier, TickReport, classify};
 pub use error_text::error_line;
-pub use family::{default_family, model_family, selected_model};
+pub use family::{default_model_vendor, model_vendor, selected_model};
 pub use open_calls::OpenCall;
-pub use outcome::{Ended, HOLLOW, Outcome};
+pub use outcome::{FinishedRun, HOLLOW, ProcessEnd};
 pub use pattern::{FaultPattern, LineRegex, configured_patterns};
 pub use preset::default_patterns;
-pub use preset::{BLOCKED_RETRY_MAX, Harness, Invocation, Permissions, Unsupported};
-pub use probe::{Probe, probed, wants_probe};
-pub use reading::Reading;
+pub use preset::{BLOCKED_RETRY_MAX, Harness, Permissions, PresetOptions, UnsupportedPermissions};
+pub use probe::{VersionProbeResult, apply_probe_result, wants_probe};
+pub use reading::TickClassification;
 pub use remedy::login_advice;
-pub use resume::resume_at;
+pub use resume::parse_resume_time;
 pub use retries::RetryWatch;
 pub use script::script_interpreter;
-pub use tail::Tail;
-pub use tool_use::{Calls, FailedCall, Failure, ToolUse};
-pub use usage::Usage;
+pub use tail::StreamTail;
+pub use tool_use::{CallCounts, FailedCall, ToolFailureKind, ToolUse};
+pub use usage::TokenUsage;
 pub use zeta_bft_untrusted::plain;
 
 #[cfg(test)]

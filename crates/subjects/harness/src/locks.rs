@@ -1,4 +1,4 @@
-//! Finds the lock files that a program refused to work past, in its output.
+//! Searches a program's output for the lock files that blocked it.
 //!
 //! Only locks that block by existing are of interest. A lock taken with flock(2) ends with its process, so it is never
 //! stale.
@@ -10,17 +10,18 @@ const DEPENDENCY_LISTS: &[&str] =
     &["Cargo", "Chart", "Gemfile", "Pipfile", "bun", "composer", "deno", "flake", "mix", "poetry", "uv", "yarn"];
 
 /// Adds the locks that errors in `output` name. The paths are untrusted, and may be relative.
-pub(super) fn collect(output: &str, locks: &mut Vec<String>) {
-    for path in output.lines().filter_map(named_in) {
+pub(super) fn collect_lock_paths(output: &str, locks: &mut Vec<String>) {
+    for path in output.lines().filter_map(lock_path_in) {
         if locks.len() < MAX_LOCKS && !locks.contains(&path) {
             locks.push(path);
         }
     }
 }
 
-fn named_in(line: &str) -> Option<String> {
-    // A program starts its own error with a label such as `fatal:`. A line that is quoted from a log starts with a time,
-    // or with a file name and a line number.
+/// The path of the lock file, if `line` is a program's own error that this file already exists.
+fn lock_path_in(line: &str) -> Option<String> {
+    // A program starts its own error with a label such as `fatal:`. A line that is quoted from a log starts with a
+    // time, or with a file name and a line number.
     let (label, message) = line.split_once(": ")?;
     if !label.chars().all(|c| c.is_ascii_alphabetic() || "./-_".contains(c)) {
         return None;
@@ -31,7 +32,8 @@ fn named_in(line: &str) -> Option<String> {
         return None;
     }
     if let Some((_, rest)) = message.split_once("could not lock config file ") {
-        return Some(format!("{}.lock", rest.split_once(": ")?.0));
+        let (config_file, _) = rest.split_once(": ")?;
+        return Some(format!("{config_file}.lock"));
     }
 
     let quoted = message.split(['\'', '"', '`', '‘', '’']).skip(1).step_by(2);
@@ -65,7 +67,7 @@ mod tests {
             ("ln: failed to create symbolic link 'Cargo.lock': File exists", None),
             ("fatal: Unable to create '/a/.git/index.lock': Permission denied", None),
         ] {
-            assert_eq!(named_in(line).as_deref(), lock, "{line}");
+            assert_eq!(lock_path_in(line).as_deref(), lock, "{line}");
         }
     }
 }

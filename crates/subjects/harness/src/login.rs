@@ -1,12 +1,12 @@
 //! A CLI's login: how to start it, whether it is there, and when it ends.
 
-use super::adapter::LoginEnd;
+use super::adapter::LoginExpiry;
 use super::settings::PersonaSettings;
-use super::{Ended, Harness, Outcome};
+use super::{FinishedRun, Harness, ProcessEnd};
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Login {
+pub enum LoginStatus {
     /// The CLI has credentials. They may have expired.
     Present,
     /// It has none stored. A key in the environment may still work.
@@ -15,13 +15,15 @@ pub enum Login {
     Unsupported,
 }
 
-/// The command that logs the persona's CLI in on a node without a browser. `None` if the CLI is unknown, or needs a key.
-pub fn command(persona: &PersonaSettings) -> Option<Vec<String>> {
+/// The command that logs the persona's CLI in on a node without a browser. `None` if the CLI is unknown, or needs a
+/// key.
+pub fn start_command(persona: &PersonaSettings) -> Option<Vec<String>> {
     let cli = persona.cli()?;
     let arguments = cli.adapter().login.start?;
 
     let runs_cli = persona.work.ends_with_prompt || Harness::of_command(&persona.command).is_some();
-    let program = match (persona.command.first().filter(|_| runs_cli), &persona.working_dir) {
+    let configured_program = if runs_cli { persona.command.first() } else { None };
+    let program = match (configured_program, &persona.working_dir) {
         (Some(program), Some(dir)) if program.contains('/') => dir.join(program).display().to_string(),
         (Some(program), _) => program.clone(),
         (None, _) => cli.program().to_owned(),
@@ -30,43 +32,50 @@ pub fn command(persona: &PersonaSettings) -> Option<Vec<String>> {
 }
 
 /// The arguments that print the state of the login. `None` if the CLI has no such command.
-pub fn arguments(cli: Harness) -> Option<&'static [&'static str]> {
+pub fn status_arguments(cli: Harness) -> Option<&'static [&'static str]> {
     cli.adapter().login.status
 }
 
-/// Reads the output of that command. `None` if it did not finish.
-pub fn read(run: Outcome<'_>) -> Option<Login> {
-    let Ended::Exited(status) = run.ended else { return None };
+/// Parses the output of a CLI that was run with [`status_arguments`]. `None` if it did not exit by itself.
+pub fn parse_status(run: FinishedRun<'_>) -> Option<LoginStatus> {
+    let ProcessEnd::Exited(status) = run.ended else { return None };
     let output = (run.stdout.text() + &run.stderr.text()).to_ascii_lowercase();
     let is_about_login = ["\"loggedin\"", "logged in", "api key"].iter().any(|words| output.contains(words));
 
     Some(match status {
-        0 if is_about_login => Login::Present,
-        1 if is_about_login || output.contains("login status") => Login::Absent,
-        _ => Login::Unsupported,
+        0 if is_about_login => LoginStatus::Present,
+        1 if is_about_login || output.contains("login status") => LoginStatus::Absent,
+        _ => LoginStatus::Unsupported,
     })
 }
 
 /// Whether a CLI ignores its stored login, given the contents of its `settings` files and its environment.
-pub fn has_other_credential(end: &LoginEnd, settings: &[Vec<u8>], variable: impl Fn(&str) -> Option<String>) -> bool {
+pub fn has_other_credential(
+    end: &LoginExpiry,
+    settings: &[Vec<u8>],
+    variable: impl Fn(&str) -> Option<String>,
+) -> bool {
     let is_on = |value: &str| !["", "0", "false", "no", "off"].contains(&value.to_ascii_lowercase().as_str());
     let is_set = |value: &Value| value.as_str().map_or(*value == 1 || *value == true, is_on);
-    let mut files = settings.iter().flat_map(|content| serde_json::from_slice::<Value>(content));
-    let overrides = || end.overriding_variables.iter().copied();
+    let names = || end.overriding_variables.iter().copied();
 
-    overrides().filter_map(variable).any(|value| is_on(&value))
-        || files.any(|file| is_set(&file[end.overriding_setting]) || overrides().any(|it| is_set(&file["env"][it])))
+    if names().filter_map(variable).any(|value| is_on(&value)) {
+        return true;
+    }
+
+    let mut files = settings.iter().flat_map(|content| serde_json::from_slice::<Value>(content));
+    files.any(|file| is_set(&file[end.overriding_setting]) || names().any(|name| is_set(&file["env"][name])))
 }
 
-/// When the login in the file `credentials` ends, in Unix milliseconds.
-pub fn ends_at_ms(end: &LoginEnd, credentials: &[u8]) -> Option<u64> {
+/// When the login in the file `credentials` expires, in Unix milliseconds.
+pub fn expires_at_ms(end: &LoginExpiry, credentials: &[u8]) -> Option<u64> {
     (end.at_ms)(&serde_json::from_slice(credentials).ok()?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Capture;
+    use crate::OutputCapture;
     use std::time::Duration;
 
     #[test]
@@ -89,17 +98,21 @@ mod tests {
     #[test]
     fn the_answers_of_claude_and_codex_are_understood() {
         for (status, output, expected) in [
-            (0, "{\n  \"loggedIn\": true,", Login::Present),
-            (1, "{\n  \"loggedIn\": false,", Login::Absent),
-            (0, "API key configured - ***", Login::Present),
-            (1, "Not logged in", Login::Absent),
-            (1, "Error checking login status: EOF while parsing", Login::Absent),
-            (1, "error: unknown option '--json'", Login::Unsupported),
-            (0, "ok", Login::Unsupported),
+            (0, "{\n  \"loggedIn\": true,", LoginStatus::Present),
+            (1, "{\n  \"loggedIn\": false,", LoginStatus::Absent),
+            (0, "API key configured - ***", LoginStatus::Present),
+            (1, "Not logged in", LoginStatus::Absent),
+            (1, "Error checking login status: EOF while parsing", LoginStatus::Absent),
+            (1, "error: unknown option '--json'", LoginStatus::Unsupported),
+            (0, "ok", LoginStatus::Unsupported),
         ] {
-            let mut capture = Capture::default();
+            let mut capture = OutputCapture::default();
             capture.push_stdout(output.as_bytes());
-            assert_eq!(read(capture.outcome(Ended::Exited(status), Duration::ZERO)), Some(expected), "{output}");
+            assert_eq!(
+                parse_status(capture.outcome(ProcessEnd::Exited(status), Duration::ZERO)),
+                Some(expected),
+                "{output}"
+            );
         }
     }
 }

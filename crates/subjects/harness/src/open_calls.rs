@@ -1,8 +1,8 @@
 //! Follows which of a tick's tool calls have begun and not ended.
 
-use super::tool_use::{Call, MAX_PENDING, ToolKind};
+use super::tool_use::{MAX_PENDING, ToolCall, ToolKind};
 
-/// Its texts are untrusted, and are not masked.
+/// A tool call that has begun and has no result yet. Its texts are untrusted, and are not masked.
 #[derive(Debug)]
 pub struct OpenCall {
     id: String,
@@ -15,8 +15,9 @@ pub struct OpenCall {
 pub(super) struct OpenCalls(Vec<OpenCall>);
 
 impl OpenCalls {
-    /// A CLI may report one call several times.
-    pub fn begin(&mut self, call: Call<'_>) {
+    /// Records that `call` has begun. It replaces any call with the same id, because a CLI may report one several
+    /// times.
+    pub fn begin(&mut self, call: ToolCall<'_>) {
         self.end(call.id);
         if call.kind != ToolKind::Inconclusive && self.0.len() < MAX_PENDING {
             self.0.push(OpenCall {
@@ -31,7 +32,7 @@ impl OpenCalls {
         self.0.retain(|call| call.id != id);
     }
 
-    /// Takes a result that was too large to read for that of the latest call.
+    /// Ends the latest call. Use this for a result that was too large to read, and whose id is therefore unknown.
     pub fn end_latest(&mut self) {
         self.0.pop();
     }

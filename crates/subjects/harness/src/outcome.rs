@@ -1,6 +1,6 @@
 //! How a tick ended, and what it printed.
 
-use super::tail::Tail;
+use super::tail::StreamTail;
 use std::time::Duration;
 
 /// A command that exits 0 within this time and prints nothing is assumed to have done no work, like an empty
@@ -8,7 +8,7 @@ use std::time::Duration;
 pub const HOLLOW: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ProcessEnd {
     /// Exited with this status.
     Exited(i32),
     /// Killed by this signal, which the wrapper did not send.
@@ -24,7 +24,7 @@ pub enum Ended {
     NotStarted,
 }
 
-impl Ended {
+impl ProcessEnd {
     /// Reclassifies SIGKILL (or a shell's exit 137) as out of memory. Call it if an OOM kill happened during the tick.
     /// For `left_taken`, see [`Self::OutOfMemory`].
     #[must_use]
@@ -36,17 +36,18 @@ impl Ended {
     }
 }
 
+/// How a command ended, how long it ran, and the end of its output.
 #[derive(Clone, Copy, Debug)]
-pub struct Outcome<'a> {
-    pub ended: Ended,
+pub struct FinishedRun<'a> {
+    pub ended: ProcessEnd,
     pub duration: Duration,
-    pub stdout: &'a Tail,
-    pub stderr: &'a Tail,
+    pub stdout: &'a StreamTail,
+    pub stderr: &'a StreamTail,
 }
 
-impl Outcome<'_> {
+impl FinishedRun<'_> {
     /// Bytes printed on both streams.
-    pub(super) fn printed(&self) -> u64 {
+    pub(super) fn printed_bytes(&self) -> u64 {
         self.stdout.total().saturating_add(self.stderr.total())
     }
 }

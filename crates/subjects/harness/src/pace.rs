@@ -9,7 +9,7 @@ use zeta_bft_core::wire::v1::SubjectView;
 const MAX_SLOW_DOWN: u32 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct TickPace {
     /// Whether the tick was skipped without running the model. Such a tick does not count towards daily limits, and
     /// does not show whether the vendor works.
     pub skipped: bool,
@@ -19,22 +19,22 @@ pub struct Pace {
     pub confirm_in: Option<Duration>,
 }
 
-impl Default for Pace {
+impl Default for TickPace {
     fn default() -> Self {
         Self { skipped: false, slow_down: 1, confirm_in: None }
     }
 }
 
-impl Pace {
+impl TickPace {
     /// The pace that a wrapper reported. A factor that is out of range is clamped.
-    pub fn reported(skipped: bool, slow_down: u32, confirm_in_ms: Option<u32>) -> Self {
+    pub fn from_report(skipped: bool, slow_down: u32, confirm_in_ms: Option<u32>) -> Self {
         let confirm_in = confirm_in_ms.map(|ms| Duration::from_millis(ms.into()));
         Self { skipped, slow_down: slow_down.clamp(1, MAX_SLOW_DOWN), confirm_in }
     }
 }
 
-/// Identifies the finished repair of a persona that the warden can judge only after another tick.
-pub fn untested_repair(subject: &SubjectView) -> Option<String> {
+/// Identifies a persona's finished repair, if the warden needs another tick to see whether that repair has helped.
+pub fn untested_repair_id(subject: &SubjectView) -> Option<String> {
     let awaits_tick = subject.fault_class == Some(Known(FaultClass::Broken))
         && matches!(subject.state, Known(StateName::Settling | StateName::Unconfirmed));
     awaits_tick.then(|| format!("{} {} {} {}", subject.episode, subject.round, subject.rung, subject.incarnation))
@@ -46,6 +46,9 @@ mod tests {
 
     #[test]
     fn a_bad_factor_is_clamped() {
-        assert_eq!([0, 1, 8, 64, 1000].map(|factor| Pace::reported(false, factor, None).slow_down), [1, 1, 8, 64, 64]);
+        assert_eq!(
+            [0, 1, 8, 64, 1000].map(|factor| TickPace::from_report(false, factor, None).slow_down),
+            [1, 1, 8, 64, 64]
+        );
     }
 }

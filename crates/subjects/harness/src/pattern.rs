@@ -37,32 +37,32 @@ impl Pattern {
     }
 
     /// The first capture group that took part in the first match.
-    pub fn capture<'a>(&self, text: &'a str) -> Option<&'a str> {
+    pub fn first_capture<'a>(&self, text: &'a str) -> Option<&'a str> {
         self.regex().captures(text)?.iter().skip(1).flatten().next().map(|group| group.as_str())
     }
 }
 
 /// A built-in pattern for a CLI's error message, and the failure reason that a match indicates.
 #[derive(Debug)]
-pub(super) struct Rule {
+pub(super) struct WordingRule {
     pub reason: Reason,
     pub pattern: Pattern,
 }
 
-impl Rule {
+impl WordingRule {
     pub fn to_fault_pattern(&'static self, loose: bool) -> FaultPattern {
-        FaultPattern { regex: LineRegex(Source::BuiltIn(&self.pattern)), reason: self.reason, loose }
+        FaultPattern { regex: LineRegex(RegexSource::BuiltIn(&self.pattern)), reason: self.reason, loose }
     }
 }
 
-/// Builds a static table of [`Rule`]s, written as `Quota: "regex",`. Order matters, because callers use the first rule
-/// that matches.
+/// Builds a static table of [`WordingRule`]s, written as `Quota: "regex",`. Order matters, because callers use the
+/// first rule that matches.
 macro_rules! rules {
     ($($reason:ident: $source:literal,)*) => {{
-        use $crate::pattern::{Pattern, Rule};
+        use $crate::pattern::{Pattern, WordingRule};
         use zeta_bft_core::protocol::evidence::Reason;
-        static RULES: [Rule; [$($source),*].len()] =
-            [$(Rule { reason: Reason::$reason, pattern: Pattern::new($source) }),*];
+        static RULES: [WordingRule; [$($source),*].len()] =
+            [$(WordingRule { reason: Reason::$reason, pattern: Pattern::new($source) }),*];
         &RULES
     }};
 }
@@ -80,11 +80,12 @@ pub struct FaultPattern {
     pub loose: bool,
 }
 
+/// A regular expression for one line of output: either built in, or configured by the operator.
 #[derive(Clone, Debug)]
-pub struct LineRegex(Source);
+pub struct LineRegex(RegexSource);
 
 #[derive(Clone, Debug)]
-enum Source {
+enum RegexSource {
     BuiltIn(&'static Pattern),
     Configured(Regex),
 }
@@ -92,19 +93,19 @@ enum Source {
 impl LineRegex {
     pub fn is_match(&self, line: &str) -> bool {
         match &self.0 {
-            Source::BuiltIn(pattern) => pattern.is_match(line),
-            Source::Configured(regex) => regex.is_match(line),
+            RegexSource::BuiltIn(pattern) => pattern.is_match(line),
+            RegexSource::Configured(regex) => regex.is_match(line),
         }
     }
 }
 
 /// The patterns that the operator wrote, without the built-in ones.
 pub fn configured_patterns(patterns: &[FaultPattern]) -> impl Iterator<Item = &FaultPattern> + Clone {
-    patterns.iter().filter(|pattern| matches!(pattern.regex.0, Source::Configured(_)))
+    patterns.iter().filter(|pattern| matches!(pattern.regex.0, RegexSource::Configured(_)))
 }
 
 impl From<Regex> for LineRegex {
     fn from(regex: Regex) -> Self {
-        Self(Source::Configured(regex))
+        Self(RegexSource::Configured(regex))
     }
 }

@@ -1,6 +1,6 @@
 //! The supported CLIs and their command lines.
 
-use super::adapter::{Adapter, ExtraDirectory, PROMPT_WITHOUT_SHELL, option_words};
+use super::adapter::{CliAdapter, ExtraDirectory, PROMPT_WITHOUT_SHELL, option_words};
 use super::pattern::FaultPattern;
 use super::{clis, wordings};
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl Permissions {
 
 /// The operator's choices for a preset. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Invocation<'a> {
+pub struct PresetOptions<'a> {
     /// Path of the CLI.
     pub program: Option<&'a str>,
     pub model: Option<&'a str>,
@@ -67,13 +67,13 @@ pub struct Invocation<'a> {
 /// The CLI has no flag for the requested permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("harness {} does not support permissions = \"edit\"; use \"default\" or \"full\"", .0.name())]
-pub struct Unsupported(Harness);
+pub struct UnsupportedPermissions(Harness);
 
 impl Harness {
     /// Every harness. If a vendor has several CLIs, the usual one comes first.
     pub const ALL: &[Self] = &[Self::Claude, Self::Gemini, Self::Codex, Self::Qwen, Self::Grok, Self::Kiro, Self::Agy];
 
-    pub(super) fn adapter(self) -> &'static Adapter {
+    pub(super) fn adapter(self) -> &'static CliAdapter {
         match self {
             Self::Claude => &clis::claude::ADAPTER,
             Self::Gemini => &clis::gemini::ADAPTER,
@@ -113,23 +113,25 @@ impl Harness {
     /// The command of one tick.
     ///
     /// # Errors
-    /// [`Unsupported`] if the CLI cannot grant the requested permissions.
-    pub fn argv(self, invocation: &Invocation<'_>) -> Result<Vec<String>, Unsupported> {
+    /// [`UnsupportedPermissions`] if the CLI cannot grant the requested permissions.
+    pub fn argv(self, invocation: &PresetOptions<'_>) -> Result<Vec<String>, UnsupportedPermissions> {
         let adapter = self.adapter();
         let mut argv = vec![invocation.program.unwrap_or(adapter.program)];
-        let mut flags = invocation.extra_args.iter().filter_map(|argument| argument.split('=').next());
-        if !flags.any(|flag| self.lets_override(flag)) {
+
+        let mut extra_flags = invocation.extra_args.iter().filter_map(|argument| argument.split('=').next());
+        if !extra_flags.any(|flag| self.lets_override(flag)) {
             argv.extend(adapter.headless);
         }
         match invocation.permissions {
             Permissions::Default => {}
-            Permissions::Edit => argv.extend(adapter.edit.ok_or(Unsupported(self))?),
+            Permissions::Edit => argv.extend(adapter.edit.ok_or(UnsupportedPermissions(self))?),
             Permissions::Full => argv.extend(adapter.full),
         }
         if let Some(model) = invocation.model {
             argv.extend(["--model", model]);
         }
         argv.extend(invocation.extra_args.iter().map(String::as_str));
+
         let mut argv: Vec<_> = argv.into_iter().map(str::to_owned).collect();
         adapter.push_prompt(&mut argv, invocation.prompt.unwrap_or(default_prompt_for(self, invocation)));
         Ok(argv)
@@ -151,13 +153,15 @@ impl Harness {
         !self.has_grant(argv, |_| true)
     }
 
-    fn has_grant(self, argv: &[String], counts: impl Fn(&str) -> bool) -> bool {
+    /// Whether `argv` has one of the CLI's permission flags or values for which `is_relevant` holds.
+    fn has_grant(self, argv: &[String], is_relevant: impl Fn(&str) -> bool) -> bool {
         let words: Vec<_> = option_words(argv)
             .into_iter()
             .flat_map(|option| option.split('='))
             .map(|word| word.trim_matches('"'))
             .collect();
-        self.adapter().grants.iter().filter(|grant| counts(grant)).any(|grant| {
+
+        self.adapter().grants.iter().filter(|grant| is_relevant(grant)).any(|grant| {
             let grant: Vec<_> = grant.split('=').collect();
             words.windows(grant.len()).any(|window| window == grant)
         })
@@ -165,21 +169,22 @@ impl Harness {
 }
 
 /// The CLI that normally talks to `vendor`.
-pub fn of_vendor(vendor: &str) -> Option<Harness> {
+pub fn harness_for_vendor(vendor: &str) -> Option<Harness> {
     Harness::ALL.iter().copied().find(|harness| harness.vendor() == vendor)
 }
 
-/// All that is known about `cli`. This is no method, because those of [`Harness`] are public API.
-pub fn adapter(cli: Harness) -> &'static Adapter {
+/// The adapter of `cli`. This is a free function, because a public method of [`Harness`] would be released API.
+pub fn adapter(cli: Harness) -> &'static CliAdapter {
     cli.adapter()
 }
 
 /// The adapter of every CLI.
-pub fn adapters() -> impl Iterator<Item = &'static Adapter> {
+pub fn adapters() -> impl Iterator<Item = &'static CliAdapter> {
     Harness::ALL.iter().map(|cli| cli.adapter())
 }
 
-/// The environment variable that turns a CLI's self-update off. The other CLIs do not update themselves in headless runs.
+/// The environment variable that turns a CLI's self-update off. The other CLIs do not update themselves in headless
+/// runs.
 pub fn update_switch(cli: Harness) -> Option<(&'static str, &'static str)> {
     cli.adapter().installation.update_switch
 }
@@ -196,14 +201,15 @@ pub fn default_prompt(cli: Harness) -> &'static str {
 
 /// The default prompt for `invocation`. Some CLIs exit when a shell command is denied. If such a CLI is given no
 /// shell access, the prompt tells the model not to run commands.
-pub fn default_prompt_for(cli: Harness, invocation: &Invocation<'_>) -> &'static str {
+pub fn default_prompt_for(cli: Harness, invocation: &PresetOptions<'_>) -> &'static str {
+    // `grants_shell` skips the first word as the program's name.
     let extra_argv = [&[String::new()], invocation.extra_args].concat();
     let has_shell = invocation.permissions == Permissions::Full || grants_shell(cli, &extra_argv);
     if cli.adapter().stops_at_denial && !has_shell { PROMPT_WITHOUT_SHELL } else { default_prompt(cli) }
 }
 
 /// The argument that lets the model use `dir` like its working directory, if the CLI needs one.
-pub fn extra_directory(cli: Harness, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
+pub fn extra_directory_argument(cli: Harness, dir: &std::path::Path, permissions: Permissions) -> Option<String> {
     let flag = match cli.adapter().extra_directory {
         ExtraDirectory::Always(flag) => flag,
         ExtraDirectory::ToEdit(flag) if permissions == Permissions::Edit => flag,
@@ -214,13 +220,14 @@ pub fn extra_directory(cli: Harness, dir: &std::path::Path, permissions: Permiss
 
 /// Whether `argv` has a flag that permits the CLI to do more than edit files.
 pub fn grants_shell(cli: Harness, argv: &[String]) -> bool {
-    cli.has_grant(argv, |grant| !cli.adapter().edit.is_some_and(|edit| edit.contains(&grant)))
+    let edit_arguments = cli.adapter().edit.unwrap_or_default();
+    cli.has_grant(argv, |grant| !edit_arguments.contains(&grant))
 }
 
 /// The default patterns for recognising faults in the output of a custom tick command. They are the patterns of
 /// `vendor`'s own CLI, followed by the generic ones.
 pub fn default_patterns(vendor: &str) -> Vec<FaultPattern> {
-    let own = of_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
+    let own = harness_for_vendor(vendor).into_iter().flat_map(|harness| harness.adapter().rules);
     let generic = wordings::GENERIC.iter().map(|rule| rule.to_fault_pattern(true));
     own.map(|rule| rule.to_fault_pattern(false)).chain(generic).collect()
 }

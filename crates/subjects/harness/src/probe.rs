@@ -2,12 +2,12 @@
 //! vendor's API is down, its CLI retries silently for minutes. So if a tick times out but the probe succeeds, the fault
 //! is classed as ENVIRONMENT.
 
-use super::outcome::{Ended, Outcome};
-use super::reading::{self, Reading};
+use super::outcome::{FinishedRun, ProcessEnd};
+use super::reading::{self, TickClassification};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probe {
+pub enum VersionProbeResult {
     /// The probe exited 0 and printed something.
     Starts,
     /// The probe failed or printed nothing.
@@ -16,12 +16,13 @@ pub enum Probe {
     Late,
 }
 
-impl Probe {
-    pub fn read(run: Outcome<'_>) -> Self {
+impl VersionProbeResult {
+    /// Classifies a finished run of the probe command.
+    pub fn read(run: FinishedRun<'_>) -> Self {
         match run.ended {
-            Ended::Exited(0) if run.stdout.total() > 0 => Self::Starts,
-            Ended::TimedOut | Ended::OutOfMemory { .. } => Self::Late,
-            Ended::Exited(_) | Ended::Signalled(_) | Ended::NotStarted => Self::Fails,
+            ProcessEnd::Exited(0) if run.stdout.total() > 0 => Self::Starts,
+            ProcessEnd::TimedOut | ProcessEnd::OutOfMemory { .. } => Self::Late,
+            ProcessEnd::Exited(_) | ProcessEnd::Signalled(_) | ProcessEnd::NotStarted => Self::Fails,
         }
     }
 
@@ -35,23 +36,24 @@ impl Probe {
 }
 
 /// Whether a version probe could change the tick's classification.
-pub fn wants_probe(tick: Outcome<'_>, reading: Reading) -> bool {
-    let silent = tick.printed() == 0;
+pub fn wants_probe(tick: FinishedRun<'_>, reading: TickClassification) -> bool {
+    let silent = tick.printed_bytes() == 0;
     match reading.fault {
         // Probe after every BROKEN tick, unless the program could not even be started.
-        Some(FaultClass::Broken) => tick.ended != Ended::NotStarted,
+        Some(FaultClass::Broken) => tick.ended != ProcessEnd::NotStarted,
         // The CLI exited 0 without output. Either it hid an API error, or its executable is an empty file. The probe
         // tells which.
-        Some(_) => silent && tick.ended == Ended::Exited(0),
+        Some(_) => silent && tick.ended == ProcessEnd::Exited(0),
         None => silent,
     }
 }
 
+/// Revises a tick's classification with the result of the version probe that followed it.
 #[must_use]
-pub fn probed(reading: Reading, probe: Probe) -> Reading {
+pub fn apply_probe_result(reading: TickClassification, probe: VersionProbeResult) -> TickClassification {
     match (probe, reading.reason) {
-        (Probe::Fails, _) => reading::broken(Reason::CliBroken),
-        (Probe::Starts, Reason::TickTimeout) => reading::environment(Reason::VendorSilent),
-        (Probe::Starts | Probe::Late, _) => reading,
+        (VersionProbeResult::Fails, _) => reading::broken(Reason::CliBroken),
+        (VersionProbeResult::Starts, Reason::TickTimeout) => reading::environment(Reason::VendorSilent),
+        (VersionProbeResult::Starts | VersionProbeResult::Late, _) => reading,
     }
 }

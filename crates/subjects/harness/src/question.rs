@@ -1,4 +1,4 @@
-//! Builds the command that puts a [`Question`] to a model, and reads the answer.
+//! Builds the command that puts a [`CliQuestion`] to a model, and reads the answer.
 //!
 //! A vendor's CLI gets the evidence in its prompt, so it needs no tool. The command ignores the persona's `permissions`
 //! and prompt, and keeps only the options that select the model and its endpoint.
@@ -9,12 +9,12 @@ mod safety;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{Choice, final_output, unfenced};
-pub use prompt::Question;
-pub use safety::{help_command, unlisted_flag};
+pub use answer::{RunbookChoice, extract_answer, strip_code_fence};
+pub use prompt::CliQuestion;
+pub use safety::{help_command, missing_safety_flag};
 
 use crate::Harness;
-use crate::adapter::{Asking, Extras};
+use crate::adapter::{QuestionContext, QuestionExtras};
 use std::path::Path;
 
 #[derive(Debug)]
@@ -26,26 +26,26 @@ pub struct CliCommand {
     pub stdin: Option<String>,
 }
 
-/// Whether [`command`] keeps the model from running commands and from using file or network tools.
+/// Whether [`build_command`] keeps the model from running commands and from using file or network tools.
 pub fn runs_without_tools(cli: Harness) -> bool {
     cli.adapter().question.is_without_tools
 }
 
 /// Builds the command that puts `question` to the model. `tick` is the persona's usual command line, `directory` is the
 /// question's working directory, and `read_config` reads a file from the CLI's own directory.
-pub fn command(
+pub fn build_command(
     cli: Harness,
     tick: &[String],
-    question: &Question,
+    question: &CliQuestion,
     directory: &Path,
     read_config: impl Fn(&str) -> String,
 ) -> CliCommand {
     let adapter = cli.adapter();
-    let schema = question.schema().to_string();
+    let schema = question.answer_schema().to_string();
     let kept = model_options(cli, tick);
     let mode = &adapter.question;
-    let Extras { arguments, file } =
-        (mode.extras)(&Asking { schema: &schema, directory, kept: &kept, read_config: &read_config });
+    let QuestionExtras { arguments, file } =
+        (mode.extras)(&QuestionContext { schema: &schema, directory, kept: &kept, read_config: &read_config });
 
     let program = [tick.first().map_or(adapter.program, String::as_str)];
     let mut argv: Vec<_> =
@@ -57,7 +57,7 @@ pub fn command(
         return CliCommand { argv, file, stdin: None };
     }
 
-    // Every local user can read a command line.
+    // Pass a private prompt on standard input, because every local user can read a command line.
     argv.extend(mode.stdin_flag.map(str::to_owned));
     CliCommand { argv, file, stdin: Some(question.prompt()) }
 }
@@ -66,9 +66,18 @@ pub fn command(
 /// line of a normal tick.
 fn model_options(cli: Harness, tick: &[String]) -> Vec<[&str; 2]> {
     let words: Vec<_> = tick.iter().skip(1).map(String::as_str).take_while(|word| *word != "--").collect();
-    let options =
-        (0..words.len()).filter_map(|at| words[at].split_once('=').or_else(|| Some((words[at], *words.get(at + 1)?))));
-    let keeps = cli.adapter().question.keeps_option;
-    let kept = options.filter(|&(flag, value)| matches!(flag, "--model" | "-m") || keeps(flag, value));
-    kept.map(|(flag, value)| [flag, value]).collect()
+    let keeps_option = cli.adapter().question.keeps_option;
+
+    let mut kept = Vec::new();
+    for (index, &word) in words.iter().enumerate() {
+        let (flag, value) = match (word.split_once('='), words.get(index + 1)) {
+            (Some(option), _) => option,
+            (None, Some(&next_word)) => (word, next_word),
+            (None, None) => continue,
+        };
+        if matches!(flag, "--model" | "-m") || keeps_option(flag, value) {
+            kept.push([flag, value]);
+        }
+    }
+    kept
 }

@@ -3,7 +3,7 @@
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reading {
+pub struct TickClassification {
     /// `None` for a good tick. Otherwise BROKEN (a repair may help) or ENVIRONMENT (the cause is external).
     pub fault: Option<FaultClass>,
     pub reason: Reason,
@@ -12,18 +12,20 @@ pub struct Reading {
     pub resume_at: Option<u64>,
 }
 
-pub const GOOD: Reading = Reading { fault: None, reason: Reason::TickOk, resume_at: None };
+pub const GOOD: TickClassification = TickClassification { fault: None, reason: Reason::TickOk, resume_at: None };
 
-/// The CLI stopped the model's turn, as gemini's loop detector does. That also happens to honest work.
-pub const STOPPED_TURN: Reading = environment(Reason::TickHollow);
+/// The CLI stopped the model's turn, as gemini's loop detector does. That can also happen to a healthy persona.
+pub const STOPPED_TURN: TickClassification = environment(Reason::TickHollow);
 
 /// The CLI is being installed, which is no failure of its persona.
-pub const AWAITS_INSTALLER: Reading = environment(Reason::TickNotStarted);
+pub const AWAITS_INSTALLER: TickClassification = environment(Reason::TickNotStarted);
 
-pub const fn broken(reason: Reason) -> Reading {
-    Reading { fault: Some(FaultClass::Broken), reason, resume_at: None }
+/// A failed tick that a repair may fix.
+pub const fn broken(reason: Reason) -> TickClassification {
+    TickClassification { fault: Some(FaultClass::Broken), reason, resume_at: None }
 }
 
-pub const fn environment(reason: Reason) -> Reading {
-    Reading { fault: Some(FaultClass::Environment), reason, resume_at: None }
+/// A failed tick with an external cause, such as a quota, that a restart cannot fix.
+pub const fn environment(reason: Reason) -> TickClassification {
+    TickClassification { fault: Some(FaultClass::Environment), reason, resume_at: None }
 }

@@ -13,41 +13,44 @@ const QUEUE_LINES: usize = 256;
 const SEND_LIMIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sink {
+pub enum StandardStream {
     Stdout,
     Stderr,
 }
 
 /// A handle for queueing lines of output. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Relay {
-    lines: mpsc::Sender<Message>,
+pub struct OutputRelay {
+    lines: mpsc::Sender<RelayMessage>,
     dropped: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-enum Message {
-    Write(Sink, Vec<u8>),
+enum RelayMessage {
+    Write(StandardStream, Vec<u8>),
     End,
 }
 
 /// Signals that the writer thread has finished.
 #[derive(Debug)]
-pub struct Written(oneshot::Receiver<()>);
+pub struct WriterFinished(oneshot::Receiver<()>);
 
-impl Relay {
+impl OutputRelay {
     /// Starts the thread that writes to this process's stdout and stderr.
-    pub fn start() -> std::io::Result<(Self, Written)> {
+    pub fn start() -> std::io::Result<(Self, WriterFinished)> {
         let (lines, mut queue) = mpsc::channel(QUEUE_LINES);
         let (done, written) = oneshot::channel();
         let dropped = Arc::new(AtomicU64::new(0));
         let lost = Arc::clone(&dropped);
+
         std::thread::Builder::new().name("output".into()).spawn(move || {
-            while let Some(Message::Write(sink, line)) = queue.blocking_recv() {
+            while let Some(RelayMessage::Write(sink, line)) = queue.blocking_recv() {
                 // Ignore write errors: if the reader is gone, there is nowhere to report them.
                 let _ = match sink {
-                    Sink::Stdout => std::io::stdout().lock().write_all(&line).and_then(|()| std::io::stdout().flush()),
-                    Sink::Stderr => std::io::stderr().lock().write_all(&line),
+                    StandardStream::Stdout => {
+                        std::io::stdout().lock().write_all(&line).and_then(|()| std::io::stdout().flush())
+                    }
+                    StandardStream::Stderr => std::io::stderr().lock().write_all(&line),
                 };
                 let missing = lost.swap(0, Ordering::Relaxed);
                 if missing > 0 {
@@ -59,15 +62,15 @@ impl Relay {
             }
             let _ = done.send(());
         })?;
-        Ok((Self { lines, dropped }, Written(written)))
+        Ok((Self { lines, dropped }, WriterFinished(written)))
     }
 
     /// A relay whose lines go to the returned stream. The stream ends when every clone of the relay is dropped.
-    pub fn stream() -> (Self, impl Stream<Item = (Sink, Vec<u8>)> + Send + 'static) {
+    pub fn with_stream() -> (Self, impl Stream<Item = (StandardStream, Vec<u8>)> + Send + 'static) {
         let (lines, queue) = mpsc::channel(QUEUE_LINES);
         let stream = ReceiverStream::new(queue).map_while(|message| match message {
-            Message::Write(sink, line) => Some((sink, line)),
-            Message::End => None,
+            RelayMessage::Write(sink, line) => Some((sink, line)),
+            RelayMessage::End => None,
         });
         (Self { lines, dropped: Arc::default() }, stream)
     }
@@ -78,30 +81,30 @@ impl Relay {
     }
 
     /// Queues a line, or drops it if the queue stays full for [`SEND_LIMIT`].
-    pub async fn pass(&self, sink: Sink, line: Vec<u8>) {
+    pub async fn pass(&self, sink: StandardStream, line: Vec<u8>) {
         // While the writer thread is stuck, drop lines without waiting.
         let stuck = self.dropped.load(Ordering::Relaxed) > 0;
         let limit = if stuck { Duration::ZERO } else { SEND_LIMIT };
-        if tokio::time::timeout(limit, self.lines.send(Message::Write(sink, line))).await.is_err() {
+        if tokio::time::timeout(limit, self.lines.send(RelayMessage::Write(sink, line))).await.is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// A relay that drops every line.
-    pub fn discard() -> Self {
+    pub fn discarding() -> Self {
         Self { lines: mpsc::channel(1).0, dropped: Arc::default() }
     }
 
     /// Stops the writer after the lines that are already queued.
     pub async fn close(&self) {
-        let _ = tokio::time::timeout(SEND_LIMIT, self.lines.send(Message::End)).await;
+        let _ = tokio::time::timeout(SEND_LIMIT, self.lines.send(RelayMessage::End)).await;
     }
 }
 
 /// Lets the relay serve as the log writer. It never blocks.
-impl std::io::Write for Relay {
+impl std::io::Write for OutputRelay {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if self.lines.try_send(Message::Write(Sink::Stderr, bytes.to_vec())).is_err() {
+        if self.lines.try_send(RelayMessage::Write(StandardStream::Stderr, bytes.to_vec())).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
         Ok(bytes.len())
@@ -112,8 +115,8 @@ impl std::io::Write for Relay {
     }
 }
 
-impl Written {
-    /// Waits at most `limit` for the lines queued before [`Relay::close`] to be written.
+impl WriterFinished {
+    /// Waits at most `limit` for the lines queued before [`OutputRelay::close`] to be written.
     pub async fn wait(self, limit: Duration) {
         let _ = tokio::time::timeout(limit, self.0).await;
     }

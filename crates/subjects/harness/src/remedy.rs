@@ -9,12 +9,12 @@ const MARKERS: [(&str, LoginFault); 3] = [
     ("unknown model id", LoginFault::ModelUnknown),
 ];
 
-pub(super) fn find(error_line: &str) -> Option<LoginFault> {
+pub(super) fn find_login_fault(error_line: &str) -> Option<LoginFault> {
     MARKERS.iter().find(|(marker, _)| error_line.contains(marker)).map(|(_, fault)| *fault)
 }
 
-/// The line that replaces the CLI's misleading one.
-pub(super) fn explain(fault: LoginFault) -> String {
+/// An error line that explains `fault` and gives advice. It is shown in place of the CLI's own, misleading line.
+pub(super) fn explain_login_fault(fault: LoginFault) -> String {
     let explanation = match fault {
         LoginFault::AccountNotServed => {
             "IneligibleTierError: Gemini CLI does not serve this account. It stopped serving personal Google logins on \
@@ -27,7 +27,7 @@ pub(super) fn explain(fault: LoginFault) -> String {
     format!("{explanation} {}", login_advice(fault))
 }
 
-/// The advice that replaces the usual one to log in again.
+/// What the operator should do about `fault`, instead of logging in again.
 pub const fn login_advice(fault: LoginFault) -> &'static str {
     match fault {
         LoginFault::AccountNotServed => {

@@ -40,42 +40,51 @@ static TIME: Pattern =
 static ZONE: Pattern = Pattern::new(r"(?u-i)^[ ]*(?:\(([A-Za-z_]+(?:/[A-Za-z_+-]+)*)\)|((?-i:[A-Z]{2,5})|Z)\b)");
 
 /// Parses from an error line the time at which the vendor will accept requests again, in Unix seconds.
-pub fn resume_at(line: &str, now: &Zoned) -> Option<u64> {
+pub fn parse_resume_time(line: &str, now: &Zoned) -> Option<u64> {
     CUE.regex().captures_iter(line).take(8).find_map(|cue| {
         let rest = &line[cue.get(0)?.end()..];
         let rest = &rest[FILLER.regex().find(rest).map_or(0, |filler| filler.end())..];
-        plausible(moment(rest, cue.name("bare").is_some(), now)?, now)
+        validate_resume_time(parse_unix_time(rest, cue.name("bare").is_some(), now)?, now)
     })
 }
 
 /// Validates `at`, the Unix time in seconds at which a vendor says its quota resets. A time within the last minute
 /// becomes `now`. Returns `None` for an earlier time, or one more than [`FURTHEST`] ahead.
-pub(super) fn plausible(at: i64, now: &Zoned) -> Option<u64> {
+pub(super) fn validate_resume_time(at: i64, now: &Zoned) -> Option<u64> {
     let now = now.timestamp().as_second();
     let wait = at.checked_sub(now)?;
-    (wait > -CURRENT_MINUTE && wait.unsigned_abs() <= FURTHEST.as_secs()).then_some(u64::try_from(at.max(now)).ok()?)
+    if wait <= -CURRENT_MINUTE || wait.unsigned_abs() > FURTHEST.as_secs() {
+        return None;
+    }
+    u64::try_from(at.max(now)).ok()
 }
 
-fn moment(text: &str, bare_seconds: bool, now: &Zoned) -> Option<i64> {
+/// Parses the timestamp, duration or calendar time at the start of `text`, and converts it to Unix seconds. With
+/// `bare_seconds`, a plain number is a wait in seconds.
+fn parse_unix_time(text: &str, bare_seconds: bool, now: &Zoned) -> Option<i64> {
     if let Some(found) = RFC_3339.regex().find(text) {
         let written = found.as_str().replace("UTC", "Z").replace("Z ", "Z").replace(" Z", "Z").replace(" +", "+");
         return written.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_second);
     }
-    if let Some(seconds) = UNIX.capture(text) {
+    if let Some(seconds) = UNIX.first_capture(text) {
         return seconds.parse().ok();
     }
-    if let Some(wait) = span(text) {
+    if let Some(wait) = parse_duration_seconds(text) {
         return now.timestamp().as_second().checked_add(wait);
     }
-    if let Some(at) = civil(text, now) {
+    if let Some(at) = parse_calendar_time(text, now) {
         return Some(at);
     }
-    let seconds = SECONDS.capture(text).filter(|_| bare_seconds)?.parse::<i64>().ok()?;
+
+    if !bare_seconds {
+        return None;
+    }
+    let seconds = SECONDS.first_capture(text)?.parse::<i64>().ok()?;
     now.timestamp().as_second().checked_add(seconds)
 }
 
 /// Parses `2 hours 5 minutes`, `1m30.5s` or `2h10m5s` as seconds, rounded up.
-fn span(mut text: &str) -> Option<i64> {
+fn parse_duration_seconds(mut text: &str) -> Option<i64> {
     let mut seconds = 0.0_f64;
     let mut found = false;
     while let Some(part) = SPAN.regex().captures(text) {
@@ -101,7 +110,7 @@ fn span(mut text: &str) -> Option<i64> {
 }
 
 /// Parses `3pm`, `Oct 9 at 5pm`, `Monday, 15:30 UTC` or `tomorrow at 3 am (Europe/Berlin)`.
-fn civil(text: &str, now: &Zoned) -> Option<i64> {
+fn parse_calendar_time(text: &str, now: &Zoned) -> Option<i64> {
     enum Day {
         Any,
         Tomorrow,
@@ -111,7 +120,9 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
 
     let mut rest = text;
     let mut day = Day::Any;
-    if let Some(after) = rest.get(..8).filter(|word| word.eq_ignore_ascii_case("tomorrow")).map(|_| &rest[8..]) {
+    if let Some((word, after)) = rest.split_at_checked("tomorrow".len())
+        && word.eq_ignore_ascii_case("tomorrow")
+    {
         day = Day::Tomorrow;
         rest = after;
     } else if let Some(found) = WEEKDAY.regex().captures(rest) {
@@ -137,13 +148,16 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
     let time = match TIME.regex().captures(rest) {
         Some(found) => {
             rest = &rest[found.get(0)?.end()..];
-            time_of_day(&found)?
+            parse_time_of_day(&found)?
         }
         None if matches!(day, Day::Any) => return None,
         None => Time::midnight(),
     };
 
-    let zone = ZONE.capture(rest).map_or_else(|| Some(now.time_zone().clone()), zone)?;
+    let zone = match ZONE.first_capture(rest) {
+        Some(name) => parse_time_zone(name)?,
+        None => now.time_zone().clone(),
+    };
     let here = now.with_time_zone(zone.clone());
     let at = |date: Date| zone.to_zoned(date.to_datetime(time)).ok();
     let upcoming = |at: &Zoned| at.timestamp().as_second() + CURRENT_MINUTE > here.timestamp().as_second();
@@ -152,33 +166,35 @@ fn civil(text: &str, now: &Zoned) -> Option<i64> {
         Day::Any => at(here.date()).filter(upcoming).or_else(|| at(here.date().tomorrow().ok()?)),
         Day::Tomorrow => at(here.date().tomorrow().ok()?),
         Day::Week(weekday) => {
-            let today = Some(here.date()).filter(|date| date.weekday() == weekday).and_then(at);
+            let today = if here.date().weekday() == weekday { at(here.date()) } else { None };
             today.filter(upcoming).or_else(|| at(here.date().nth_weekday(1, weekday).ok()?))
         }
         Day::Date(month, day, Some(year)) => at(Date::new(year, month, day).ok()?),
         Day::Date(month, day, None) => {
-            let of = |year| Date::new(year, month, day).ok().and_then(at);
-            of(here.year()).filter(upcoming).or_else(|| of(here.year() + 1))
+            let in_year = |year| Date::new(year, month, day).ok().and_then(at);
+            in_year(here.year()).filter(upcoming).or_else(|| in_year(here.year() + 1))
         }
     }?;
     Some(at.timestamp().as_second())
 }
 
-fn time_of_day(found: &Captures<'_>) -> Option<Time> {
-    let number = |group: usize| found.get(group).map(|text| text.as_str().parse::<i8>()).transpose().ok();
-    match found.get(3).map(|half| half.as_str().eq_ignore_ascii_case("p")) {
-        Some(afternoon) => {
-            let hour = number(1)??;
-            let minute = number(2)?.unwrap_or(0);
-            let hour = (1..=12).contains(&hour).then_some(hour % 12 + if afternoon { 12 } else { 0 })?;
-            Time::new(hour, minute, 0, 0).ok()
-        }
-        None => Time::new(number(4)??, number(5)??, 0, 0).ok(),
+/// Converts a match of [`TIME`]. Groups 1 to 3 hold a 12-hour time, and groups 4 and 5 a 24-hour time.
+fn parse_time_of_day(found: &Captures<'_>) -> Option<Time> {
+    let number = |group: usize| found.get(group)?.as_str().parse::<i8>().ok();
+    let Some(half_of_day) = found.get(3) else { return Time::new(number(4)?, number(5)?, 0, 0).ok() };
+
+    let hour = number(1)?;
+    let minute = if found.get(2).is_some() { number(2)? } else { 0 };
+    if !(1..=12).contains(&hour) {
+        return None;
     }
+
+    let offset = if half_of_day.as_str().eq_ignore_ascii_case("p") { 12 } else { 0 };
+    Time::new(hour % 12 + offset, minute, 0, 0).ok()
 }
 
 /// Parses a time zone: an IANA name, or one of the abbreviations that vendors use.
-fn zone(name: &str) -> Option<TimeZone> {
+fn parse_time_zone(name: &str) -> Option<TimeZone> {
     let hours = match name {
         "UTC" | "GMT" | "Z" => 0,
         "BST" | "CET" => 1,

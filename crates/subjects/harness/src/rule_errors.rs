@@ -1,15 +1,15 @@
-//! Reads what a CLI says about rules that it goes on without. The wordings are those of claude 2.1.358 and gemini 0.72.0.
-//! codex exits instead.
+//! Reads a CLI's warnings that it is running without some of its rules or hooks. The wordings are those of claude
+//! 2.1.358 and gemini 0.72.0. codex exits instead of warning.
 
 use super::Harness;
 use super::adapter::option_words;
-use super::events::text;
+use super::events::json_text;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The most hooks whose result is kept from one run.
 const MAX_HOOKS: usize = 32;
-const NOTICES: [&str; 8] = [
+const LOAD_ERROR_NOTICES: [&str; 8] = [
     "These settings did not load",
     "These settings entries were skipped",
     "Managed settings failed to load",
@@ -36,27 +36,28 @@ impl RuleErrors {
             return;
         }
 
-        let name = text(&event["hook_name"]);
+        let name = json_text(&event["hook_name"]);
         let error = self.hooks.entry(name.to_owned()).or_default();
         // Any other status may be the hook's own answer.
         if let Some(status @ (126 | 127)) = event["exit_code"].as_i64() {
-            *error = Some(format!("hook {name} exits with {status}: {}", text(&event["stderr"]).trim()));
+            *error = Some(format!("hook {name} exits with {status}: {}", json_text(&event["stderr"]).trim()));
         }
     }
 }
 
-/// The flag with which the command `argv` would report its hooks.
-pub fn hook_flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
+/// The flag to add to `argv` so that the CLI reports its hooks. `None` if it cannot report them, or already does.
+pub fn addable_hook_flag(cli: Harness, argv: &[String]) -> Option<&'static str> {
     let words = option_words(argv);
     cli.adapter().hook_flag.filter(|flag| words.contains(&"stream-json") && !words.contains(flag))
 }
 
 /// The first line of `stderr` about rules that were not loaded.
-pub(super) fn unloaded(stderr: &str) -> Option<String> {
+pub(super) fn find_load_error(stderr: &str) -> Option<String> {
     let mut lines = stderr.lines().map(str::trim);
-    let notice = lines.find(|line| NOTICES.iter().any(|notice| line.contains(notice)))?;
+    let notice = lines.find(|line| LOAD_ERROR_NOTICES.iter().any(|notice| line.contains(notice)))?;
 
-    Some(match lines.next().filter(|_| notice.ends_with(':')) {
+    let detail = if notice.ends_with(':') { lines.next() } else { None };
+    Some(match detail {
         // claude's heading is long, and its next line has both the file and the error.
         Some(detail) if detail.starts_with('/') => detail.to_owned(),
         Some(detail) => format!("{notice} {detail}"),
@@ -86,7 +87,7 @@ mod tests {
             (defaults.to_owned(), Some(defaults.to_owned())),
             ("Ripgrep is not available. Falling back to GrepTool.".to_owned(), None),
         ] {
-            assert_eq!(unloaded(&stderr), expected);
+            assert_eq!(find_load_error(&stderr), expected);
         }
     }
 

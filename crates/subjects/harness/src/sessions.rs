@@ -1,11 +1,11 @@
 //! Keeps a CLI from storing a session, and tells whether a command needs stored ones.
 
-use super::adapter::{GivenId, option_words};
+use super::adapter::{SessionIdPolicy, option_words};
 use super::error_text::has_transcript;
 use super::pattern::Pattern;
-use super::{Capture, Harness};
+use super::{Harness, OutputCapture};
 
-/// Arguments with which a command goes on with a session, names one for later, or stores it on purpose.
+/// Arguments with which a command resumes a session, names one for later, or stores it on purpose.
 const SESSION_ARGUMENTS: &[&str] = &[
     "--continue",
     "--conversation",
@@ -23,7 +23,7 @@ static USAGE_ERROR: Pattern =
     Pattern::new(r"^(error: )?(unknown|unexpected|unrecognized|found|the) (option|argument|flag)|^error: --");
 
 /// Whether this command line of `cli` relies on stored sessions.
-pub fn are_used_by(cli: Harness, argv: &[String]) -> bool {
+pub fn relies_on_sessions(cli: Harness, argv: &[String]) -> bool {
     let short_flags = cli.adapter().sessions.short_flags;
     let has_short_flag =
         |word: &str| word.strip_prefix('-').is_some_and(|flags| !flags.starts_with('-') && flags.contains(short_flags));
@@ -33,24 +33,34 @@ pub fn are_used_by(cli: Harness, argv: &[String]) -> bool {
 
 /// The flags that stop `cli` from storing a session. If the output may not tell the session's id, they also set it to
 /// `id`, so that the session's files can be found.
-pub fn flags(cli: Harness, argv: &[String], id: &str) -> Vec<String> {
+pub fn no_storage_flags(cli: Harness, argv: &[String], id: &str) -> Vec<String> {
     let words = option_words(argv);
     let sessions = &cli.adapter().sessions;
-    if !sessions.needs.is_empty() && !sessions.needs.iter().any(|name| words.contains(name)) {
+    let accepts_flags = sessions.needs.is_empty() || sessions.needs.iter().any(|name| words.contains(name));
+    if !accepts_flags {
         return Vec::new();
     }
 
     let sets_id = match sessions.given_id {
-        GivenId::Never => false,
-        GivenId::WithPlainOutput => !cli.adapter().selects_json(argv),
-        GivenId::Always => true,
+        SessionIdPolicy::Never => false,
+        SessionIdPolicy::WithPlainOutput => !cli.adapter().selects_json(argv),
+        SessionIdPolicy::Always => true,
     };
-    let switch = sessions.switch.filter(|switch| !words.contains(switch)).map(str::to_owned);
-    switch.into_iter().chain(sets_id.then(|| format!("--session-id={id}"))).collect()
+
+    let mut added = Vec::new();
+    if let Some(switch) = sessions.switch
+        && !words.contains(&switch)
+    {
+        added.push(switch.to_owned());
+    }
+    if sets_id {
+        added.push(format!("--session-id={id}"));
+    }
+    added
 }
 
 /// Inserts `flags` before a preset's prompt, or else at the end.
-pub fn with_flags(cli: Harness, argv: &[String], flags: &[String]) -> Vec<String> {
+pub fn insert_flags(cli: Harness, argv: &[String], flags: &[String]) -> Vec<String> {
     let prompt_flag = cli.adapter().prompt_flag;
     let starts_prompt = |word: &String| word == "--" || (prompt_flag.ends_with('=') && word.starts_with(prompt_flag));
     let (options, prompt) = argv.split_at(argv.iter().position(starts_prompt).unwrap_or(argv.len()));
@@ -59,18 +69,18 @@ pub fn with_flags(cli: Harness, argv: &[String], flags: &[String]) -> Vec<String
 }
 
 /// Whether the CLI rejected one of `flags` before it did anything, as a release that lacks the flag does.
-pub fn rejects(cli: Harness, capture: &Capture, flags: &[String]) -> bool {
+pub fn has_rejected_flag(cli: Harness, capture: &OutputCapture, flags: &[String]) -> bool {
     if capture.last_event.is_some() || has_transcript(cli.adapter(), capture.stderr()) {
         return false;
     }
 
     let names: Vec<_> = flags.iter().filter_map(|flag| flag.trim_start_matches('-').split('=').next()).collect();
-    let rejects = |line: &String| names.iter().any(|name| line.contains(name)) && USAGE_ERROR.is_match(line);
-    capture.stderr().lines().iter().any(rejects)
+    let is_rejection = |line: &String| names.iter().any(|name| line.contains(name)) && USAGE_ERROR.is_match(line);
+    capture.stderr().lines().iter().any(is_rejection)
 }
 
 /// Whether `id` is a UUID. Nothing else that a CLI prints may become part of a path.
-pub(super) fn is_id(id: &str) -> bool {
+pub(super) fn is_uuid(id: &str) -> bool {
     id.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && id.chars().all(|c| c == '-' || c.is_ascii_hexdigit())
 }
 
@@ -88,7 +98,7 @@ mod tests {
         for line in ["claude -pc go", "claude --resume=a", "codex exec resume --last", "gemini -r latest", "grok -s a"]
         {
             let (cli, argv) = parse(line);
-            assert!(are_used_by(cli, &argv), "{line}");
+            assert!(relies_on_sessions(cli, &argv), "{line}");
         }
     }
 
@@ -103,8 +113,8 @@ mod tests {
             ("grok --single=go", "grok --session-id=ID --single=go"),
         ] {
             let (cli, argv) = parse(line);
-            assert!(!are_used_by(cli, &argv), "{line}");
-            assert_eq!(with_flags(cli, &argv, &flags(cli, &argv, "ID")).join(" "), expected);
+            assert!(!relies_on_sessions(cli, &argv), "{line}");
+            assert_eq!(insert_flags(cli, &argv, &no_storage_flags(cli, &argv, "ID")).join(" "), expected);
         }
     }
 
@@ -118,9 +128,9 @@ mod tests {
             ("codex exec", "user\ngo\nexec\nerror: unknown flag: --ephemeral", false),
         ] {
             let (cli, argv) = parse(line);
-            let mut capture = Capture::default();
+            let mut capture = OutputCapture::default();
             capture.push_stderr(stderr.as_bytes());
-            assert_eq!(rejects(cli, &capture, &flags(cli, &argv, "ID")), expected, "{stderr}");
+            assert_eq!(has_rejected_flag(cli, &capture, &no_storage_flags(cli, &argv, "ID")), expected, "{stderr}");
         }
     }
 }

@@ -49,13 +49,13 @@ impl PersonaSettings {
 
     /// Like [`Self::cli`], but a script is assumed to start its vendor's CLI.
     pub fn likely_cli(&self) -> Option<Harness> {
-        self.cli().or_else(|| super::preset::of_vendor(self.vendor.as_str()))
+        self.cli().or_else(|| super::preset::harness_for_vendor(self.vendor.as_str()))
     }
 }
 
 /// A persona's user, program and files: all that a rollback may know about it.
 #[derive(Clone, Debug)]
-pub struct Footprint {
+pub struct PersonaFootprint {
     /// `None` under `zeta-bft up`, which runs everything as one user.
     pub uid: Option<u32>,
     /// The first word of the command.
@@ -72,18 +72,18 @@ pub struct WorkSettings {
     pub when: Option<Vec<String>>,
     pub progress: Option<ProgressSettings>,
     /// The daily limits. Empty if `[posts]` is configured, because the guard posts then enforce the limits.
-    pub limits: Limits,
+    pub limits: DailyLimits,
     /// Whether the command's last argument is known to end with the prompt. True if the command was built from a
     /// `harness` preset.
     pub ends_with_prompt: bool,
     /// Whether the operator wrote `permissions`, even with its default value.
     pub has_written_permissions: bool,
-    pub reporting: Reporting,
+    pub reporting: ReportingSettings,
 }
 
 /// A persona's `brief` and `quiet_interval`. Both are off for a `command`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reporting {
+pub struct ReportingSettings {
     /// Whether the prompt ends with the node's brief.
     pub brief: bool,
     /// Time between two runs of the model while its ticks succeed and nothing changes.
@@ -99,14 +99,14 @@ pub struct ProgressSettings {
 
 /// Limits on the number, tokens and cost of ticks per UTC day.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
+pub struct DailyLimits {
     pub ticks: Option<u32>,
     /// Cache reads do not count.
     pub tokens: Option<u64>,
     pub cost_usd: Option<f64>,
 }
 
-impl Limits {
+impl DailyLimits {
     pub fn is_set(self) -> bool {
         self.ticks.is_some() || self.tokens.is_some() || self.cost_usd.is_some()
     }
@@ -126,5 +126,7 @@ closed_set!(
 /// The default probe: `--version` for a known vendor CLI. Other programs get none, because that argument could do
 /// anything.
 pub fn default_probe(command: &[String]) -> Option<Vec<String>> {
-    Some(Harness::of_command(command)?.probe(Some(command.first()?)))
+    let cli = Harness::of_command(command)?;
+    let program = command.first()?;
+    Some(cli.probe(Some(program)))
 }

@@ -1,7 +1,7 @@
 //! Finds a CLI's settings, rules, instructions and login.
 
 use super::Harness;
-use super::adapter::Rules;
+use super::adapter::RuleDirSpec;
 use std::path::{Path, PathBuf};
 
 /// The start-up files of shells, in a home directory.
@@ -13,7 +13,8 @@ pub fn validation_arguments(cli: Harness) -> Option<&'static [&'static str]> {
     cli.adapter().validation
 }
 
-/// The lines of that command's stderr about the files that the CLI ignores whole. Each begins with a path.
+/// Picks the lines about settings files that the CLI ignores entirely, from the `stderr` of a run with
+/// [`validation_arguments`]. Each line begins with a path.
 pub fn ignored_files(stderr: &str) -> Vec<String> {
     let after_heading =
         stderr.lines().map(str::trim).skip_while(|line| !line.starts_with("These settings did not load")).skip(1);
@@ -31,7 +32,7 @@ pub struct SettingsFile {
 
 impl SettingsFile {
     /// A file that people edit.
-    pub fn edited(path: PathBuf) -> Self {
+    pub fn user_edited(path: PathBuf) -> Self {
         Self { path, is_state: false, is_shared: false }
     }
 }
@@ -46,11 +47,11 @@ pub struct RuleDir {
 }
 
 impl RuleDir {
-    fn below(parent: &Path, rules: Rules, is_shared: bool) -> Self {
+    fn from_spec(parent: &Path, rules: RuleDirSpec, is_shared: bool) -> Self {
         Self { path: parent.join(rules.dir), extension: rules.extension, is_shared }
     }
 
-    pub fn covers(&self, file: &Path) -> bool {
+    pub fn includes_file(&self, file: &Path) -> bool {
         file.parent() == Some(&self.path) && file.extension().is_some_and(|extension| extension == self.extension)
     }
 }
@@ -58,29 +59,29 @@ impl RuleDir {
 /// The files with rules that only root can write, and the directory with more of them. `None` if they are not known.
 pub fn managed_rules(cli: Harness) -> Option<(&'static [&'static str], RuleDir)> {
     let (files, rules) = cli.adapter().files.managed?;
-    Some((files, RuleDir::below(Path::new("/"), rules, true)))
+    Some((files, RuleDir::from_spec(Path::new("/"), rules, true)))
 }
 
-/// Where a CLI runs.
+/// The directories and the environment that decide where a CLI looks for its files.
 #[derive(Clone, Copy, Debug)]
-pub struct Places<'a> {
+pub struct CliDirectories<'a> {
     pub home: &'a Path,
     pub working_dir: &'a Path,
     /// Looks up a path in the CLI's environment.
     pub variable: fn(&str) -> Option<PathBuf>,
 }
 
-impl Places<'_> {
+impl CliDirectories<'_> {
     /// The settings files of a CLI: the user's, and then the project's.
-    pub fn settings(self, cli: Harness) -> Vec<SettingsFile> {
+    pub fn settings_files(self, cli: Harness) -> Vec<SettingsFile> {
         let known = &cli.adapter().files;
-        let state_dir = known.user_dir.variable().and_then(|name| self.moved(name));
+        let state_dir = known.user_dir.override_variable().and_then(|name| self.dir_from_variable(name));
         let state = known.state.map(|name| state_dir.as_deref().unwrap_or(self.home).join(name));
         let mut files = Vec::from_iter(state.map(|path| SettingsFile { path, is_state: true, is_shared: false }));
 
         let user = known.settings.iter().map(|name| self.user_dir(cli).join(name));
         let local = known.local_settings.iter().map(|name| self.working_dir.join(name));
-        files.extend(user.chain(local).map(SettingsFile::edited));
+        files.extend(user.chain(local).map(SettingsFile::user_edited));
 
         for path in known.project_settings.iter().map(|name| self.working_dir.join(name)) {
             // A persona that works in its home has one file for both purposes.
@@ -94,8 +95,8 @@ impl Places<'_> {
     /// The directories with a CLI's rules: the user's, and then the project's.
     pub fn rule_dirs(self, cli: Harness) -> Vec<RuleDir> {
         let known = &cli.adapter().files;
-        let user = known.rules.map(|rules| RuleDir::below(&self.user_dir(cli), rules, false));
-        let project = known.project_rules.map(|rules| RuleDir::below(self.working_dir, rules, true));
+        let user = known.rules.map(|rules| RuleDir::from_spec(&self.user_dir(cli), rules, false));
+        let project = known.project_rules.map(|rules| RuleDir::from_spec(self.working_dir, rules, true));
 
         let mut dirs: Vec<_> = user.into_iter().chain(project).collect();
         dirs.dedup_by(|project, user| project.path == user.path);
@@ -103,7 +104,7 @@ impl Places<'_> {
     }
 
     /// The files whose text a CLI adds to every prompt.
-    pub fn instructions(self, cli: Harness) -> Vec<PathBuf> {
+    pub fn instruction_files(self, cli: Harness) -> Vec<PathBuf> {
         let names = cli.adapter().files.instructions;
         let user_dir = self.user_dir(cli);
         let dirs = self.working_dir.ancestors().chain([user_dir.as_path()]);
@@ -112,7 +113,7 @@ impl Places<'_> {
     }
 
     /// The CLI's own directory, and the files in it with its login or its environment variables.
-    pub fn logins(self, cli: Harness) -> Vec<PathBuf> {
+    pub fn login_paths(self, cli: Harness) -> Vec<PathBuf> {
         let login = &cli.adapter().login;
         let user_dir = self.user_dir(cli);
         let mut paths: Vec<_> = login.files.iter().map(|name| user_dir.join(name)).collect();
@@ -125,11 +126,11 @@ impl Places<'_> {
     }
 
     fn user_dir(self, cli: Harness) -> PathBuf {
-        cli.adapter().files.user_dir.path(self.home, |variable| self.moved(variable))
+        cli.adapter().files.user_dir.path(self.home, |variable| self.dir_from_variable(variable))
     }
 
     /// The directory that `variable` names.
-    fn moved(self, variable: &str) -> Option<PathBuf> {
+    fn dir_from_variable(self, variable: &str) -> Option<PathBuf> {
         (self.variable)(variable).map(|dir| self.working_dir.join(dir))
     }
 }

@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use zeta_bft_untrusted::mask::mask_continuations;
 use zeta_bft_untrusted::{after_cut, plain};
 
-/// The last [`Tail::KEPT`] bytes of a stream, and the stream's total length.
+/// The last [`StreamTail::KEPT`] bytes of a stream, and the stream's total length.
 #[derive(Clone, Debug, Default)]
-pub struct Tail {
+pub struct StreamTail {
     kept: VecDeque<u8>,
     total: u64,
 }
 
-impl Tail {
+impl StreamTail {
     /// The buffer's capacity in bytes.
     pub const KEPT: usize = 16 * 1024;
 
@@ -42,12 +42,13 @@ impl Tail {
         (unseen.saturating_sub(kept as u64), last)
     }
 
-    /// The kept bytes as text, without terminal escapes. Secrets that span lines are masked, because a line that is
-    /// chosen from the text no longer shows that it is one.
+    /// The kept bytes as text, without terminal escapes. Secrets that span lines are masked here, because a single line
+    /// of one could no longer be recognised as a secret.
     pub(super) fn text(&self) -> String {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);
-        mask_continuations(&plain(if self.total > Self::KEPT as u64 { after_cut(&text) } else { &text }))
+        let is_truncated = self.total > Self::KEPT as u64;
+        mask_continuations(&plain(if is_truncated { after_cut(&text) } else { &text }))
     }
 
     /// The non-empty lines, trimmed and without terminal escapes or control characters.
@@ -62,7 +63,7 @@ mod tests {
 
     #[test]
     fn no_line_of_a_tail_shows_the_rest_of_a_secret() {
-        let mut tail = Tail::new();
+        let mut tail = StreamTail::new();
         tail.push(b"- name: API_TOKEN\n  value: swordfish\n");
         assert_eq!(tail.lines(), ["- name: API_TOKEN", "value: [masked]"]);
     }

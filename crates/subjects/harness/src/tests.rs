@@ -9,8 +9,8 @@ mod plain_commands;
 mod retries;
 mod work;
 
-use super::Ended::{Exited, Signalled, TimedOut};
 use super::Harness::{Agy, Claude, Codex, Gemini, Grok, Kiro, Qwen};
+use super::ProcessEnd::{Exited, Signalled, TimedOut};
 use super::*;
 use serde_json::json;
 use std::time::Duration;
@@ -24,20 +24,20 @@ fn now() -> jiff::Zoned {
     jiff::Timestamp::from_second(NOW.cast_signed()).unwrap().to_zoned(jiff::tz::TimeZone::UTC)
 }
 
-fn read_with(classifier: Classifier<'_>, ended: Ended, stdout: &str, stderr: &str) -> Report {
+fn read_with(classifier: Classifier<'_>, ended: ProcessEnd, stdout: &str, stderr: &str) -> TickReport {
     let mut capture = classifier.capture();
     stdout.as_bytes().chunks(61).for_each(|chunk| capture.push_stdout(chunk));
     capture.push_stderr(stderr.as_bytes());
     classifier.classify(&capture, ended, Duration::from_secs(1), &now())
 }
 
-fn read(cli: Harness, ended: Ended, stdout: &str, stderr: &str) -> Report {
+fn read(cli: Harness, ended: ProcessEnd, stdout: &str, stderr: &str) -> TickReport {
     read_with(Classifier::new(Some(cli), &[], "", &[]), ended, stdout, stderr)
 }
 
 /// Each case is a CLI, how it exited, stdout, stderr and the expected reason.
 #[track_caller]
-fn check(cases: &[(Harness, Ended, &str, &str, Reason)]) {
+fn check(cases: &[(Harness, ProcessEnd, &str, &str, Reason)]) {
     let wrong = cases.iter().filter_map(|case @ (cli, ended, stdout, stderr, expected)| {
         let got = read(*cli, *ended, stdout, stderr).reading.reason;
         (got != *expected).then(|| format!("{case:?} was read as {got}\n"))
@@ -50,7 +50,7 @@ fn check(cases: &[(Harness, Ended, &str, &str, Reason)]) {
 fn every_built_in_pattern_compiles_and_ignores_empty_text() {
     for adapter in Harness::ALL.iter().map(|cli| cli.adapter()) {
         assert!(!adapter.error_output.is_match(""));
-        assert_eq!(cause::of(adapter, &error_text::CliError::new("")), None, "{}", adapter.name);
+        assert_eq!(cause::external_cause(adapter, &error_text::CliError::new("")), None, "{}", adapter.name);
     }
 }
 
@@ -213,7 +213,7 @@ fn error_messages_from_bug_reports_and_vendor_documentation_are_classified() {
 #[test]
 fn a_cli_that_was_asked_for_json_and_prints_none_is_not_healthy() {
     let read = |cli: Harness, extra_args: &[String], ended, stdout| {
-        let argv = cli.argv(&Invocation { extra_args, ..Invocation::default() }).unwrap();
+        let argv = cli.argv(&PresetOptions { extra_args, ..PresetOptions::default() }).unwrap();
         read_with(Classifier::new(Some(cli), &argv, "", &[]), ended, stdout, "Loaded settings.")
     };
     for cli in [Claude, Gemini, Codex, Qwen, Grok, Agy] {
@@ -276,8 +276,11 @@ fn api_and_permission_errors_from_the_agy_cli_are_environment_faults() {
 #[test]
 fn no_output_from_the_agy_cli_is_a_vendor_fault_unless_its_version_probe_fails() {
     let reading = read(Agy, Exited(0), "", "").reading;
-    assert!(wants_probe(Capture::default().outcome(Exited(0), Duration::ZERO), reading));
-    assert_eq!([Probe::Starts, Probe::Fails].map(|probe| probed(reading, probe).reason), [VendorSilent, CliBroken]);
+    assert!(wants_probe(OutputCapture::default().outcome(Exited(0), Duration::ZERO), reading));
+    assert_eq!(
+        [VersionProbeResult::Starts, VersionProbeResult::Fails].map(|probe| apply_probe_result(reading, probe).reason),
+        [VendorSilent, CliBroken]
+    );
 }
 
 #[test]
@@ -320,7 +323,7 @@ fn quota_reset_times_are_accepted_from_the_current_minute_to_35_days_ahead() {
         ("resets in 35 days", Some(35 * 86_400)),
         ("resets in 35 days 1 second", None),
     ] {
-        assert_eq!(resume_at(text, &now()), wait.map(|wait| NOW + wait), "{text}");
+        assert_eq!(parse_resume_time(text, &now()), wait.map(|wait| NOW + wait), "{text}");
     }
 }
 
@@ -344,7 +347,7 @@ fn cached_tokens_are_counted_once() {
         (Codex, json!({"type": "turn.completed", "usage": codex, "total_cost_usd": -1}), None),
         (Gemini, json!({"response": "ok", "stats": {"models": gemini}}), None),
     ] {
-        let expected = Usage { input: 3, output: 5, cache_read: 7, cache_write: 0, cost_usd };
+        let expected = TokenUsage { input: 3, output: 5, cache_read: 7, cache_write: 0, cost_usd };
         assert_eq!(read(cli, Exited(0), &format!("{event:#}"), "").usage, Some(expected), "{cli:?}");
     }
 }
@@ -364,7 +367,7 @@ fn json_fields_are_still_parsed_after_huge_values_and_truncated_lines() {
 
 #[test]
 fn a_cli_with_background_tasks_or_a_new_turn_is_not_finished() {
-    let mut capture = Capture::new(Some(Claude.adapter()));
+    let mut capture = OutputCapture::new(Some(Claude.adapter()));
     for (line, finished) in [
         (r#"{"type":"system","subtype":"task_started"}"#, false),
         (SUCCESS, false),
@@ -381,12 +384,12 @@ fn a_cli_with_background_tasks_or_a_new_turn_is_not_finished() {
 fn a_preset_grants_no_permissions_by_default() {
     for cli in Harness::ALL {
         for permissions in [Permissions::Default, Permissions::Edit, Permissions::Full] {
-            let argv = cli.argv(&Invocation { permissions, ..Invocation::default() }).unwrap();
+            let argv = cli.argv(&PresetOptions { permissions, ..PresetOptions::default() }).unwrap();
             assert_eq!(cli.is_read_only(&argv), permissions == Permissions::Default, "{argv:?}");
         }
     }
     let extra_args = &["--oss".to_owned()];
-    let invocation = Invocation { model: Some("m"), prompt: Some("--yolo"), extra_args, ..Invocation::default() };
+    let invocation = PresetOptions { model: Some("m"), prompt: Some("--yolo"), extra_args, ..PresetOptions::default() };
     let argv = Codex.argv(&invocation).unwrap();
     assert_eq!(argv.join(" "), "codex exec --json --skip-git-repo-check --model m --oss -- --yolo");
     assert!(Codex.is_read_only(&argv));

@@ -1,6 +1,7 @@
 //! Counts a tick's tool calls by whether they worked, ran and failed, or could not run. Keeps the last failures.
 //!
-//! A call could not run only if the CLI's output shows that. Any other failure may be the call's honest answer.
+//! A call counts as unable to run only if the CLI's output shows that. Any other failure may be the tool's correct
+//! result.
 
 use std::collections::VecDeque;
 
@@ -25,7 +26,7 @@ pub(super) enum ToolKind {
 }
 
 impl ToolKind {
-    pub(super) fn of(name: &str) -> Self {
+    pub(super) fn from_tool_name(name: &str) -> Self {
         if SHELL_TOOLS.contains(&name) {
             Self::Shell
         } else if PLANNING_TOOLS.contains(&name) || CLOSING_TOOLS.contains(&name) {
@@ -37,7 +38,7 @@ impl ToolKind {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call<'a> {
+pub(super) struct ToolCall<'a> {
     pub id: &'a str,
     pub tool: &'a str,
     pub kind: ToolKind,
@@ -45,13 +46,13 @@ pub(super) struct Call<'a> {
     pub argument: &'a str,
 }
 
-impl Call<'_> {
+impl ToolCall<'_> {
     /// The argument, without a shell that the CLI has put around it.
     pub(super) fn plain_argument(self) -> String {
-        if self.kind == ToolKind::Shell { without_shell(self.argument) } else { self.argument.to_owned() }
+        if self.kind == ToolKind::Shell { strip_shell_wrapper(self.argument) } else { self.argument.to_owned() }
     }
 
-    pub(super) fn only_plans(self) -> bool {
+    pub(super) fn is_planning_only(self) -> bool {
         PLANNING_TOOLS.contains(&self.tool) || self.may_end_turn()
     }
 
@@ -70,9 +71,10 @@ pub(super) enum ToolEnd {
     Denied,
 }
 
-/// Why a call failed. The variants run from the least to the most telling.
+/// Why a call failed. The variants are ordered from the weakest to the strongest sign that the tools are broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Failure {
+pub enum ToolFailureKind {
+    /// The tool ran, and reported a failure.
     Ran,
     /// The CLI's permissions or a hook refused it. That may be intended.
     Denied,
@@ -80,9 +82,9 @@ pub enum Failure {
     NotStarted,
 }
 
-/// A number of tool calls. One whose result was not seen counts as working.
+/// Counts of tool calls by their result. A call whose result was not seen counts as working.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Calls {
+pub struct CallCounts {
     pub total: u32,
     /// This includes the calls that were denied or did not start.
     pub failed: u32,
@@ -90,7 +92,7 @@ pub struct Calls {
     pub not_started: u32,
 }
 
-impl Calls {
+impl CallCounts {
     pub const fn any_worked(self) -> bool {
         self.total > self.failed
     }
@@ -107,12 +109,12 @@ impl Calls {
         self.total > 0 && !self.any_ran()
     }
 
-    pub(super) const fn add_failure(&mut self, failure: Failure) {
+    pub(super) const fn add_failure(&mut self, failure: ToolFailureKind) {
         self.failed = self.failed.saturating_add(1);
         match failure {
-            Failure::Ran => {}
-            Failure::Denied => self.denied = self.denied.saturating_add(1),
-            Failure::NotStarted => self.not_started = self.not_started.saturating_add(1),
+            ToolFailureKind::Ran => {}
+            ToolFailureKind::Denied => self.denied = self.denied.saturating_add(1),
+            ToolFailureKind::NotStarted => self.not_started = self.not_started.saturating_add(1),
         }
     }
 }
@@ -120,8 +122,8 @@ impl Calls {
 /// A tick's tool calls, without those that cannot show whether tools work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ToolUse {
-    pub all: Calls,
-    pub shell: Calls,
+    pub all: CallCounts,
+    pub shell: CallCounts,
     /// Whether the CLI does not offer the model a shell.
     pub lacks_shell: bool,
     /// Whether a command succeeded and printed something. A shell that exits in a start-up file seldom does both.
@@ -136,11 +138,11 @@ pub struct FailedCall {
     pub argument: String,
     pub exit_status: Option<i64>,
     pub output: String,
-    pub failure: Failure,
+    pub failure: ToolFailureKind,
 }
 
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingCall {
     id: String,
     tool: String,
     pub kind: ToolKind,
@@ -151,32 +153,35 @@ pub(super) struct Pending {
 #[derive(Debug, Default)]
 pub(super) struct ToolCounter {
     pub counts: ToolUse,
-    /// The last of the most telling failures. A shell command comes before any other call.
+    /// The failure that best explains a problem, and whether it is a shell command's. A shell command ranks above any
+    /// other call, then the graver [`ToolFailureKind`] wins, and then the later call.
     pub failure: Option<(bool, FailedCall)>,
     /// The calls that failed and did not succeed later, oldest first.
     pub lasting: Vec<FailedCall>,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingCall>,
 }
 
 impl ToolCounter {
-    pub(super) fn call(&mut self, call: Call<'_>) {
-        let Call { id, tool, kind, .. } = call;
+    pub(super) fn record_call(&mut self, call: ToolCall<'_>) {
+        let ToolCall { id, tool, kind, .. } = call;
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
         }
         let argument = call.plain_argument();
-        self.pending.push_back(Pending { id: id.to_owned(), tool: tool.to_owned(), kind, argument });
+        self.pending.push_back(PendingCall { id: id.to_owned(), tool: tool.to_owned(), kind, argument });
 
-        self.count(kind, |calls| calls.total = calls.total.saturating_add(1));
+        self.update_counts(kind, |calls| calls.total = calls.total.saturating_add(1));
     }
 
     /// Takes the call that a result belongs to. `None` if the call was too large to keep.
-    pub(super) fn take(&mut self, id: &str) -> Option<Pending> {
+    pub(super) fn take_pending(&mut self, id: &str) -> Option<PendingCall> {
         let at = self.pending.iter().rposition(|pending| pending.id == id)?;
         self.pending.remove(at)
     }
 
-    pub(super) fn succeed(&mut self, call: Option<&Pending>, output: &str) {
+    /// Records a successful result. `call` is `None` if the call was too large to keep, and so has not been counted
+    /// yet.
+    pub(super) fn record_success(&mut self, call: Option<&PendingCall>, output: &str) {
         let Some(call) = call else {
             self.counts.all.total = self.counts.all.total.saturating_add(1);
             return;
@@ -185,36 +190,38 @@ impl ToolCounter {
         self.forget_failure(call);
     }
 
-    /// Keeps a failure, without counting it.
-    pub(super) fn remember_failure(&mut self, call: Pending, end: ToolEnd, failure: Failure, output: &str) {
+    /// Adds a call to the list of lasting failures, without changing the counts.
+    pub(super) fn remember_failure(&mut self, call: PendingCall, end: ToolEnd, failure: ToolFailureKind, output: &str) {
         self.forget_failure(&call);
         if self.lasting.len() == MAX_LASTING {
             self.lasting.remove(0);
         }
 
         let exit_status = if let ToolEnd::Exited(status) = end { Some(status) } else { None };
-        let Pending { tool, argument, .. } = call;
+        let PendingCall { tool, argument, .. } = call;
         self.lasting.push(FailedCall { tool, argument, exit_status, output: output.into(), failure });
     }
 
-    fn forget_failure(&mut self, call: &Pending) {
+    fn forget_failure(&mut self, call: &PendingCall) {
         self.lasting.retain(|failed| failed.tool != call.tool || failed.argument != call.argument);
     }
 
-    pub(super) fn fail(&mut self, call: Pending, end: ToolEnd, failure: Failure, output: &str) {
+    pub(super) fn record_failure(&mut self, call: PendingCall, end: ToolEnd, failure: ToolFailureKind, output: &str) {
         if call.kind == ToolKind::Inconclusive {
             return;
         }
-        self.count(call.kind, |calls| calls.add_failure(failure));
+        self.update_counts(call.kind, |calls| calls.add_failure(failure));
 
         let is_shell = call.kind == ToolKind::Shell;
         self.remember_failure(call, end, failure, output);
-        if self.failure.as_ref().is_none_or(|(was_shell, kept)| (is_shell, failure) >= (*was_shell, kept.failure)) {
+
+        let rank = (is_shell, failure);
+        if self.failure.as_ref().is_none_or(|(was_shell, kept)| rank >= (*was_shell, kept.failure)) {
             self.failure = self.lasting.last().map(|call| (is_shell, call.clone()));
         }
     }
 
-    fn count(&mut self, kind: ToolKind, change: impl Fn(&mut Calls)) {
+    fn update_counts(&mut self, kind: ToolKind, change: impl Fn(&mut CallCounts)) {
         if kind != ToolKind::Inconclusive {
             change(&mut self.counts.all);
         }
@@ -225,7 +232,7 @@ impl ToolCounter {
 }
 
 /// The command inside `bash -lc '...'`, which is how Codex reports it. Any other command is returned as it is.
-fn without_shell(command: &str) -> String {
+fn strip_shell_wrapper(command: &str) -> String {
     let is_shell = |path: &str| SHELLS.contains(&path.rsplit('/').next().unwrap_or(path));
     match shlex::split(command).as_deref() {
         Some([shell, flag, inner]) if is_shell(shell) && matches!(&**flag, "-c" | "-lc") => inner.clone(),

@@ -1,6 +1,6 @@
 //! Tokens and cost, converted from each CLI's fields to one form.
 
-use crate::budget::Spent;
+use crate::budget::RunSpending;
 use serde_json::Value;
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ const CACHE_READ_WEIGHT: f64 = 0.1;
 /// A tick's tokens and cost, as reported by its CLI. The token counts do not overlap.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
-pub struct Usage {
+pub struct TokenUsage {
     /// Input tokens that did not involve the prompt cache.
     pub input: u64,
     pub output: u64,
@@ -26,28 +26,29 @@ pub struct Usage {
     pub cost_usd: Option<f64>,
 }
 
-impl Usage {
-    pub(crate) const fn counts(self) -> [u64; 4] {
+impl TokenUsage {
+    pub(crate) const fn token_counts(self) -> [u64; 4] {
         [self.input, self.output, self.cache_read, self.cache_write]
     }
 
-    pub(crate) const fn of_counts([input, output, cache_read, cache_write]: [u64; 4]) -> Self {
+    pub(crate) const fn from_counts([input, output, cache_read, cache_write]: [u64; 4]) -> Self {
         Self { input, output, cache_read, cache_write, cost_usd: None }
     }
 
-    pub(crate) fn tokens(self) -> u64 {
-        self.uncached().saturating_add(self.cache_read)
+    pub(crate) fn total_tokens(self) -> u64 {
+        self.tokens_without_cache_reads().saturating_add(self.cache_read)
     }
 
-    pub(crate) const fn uncached(self) -> u64 {
+    pub(crate) const fn tokens_without_cache_reads(self) -> u64 {
         self.input.saturating_add(self.output).saturating_add(self.cache_write)
     }
 
-    /// The tokens as they count for a price.
-    pub(crate) fn weight(self) -> f64 {
-        self.uncached() as f64 + self.cache_read as f64 * CACHE_READ_WEIGHT
+    /// The number of tokens for pricing, in which a cache read counts as only a fraction of a token.
+    pub(crate) fn weighted_tokens(self) -> f64 {
+        self.tokens_without_cache_reads() as f64 + self.cache_read as f64 * CACHE_READ_WEIGHT
     }
 
+    /// Adds the tokens of `more`, but not its cost.
     pub(crate) fn plus_tokens(self, more: Self) -> Self {
         Self {
             input: self.input.saturating_add(more.input),
@@ -64,20 +65,26 @@ impl Usage {
     }
 
     /// Adds up a table with an entry for each model.
-    fn of_models(table: &Value) -> Option<Self> {
-        let of_model = |model: &Value| {
+    fn from_model_table(table: &Value) -> Option<Self> {
+        let model_usage = |model: &Value| {
             let names = ["inputTokens", "outputTokens", "cacheReadInputTokens", "cacheCreationInputTokens"];
-            Self { cost_usd: cost(&model["costUSD"]), ..Self::of_counts(names.map(|name| count(&model[name]))) }
+            Self {
+                cost_usd: parse_cost(&model["costUSD"]),
+                ..Self::from_counts(names.map(|name| parse_token_count(&model[name])))
+            }
         };
-        Some(table.as_object()?.values().map(of_model).fold(Self::default(), Self::plus))
+        Some(table.as_object()?.values().map(model_usage).fold(Self::default(), Self::plus))
     }
 
-    fn of(event: &Value) -> Option<Self> {
-        let cost_usd = cost(&event["total_cost_usd"]);
+    /// Reads the tokens and cost in any CLI's event or message. `None` if it has neither.
+    fn from_event(event: &Value) -> Option<Self> {
+        let cost_usd = parse_cost(&event["total_cost_usd"]);
         let mut blocks: Vec<_> =
             [&event["usage"], &event["stats"]].into_iter().filter(|block| block["input_tokens"].is_number()).collect();
         // Gemini's `json` format has counts per model and no total.
-        if let (true, Some(models)) = (blocks.is_empty(), event["stats"]["models"].as_object()) {
+        if blocks.is_empty()
+            && let Some(models) = event["stats"]["models"].as_object()
+        {
             blocks.extend(models.values().map(|model| &model["tokens"]));
         }
         if blocks.is_empty() && cost_usd.is_none() {
@@ -106,29 +113,31 @@ impl Usage {
     }
 }
 
-fn count(value: &Value) -> u64 {
+fn parse_token_count(value: &Value) -> u64 {
     value.as_u64().filter(|count| *count <= u64::from(MAX_REPORTED)).unwrap_or(0)
 }
 
-fn cost(value: &Value) -> Option<f64> {
+fn parse_cost(value: &Value) -> Option<f64> {
     value.as_f64().filter(|cost| (0.0..=f64::from(MAX_REPORTED)).contains(cost))
 }
 
 /// Adds up a run's usage. A run that is killed has no result, so the tokens of its messages count too.
 #[derive(Debug, Default)]
-pub(super) struct Meter {
-    spent: Spent,
+pub(super) struct UsageMeter {
+    spent: RunSpending,
     /// The latest messages by their id. claude repeats a message's usage with each of its parts.
-    recent: VecDeque<(String, Usage)>,
-    /// claude's estimate of its thoughts since the last result. Its messages have only their opening count of output.
+    recent: VecDeque<(String, TokenUsage)>,
+    /// claude's estimate of its thinking tokens since the last result. It is needed because a message reports only the
+    /// output tokens that were known when the message began.
     estimated_thoughts: u64,
     /// Whether the API has been seen to leave grok's reasoning out of the output. No field says so.
     is_reasoning_apart: bool,
 }
 
-impl Meter {
+impl UsageMeter {
     pub fn record_thoughts(&mut self, event: &Value) {
-        self.estimated_thoughts = self.estimated_thoughts.saturating_add(count(&event["estimated_tokens_delta"]));
+        self.estimated_thoughts =
+            self.estimated_thoughts.saturating_add(parse_token_count(&event["estimated_tokens_delta"]));
     }
 
     /// Counts the usage that grok prints after each request.
@@ -138,29 +147,34 @@ impl Meter {
         }
     }
 
-    /// Most APIs include the reasoning in the output. One that reports more reasoning than output does not.
-    fn usage_with_reasoning(&mut self, event: &Value) -> Option<Usage> {
-        let usage = Usage::of(event)?;
-        let output = count(&event["usage"]["output_tokens"]);
-        let reasoning = count(&event["usage"]["reasoning_tokens"]);
+    /// Reads an event's usage, with the reasoning tokens counted as output. Most APIs already include them. An API that
+    /// has once reported more reasoning than output does not, so from then on they are added.
+    fn usage_with_reasoning(&mut self, event: &Value) -> Option<TokenUsage> {
+        let usage = TokenUsage::from_event(event)?;
+        let output = parse_token_count(&event["usage"]["output_tokens"]);
+        let reasoning = parse_token_count(&event["usage"]["reasoning_tokens"]);
 
         self.is_reasoning_apart |= reasoning > output;
         if !self.is_reasoning_apart {
             return Some(usage);
         }
-        Some(Usage { output: usage.output.max(output + reasoning), ..usage })
+        Some(TokenUsage { output: usage.output.max(output + reasoning), ..usage })
     }
 
+    /// Counts the tokens of a streamed message. If the message has been seen before, only its new output counts.
     pub fn record_message(&mut self, message: &Value) {
-        let Some(usage) = Usage::of(message) else { return };
+        let Some(usage) = TokenUsage::from_event(message) else { return };
         let id = message["id"].as_str();
         let position = self.recent.iter().position(|(known, _)| Some(known.as_str()) == id);
         let earlier = position.and_then(|at| self.recent.remove(at));
 
         // A gateway may give all messages one id, but each request has more input than the last.
-        let more = match earlier.filter(|(_, known)| Usage { output: known.output, ..usage } == *known) {
-            Some((_, known)) => Usage { output: usage.output.saturating_sub(known.output), ..Usage::default() },
-            None => usage,
+        let is_same_request = |known: TokenUsage| TokenUsage { output: known.output, ..usage } == known;
+        let more = match earlier {
+            Some((_, known)) if is_same_request(known) => {
+                TokenUsage { output: usage.output.saturating_sub(known.output), ..TokenUsage::default() }
+            }
+            _ => usage,
         };
         self.spent.unpriced = Some(self.spent.unpriced.unwrap_or_default().plus_tokens(more));
 
@@ -170,28 +184,33 @@ impl Meter {
         }
     }
 
+    /// Takes over the usage in a result event, which covers the messages that were streamed before it.
     pub fn record_result(&mut self, result: &Value) {
         let total = self.usage_with_reasoning(result);
         let spent = &mut self.spent;
         spent.has_reached_budget = result["subtype"] == "error_max_budget_usd";
 
-        let itemised = Usage::of_models(&result["model_usage_since_last_result"]);
+        let itemised = TokenUsage::from_model_table(&result["model_usage_since_last_result"]);
         // After an internal error, a result can have only zeros.
-        let is_complete = |usage: &Usage| spent.unpriced.is_none() || usage.tokens() > 0 || usage.cost_usd > Some(0.0);
+        let is_complete =
+            |usage: &TokenUsage| spent.unpriced.is_none() || usage.total_tokens() > 0 || usage.cost_usd > Some(0.0);
         let Some(usage) = itemised.or(total).filter(is_complete) else { return };
 
         spent.is_itemised = itemised.is_some();
-        spent.reported = Some(spent.reported.filter(|_| spent.is_itemised).unwrap_or_default().plus(usage));
-        spent.of_models = Usage::of_models(&result["modelUsage"]).unwrap_or_default();
+        // An itemised result covers only the time since the previous result. Any other result replaces the previous
+        // one.
+        let earlier = if spent.is_itemised { spent.reported.unwrap_or_default() } else { TokenUsage::default() };
+        spent.reported = Some(earlier.plus(usage));
+        spent.by_model = TokenUsage::from_model_table(&result["modelUsage"]).unwrap_or_default();
         spent.streamed = spent.streamed.plus_tokens(spent.unpriced.take().unwrap_or_default());
         self.estimated_thoughts = 0;
     }
 
-    pub fn usage(&self) -> Option<Usage> {
-        self.spent().usage()
+    pub fn usage(&self) -> Option<TokenUsage> {
+        self.spending().usage()
     }
 
-    pub fn spent(&self) -> Spent {
+    pub fn spending(&self) -> RunSpending {
         let mut spent = self.spent.clone();
         if self.estimated_thoughts > 0 {
             let unpriced = spent.unpriced.get_or_insert_default();

@@ -3,7 +3,7 @@
 //! A match classifies the tick as an ENVIRONMENT fault, which never causes a restart, so keep patterns narrow. Specific
 //! causes come first.
 
-use super::pattern::{Pattern, Rule, rules};
+use super::pattern::{Pattern, WordingRule, rules};
 
 /// Captures an HTTP 4xx or 5xx status.
 pub(super) static HTTP_STATUS: Pattern = Pattern::new(concat!(
@@ -37,7 +37,8 @@ pub(super) static UNCAUGHT: Pattern = Pattern::new(concat!(
 pub(super) static WEB_PAGE: Pattern =
     Pattern::new(r"<!doctype html|<html\b|\bjust a moment\.\.\.|\battention required!|\bblocked by cloudflare\b");
 
-/// Matches a file-system error as Node.js, Bun, Rust and Go print it. A missing file counts only in a CLI's own directory.
+/// Matches a file-system error as Node.js, Bun, Rust and Go print it. A missing file counts only in a CLI's own
+/// directory.
 pub(super) static FILE_ERROR: Pattern = Pattern::new(concat!(
     r"\be(acces|perm|rofs|isdir|notdir|loop|io): |\(os error (13|20|21|30|40)\)|\bread-?only ?file ?system\b",
     r"|\boperation not permitted\b",
@@ -74,7 +75,7 @@ pub(super) static LOGIN_PROMPT: Pattern = Pattern::new(concat!(
     r"|\b(visit|open|navigate to|use) (the|this) [a-z ]*(url|link)\b[a-z ]*\b(authori[sz]e|authenticate|(log|sign) ?in)\b",
 ));
 
-pub(super) static RESOURCES: &[Rule] = rules![
+pub(super) static RESOURCES: &[WordingRule] = rules![
     OutOfMemory: r"\b(heap|process|runtime:|has run) out of memory\b|\bmemory allocation of \d+ bytes failed\b",
     OutOfMemory: r"\benomem\b|\bcannot allocate memory\b",
     DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\bdisk is full\b",
@@ -82,7 +83,7 @@ pub(super) static RESOURCES: &[Rule] = rules![
 
 /// Patterns for the error messages of model APIs and their HTTP clients. They are matched only against the error text
 /// of a known vendor CLI.
-pub(super) static API: &[Rule] = rules![
+pub(super) static API: &[WordingRule] = rules![
     Setup: r"\bcontext[ _](window|length|limit)|\b(prompt|input|conversation|request|image) (is |was )?too (long|large)\b",
     Setup: r"\bmodel_not_found\b|\b(unknown|invalid|unsupported) model\b|\busage polic(y|ies)\b",
     Setup: r"\bmodels?\b[ -~]{0,80}\b(not found|not exist|not supported|deprecated|retired|no longer available)\b",
@@ -113,13 +114,13 @@ pub(super) static API: &[Rule] = rules![
 
 /// Keywords that identify a login or quota problem in an API error that has neither an HTTP status nor a known wording.
 /// Without a match, such an error counts as a `setup` problem.
-pub(super) static ACCOUNT: &[Rule] = rules![
+pub(super) static ACCOUNT: &[WordingRule] = rules![
     Quota: r"\b(quotas?|credits?|billing|balance|payment|allowance)\b",
     Auth: r"\b(credentials?|api[ _-]?key|oauth|log ?in|sign ?in|subscription|(access|refresh) token)\b|authenticat",
 ];
 
 /// Patterns for error messages that any program may print when it fails.
-pub(super) static GENERIC: &[Rule] = rules![
+pub(super) static GENERIC: &[WordingRule] = rules![
     DiskFull: r"\bno space left on device\b|\benospc\b|\bdisk quota exceeded\b|\b(os )?error 28\b",
     Quota: r"\b(usage|rate|quota|token|request|spending)[ _-]limit( has been| was| is)? (reached|exceeded|hit)\b",
     Quota: r"\bquota[ _](has been |was )?(exceeded|exhausted|reached)\b|\bexceeded[ -~]{0,40}\bquota\b|\bout of quota\b",

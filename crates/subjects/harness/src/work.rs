@@ -4,12 +4,12 @@
 //! could not start does not count. The regexes that recognise such calls are ASCII-only to save memory: most wrappers
 //! compile them, because even good ticks often contain a failed call.
 
-use super::activity::{self, Activity, Summary};
-use super::adapter::Format;
+use super::activity::{self, Activity, ResultSummary};
+use super::adapter::EventFormat;
 use super::locks;
 use super::open_calls::OpenCalls;
 use super::pattern::Pattern;
-use super::tool_use::{Call, FailedCall, Failure, ToolCounter, ToolEnd, ToolKind, ToolUse};
+use super::tool_use::{FailedCall, ToolCall, ToolCounter, ToolEnd, ToolFailureKind, ToolKind, ToolUse};
 
 /// The size limit, in bytes, for a model's answer that is assembled from streamed pieces.
 const MAX_ANSWER: usize = 4096;
@@ -51,7 +51,7 @@ const ERROR_PREFIXES: [&str; 2] = ["fatal: ", "error: "];
 
 /// Why a tick that reported success still counts as failed.
 #[derive(Debug)]
-pub(super) enum Shortfall<'a> {
+pub(super) enum WorkShortfall<'a> {
     /// The model was never asked. Holds what the CLI printed in place of an answer, which may be empty.
     ModelNotRun(&'a str),
     /// There was no message and no tool call.
@@ -68,7 +68,7 @@ pub(super) enum Shortfall<'a> {
 
 /// Signs in a tick's output that the model did some work, such as its messages and tool calls.
 #[derive(Debug, Default)]
-pub(super) struct Work {
+pub(super) struct WorkEvidence {
     /// The first part of the text of the model's last message.
     pub answer: String,
     /// True while the model has made no tool call after `answer`.
@@ -82,14 +82,14 @@ pub(super) struct Work {
     streamed: bool,
     /// The number of messages, message pieces and tool calls so far.
     pub model_events: u64,
-    tools: Tools,
+    tools: ToolTally,
     result: LastResult,
     /// The lock files that tools complained about.
     pub locks: Vec<String>,
 }
 
 #[derive(Debug, Default)]
-struct Tools {
+struct ToolTally {
     calls: u32,
     /// The number of tool calls according to the CLI's result event.
     reported_calls: Option<u32>,
@@ -97,7 +97,7 @@ struct Tools {
     /// The number of tool calls, such as to-do list updates, that do not show whether the model can run commands or
     /// read files.
     inconclusive: u32,
-    /// Those of them that only organise the conversation.
+    /// The number of inconclusive calls that only organise the conversation.
     planning: u32,
     not_started: u32,
     start_error: String,
@@ -119,9 +119,9 @@ struct LastResult {
     stop_reason: String,
 }
 
-impl Work {
+impl WorkEvidence {
     /// Records the activities in one event of the CLI's output. The final result event is handled separately.
-    pub fn record(&mut self, format: Format, activities: Vec<Activity<'_>>) {
+    pub fn record(&mut self, format: EventFormat, activities: Vec<Activity<'_>>) {
         self.streamed = true;
 
         for activity in activities {
@@ -158,13 +158,13 @@ impl Work {
         }
     }
 
-    fn record_call(&mut self, call: Call<'_>) {
+    fn record_call(&mut self, call: ToolCall<'_>) {
         let is_inconclusive = call.kind == ToolKind::Inconclusive;
-        self.tools.counter.call(call);
+        self.tools.counter.record_call(call);
         self.open_calls.begin(call);
         self.tools.calls = self.tools.calls.saturating_add(1);
         self.tools.inconclusive = self.tools.inconclusive.saturating_add(is_inconclusive.into());
-        self.tools.planning = self.tools.planning.saturating_add(call.only_plans().into());
+        self.tools.planning = self.tools.planning.saturating_add(call.is_planning_only().into());
 
         self.answer_is_final = false;
         self.awaits_result = !is_inconclusive;
@@ -172,43 +172,52 @@ impl Work {
         self.model_events += 1;
     }
 
-    fn record_tool_end(&mut self, format: Format, id: &str, end: ToolEnd, output: &str) {
+    fn record_tool_end(&mut self, format: EventFormat, id: &str, end: ToolEnd, output: &str) {
         self.awaits_result = false;
         self.open_calls.end(id);
         let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
         let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
 
-        let call = self.tools.counter.take(id);
+        let call = self.tools.counter.take_pending(id);
         let is_shell = call.as_ref().is_some_and(|call| call.kind == ToolKind::Shell);
         if end == ToolEnd::Succeeded {
-            self.tools.counter.succeed(call.as_ref(), output);
-            if let Some(call) = call.filter(|_| is_shell && hides_failure(format, output)) {
-                self.tools.counter.remember_failure(call, end, Failure::Ran, output);
+            self.tools.counter.record_success(call.as_ref(), output);
+            if let Some(call) = call
+                && is_shell
+                && hides_failure(format, output)
+            {
+                self.tools.counter.remember_failure(call, end, ToolFailureKind::Ran, output);
             }
         } else if let Some(call) = call {
-            self.tools.counter.fail(call, end, failure_of(format, is_shell, end, start), output);
+            self.tools.counter.record_failure(call, end, classify_call_failure(format, is_shell, end, start), output);
         }
 
-        // A pipeline can hide a command's failure, and Gemini CLI rarely reports one.
+        // Also search the output of a successful command, because a pipeline can hide a failure, and Gemini CLI rarely
+        // reports one.
         if is_shell || end != ToolEnd::Succeeded {
-            locks::collect(output, &mut self.locks);
+            locks::collect_lock_paths(output, &mut self.locks);
         }
 
         match end {
-            ToolEnd::Succeeded => self.tools.end(),
-            ToolEnd::Failed if is_shell => self.tools.fail(start, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
-            ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.fail(start, &[&NOT_STARTED]),
-            ToolEnd::Denied => self.tools.deny(start),
+            ToolEnd::Succeeded => self.tools.record_end(),
+            ToolEnd::Failed if is_shell => self.tools.record_failure(start, &[&NOT_STARTED, &SHELL_NOT_STARTED]),
+            ToolEnd::Failed | ToolEnd::Exited(_) => self.tools.record_failure(start, &[&NOT_STARTED]),
+            ToolEnd::Denied => self.tools.record_denial(start),
         }
     }
 
+    /// Records an error that Codex's tool router has logged on stderr.
     pub fn record_router_error(&mut self, error: &str) {
-        if let Some((command, reason)) = activity::codex_refusal(error) {
+        if let Some((command, reason)) = activity::parse_codex_refusal(error) {
             return self.record_refusal(command, reason);
         }
 
         // A read-only sandbox rejects each edit, which may be intended.
-        let failure = if error.to_ascii_lowercase().contains("reject") { Failure::Denied } else { Failure::NotStarted };
+        let failure = if error.to_ascii_lowercase().contains("reject") {
+            ToolFailureKind::Denied
+        } else {
+            ToolFailureKind::NotStarted
+        };
         self.tools.router_error = Some(FailedCall {
             tool: "tool router".to_owned(),
             argument: String::new(),
@@ -218,22 +227,33 @@ impl Work {
         });
     }
 
-    /// The router also logs calls that ran and failed, so its error stands for a call only if no other was seen.
-    fn unrouted_call(&self) -> Option<&FailedCall> {
-        self.tools.router_error.as_ref().filter(|_| self.tools.counter.counts.all.total == 0)
+    /// The call that Codex's tool router failed to start. The router also logs calls that ran and failed, so its error
+    /// counts as a call only if no other call was seen.
+    fn router_failure(&self) -> Option<&FailedCall> {
+        if self.tools.counter.counts.all.total > 0 {
+            return None;
+        }
+        self.tools.router_error.as_ref()
     }
 
-    /// Records a command that the CLI refused without an event. It may be logged late, so the turn's state stays.
+    /// Records a command that the CLI refused without printing an event. The refusal may be logged late, so this does
+    /// not change the state of the current turn.
     fn record_refusal(&mut self, command: &str, error: &str) {
         let counter = &mut self.tools.counter;
-        counter.call(Call { id: "refused", tool: "command_execution", kind: ToolKind::Shell, argument: command });
-        if let Some(call) = counter.take("refused") {
-            counter.fail(call, ToolEnd::Denied, Failure::Denied, error);
+        counter.record_call(ToolCall {
+            id: "refused",
+            tool: "command_execution",
+            kind: ToolKind::Shell,
+            argument: command,
+        });
+        if let Some(call) = counter.take_pending("refused") {
+            counter.record_failure(call, ToolEnd::Denied, ToolFailureKind::Denied, error);
         }
         self.tools.calls = self.tools.calls.saturating_add(1);
     }
 
-    pub fn record_success(&mut self, format: Format, summary: &Summary<'_>) {
+    /// Records the answer, the counts and the denied calls in a result event that reports success.
+    pub fn record_success(&mut self, format: EventFormat, summary: &ResultSummary<'_>) {
         if let Some(text) = summary.answer.filter(|text| !is_blank(text)) {
             // The CLI's result may only repeat the model's last message. Skip such a repeat: `set_answer` would mark it
             // as the final answer, which is wrong if the turn ended with a tool call after that message.
@@ -250,7 +270,7 @@ impl Work {
             (*tool).clone_into(&mut self.tools.denial);
             // For the agy CLI, a denied call in the result means that the denial ended the turn. This holds even if an
             // earlier event showed that call as done.
-            self.tools.last_was_denied |= format == Format::Agy;
+            self.tools.last_was_denied |= format == EventFormat::Agy;
         }
 
         self.result = LastResult {
@@ -270,14 +290,19 @@ impl Work {
         self.awaits_result = false;
     }
 
+    /// The number of tool calls, as seen or as reported, whichever is higher. `None` if the output has neither.
     pub fn tool_calls(&self) -> Option<u32> {
-        let calls = self.tools.calls.max(self.unrouted_call().is_some().into());
-        self.streamed.then_some(calls).max(self.tools.reported_calls)
+        if !self.streamed {
+            return self.tools.reported_calls;
+        }
+
+        let seen = self.tools.calls.max(self.router_failure().is_some().into());
+        Some(seen.max(self.tools.reported_calls.unwrap_or(0)))
     }
 
     pub(super) fn tool_use(&self) -> ToolUse {
         let mut counts = self.tools.counter.counts;
-        if let Some(call) = self.unrouted_call() {
+        if let Some(call) = self.router_failure() {
             counts.all.total = 1;
             counts.all.add_failure(call.failure);
         }
@@ -285,7 +310,10 @@ impl Work {
     }
 
     pub(super) fn failed_call(&self) -> Option<&FailedCall> {
-        self.tools.counter.failure.as_ref().map(|(_, call)| call).or_else(|| self.unrouted_call())
+        match &self.tools.counter.failure {
+            Some((_, call)) => Some(call),
+            None => self.router_failure(),
+        }
     }
 
     pub(super) fn lasting_failures(&self) -> &[FailedCall] {
@@ -297,33 +325,33 @@ impl Work {
     }
 
     /// Why the tick is judged to have done no work, for example because the model never ran. `None` if it did work.
-    pub fn shortfall(&self, format: Format) -> Option<Shortfall<'_>> {
+    pub fn shortfall(&self, format: EventFormat) -> Option<WorkShortfall<'_>> {
         let Self { tools, result, .. } = self;
         if result.model_not_run && self.model_events == 0 {
-            return Some(Shortfall::ModelNotRun(&self.answer));
+            return Some(WorkShortfall::ModelNotRun(&self.answer));
         }
 
         let attempts = tools.calls.max(tools.ended).max(tools.reported_calls.unwrap_or(0));
         let none_ran = attempts <= tools.inconclusive.saturating_add(tools.not_started).saturating_add(tools.denied);
         if none_ran && tools.not_started > 0 {
-            return Some(Shortfall::ToolsNotStarted(&tools.start_error));
+            return Some(WorkShortfall::ToolsNotStarted(&tools.start_error));
         }
 
         // For Codex, also look for a sandbox error in the answer, because Codex prints no event for a command that its
         // sandbox refuses to start.
         if none_ran
-            && format == Format::Codex
+            && format == EventFormat::Codex
             && let Some(error) = quoted_sandbox_error(&self.answer)
         {
-            return Some(Shortfall::ToolsNotStarted(error));
+            return Some(WorkShortfall::ToolsNotStarted(error));
         }
 
-        if let Some(call) = self.unrouted_call().filter(|call| call.failure == Failure::NotStarted) {
-            return Some(Shortfall::ToolsNotStarted(&call.output));
+        if let Some(call) = self.router_failure().filter(|call| call.failure == ToolFailureKind::NotStarted) {
+            return Some(WorkShortfall::ToolsNotStarted(&call.output));
         }
 
         if !self.answer_is_final && tools.denied > 0 && (none_ran || tools.last_was_denied) {
-            return Some(Shortfall::Denied(&tools.denial));
+            return Some(WorkShortfall::Denied(&tools.denial));
         }
 
         let stop_reason = result.stop_reason.to_ascii_lowercase().replace('_', "");
@@ -333,61 +361,64 @@ impl Work {
             _ => false,
         };
         if is_cut_short {
-            return Some(Shortfall::Stopped(&result.stop_reason));
+            return Some(WorkShortfall::Stopped(&result.stop_reason));
         }
 
         let stopped_for_tool = matches!(stop_reason.as_str(), "tooluse" | "toolcalls") && !self.answer_is_final;
         if (self.awaits_result || stopped_for_tool) && !self.has_closing_call && !result.has_structured_answer {
-            return Some(Shortfall::Interrupted);
+            return Some(WorkShortfall::Interrupted);
         }
 
         let shows_work = self.model_events > 0 || attempts > 0 || !self.answer.is_empty();
         // If the CLI streams no events, an empty answer does not prove that the model did nothing. Assume that it
         // worked if the result reports output tokens, or has no answer, stop reason or counts to judge by.
         let may_hide_work = !self.streamed && (result.has_output_tokens || !result.has_details);
-        (!shows_work && !may_hide_work).then_some(Shortfall::NoOutput)
+        if shows_work || may_hide_work { None } else { Some(WorkShortfall::NoOutput) }
     }
 }
 
-impl Tools {
-    fn end(&mut self) {
+impl ToolTally {
+    fn record_end(&mut self) {
         self.ended = self.ended.saturating_add(1);
         self.last_was_denied = false;
     }
 
-    fn fail(&mut self, start: &str, start_errors: &[&Pattern]) {
-        self.end();
-        if let Some(error) = start_errors.iter().find_map(|pattern| pattern.capture(start)) {
+    /// Records a failed call. It counts as not started if `start`, the start of its output, matches a `start_errors`
+    /// pattern.
+    fn record_failure(&mut self, start: &str, start_errors: &[&Pattern]) {
+        self.record_end();
+        if let Some(error) = start_errors.iter().find_map(|pattern| pattern.first_capture(start)) {
             self.not_started = self.not_started.saturating_add(1);
             error.clone_into(&mut self.start_error);
         }
     }
 
-    fn deny(&mut self, message: &str) {
-        self.end();
+    fn record_denial(&mut self, message: &str) {
+        self.record_end();
         self.denied = self.denied.saturating_add(1);
         self.last_was_denied = true;
         message.lines().next().unwrap_or_default().clone_into(&mut self.denial);
     }
 }
 
-/// Whether a command that is reported as a success has probably failed. gemini gives no exit status beside output.
-fn hides_failure(format: Format, output: &str) -> bool {
-    format == Format::Gemini && output.lines().any(|line| ERROR_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
+/// Whether a command that is reported as a success has probably failed. gemini gives no exit status if there is output.
+fn hides_failure(format: EventFormat, output: &str) -> bool {
+    format == EventFormat::Gemini
+        && output.lines().any(|line| ERROR_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
 }
 
 /// Why a call that did not succeed failed. `start` is the start of its output.
-fn failure_of(format: Format, is_shell: bool, end: ToolEnd, start: &str) -> Failure {
+fn classify_call_failure(format: EventFormat, is_shell: bool, end: ToolEnd, start: &str) -> ToolFailureKind {
     match end {
-        ToolEnd::Denied => Failure::Denied,
-        ToolEnd::Failed if HOOK.is_match(start) => Failure::Denied,
-        ToolEnd::Exited(status) if CANNOT_RUN.contains(&status) => Failure::NotStarted,
-        _ if NOT_STARTED.is_match(start) => Failure::NotStarted,
+        ToolEnd::Denied => ToolFailureKind::Denied,
+        ToolEnd::Failed if HOOK.is_match(start) => ToolFailureKind::Denied,
+        ToolEnd::Exited(status) if CANNOT_RUN.contains(&status) => ToolFailureKind::NotStarted,
+        _ if NOT_STARTED.is_match(start) => ToolFailureKind::NotStarted,
         // A command that ran has an exit status, unless it was stopped at its time limit. agy reports none.
-        ToolEnd::Failed if is_shell && format != Format::Agy && !start.to_ascii_lowercase().contains("time") => {
-            Failure::NotStarted
+        ToolEnd::Failed if is_shell && format != EventFormat::Agy && !start.to_ascii_lowercase().contains("time") => {
+            ToolFailureKind::NotStarted
         }
-        _ => Failure::Ran,
+        _ => ToolFailureKind::Ran,
     }
 }
 
@@ -395,7 +426,10 @@ fn failure_of(format: Format, is_shell: bool, end: ToolEnd, start: &str) -> Fail
 /// could have read the error in a log instead of running into it.
 pub(super) fn quoted_sandbox_error(text: &str) -> Option<&str> {
     let may_quote = text.contains("bwrap: ") || text.contains("landlock: ");
-    may_quote.then(|| QUOTED_SANDBOX_ERROR.capture(text)).flatten()
+    if !may_quote {
+        return None;
+    }
+    QUOTED_SANDBOX_ERROR.first_capture(text)
 }
 
 fn is_blank(text: &str) -> bool {

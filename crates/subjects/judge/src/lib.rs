@@ -28,7 +28,7 @@ use observed::RunEvidence;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_harness::{Ended, is_request_too_large, reading};
+use zeta_bft_harness::{ProcessEnd, is_request_too_large, reading};
 use zeta_bft_published::wrapper_notes::Obstacle;
 
 const AT_ONCE: Duration = Duration::from_secs(1);
@@ -172,7 +172,7 @@ impl TickUnderReview<'_> {
         let is_overdue = self.unconfirmed_for().is_some_and(|time| time >= INSTALL_GRACE);
         let error = self.run.error_line.or(self.run.failed_call).unwrap_or("its tool calls cannot run");
         let wait = INSTALL_SPACING.saturating_sub(self.run.duration).max(AT_ONCE);
-        let awaits_cli = self.tick.has_installer || self.run.ended == Ended::NotStarted;
+        let awaits_cli = self.tick.has_installer || self.run.ended == ProcessEnd::NotStarted;
         let reading = if awaits_cli { reading::AWAITS_INSTALLER } else { reading::environment(Reason::Setup) };
         let error_line = if self.tick.has_installer {
             "npm is still installing the CLI".to_owned()
@@ -200,7 +200,7 @@ impl TickUnderReview<'_> {
     fn is_crash(&self) -> bool {
         self.run.reading.reason == Reason::CliBroken
             || self.run.has_crashed_at_start
-            || matches!(self.run.ended, Ended::Signalled(_) | Ended::NotStarted)
+            || matches!(self.run.ended, ProcessEnd::Signalled(_) | ProcessEnd::NotStarted)
     }
 
     /// Finds the cause, and counts the tick for the update and for any recent repair.

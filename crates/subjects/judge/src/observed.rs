@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::{Ended, Reading, ToolUse};
+use zeta_bft_harness::{ProcessEnd, TickClassification, ToolUse};
 use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 #[derive(Clone, Debug, Default)]
@@ -36,8 +36,8 @@ pub struct PersonaTask {
 #[derive(Clone, Copy, Debug)]
 pub struct CliRun<'a> {
     /// The result by the CLI's output alone.
-    pub reading: Reading,
-    pub ended: Ended,
+    pub reading: TickClassification,
+    pub ended: ProcessEnd,
     pub duration: Duration,
     pub error_line: Option<&'a str>,
     pub obstacle: Option<Obstacle>,
@@ -129,13 +129,13 @@ impl CliRun<'_> {
             _ if self.obstacle.is_some() => RunEvidence::Unrelated,
             (None, ..) => RunEvidence::Good,
             _ if self.has_known_cause => RunEvidence::Unrelated,
-            (_, _, Ended::OutOfMemory { .. }) => RunEvidence::Unrelated,
+            (_, _, ProcessEnd::OutOfMemory { .. }) => RunEvidence::Unrelated,
             (Some(FaultClass::Broken), reason, _) => RunEvidence::Suspect(reason),
             (_, Reason::Setup, _) => RunEvidence::Suspect(Reason::TickFailed),
-            (_, Reason::VendorSilent | Reason::TickTimeout, Ended::TimedOut) => {
+            (_, Reason::VendorSilent | Reason::TickTimeout, ProcessEnd::TimedOut) => {
                 RunEvidence::Suspect(Reason::TickTimeout)
             }
-            (_, Reason::VendorSilent, Ended::Exited(0)) => RunEvidence::Suspect(Reason::TickHollow),
+            (_, Reason::VendorSilent, ProcessEnd::Exited(0)) => RunEvidence::Suspect(Reason::TickHollow),
             _ => RunEvidence::Unrelated,
         }
     }
@@ -150,9 +150,9 @@ impl CliRun<'_> {
                 SettingsEvidence::NoWork
             }
             (RunEvidence::Good, _) => SettingsEvidence::Good,
-            (RunEvidence::Suspect(_), Ended::Exited(0)) if has_started => SettingsEvidence::NoWork,
+            (RunEvidence::Suspect(_), ProcessEnd::Exited(0)) if has_started => SettingsEvidence::NoWork,
             // The stderr of a CLI that got further may have harmless warnings about its settings.
-            (RunEvidence::Suspect(_), Ended::Exited(_)) if !has_started => {
+            (RunEvidence::Suspect(_), ProcessEnd::Exited(_)) if !has_started => {
                 SettingsEvidence::Failed(format!("{line}\n{stderr}"))
             }
             (RunEvidence::Suspect(_), _) => SettingsEvidence::Failed(line.to_owned()),

@@ -3,7 +3,7 @@
 mod properties;
 
 use super::*;
-use zeta_bft_harness::{Calls, Reading, ToolUse};
+use zeta_bft_harness::{CallCounts, TickClassification, ToolUse};
 
 /// A tick, or something that happens between two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,16 +172,16 @@ impl Wrapper {
 }
 
 fn run(event: Event) -> CliRun<'static> {
-    let one = Calls { total: 1, ..Calls::default() };
+    let one = CallCounts { total: 1, ..CallCounts::default() };
     let shell = match event {
         CallWorks | Loop | CostLimit => one,
-        CommandFails | ShellExits => Calls { failed: 1, ..one },
-        NotFound => Calls { failed: 1, not_started: 1, ..one },
-        Denied | OnlyReads => Calls { failed: 1, denied: 1, ..one },
-        _ => Calls::default(),
+        CommandFails | ShellExits => CallCounts { failed: 1, ..one },
+        NotFound => CallCounts { failed: 1, not_started: 1, ..one },
+        Denied | OnlyReads => CallCounts { failed: 1, denied: 1, ..one },
+        _ => CallCounts::default(),
     };
     let reads = u32::from(matches!(event, OnlyReads | ShellExits));
-    let reading: Reading = match event {
+    let reading: TickClassification = match event {
         Http400 => reading::environment(Reason::Setup),
         LoggedOut => reading::environment(Reason::Auth),
         Quota => reading::environment(Reason::Quota),
@@ -194,7 +194,7 @@ fn run(event: Event) -> CliRun<'static> {
 
     CliRun {
         reading,
-        ended: Ended::Exited(reading.fault.is_some().into()),
+        ended: ProcessEnd::Exited(reading.fault.is_some().into()),
         duration: Duration::from_secs(3),
         error_line: reading.fault.map(|_| reading.reason.as_str()),
         obstacle: None,
@@ -206,7 +206,7 @@ fn run(event: Event) -> CliRun<'static> {
         is_silent: false,
         has_room_again: false,
         ends_at_cost_limit: event == CostLimit,
-        tools: ToolUse { all: Calls { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
+        tools: ToolUse { all: CallCounts { total: shell.total + reads, ..shell }, shell, ..ToolUse::default() },
         failed_call: (shell.failed > 0).then_some("Bash `git pull`"),
         shell_error: (event == ShellExits).then_some("it exits"),
         program: None,
@@ -415,9 +415,13 @@ fn a_late_scan_does_not_mean_that_the_cli_is_unchanged() {
 #[test]
 fn a_hang_counts_against_an_update_but_an_outside_cause_does_not() {
     let evidence = |reason, ended| CliRun { reading: reading::environment(reason), ended, ..run(NoCall) }.evidence();
-    assert_eq!(evidence(Reason::VendorSilent, Ended::TimedOut), RunEvidence::Suspect(Reason::TickTimeout));
+    assert_eq!(evidence(Reason::VendorSilent, ProcessEnd::TimedOut), RunEvidence::Suspect(Reason::TickTimeout));
     for reason in ["quota", "auth", "vendor_down", "vendor_silent", "network_down", "disk_full", "out_of_memory"] {
-        assert_eq!(evidence(Reason::from_word(reason).unwrap(), Ended::Exited(1)), RunEvidence::Unrelated, "{reason}");
+        assert_eq!(
+            evidence(Reason::from_word(reason).unwrap(), ProcessEnd::Exited(1)),
+            RunEvidence::Unrelated,
+            "{reason}"
+        );
     }
 }
 
@@ -546,7 +550,7 @@ fn a_tick_that_hung_on_a_full_disk_starts_again_at_once_and_blocks_only_the_seco
     wrapper.step(Update);
     let reading = reading::environment(Reason::DiskFull);
     let duration = Duration::from_mins(5);
-    let run = CliRun { reading, ended: Ended::TimedOut, duration, has_room_again: true, ..run(NoCall) };
+    let run = CliRun { reading, ended: ProcessEnd::TimedOut, duration, has_room_again: true, ..run(NoCall) };
     let tick = TickObservation { run: Some(run), task: wrapper.task.clone(), ..TickObservation::default() };
 
     let (first, history) = judge_tick(&wrapper.history, &tick);
@@ -561,7 +565,7 @@ fn two_silent_ticks_of_an_update_are_enough_for_a_vote() {
     let mut wrapper = Wrapper::working();
     wrapper.step(Update);
     let reading = reading::environment(Reason::VendorSilent);
-    let run = CliRun { reading, ended: Ended::TimedOut, is_silent: true, ..run(NoCall) };
+    let run = CliRun { reading, ended: ProcessEnd::TimedOut, is_silent: true, ..run(NoCall) };
     let tick = TickObservation { run: Some(run), task: wrapper.task, ..TickObservation::default() };
 
     let (first, history) = judge_tick(&wrapper.history, &tick);

@@ -3,7 +3,7 @@
 use super::observed::SettingsRemedy;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::{Reading, reading};
+use zeta_bft_harness::{TickClassification, reading};
 use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
 
 /// How much a failure counts with the agents.
@@ -19,7 +19,7 @@ pub enum FailureWeight {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct TickVerdict {
-    pub reading: Reading,
+    pub reading: TickClassification,
     pub error_line: Option<String>,
     pub standing: FailureWeight,
     /// Whether `rollback` should run before any other step.
@@ -40,7 +40,7 @@ pub struct TickVerdict {
 }
 
 impl TickVerdict {
-    pub const fn new(reading: Reading) -> Self {
+    pub const fn new(reading: TickClassification) -> Self {
         Self {
             reading,
             error_line: None,

@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::settings::Footprint;
+use zeta_bft_harness::settings::PersonaFootprint;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Login;
 
@@ -23,7 +23,7 @@ const OLD_STORES: &str = ".local/state/zeta-bft-rollback";
 #[derive(Clone, Debug)]
 pub struct NodePersonas<'a> {
     pub paths: &'a Paths,
-    pub personas: BTreeMap<PersonaId, Footprint>,
+    pub personas: BTreeMap<PersonaId, PersonaFootprint>,
 }
 
 /// Where a persona's CLI is, according to the configuration.

@@ -12,7 +12,7 @@ use crate::job::TickJob;
 use crate::process::own_secrets;
 use crate::run::FinishedTick;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_harness::Ended;
+use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::wrapper_notes::Obstacle;
@@ -42,7 +42,7 @@ pub(super) async fn find_obstacle(
         return (!repair_may_help).then_some(Obstacle::WorkingDir);
     }
 
-    let has_hung = finished.run.ended == Ended::TimedOut && finished.report.reading.fault.is_some();
+    let has_hung = finished.run.ended == ProcessEnd::TimedOut && finished.report.reading.fault.is_some();
     // Under `up`, the control group is not the persona's own.
     if lacked_tasks && (is_broken || has_hung) && Manager::of(&job.wrapper.paths) == Manager::Systemd {
         let error = take_error_suffix(finished);

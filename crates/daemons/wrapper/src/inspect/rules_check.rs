@@ -3,7 +3,7 @@
 
 use crate::process::{CommandRunner, own_secrets, probe};
 use std::collections::BTreeMap;
-use zeta_bft_harness::Ended;
+use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::rule_errors::RuleErrors;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::settings_files::{ignored_files, validation_arguments};
@@ -76,8 +76,8 @@ impl RulesCheck {
             settings.command.iter().take(1).cloned().chain(arguments.iter().map(|&word| word.into())).collect();
 
         let run = runner.run_check(&argv, probe::TIME_LIMIT).await;
-        let has_timed_out = run.as_ref().is_some_and(|run| run.ended == Ended::TimedOut);
-        let Some(run) = run.filter(|run| matches!(run.ended, Ended::Exited(_))) else {
+        let has_timed_out = run.as_ref().is_some_and(|run| run.ended == ProcessEnd::TimedOut);
+        let Some(run) = run.filter(|run| matches!(run.ended, ProcessEnd::Exited(_))) else {
             keeper.lacks_validation = keeper.needs_validation();
             // A CLI that hangs must not delay every check.
             self.validated = if has_timed_out { self.files.stamp } else { None };

@@ -4,7 +4,7 @@ use crate::process::CommandRunner;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_harness::settings_files::SHELL_FILES;
-use zeta_bft_harness::{Ended, Harness, ToolUse, preset};
+use zeta_bft_harness::{Harness, ProcessEnd, ToolUse, preset};
 use zeta_bft_host::files;
 use zeta_bft_judge::shorten_line;
 use zeta_bft_rollback::home::cli_home;
@@ -43,7 +43,7 @@ impl ShellTest {
         self.passed = has_passed.then_some(stamp);
 
         // A time-out or a kill may be the host's load.
-        let Ended::Exited(status) = run.ended else { return None };
+        let ProcessEnd::Exited(status) = run.ended else { return None };
         if has_passed {
             return None;
         }

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_harness::relay::{Relay, Sink};
-use zeta_bft_harness::{Capture, plain};
+use zeta_bft_harness::relay::{OutputRelay, StandardStream};
+use zeta_bft_harness::{OutputCapture, plain};
 use zeta_bft_host::clock;
 use zeta_bft_untrusted::mask::Secrets;
 
@@ -18,7 +18,7 @@ const MAX_FORWARDED_BYTES: u64 = 512 * 1024;
 /// The relay to which a tick's output is forwarded, and the secrets to mask in it.
 #[derive(Clone)]
 pub(crate) struct OutputLog {
-    pub relay: Relay,
+    pub relay: OutputRelay,
     pub secrets: Arc<Secrets>,
 }
 
@@ -26,8 +26,8 @@ pub(crate) struct OutputLog {
 /// bytes. `last_output` gets the time of each read.
 pub(crate) async fn capture_stream(
     mut pipe: impl AsyncRead + Unpin,
-    sink: Sink,
-    capture: Arc<Mutex<Capture>>,
+    sink: StandardStream,
+    capture: Arc<Mutex<OutputCapture>>,
     log: Option<OutputLog>,
     last_output: watch::Sender<Timestamp>,
 ) {
@@ -42,8 +42,8 @@ pub(crate) async fn capture_stream(
         total += read as u64;
         last_output.send_replace(clock::now());
         match sink {
-            Sink::Stdout => capture().push_stdout(bytes),
-            Sink::Stderr => capture().push_stderr(bytes),
+            StandardStream::Stdout => capture().push_stdout(bytes),
+            StandardStream::Stderr => capture().push_stderr(bytes),
         }
 
         if total <= MAX_FORWARDED_BYTES
@@ -58,8 +58,8 @@ pub(crate) async fn capture_stream(
 
     let Some(mut lines) = lines else { return };
     let (left_out, rest) = match sink {
-        Sink::Stdout => capture().stdout().after(passed),
-        Sink::Stderr => capture().stderr().after(passed),
+        StandardStream::Stdout => capture().stdout().after(passed),
+        StandardStream::Stderr => capture().stderr().after(passed),
     };
     if left_out > 0 {
         lines.flush().await;
@@ -72,7 +72,7 @@ pub(crate) async fn capture_stream(
 /// Forwards an output stream line by line, without terminal escape sequences and the persona's secrets.
 struct LineForwarder {
     log: OutputLog,
-    sink: Sink,
+    sink: StandardStream,
     line: Vec<u8>,
     /// Whether the previous byte was a carriage return.
     after_return: bool,

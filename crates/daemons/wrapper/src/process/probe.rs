@@ -3,14 +3,14 @@
 
 use super::{CommandRunner, own_secrets};
 use std::time::Duration;
-use zeta_bft_harness::Probe;
+use zeta_bft_harness::VersionProbeResult;
 
 /// The time limit for the CLI's version probe. The probe normally takes 0.1 to 4 s, but gemini's took 18 s on a machine
 /// overloaded eightfold.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct ProbeRun {
-    pub result: Probe,
+    pub result: VersionProbeResult,
     pub output: String,
     duration: Duration,
     /// The probe's error line. Set only if the probe failed.
@@ -29,8 +29,8 @@ pub(crate) async fn run(runner: &CommandRunner<'_>, argv: &[String], limit: Dura
 
 pub(crate) async fn run_unlogged(runner: &CommandRunner<'_>, argv: &[String], limit: Duration) -> Option<ProbeRun> {
     let run = runner.run_check(argv, limit.min(TIME_LIMIT)).await?;
-    let result = Probe::read(run.outcome());
-    let error_line = if result == Probe::Fails { run.error_line() } else { None };
+    let result = VersionProbeResult::read(run.outcome());
+    let error_line = if result == VersionProbeResult::Fails { run.error_line() } else { None };
     let output = own_secrets::collect(runner.env).mask_values(&run.capture.stdout().lines().join("\n"));
     Some(ProbeRun { result, output, duration: run.duration, error_line })
 }

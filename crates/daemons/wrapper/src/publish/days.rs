@@ -5,7 +5,7 @@ use crate::{WrapperConfig, counts_file};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
-use zeta_bft_harness::daily::micros;
+use zeta_bft_harness::daily::usd_to_micros;
 use zeta_bft_harness::preset::Permissions;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::polled::PolledFile;
@@ -27,7 +27,7 @@ pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io:
         good: is_good.into(),
         failed: (!is_good).into(),
         tokens: tick.tokens.unwrap_or(0),
-        cost_micros: tick.cost_usd.map_or(0, micros),
+        cost_micros: tick.cost_usd.map_or(0, usd_to_micros),
     };
     let report = if is_good && is_report(job) { Report::new(tick.ended_ms, &tick.answer) } else { None };
 

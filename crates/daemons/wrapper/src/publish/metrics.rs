@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, TickEnd};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::Usage;
+use zeta_bft_harness::TokenUsage;
 use zeta_bft_host::clock;
 use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::metrics::{Closed, info, register, registry, seconds_histogram, unix_seconds};
@@ -80,7 +80,7 @@ impl WrapperMetrics {
         self.deadline.set(left.map_or(0.0, |left| (clock::unix() + left).as_secs_f64()));
     }
 
-    pub(crate) fn add_usage(&self, usage: Option<Usage>) {
+    pub(crate) fn add_usage(&self, usage: Option<TokenUsage>) {
         let Some(usage) = usage else { return };
         let counts = [usage.input, usage.output, usage.cache_read, usage.cache_write];
         for (kind, count) in TOKEN_KINDS.into_iter().zip(counts) {

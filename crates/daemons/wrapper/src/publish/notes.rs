@@ -6,7 +6,7 @@ use crate::job::TickJob;
 use crate::run::{FinishedTick, failed_call};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft_harness::Ended;
+use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::clock;
 use zeta_bft_judge::TickVerdict;
@@ -41,7 +41,7 @@ impl NotesFile {
 
         if verdict.reading.fault.is_none() {
             self.recent_calls.record(&run.capture, &job.env);
-        } else if run.ended == Ended::TimedOut && run.duration >= job.limit {
+        } else if run.ended == ProcessEnd::TimedOut && run.duration >= job.limit {
             let open_call =
                 run.capture.open_call().map(|call| failed_call::call_name(&call.tool, &call.argument, &job.env));
             self.timeout = Some(Timeout { silence: run.silence, open_call });

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_harness::{Ended, Reading};
+use zeta_bft_harness::{ProcessEnd, TickClassification};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{FailureWeight, TickVerdict};
 use zeta_bft_net::grpc::older_peers;
@@ -93,10 +93,10 @@ impl TickProgress {
             return self.end_without_result();
         }
 
-        let Reading { fault, reason, resume_at } = verdict.reading;
+        let TickClassification { fault, reason, resume_at } = verdict.reading;
         let CommandRun { began_at, duration, .. } = *run;
-        let exit_code = if let Ended::Exited(code) = run.ended { Some(code) } else { None };
-        let signal = if let Ended::Signalled(signal) = run.ended { Some(signal) } else { None };
+        let exit_code = if let ProcessEnd::Exited(code) = run.ended { Some(code) } else { None };
+        let signal = if let ProcessEnd::Signalled(signal) = run.ended { Some(signal) } else { None };
         let mut end = TickEnd { number, began_at, duration, exit_code, signal, fault, reason, resume_at };
         end.set_cli(if verdict.asks_for_rollback { Cli::OnTrial } else { Cli::NotSuspected });
 

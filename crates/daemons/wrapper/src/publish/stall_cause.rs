@@ -3,7 +3,7 @@
 use crate::run::failed_call;
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use zeta_bft_harness::Capture;
+use zeta_bft_harness::OutputCapture;
 use zeta_bft_published::stuck::StallCause;
 
 const REMEMBERED_TICKS: usize = 3;
@@ -37,7 +37,7 @@ struct CallFailure {
 
 impl RecentCalls {
     /// Remembers the calls of a good tick. `env` has the tick's own variables, whose secrets are masked.
-    pub fn record(&mut self, capture: &Capture, env: &[(String, OsString)]) {
+    pub fn record(&mut self, capture: &OutputCapture, env: &[(String, OsString)]) {
         let failures = capture.lasting_failures().iter().map(|failed| CallFailure {
             call: [failed.tool.clone(), failed.argument.clone()],
             has_error: !failed.output.trim().is_empty(),

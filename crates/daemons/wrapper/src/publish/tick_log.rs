@@ -55,7 +55,7 @@ fn summarise_tick(finished: &FinishedTick, verdict: &TickVerdict) -> LoggedTick 
         duration_ms: u64::try_from(finished.run.duration.as_millis()).unwrap_or(u64::MAX),
         reason: verdict.reading.reason.to_string(),
         error_line,
-        answer: capture.shown_answer(),
+        answer: capture.answer_or_stdout(),
         tool_calls: capture.tool_calls(),
         failed_tool_calls: shows_results.then_some(calls.failed),
         tokens: usage.map(|usage| usage.input + usage.output + usage.cache_read + usage.cache_write),

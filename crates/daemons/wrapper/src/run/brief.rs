@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use zeta_bft_harness::node_brief;
-use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::problems::{Kind, Severity};
 
@@ -21,7 +21,7 @@ const NO_DETAILS_NOTICE: &str = "\nThe details of faults and holds are not avail
 /// Waits for the warden and the agents to start, so that the first brief has something to say. This never delays the
 /// tick after a repair, because the warden already answers then.
 pub(crate) async fn await_committee(job: &TickJob) {
-    let ask = || node_brief::overview(&job.wrapper.paths, TIMEOUT);
+    let ask = || node_brief::fetch_overview(&job.wrapper.paths, TIMEOUT);
     if !job.reporting.brief || ask().await.is_some() {
         return;
     }
@@ -36,10 +36,10 @@ pub(crate) async fn await_committee(job: &TickJob) {
 
 /// Asks the warden for the node's overview. `None` if the job has no use for it, or the warden does not answer.
 pub(crate) async fn fetch_overview(job: &TickJob) -> Option<Overview> {
-    if job.reporting == Reporting::default() {
+    if job.reporting == ReportingSettings::default() {
         return None;
     }
-    node_brief::overview(&job.wrapper.paths, TIMEOUT).await
+    node_brief::fetch_overview(&job.wrapper.paths, TIMEOUT).await
 }
 
 /// Adds the brief to the job's prompt, if the persona gets one.
@@ -49,7 +49,7 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&Overview>
     }
     let Some(prompt) = job.argv.last_mut() else { return };
 
-    let mut summary = overview.map(node_brief::summary).unwrap_or_default();
+    let mut summary = overview.map(node_brief::summary_section).unwrap_or_default();
     if is_first_tick && overview.is_none_or(is_starting) {
         summary += STARTING_NOTICE;
     }
@@ -62,7 +62,7 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&Overview>
     let brief =
         format!("You are the persona {persona}. Its state below dates from before this tick.\n{summary}{details}");
 
-    zeta_bft_harness::brief::append(prompt, &brief);
+    zeta_bft_harness::brief::append_to_prompt(prompt, &brief);
 }
 
 /// Writes the part of the brief that details the node's faults. It runs on a detached thread, because the evidence
@@ -75,7 +75,7 @@ async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&Overview>) -
     let (sender, receiver) = oneshot::channel();
     let collect = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        sender.send(runtime.block_on(node_brief::faults(evidence, &paths, view, None))).ok()
+        sender.send(runtime.block_on(node_brief::fault_sections(evidence, &paths, view, None))).ok()
     };
     std::thread::Builder::new().name("brief".into()).spawn(collect).ok()?;
     tokio::time::timeout(TIMEOUT, receiver).await.ok()?.ok()

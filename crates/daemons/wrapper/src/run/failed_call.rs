@@ -44,7 +44,7 @@ mod tests {
             argument: format!("git pull https://otto:{}@example.org/a", "hunter2".repeat(9)),
             exit_status: Some(128),
             output: "Fetching\nfatal: planted-value is refused\nhint: try again".into(),
-            failure: zeta_bft_harness::Failure::Ran,
+            failure: zeta_bft_harness::ToolFailureKind::Ran,
         };
 
         let line = describe(&call, &[("GH_TOKEN".to_owned(), "planted-value".into())]);

@@ -9,9 +9,9 @@ use crate::process::{CommandRun, RunPurpose, TickWatches, TimeLimits};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{env, fs, io};
-use zeta_bft_harness::adapter::Storage;
+use zeta_bft_harness::adapter::SessionStorage;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::{Classifier, Ended, Harness, preset, rule_errors, sessions};
+use zeta_bft_harness::{Classifier, Harness, ProcessEnd, preset, rule_errors, sessions};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::home::cli_home;
 
@@ -41,12 +41,12 @@ pub(crate) async fn run_tick(
     };
 
     let session = SessionCleanup::begin(cli);
-    let mut flags = if keeps_sessions { Vec::new() } else { sessions::flags(cli, command, &new_id) };
-    flags.extend(rule_errors::hook_flag(cli, command).map(str::to_owned));
-    let argv = sessions::with_flags(cli, command, &flags);
+    let mut flags = if keeps_sessions { Vec::new() } else { sessions::no_storage_flags(cli, command, &new_id) };
+    flags.extend(rule_errors::addable_hook_flag(cli, command).map(str::to_owned));
+    let argv = sessions::insert_flags(cli, command, &flags);
     let mut run = runner.run_as(RunPurpose::Tick(watches), &argv, limits, classifier.capture()).await?;
 
-    if matches!(run.ended, Ended::Exited(1..)) && sessions::rejects(cli, &run.capture, &flags) {
+    if matches!(run.ended, ProcessEnd::Exited(1..)) && sessions::has_rejected_flag(cli, &run.capture, &flags) {
         tracing::info!(persona = %runner.persona, ?flags, "this release of the CLI lacks a flag; running it without");
         run = runner.run_as(RunPurpose::Tick(watches), command, limits, classifier.capture()).await?;
     } else if preset::adapter(cli).sessions.switch_leaves_nothing {
@@ -73,13 +73,13 @@ async fn find_direct_cli(
         Some(cli) if is_preset => cli,
         _ => Harness::of_command(command)?,
     };
-    if settings.keep_sessions || sessions::are_used_by(cli, command) {
+    if settings.keep_sessions || sessions::relies_on_sessions(cli, command) {
         return Some(DirectCli { cli, keeps_sessions: true });
     }
 
     // The program may be a shell script that adds arguments of its own.
     let program = ProgramFile::find(command.first()?, settings.working_dir.as_deref()).await?;
-    let resumes = program.commands_given_arguments().any(|words| sessions::are_used_by(cli, &words));
+    let resumes = program.commands_given_arguments().any(|words| sessions::relies_on_sessions(cli, &words));
     Some(DirectCli { cli, keeps_sessions: resumes })
 }
 
@@ -139,7 +139,7 @@ impl SessionCleanup {
     }
 }
 
-fn storage_dir(storage: &Storage) -> PathBuf {
+fn storage_dir(storage: &SessionStorage) -> PathBuf {
     let moved = storage.variables.iter().filter_map(env::var_os).find(|dir| !dir.is_empty());
     moved.map_or_else(|| cli_home().join(storage.default), PathBuf::from)
 }

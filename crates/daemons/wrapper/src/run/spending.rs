@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_harness::budget::{self, Price, Spent};
-use zeta_bft_harness::daily::{Used, today};
+use zeta_bft_harness::budget::{self, RunSpending, TokenPrice};
+use zeta_bft_harness::daily::{UsageCounts, today};
 use zeta_bft_harness::session_totals::SessionTotals;
 use zeta_bft_harness::{Harness, preset, question, reading, sessions};
 
@@ -25,7 +25,7 @@ pub(crate) struct CostTracker {
     /// Whether that help lists the flag for a budget.
     lists_flag: bool,
     /// The last price of each persona on each CLI. `None` until their file is read.
-    prices: Option<BTreeMap<String, Price>>,
+    prices: Option<BTreeMap<String, TokenPrice>>,
     /// What each resumed session has used so far. `None` until their file is read.
     totals: Option<SessionTotals>,
 }
@@ -39,13 +39,13 @@ impl CostTracker {
         }
 
         let cli = job.harness?;
-        let flag = budget::flag(cli, &job.argv)?;
+        let flag = budget::addable_flag(cli, &job.argv)?;
         let takes_budget = job.unless_stopped(self.takes_budget(job, cli, flag)).await?;
         if takes_budget != Some(true) {
             return None;
         }
 
-        job.argv = sessions::with_flags(cli, &job.argv, &budget::arguments(flag, left));
+        job.argv = sessions::insert_flags(cli, &job.argv, &budget::limit_arguments(flag, left));
         Some(left)
     }
 
@@ -55,7 +55,7 @@ impl CostTracker {
         let name = job.argv.first()?;
         // The operator's own flag may be in a shell script.
         let script = ProgramFile::find(name, job.working_dir()).await?;
-        if script.commands_given_arguments().any(|words| budget::flag(cli, &words).is_none()) {
+        if script.commands_given_arguments().any(|words| budget::addable_flag(cli, &words).is_none()) {
             return Some(false);
         }
 
@@ -65,15 +65,15 @@ impl CostTracker {
                 whole_output::read_stdout(&question::help_command(cli, name), job.working_dir(), HELP_TIMEOUT).await
         {
             self.asked = current;
-            self.lists_flag = budget::is_listed(flag, &help);
+            self.lists_flag = budget::is_flag_in_help(flag, &help);
         }
         Some(self.lists_flag)
     }
 
     /// Sets the tick's own usage and its charge. A tick that ended at its `budget` has not failed.
     pub async fn account_for_tick(&mut self, job: &TickJob, budget: Option<u64>, finished: &mut FinishedTick) {
-        let spent = Spent::of(&finished.run.capture);
-        let ends_at_budget = budget.is_some_and(|budget| spent.ends_at(budget));
+        let spent = RunSpending::from_capture(&finished.run.capture);
+        let ends_at_budget = budget.is_some_and(|budget| spent.was_stopped_by_budget(budget));
         let own = self.spent_by_this_run(job, spent).await;
         finished.report.usage = own.usage();
         finished.charge_micros = self.charge_micros(job, &own, budget).await;
@@ -92,20 +92,24 @@ impl CostTracker {
     }
 
     /// What a run that the wrapper's stop has interrupted counts towards the limits.
-    pub async fn account_for_interrupted_run(&mut self, job: &TickJob, spent: Spent) -> Used {
+    pub async fn account_for_interrupted_run(&mut self, job: &TickJob, spent: RunSpending) -> UsageCounts {
         let own = self.spent_by_this_run(job, spent).await;
         // Pass no budget. A run of unknown cost is charged half of its budget, and a restart must not cost that much.
-        Used::by_run(own.usage(), self.charge_micros(job, &own, None).await)
+        UsageCounts::from_run(own.usage(), self.charge_micros(job, &own, None).await)
     }
 
     /// What this run alone has spent. A CLI may report the totals of a resumed session, which include earlier runs.
-    async fn spent_by_this_run(&mut self, job: &TickJob, spent: Spent) -> Spent {
+    async fn spent_by_this_run(&mut self, job: &TickJob, spent: RunSpending) -> RunSpending {
         let Some(cli) = job.harness.or_else(|| job.wrapper.settings.likely_cli()) else { return spent };
         let file = state_file(job, "sessions.json");
         let totals = self.totals.get_or_insert_with(|| counts_file::read_or_default(&file));
 
         let before = totals.clone();
-        let own = totals.own_part(spent, preset::adapter(cli).reports, sessions::are_used_by(cli, &job.argv));
+        let own = totals.subtract_earlier_runs(
+            spent,
+            preset::adapter(cli).reports,
+            sessions::relies_on_sessions(cli, &job.argv),
+        );
         if *totals != before {
             save(file, totals.clone()).await;
         }
@@ -113,13 +117,13 @@ impl CostTracker {
     }
 
     /// What a run counts towards the cost limit, in millionths of a dollar.
-    async fn charge_micros(&mut self, job: &TickJob, spent: &Spent, budget: Option<u64>) -> u64 {
+    async fn charge_micros(&mut self, job: &TickJob, spent: &RunSpending, budget: Option<u64>) -> u64 {
         let price = if job.cost_left_micros.is_some() { self.latest_price(job, spent.price()).await } else { None };
-        spent.charge(price, budget)
+        spent.chargeable_micros(price, budget)
     }
 
     /// Stores and returns the `reported` price. Without one, returns the price that was stored last.
-    async fn latest_price(&mut self, job: &TickJob, reported: Option<Price>) -> Option<Price> {
+    async fn latest_price(&mut self, job: &TickJob, reported: Option<TokenPrice>) -> Option<TokenPrice> {
         let file = state_file(job, "prices.json");
         let key = format!("{}/{}", job.persona, job.harness.map_or("command", Harness::name));
         let prices = self.prices.get_or_insert_with(|| counts_file::read_or_default(&file));

@@ -7,8 +7,8 @@ use crate::{WrapperConfig, counts_file};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_harness::Usage;
-use zeta_bft_harness::daily::{DayCount, Used, micros, today};
+use zeta_bft_harness::TokenUsage;
+use zeta_bft_harness::daily::{DayCount, UsageCounts, today, usd_to_micros};
 use zeta_bft_posts::{questions, status};
 
 /// How long a question waits for its count to be saved. The fault that it asks about may be a hung disk.
@@ -56,8 +56,8 @@ impl DailyAllowance {
         self.lock_counts().ticks = ticks;
     }
 
-    pub(crate) fn questions_today(&self) -> Used {
-        self.lock_counts().questions.on(today())
+    pub(crate) fn questions_today(&self) -> UsageCounts {
+        self.lock_counts().questions.used_on(today())
     }
 
     /// Returns whether the limits allow one more question, and if so counts it.
@@ -66,7 +66,7 @@ impl DailyAllowance {
         let admit = move || {
             let mut counts = this.lock_counts();
             let is_admitted = !this.is_exhausted(&counts);
-            counts.questions.add(today(), Used { ticks: is_admitted.into(), ..Used::default() });
+            counts.questions.add(today(), UsageCounts { ticks: is_admitted.into(), ..UsageCounts::default() });
             is_admitted
         };
         let is_admitted = tokio::task::spawn_blocking(admit).await.unwrap_or(false);
@@ -77,8 +77,10 @@ impl DailyAllowance {
         is_admitted
     }
 
-    pub(crate) async fn charge_question(self: &Arc<Self>, usage: Usage) {
-        self.lock_counts().questions.add(today(), Used::by_run(Some(usage), usage.cost_usd.map_or(0, micros)));
+    pub(crate) async fn charge_question(self: &Arc<Self>, usage: TokenUsage) {
+        self.lock_counts()
+            .questions
+            .add(today(), UsageCounts::from_run(Some(usage), usage.cost_usd.map_or(0, usd_to_micros)));
         self.save().await;
     }
 
@@ -87,7 +89,11 @@ impl DailyAllowance {
         let WrapperConfig { persona, paths, settings, posts, .. } = &self.wrapper;
         let day = today();
         let Some(plan) = posts.as_ref().map(|posts| &posts.plan) else {
-            return counts.ticks.on(day).plus(counts.questions.on(day)).exhausts(settings.work.limits, 1);
+            return counts
+                .ticks
+                .used_on(day)
+                .plus(counts.questions.used_on(day))
+                .reaches_any_limit(settings.work.limits, 1);
         };
 
         let published = status::read_board(paths, plan.count).and_then(|board| board.usage);

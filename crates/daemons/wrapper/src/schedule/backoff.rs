@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::Reading;
+use zeta_bft_harness::TickClassification;
 use zeta_bft_host::backoff::Backoff;
 
 /// The fraction of a wait that is random, so that nodes that share a vendor account do not retry together.
@@ -25,7 +25,7 @@ impl TickWait {
 
     /// How long to wait before the next tick, given the last tick's result `reading`. `now` is Unix time. `random`
     /// supplies the jitter, and must be uniformly distributed.
-    pub fn next_wait(&mut self, reading: Reading, now: Duration, random: u32) -> Duration {
+    pub fn next_wait(&mut self, reading: TickClassification, now: Duration, random: u32) -> Duration {
         // Backing off saves requests and money. It does not help a node that lacks disk space or memory, and a tick may
         // even free those.
         let lacks_resource = matches!(reading.reason, Reason::DiskFull | Reason::OutOfMemory);
@@ -55,9 +55,9 @@ mod tests {
     use super::*;
     use zeta_bft_harness::reading;
 
-    const BLOCKED: Reading = reading::environment(Reason::Quota);
+    const BLOCKED: TickClassification = reading::environment(Reason::Quota);
 
-    fn waits(interval: u64, readings: &[Reading], random: u32) -> Vec<u64> {
+    fn waits(interval: u64, readings: &[TickClassification], random: u32) -> Vec<u64> {
         let mut backoff = TickWait::new(Duration::from_secs(interval), Duration::from_secs(900));
         readings
             .iter()
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn the_wait_lasts_until_the_vendors_reset_time_but_not_beyond_the_cap() {
-        let readings = [0, 1000, 1300, u64::MAX].map(|at| Reading { resume_at: Some(at), ..BLOCKED });
+        let readings = [0, 1000, 1300, u64::MAX].map(|at| TickClassification { resume_at: Some(at), ..BLOCKED });
         assert_eq!(waits(60, &readings, 0), [60, 60, 300, 900]);
         assert_eq!(waits(60, &readings, u32::MAX), [60, 60, 330, 720]);
     }

@@ -8,17 +8,17 @@ use crate::process::probe;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::login::{self, Login};
+use zeta_bft_harness::login::{self, LoginStatus};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::{Places, managed_rules};
-use zeta_bft_harness::{Reading, preset};
+use zeta_bft_harness::settings_files::{CliDirectories, managed_rules};
+use zeta_bft_harness::{TickClassification, preset};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
 #[derive(Debug, Default)]
 pub(crate) struct LoginWatch {
     /// What the CLI last said about its login. It is asked only if the persona is quiet or logged out.
-    login: Option<Login>,
+    login: Option<LoginStatus>,
     /// The stamps of the CLI's files at that time.
     pub(super) files: Option<LoginStamps>,
 }
@@ -45,11 +45,11 @@ impl LoginWatch {
         let before = self.login;
         let is_unchanged = self.files == Some(stamp_files(job).await);
         let is_answer_current = is_unchanged && before.is_some();
-        if before != Some(Login::Unsupported) && !is_answer_current {
+        if before != Some(LoginStatus::Unsupported) && !is_answer_current {
             self.ask_cli(job).await?;
         }
 
-        let was_logged_out = self.login != before && self.login != Some(Login::Present);
+        let was_logged_out = self.login != before && self.login != Some(LoginStatus::Present);
         if was_logged_out {
             tracing::info!(persona = %job.persona, "the CLI is no longer logged in; running a tick");
         }
@@ -64,12 +64,12 @@ impl LoginWatch {
             self.ask_cli(job).await?;
         }
 
-        while wait > interval && self.login == Some(Login::Absent) {
+        while wait > interval && self.login == Some(LoginStatus::Absent) {
             job.unless_stopped(tokio::time::sleep(interval)).await?;
             wait -= interval;
             self.ask_cli(job).await?;
 
-            if self.login == Some(Login::Present) {
+            if self.login == Some(LoginStatus::Present) {
                 tracing::info!(persona = %job.persona, "the CLI is logged in again; running a tick");
                 return Some(Duration::ZERO);
             }
@@ -78,8 +78,9 @@ impl LoginWatch {
     }
 
     /// Forgets the login after a tick that casts doubt on it. Damaged settings can also garble the CLI's answer.
-    pub(crate) fn forget_if_doubtful(&mut self, reading: Reading, is_new_program: bool) {
-        let may_be_garbled = self.login == Some(Login::Unsupported) && (reading.fault.is_some() || is_new_program);
+    pub(crate) fn forget_if_doubtful(&mut self, reading: TickClassification, is_new_program: bool) {
+        let may_be_garbled =
+            self.login == Some(LoginStatus::Unsupported) && (reading.fault.is_some() || is_new_program);
         if reading.reason == Reason::Auth || may_be_garbled {
             self.login = None;
         }
@@ -92,7 +93,7 @@ impl LoginWatch {
             return Some(());
         }
         let Some(program) = job.argv.first() else { return Some(()) };
-        let Some(arguments) = job.harness.and_then(login::arguments) else { return Some(()) };
+        let Some(arguments) = job.harness.and_then(login::status_arguments) else { return Some(()) };
         let argv: Vec<_> = [program.as_str()].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
 
         let logins = stamp_files(job).await.logins;
@@ -100,7 +101,7 @@ impl LoginWatch {
         // Stamp the settings after the run, because claude may write its state file at any start.
         let settings = stamp_files(job).await.settings;
 
-        if let Some(answer) = login::read(run.outcome()) {
+        if let Some(answer) = login::parse_status(run.outcome()) {
             self.login = Some(answer);
             self.files = Some(LoginStamps { logins, settings });
         } else {
@@ -117,16 +118,16 @@ pub(crate) async fn read_expiry_ms(settings: &PersonaSettings) -> Option<u64> {
     let end = preset::adapter(cli).login.end.as_ref()?;
     let working_dir = settings.working_dir.clone().unwrap_or_default();
     let read = move || {
-        let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
+        let places = CliDirectories { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
         let content = |path: PathBuf| files::read_regular(&path, files::SMALL_FILE);
         let ends_ms =
-            places.logins(cli).into_iter().flat_map(content).find_map(|file| login::ends_at_ms(end, &file))?;
+            places.login_paths(cli).into_iter().flat_map(content).find_map(|file| login::expires_at_ms(end, &file))?;
 
         let mut paths: Vec<_> =
-            places.settings(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path).collect();
+            places.settings_files(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path).collect();
         if let Some((managed, dir)) = managed_rules(cli) {
             let drop_ins = dir.path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-            paths.extend(managed.iter().map(PathBuf::from).chain(drop_ins.filter(|path| dir.covers(path))));
+            paths.extend(managed.iter().map(PathBuf::from).chain(drop_ins.filter(|path| dir.includes_file(path))));
         }
         let settings: Vec<_> = paths.into_iter().flat_map(content).collect();
         if login::has_other_credential(end, &settings, |name| std::env::var(name).ok()) {
@@ -139,14 +140,16 @@ pub(crate) async fn read_expiry_ms(settings: &PersonaSettings) -> Option<u64> {
 
 /// Stamps the CLI's login files and settings. The stamps are zero if the CLI cannot be asked about its login.
 async fn stamp_files(job: &TickJob) -> LoginStamps {
-    let Some(cli) = job.harness.filter(|cli| login::arguments(*cli).is_some()) else { return LoginStamps::default() };
+    let Some(cli) = job.harness.filter(|cli| login::status_arguments(*cli).is_some()) else {
+        return LoginStamps::default();
+    };
     let working_dir = job.working_dir().unwrap_or(Path::new(".")).to_owned();
 
     let read = move || {
-        let places = Places { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
-        let logins = places.logins(cli).into_iter().filter(|path| !path.is_dir());
+        let places = CliDirectories { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
+        let logins = places.login_paths(cli).into_iter().filter(|path| !path.is_dir());
         let logins = files::stamp(logins);
-        let settings = files::stamp(places.settings(cli).into_iter().map(|file| file.path));
+        let settings = files::stamp(places.settings_files(cli).into_iter().map(|file| file.path));
         LoginStamps { logins, settings }
     };
     tokio::task::spawn_blocking(read).await.unwrap_or_default()

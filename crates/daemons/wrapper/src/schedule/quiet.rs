@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
-use zeta_bft_harness::Probe;
+use zeta_bft_harness::VersionProbeResult;
 use zeta_bft_host::clock;
 use zeta_bft_rollback::{CliSetup, RollbackKeeper, find_version};
 use zeta_bft_status::overview::Overview;
@@ -135,7 +135,7 @@ impl QuietState {
         }
 
         let probed = probe::run_unlogged(&job.runner(), argv, job.limit).await?;
-        let fails = probed.result != Probe::Starts;
+        let fails = probed.result != VersionProbeResult::Starts;
         let version = if fails { None } else { find_version(&probed.output) };
         let has_changed = fails != self.probe_fails || (self.version.is_some() && version != self.version);
 

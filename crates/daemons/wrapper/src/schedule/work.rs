@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
-use zeta_bft_harness::Ended;
-use zeta_bft_harness::daily::{DayCount, Used, today};
+use zeta_bft_harness::ProcessEnd;
+use zeta_bft_harness::daily::{DayCount, UsageCounts, today};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -32,7 +32,7 @@ const SAME_ANSWERS: u32 = 3;
 struct WorkCounts {
     /// The day that `used` counts, as days since 1970 in UTC.
     day: u64,
-    used: Used,
+    used: UsageCounts,
     last_tick_failed: bool,
     /// A digest of the persona's `progress` command and of its last output. A change in the output counts as progress.
     progress: Option<String>,
@@ -110,12 +110,12 @@ impl WorkTracker {
         let today = today();
         if self.state.day != today {
             self.state.day = today;
-            self.state.used = Used::default();
+            self.state.used = UsageCounts::default();
         }
 
         let used = self.used_today();
         let must_retry = std::mem::take(&mut self.must_retry);
-        let idle = if !must_retry && used.exhausts(self.settings.limits, 1) {
+        let idle = if !must_retry && used.reaches_any_limit(self.settings.limits, 1) {
             Some(Idle::DailyLimit)
         } else if self.has_work(runner).await? {
             None
@@ -142,8 +142,8 @@ impl WorkTracker {
         Some(runs_model)
     }
 
-    fn used_today(&self) -> Used {
-        DayCount { day: self.state.day, used: self.state.used }.on(today()).plus(self.allowance.questions_today())
+    fn used_today(&self) -> UsageCounts {
+        DayCount { day: self.state.day, used: self.state.used }.used_on(today()).plus(self.allowance.questions_today())
     }
 
     /// What is left of today's cost limit, in millionths of a dollar. `None` without one, as with guard posts.
@@ -173,9 +173,9 @@ impl WorkTracker {
         let Some(argv) = &self.settings.when else { return Some(true) };
 
         let run = runner.run_check(argv, CHECK_TIMEOUT).await?;
-        let has_work = run.ended != Ended::Exited(1);
+        let has_work = run.ended != ProcessEnd::Exited(1);
         let error = match run.ended {
-            Ended::Exited(0 | 1) => None,
+            ProcessEnd::Exited(0 | 1) => None,
             _ => Some(describe_check_failure("when", &run, "every tick runs the model")),
         };
         set_error(&mut self.when_error, error, runner.persona);
@@ -183,7 +183,7 @@ impl WorkTracker {
     }
 
     /// Adds to the day's counts, and saves them.
-    pub async fn charge(&mut self, used: Used) {
+    pub async fn charge(&mut self, used: UsageCounts) {
         self.state.used = self.state.used.plus(used);
         self.save().await;
     }
@@ -193,7 +193,7 @@ impl WorkTracker {
         &mut self,
         runner: &CommandRunner<'_>,
         is_good: bool,
-        used: Used,
+        used: UsageCounts,
         plain_answer: Option<&str>,
     ) {
         self.last_run_ms = Some(clock::unix_ms());
@@ -222,7 +222,7 @@ impl WorkTracker {
     async fn measure_progress(&mut self, runner: &CommandRunner<'_>, ticks: u32) -> Option<()> {
         let Some(progress) = &self.settings.progress else { return Some(()) };
         let run = runner.run_check(&progress.command, CHECK_TIMEOUT).await?;
-        if run.ended != Ended::Exited(0) {
+        if run.ended != ProcessEnd::Exited(0) {
             let error = describe_check_failure("progress", &run, "a stall is not noticed");
             set_error(&mut self.progress_error, Some(error), runner.persona);
             return Some(());
@@ -287,7 +287,7 @@ impl WorkTracker {
             stall: self.stall(),
             idle: self.idle,
             is_at_cost_limit: self.cost_left() == Some(0),
-            spent_limit: self.used_today().spent_limit(self.settings.limits, 1),
+            spent_limit: self.used_today().reached_spending_limit(self.settings.limits, 1),
             quiet_interval: if self.is_quiet { self.settings.reporting.quiet_interval } else { None },
             quiet_since_ms: if self.is_quiet { self.last_run_ms } else { None },
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
@@ -319,7 +319,7 @@ impl WorkTracker {
 /// The error line for a failed run of the command that the config key `key` sets.
 fn describe_check_failure(key: &str, run: &CommandRun, consequence: &str) -> String {
     let line = match run.ended {
-        Ended::TimedOut => format!("it ran for more than {} s", CHECK_TIMEOUT.as_secs()),
+        ProcessEnd::TimedOut => format!("it ran for more than {} s", CHECK_TIMEOUT.as_secs()),
         ended => run.error_line().unwrap_or_else(|| describe_silent_failure(ended, CHECK_TIMEOUT)),
     };
     untrusted::line(&format!("its `{key}` command fails, so {consequence}: {line}"))

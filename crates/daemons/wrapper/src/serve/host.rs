@@ -22,9 +22,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::daily::Used;
-use zeta_bft_harness::pace::Pace;
-use zeta_bft_harness::{Report, reading};
+use zeta_bft_harness::daily::UsageCounts;
+use zeta_bft_harness::pace::TickPace;
+use zeta_bft_harness::{TickReport, reading};
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::SocketFile;
@@ -61,7 +61,7 @@ struct LatestTick {
     result: Option<HostedResult>,
     /// Whether the tick was skipped, and how much to delay the next one. Sent with `result` to the guard post, the
     /// daemon that schedules ticks.
-    pace: Pace,
+    pace: TickPace,
 }
 
 #[derive(Debug)]
@@ -134,7 +134,7 @@ async fn run_accepted_tick(
     parts: &mut TickPipeline,
     host: &TickHost,
     tick: &AcceptedTick,
-) -> Option<(HostedResult, Pace)> {
+) -> Option<(HostedResult, TickPace)> {
     let AcceptedTick { job, instance, .. } = tick;
     let workspace = host.workspace(instance)?;
     let persona = &job.persona;
@@ -162,7 +162,7 @@ async fn run_accepted_tick(
         Some(CompletedTick::Judged(finished, verdict)) => (finished, verdict),
         Some(CompletedTick::Skipped) => {
             let result = HostedResult { reason: Reason::TickOk.to_string(), ..HostedResult::default() };
-            return Some((result, Pace { skipped: true, ..Pace::default() }));
+            return Some((result, TickPace { skipped: true, ..TickPace::default() }));
         }
         None => {
             parts.progress.end_without_result();
@@ -176,7 +176,7 @@ async fn run_accepted_tick(
 
     let diagnosis = read_text(&workspace.diagnosis_file()).ok().filter(|text| !text.trim().is_empty());
     let diagnosis = own_secrets::mask(diagnosis.as_deref().unwrap_or(finished.run.capture.answer()), &job.env);
-    let used = Used::by_run(finished.report.usage, finished.charge_micros);
+    let used = UsageCounts::from_run(finished.report.usage, finished.charge_micros);
     let result = HostedResult {
         fault_class: verdict.reading.fault.map(|class| class.to_string()).unwrap_or_default(),
         reason: verdict.reading.reason.to_string(),
@@ -187,7 +187,7 @@ async fn run_accepted_tick(
         diagnosis: diagnosis.chars().take(MAX_DIAGNOSIS_CHARS).collect(),
     };
     let slow_down = if job.role == TickRole::Own { parts.schedule.work.wait_factor() } else { 1 };
-    Some((result, Pace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
+    Some((result, TickPace { skipped: false, slow_down, confirm_in: verdict.next_tick_in }))
 }
 
 /// Removes the workspaces of earlier ticks, and creates this tick's, with its memory and brief.
@@ -218,9 +218,9 @@ fn clear_spool(spool: &Path, keep: &[String]) -> io::Result<()> {
 }
 
 /// Reports a failure to create the workspace as ENVIRONMENT, because a restart would not help.
-fn workspace_failure_report(workspace: &TickWorkspace, error: &io::Error) -> Report {
+fn workspace_failure_report(workspace: &TickWorkspace, error: &io::Error) -> TickReport {
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let reading = reading::environment(if is_full { Reason::DiskFull } else { Reason::Setup });
     let error_line = Some(format!("cannot create {}: {error}", workspace.dir.display()));
-    Report::new(reading, error_line)
+    TickReport::new(reading, error_line)
 }

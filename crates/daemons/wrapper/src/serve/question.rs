@@ -26,7 +26,7 @@ use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_core::protocol::runbook::question::{self as runbook, ANSWER_LIMIT};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::request as diagnosis;
-use zeta_bft_harness::question::{Choice, Question};
+use zeta_bft_harness::question::{CliQuestion, RunbookChoice};
 use zeta_bft_net::grpc::{Peer, server};
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_server::QuestionService;
@@ -67,7 +67,7 @@ pub(crate) struct ModelAsker {
 
 impl ModelAsker {
     /// Starts to ask the question in a task of its own.
-    fn spawn_question(self: Arc<Self>, question: Question, limit: Duration) -> AskedQuestion {
+    fn spawn_question(self: Arc<Self>, question: CliQuestion, limit: Duration) -> AskedQuestion {
         let (sender, outcome) = watch::channel(None);
         let task = async move {
             let outcome = self.ask(&question, limit).await;
@@ -80,7 +80,7 @@ impl ModelAsker {
         AskedQuestion { outcome, _task: JoinSet::from_iter([task]) }
     }
 
-    async fn ask(&self, question: &Question, limit: Duration) -> Outcome {
+    async fn ask(&self, question: &CliQuestion, limit: Duration) -> Outcome {
         let model = match ModelClient::for_persona(&self.wrapper) {
             Ok(model) => model,
             Err(why) => return Outcome::Failure(why),
@@ -94,8 +94,8 @@ impl ModelAsker {
         }
 
         match question {
-            Question::Runbook { .. } => tracing::info!(%persona, subject, "asking the model to choose a runbook"),
-            Question::Diagnosis { .. } => tracing::info!(%persona, subject, "asking the model for a diagnosis"),
+            CliQuestion::Runbook { .. } => tracing::info!(%persona, subject, "asking the model to choose a runbook"),
+            CliQuestion::Diagnosis { .. } => tracing::info!(%persona, subject, "asking the model for a diagnosis"),
         }
         let attempt = model.ask(question, limit, &self.stopped).await;
 
@@ -150,7 +150,7 @@ impl QuestionHandler {
     }
 
     /// Starts the question unless it was asked before, and returns its outcome once there is one.
-    fn start_or_poll(&self, key: QuestionKey, question: Question, limit: Duration) -> Option<Outcome> {
+    fn start_or_poll(&self, key: QuestionKey, question: CliQuestion, limit: Duration) -> Option<Outcome> {
         let mut all = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         let asked = all.entry(key).or_insert_with(|| Arc::clone(&self.asker).spawn_question(question, limit));
         asked.outcome.borrow().clone()
@@ -176,7 +176,7 @@ impl QuestionService for QuestionHandler {
         });
 
         let outcome =
-            self.start_or_poll(key, Question::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
+            self.start_or_poll(key, CliQuestion::Runbook { call: Box::new(call.clone()), evidence }, RUNBOOK_LIMIT);
         Ok(Response::new(AskResponse { answer: outcome.map(|outcome| runbook_answer(outcome, &call)) }))
     }
 
@@ -196,7 +196,7 @@ impl QuestionService for QuestionHandler {
 
         let outcome = self.start_or_poll(
             QuestionKey::Diagnosis { request: id },
-            Question::Diagnosis { subject, evidence },
+            CliQuestion::Diagnosis { subject, evidence },
             time_limit,
         );
         Ok(Response::new(DiagnoseResponse { outcome }))
@@ -209,12 +209,12 @@ fn unknown_question_status() -> Status {
 
 fn runbook_answer(outcome: Outcome, call: &runbook::Question) -> Answer {
     let choice = match outcome {
-        Outcome::Answer(text) => Choice::parse(&text, call),
+        Outcome::Answer(text) => RunbookChoice::parse(&text, call),
         Outcome::Failure(why) => Err(why),
         Outcome::OverLimit(_) => Err("not asked: its daily limit is reached".to_owned()),
     };
     match choice {
-        Ok(Choice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::line(&why) },
+        Ok(RunbookChoice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::line(&why) },
         Err(why) => Answer { runbook: None, why: untrusted::line(&why) },
     }
 }

@@ -5,7 +5,7 @@ use crate::memory::history::MemoryVersion;
 use crate::memory::is_conflict_copy;
 use crate::state::TickClaim;
 use std::sync::Arc;
-use zeta_bft_harness::node_brief::{faults, section};
+use zeta_bft_harness::node_brief::{fault_sections, format_section};
 use zeta_bft_net::v1::QuorumView;
 
 /// The size limit of the brief, the report that the model reads at the start of a tick. It must fit in one gRPC message
@@ -30,7 +30,7 @@ pub(super) async fn compose(
              40 lines. Write that to the file named by ZETA_BFT_DIAGNOSIS (diagnosis.md, next to this brief), or give it as \
              your final answer if you cannot write files."
         );
-        text += &section(&format!("Your incident: {subject}"), &[task]);
+        text += &format_section(&format!("Your incident: {subject}"), &[task]);
     }
 
     if memory.number > 0 || !memory_notes.is_empty() {
@@ -42,10 +42,10 @@ pub(super) async fn compose(
         for path in memory.files.keys().filter(|path| is_conflict_copy(path)) {
             lines.push(format!("- {path} is from a tick whose write conflicted; merge it, then delete it"));
         }
-        text += &section("Your memory", &lines);
+        text += &format_section("Your memory", &lines);
     }
 
-    text += &faults(config.evidence, &config.paths, view, claim.incident.as_deref()).await;
+    text += &fault_sections(config.evidence, &config.paths, view, claim.incident.as_deref()).await;
     text.truncate(text.floor_char_boundary(MAX_BYTES));
     text
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::relay::Sink;
+use zeta_bft_harness::relay::StandardStream;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::{ConnectError, connect_quietly};
@@ -103,7 +103,7 @@ impl WrapperCall {
         while let Ok(Some(line)) = lines.message().await {
             output_bytes += line.text.len().max(1);
             if output_bytes <= MAX_OUTPUT_BYTES {
-                let sink = if line.stderr { Sink::Stderr } else { Sink::Stdout };
+                let sink = if line.stderr { StandardStream::Stderr } else { StandardStream::Stdout };
                 self.config.relay.pass(sink, untrusted::plain(&String::from_utf8_lossy(&line.text)).into_bytes()).await;
             }
         }

@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
-use zeta_bft_harness::pace::untested_repair;
+use zeta_bft_harness::pace::untested_repair_id;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Manager;
@@ -244,7 +244,7 @@ impl<B: Backend> FactsObserver<B> {
             if self.config.posts.plan.persona(name).is_none() {
                 continue;
             }
-            let repair = untested_repair(subject);
+            let repair = untested_repair_id(subject);
             let awaits_tick = repair.is_some();
             if let Some(repair) = repair {
                 committee.repairs.insert(name.clone(), repair);

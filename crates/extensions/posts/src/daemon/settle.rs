@@ -22,9 +22,9 @@ use tonic::transport::Channel;
 use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, Reason};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_harness::Reading;
-use zeta_bft_harness::daily::Used;
-use zeta_bft_harness::pace::Pace;
+use zeta_bft_harness::TickClassification;
+use zeta_bft_harness::daily::UsageCounts;
+use zeta_bft_harness::pace::TickPace;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::older_peers;
@@ -101,7 +101,7 @@ impl<B: Backend> GuardPost<B> {
         let line = claim.placement.model_line.clone();
         let id = claim.instance.clone();
         let wants_diagnosis = claim.incident.is_some();
-        let pace = Pace::reported(answer.skipped, answer.slow_down(), answer.confirm_in_ms);
+        let pace = TickPace::from_report(answer.skipped, answer.slow_down(), answer.confirm_in_ms);
 
         let check_and_commit = move || {
             let author = MemoryAuthor { model_line: &line, instance: &id, is_late };
@@ -240,7 +240,7 @@ fn has_tick_process(instance: &str) -> bool {
 
 /// Limits and sanitises a tick's result. It is untrusted, because the wrapper runs as the same user as the vendor's
 /// CLI.
-fn sanitise_result(result: &HostedResult, pace: Pace, wants_diagnosis: bool) -> TickResult {
+fn sanitise_result(result: &HostedResult, pace: TickPace, wants_diagnosis: bool) -> TickResult {
     let fault = match result.fault_class.as_str() {
         "" => None,
         word => Some(FaultClass::from_word(word).unwrap_or(FaultClass::Broken)),
@@ -250,9 +250,9 @@ fn sanitise_result(result: &HostedResult, pace: Pace, wants_diagnosis: bool) -> 
     let lines = diagnosis.lines().filter(|line| !line.trim().is_empty());
 
     TickResult {
-        reading: Reading { fault, reason, resume_at: result.resume_at },
+        reading: TickClassification { fault, reason, resume_at: result.resume_at },
         error: result.error_line.as_deref().map(untrusted::line),
-        used: Used { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
+        used: UsageCounts { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
         pace,
         diagnosis: lines.flat_map(wrap_paragraph).take(MAX_DIAGNOSIS_LINES).collect(),
     }
@@ -275,10 +275,12 @@ fn log_outcome(claim: &TickClaim, outcome: &TickOutcome, notes: &[String]) {
     let TickClaim { persona, instance, placement, .. } = claim;
     let model_line = &placement.model_line;
     match outcome {
-        TickOutcome::Ended(TickResult { reading: Reading { fault: None, .. }, pace, .. }) if pace.skipped => {
+        TickOutcome::Ended(TickResult { reading: TickClassification { fault: None, .. }, pace, .. })
+            if pace.skipped =>
+        {
             tracing::info!(persona, model_line, instance, "tick skipped");
         }
-        TickOutcome::Ended(TickResult { reading: Reading { fault: None, .. }, .. }) => {
+        TickOutcome::Ended(TickResult { reading: TickClassification { fault: None, .. }, .. }) => {
             tracing::info!(persona, model_line, instance, "tick succeeded");
         }
         TickOutcome::Ended(TickResult { reading, error, .. }) => {

@@ -62,13 +62,13 @@ impl Scheduler<'_> {
 
         let mut by_persona = BTreeMap::new();
         for persona in &plan.personas {
-            if let Some(spent) = usage.persona_usage(&persona.name).spent_limit(persona.limits, 1) {
+            if let Some(spent) = usage.persona_usage(&persona.name).reached_spending_limit(persona.limits, 1) {
                 by_persona.insert(persona.name.clone(), spent);
             }
         }
         let mut by_model_line = BTreeMap::new();
         for (line, limits) in &plan.line_limits {
-            if let Some(spent) = usage.line_usage(plan, line).spent_limit(*limits, 1) {
+            if let Some(spent) = usage.line_usage(plan, line).reached_spending_limit(*limits, 1) {
                 by_model_line.insert(line.clone(), spent);
             }
         }
@@ -77,7 +77,7 @@ impl Scheduler<'_> {
         }
 
         let unstaffed = posts.iter().filter(|row| row.state == "unstaffed");
-        let is_spent = |share: LimitShare| share.used.spent_limit(share.limits, share.parts).is_some();
+        let is_spent = |share: LimitShare| share.used.reached_spending_limit(share.limits, share.parts).is_some();
         let has_nothing_left = |persona: &&PersonaPlan| {
             persona.placements.iter().all(|placement| usage.limit_shares(plan, &persona.name, placement).any(is_spent))
         };

@@ -119,7 +119,7 @@ impl<'a> Scheduler<'a> {
             return Err(TickBlocker::Rebuilding);
         }
         let used = state.usage.persona_usage(&persona.name);
-        if used.exhausts(persona.limits, 1) { Err(TickBlocker::DailyLimit) } else { Ok(()) }
+        if used.reaches_any_limit(persona.limits, 1) { Err(TickBlocker::DailyLimit) } else { Ok(()) }
     }
 
     /// Why `persona` cannot use this wrapper, model tier and CLI now. `None` if it can.
@@ -134,7 +134,7 @@ impl<'a> Scheduler<'a> {
             return Some(FailoverCause::MemberPaused);
         }
         let mut shares = state.usage.line_shares(self.plan, &persona.name, placement);
-        if shares.any(|share| share.used.exhausts(share.limits, share.parts)) {
+        if shares.any(|share| share.used.reaches_any_limit(share.limits, share.parts)) {
             return Some(FailoverCause::DailyLimit);
         }
 

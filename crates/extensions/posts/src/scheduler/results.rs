@@ -12,9 +12,9 @@ use super::placing::ranked_placements;
 use crate::plan::{FailoverTiming, PersonaPlan, Placement, millis};
 use crate::state::{Cooldown, FailoverCause, IncidentDiagnosis, PersonaState, PostsState, TickClaim};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_harness::Reading;
-use zeta_bft_harness::daily::Used;
-use zeta_bft_harness::pace::Pace;
+use zeta_bft_harness::TickClassification;
+use zeta_bft_harness::daily::UsageCounts;
+use zeta_bft_harness::pace::TickPace;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::backoff::doubled;
 
@@ -38,11 +38,11 @@ pub enum TickOutcome {
 
 #[derive(Clone, Debug)]
 pub struct TickResult {
-    pub reading: Reading,
+    pub reading: TickClassification,
     pub error: Option<String>,
     /// The tick's tokens and cost. The tick itself was counted at its start.
-    pub used: Used,
-    pub pace: Pace,
+    pub used: UsageCounts,
+    pub pace: TickPace,
     pub diagnosis: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl Scheduler<'_> {
         let Some(claim) = state.claims().find(|claim| claim.instance == instance).cloned() else { return };
 
         match outcome {
-            TickOutcome::NotStarted | TickOutcome::Ended(TickResult { pace: Pace { skipped: true, .. }, .. }) => {
+            TickOutcome::NotStarted | TickOutcome::Ended(TickResult { pace: TickPace { skipped: true, .. }, .. }) => {
                 update_usage(state, &claim, |used| used.ticks = used.ticks.saturating_sub(1));
             }
             TickOutcome::Interrupted => {}
@@ -141,7 +141,7 @@ impl Scheduler<'_> {
             None => entry.interval_ms(persona),
         };
         let placement = &claim.placement;
-        let Reading { fault, reason, resume_at } = result.reading;
+        let TickClassification { fault, reason, resume_at } = result.reading;
 
         entry.misses = 0;
         if result.pace.skipped {
@@ -278,7 +278,7 @@ impl Scheduler<'_> {
 }
 
 /// Applies `change` to each daily counter that a tick counts towards.
-pub(super) fn update_usage(state: &mut PostsState, claim: &TickClaim, change: impl Fn(&mut Used)) {
+pub(super) fn update_usage(state: &mut PostsState, claim: &TickClaim, change: impl Fn(&mut UsageCounts)) {
     let usage = &mut state.usage;
     let line = &claim.placement.model_line;
     change(usage.personas.entry(claim.persona.clone()).or_default());

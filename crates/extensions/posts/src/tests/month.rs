@@ -8,7 +8,7 @@ use super::world::{MEMBERS, MINUTE, SECOND, START, World, catalogue, lines, plan
 use crate::scheduler::Scheduler;
 use std::ops::Range;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::{Reading, reading};
+use zeta_bft_harness::{TickClassification, reading};
 
 const SEED: u64 = 1;
 const HOUR: u64 = 60 * MINUTE;
@@ -21,7 +21,7 @@ const REACTION: u64 = SECOND;
 struct Outage {
     line: &'static str,
     during: Range<u64>,
-    reading: Reading,
+    reading: TickClassification,
 }
 
 /// Generates each vendor's faults: 8 outages of 10 to 180 minutes, 4 exhausted quotas of 1 to 5 hours with a reset
@@ -37,7 +37,7 @@ fn outages(dice: &mut Dice) -> Vec<Outage> {
             outages.push(Outage {
                 line,
                 during: start..end,
-                reading: Reading { resume_at, ..reading::environment(reason) },
+                reading: TickClassification { resume_at, ..reading::environment(reason) },
             });
         }
     }

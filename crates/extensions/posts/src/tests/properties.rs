@@ -4,7 +4,7 @@
 use super::world::{MEMBERS, SECOND, Tick, World, catalogue, lines, plan};
 use crate::catalogue::{Catalogue, PlacementPreferences};
 use crate::facts::{ALL_SUBJECTS, PauseReason};
-use crate::plan::{Limits, Rotation, RotationDimension, RotationPolicy, Tier, millis};
+use crate::plan::{DailyLimits, Rotation, RotationDimension, RotationPolicy, Tier, millis};
 use crate::scheduler::{Scheduler, TickOutcome};
 use crate::state::TickClaim;
 use rand_chacha::ChaCha8Rng;
@@ -12,7 +12,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::{Reading, reading};
+use zeta_bft_harness::{TickClassification, reading};
 
 const SEEDS: u64 = 60;
 const STEPS: usize = 400;
@@ -94,7 +94,7 @@ fn random_rotation(dice: &mut Dice) -> Rotation {
     }
 }
 
-fn random_result(dice: &mut Dice) -> Reading {
+fn random_result(dice: &mut Dice) -> TickClassification {
     match dice.below(12) {
         0 => reading::environment(dice.pick(&[Reason::Quota, Reason::Auth, Reason::VendorDown, Reason::Setup])),
         1 => reading::broken(Reason::TickFailed),
@@ -170,7 +170,7 @@ fn random_faults_never_cause_overlapping_ticks_or_violate_preferences_limits_or_
         let (mut world, catalogue, wanted) = random_node(dice);
         world.plan.rotation = Some(random_rotation(dice));
         world.plan.personas[0].limits.ticks = Some(15);
-        world.plan.line_limits.insert("openai".into(), Limits { ticks: Some(30), tokens: None, cost_usd: None });
+        world.plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(30), tokens: None, cost_usd: None });
 
         for _ in 0..STEPS {
             disturb(&mut world, dice);

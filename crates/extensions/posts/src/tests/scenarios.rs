@@ -3,28 +3,28 @@
 use super::world::{MINUTE, SECOND, START, Tick, World, catalogue, lines, plan};
 use crate::catalogue::PlacementPreferences;
 use crate::facts::{PauseReason, SpentLadder};
-use crate::plan::{Limits, Rotation, RotationDimension, RotationPolicy, Tier};
+use crate::plan::{DailyLimits, Rotation, RotationDimension, RotationPolicy, Tier};
 use crate::scheduler::{Scheduler, TickOutcome, TickResult};
 use crate::state::{DailyUsage, TickClaim};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_harness::daily::{DayCount, Used};
-use zeta_bft_harness::pace::Pace;
-use zeta_bft_harness::{Reading, reading};
+use zeta_bft_harness::daily::{DayCount, UsageCounts};
+use zeta_bft_harness::pace::TickPace;
+use zeta_bft_harness::{TickClassification, reading};
 
-const OUTAGE: Reading = reading::environment(Reason::VendorDown);
-const BROKEN: Reading = reading::broken(Reason::TickFailed);
+const OUTAGE: TickClassification = reading::environment(Reason::VendorDown);
+const BROKEN: TickClassification = reading::broken(Reason::TickFailed);
 
 fn otto_may_use_openai() -> World {
     World::new(plan(&catalogue(), &[("otto", lines(&["anthropic", "openai"]))]))
 }
 
-fn good(_: &TickClaim, _: u64) -> Reading {
+fn good(_: &TickClaim, _: u64) -> TickClassification {
     reading::GOOD
 }
 
-fn fails_on(line: &'static str, reading: Reading) -> impl Fn(&TickClaim, u64) -> Reading {
+fn fails_on(line: &'static str, reading: TickClassification) -> impl Fn(&TickClaim, u64) -> TickClassification {
     move |claim, _| if claim.placement.model_line == line { reading } else { reading::GOOD }
 }
 
@@ -79,14 +79,14 @@ fn the_retry_wait_doubles_up_to_a_cap_when_no_vendor_is_available() {
 
 #[test]
 fn a_persona_waits_for_the_quota_reset_but_at_most_for_blocked_retry_max() {
-    let quota = Reading { resume_at: Some(START / SECOND + 2000), ..reading::environment(Reason::Quota) };
+    let quota = TickClassification { resume_at: Some(START / SECOND + 2000), ..reading::environment(Reason::Quota) };
     let ticks = World::new(plan(&catalogue(), &[])).run(2001 * SECOND, fails_on("anthropic", quota));
     assert_eq!(starts(&ticks, "otto", "anthropic"), [0, 905, 1810, 2000]);
 }
 
 #[test]
 fn the_release_command_or_a_wrapper_restart_triggers_one_immediate_vendor_retry() {
-    let quota = Reading { resume_at: Some(START / SECOND + 80_000), ..reading::environment(Reason::Quota) };
+    let quota = TickClassification { resume_at: Some(START / SECOND + 80_000), ..reading::environment(Reason::Quota) };
     for wanted in [&["anthropic"][..], &["anthropic", "openai"]] {
         let mut world = World::new(plan(&catalogue(), &[("otto", lines(wanted))]));
         let mut tries = world.run(30 * SECOND, fails_on("anthropic", quota));
@@ -116,8 +116,14 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
     let mut world = World::new(plan(&catalogue(), &[]));
     let claim = world.run(SECOND, good).remove(0).claim;
     let ended = |reading, skipped| {
-        let pace = Pace { skipped, ..Pace::default() };
-        TickOutcome::Ended(TickResult { reading, error: None, used: Used::default(), pace, diagnosis: Vec::new() })
+        let pace = TickPace { skipped, ..TickPace::default() };
+        TickOutcome::Ended(TickResult {
+            reading,
+            error: None,
+            used: UsageCounts::default(),
+            pace,
+            diagnosis: Vec::new(),
+        })
     };
     for (outcome, notes, shown) in [
         (ended(reading::GOOD, false), &["a was not saved".to_owned()][..], 1),
@@ -139,7 +145,7 @@ fn unsaved_memory_files_are_reported_until_a_successful_tick_saves_them_all() {
 #[test]
 fn a_persona_waits_out_three_short_rate_limits_and_then_fails_over() {
     let limited = |claim: &TickClaim, now| {
-        let quota = Reading { resume_at: Some(now / SECOND + 20), ..reading::environment(Reason::Quota) };
+        let quota = TickClassification { resume_at: Some(now / SECOND + 20), ..reading::environment(Reason::Quota) };
         fails_on("anthropic", quota)(claim, now)
     };
     let ticks = otto_may_use_openai().run(2 * MINUTE, limited);
@@ -228,9 +234,9 @@ fn a_wrapper_alternates_between_its_own_persona_and_visiting_personas() {
 #[test]
 fn daily_limits_reset_each_day_and_visiting_personas_get_half_of_a_vendors_limit() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
-    plan.personas[0].limits = Limits { ticks: None, tokens: None, cost_usd: Some(1.0) };
+    plan.personas[0].limits = DailyLimits { ticks: None, tokens: None, cost_usd: Some(1.0) };
     plan.personas[1].interval = Duration::ZERO;
-    plan.line_limits.insert("openai".into(), Limits { ticks: Some(10), tokens: None, cost_usd: None });
+    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(10), tokens: None, cost_usd: None });
     let mut world = World::new(plan);
     for _day in 0..2 {
         let ticks = world.run(20 * MINUTE, good);
@@ -391,7 +397,7 @@ fn a_wrapper_that_is_broken_only_during_a_hold_causes_no_failover() {
 #[test]
 fn a_skipped_tick_neither_counts_towards_the_daily_limit_nor_ends_a_cooldown() {
     let mut plan = plan(&catalogue(), &[]);
-    plan.personas[1].limits = Limits { ticks: Some(2), tokens: None, cost_usd: None };
+    plan.personas[1].limits = DailyLimits { ticks: Some(2), tokens: None, cost_usd: None };
     let mut world = World::new(plan);
     world.run(10 * SECOND, fails_on("anthropic", OUTAGE));
     world.pace.skipped = true;
@@ -426,8 +432,8 @@ fn a_wrappers_request_to_slow_down_lengthens_only_the_next_wait() {
 #[test]
 fn a_question_counts_once_for_its_own_vendor_and_day() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
-    plan.line_limits.insert("openai".into(), Limits { ticks: Some(3), tokens: None, cost_usd: None });
-    let used = |ticks| Used { ticks, ..Used::default() };
+    plan.line_limits.insert("openai".into(), DailyLimits { ticks: Some(3), tokens: None, cost_usd: None });
+    let used = |ticks| UsageCounts { ticks, ..UsageCounts::default() };
     let mut usage = DailyUsage { day: 7, lines: [("openai".to_owned(), used(1))].into(), ..DailyUsage::default() };
 
     let reports = [
@@ -448,10 +454,11 @@ fn a_question_counts_once_for_its_own_vendor_and_day() {
 fn a_tick_may_cost_the_least_that_its_persona_its_vendor_and_the_guests_have_left() {
     let mut plan = plan(&catalogue(), &[("otto", lines(&["openai"]))]);
     plan.personas[1].limits.cost_usd = Some(8.0);
-    plan.line_limits.insert("openai".into(), Limits { ticks: None, tokens: None, cost_usd: Some(10.0) });
+    plan.line_limits.insert("openai".into(), DailyLimits { ticks: None, tokens: None, cost_usd: Some(10.0) });
     let as_guest = plan.personas[1].placements.iter().find(|it| it.model_line == "openai").unwrap();
-    let spent =
-        |name: &str, usd: u64| [(name.to_owned(), Used { ticks: 1, cost_micros: usd * 1_000_000, tokens: 0 })].into();
+    let spent = |name: &str, usd: u64| {
+        [(name.to_owned(), UsageCounts { ticks: 1, cost_micros: usd * 1_000_000, tokens: 0 })].into()
+    };
 
     for (usage, usd) in [
         (DailyUsage { personas: spent("otto", 7), ..DailyUsage::default() }, 1),

@@ -3,14 +3,14 @@
 use crate::board::PostsBoard;
 use crate::catalogue::{Catalogue, CatalogueMember, PlacementPreferences};
 use crate::facts::{CommitteeReport, SchedulerFacts};
-use crate::plan::{FailoverTiming, Limits, PersonaPlan, PostsPlan};
+use crate::plan::{DailyLimits, FailoverTiming, PersonaPlan, PostsPlan};
 use crate::scheduler::{Scheduler, TickOutcome, TickResult};
 use crate::state::{BootDeadline, PostsState, TickClaim};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_harness::daily::Used;
-use zeta_bft_harness::pace::Pace;
-use zeta_bft_harness::{BLOCKED_RETRY_MAX, Reading};
+use zeta_bft_harness::daily::UsageCounts;
+use zeta_bft_harness::pace::TickPace;
+use zeta_bft_harness::{BLOCKED_RETRY_MAX, TickClassification};
 
 pub(crate) const MEMBERS: [(&str, &str, &str); 3] =
     [("lior", "google-gemini", "gemini"), ("otto", "anthropic", "claude"), ("vera", "openai", "codex")];
@@ -48,7 +48,7 @@ pub fn plan(catalogue: &Catalogue, wanted: &[(&str, PlacementPreferences)]) -> P
             placements: catalogue.placements(name, &preferences).unwrap(),
             interval: Duration::from_secs(60),
             blocked_retry_max: BLOCKED_RETRY_MAX,
-            limits: Limits::default(),
+            limits: DailyLimits::default(),
         }
     };
     let personas = names.into_iter().map(persona).collect();
@@ -68,7 +68,7 @@ pub struct Tick {
     pub claim: TickClaim,
     pub began: u64,
     pub ends: u64,
-    pub reading: Reading,
+    pub reading: TickClassification,
 }
 
 pub(crate) struct World {
@@ -79,7 +79,7 @@ pub(crate) struct World {
     /// Every tick that began, in order.
     pub log: Vec<Tick>,
     pub diagnosis: Vec<String>,
-    pub pace: Pace,
+    pub pace: TickPace,
 }
 
 impl World {
@@ -92,7 +92,7 @@ impl World {
             ..SchedulerFacts::default()
         };
         let (running, log, diagnosis) = Default::default();
-        Self { plan, facts, state: PostsState::default(), running, log, diagnosis, pace: Pace::default() }
+        Self { plan, facts, state: PostsState::default(), running, log, diagnosis, pace: TickPace::default() }
     }
 
     pub(crate) fn committee(&mut self) -> &mut CommitteeReport {
@@ -107,7 +107,7 @@ impl World {
 
     /// Finishes the ticks that are over and lets every live post start a tick. The callback `vendor` simulates the
     /// vendor: it returns each tick's duration and result. Returns the number of ticks started.
-    pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&TickClaim, u64) -> (u64, Reading)) -> usize {
+    pub(crate) fn step(&mut self, vendor: &mut impl FnMut(&TickClaim, u64) -> (u64, TickClassification)) -> usize {
         let scheduler = Scheduler { plan: &self.plan, facts: &self.facts };
         let now = self.facts.now;
         scheduler.refresh(&mut self.state, now);
@@ -116,7 +116,7 @@ impl World {
             let result = TickResult {
                 reading: tick.reading,
                 error: None,
-                used: Used::by_run(None, 250_000),
+                used: UsageCounts::from_run(None, 250_000),
                 pace: self.pace,
                 diagnosis: self.diagnosis.clone(),
             };
@@ -138,7 +138,11 @@ impl World {
     }
 
     /// Runs for `length` in one-second steps and returns the ticks that began. Each tick takes five seconds.
-    pub(crate) fn run(&mut self, length: u64, mut result: impl FnMut(&TickClaim, u64) -> Reading) -> Vec<Tick> {
+    pub(crate) fn run(
+        &mut self,
+        length: u64,
+        mut result: impl FnMut(&TickClaim, u64) -> TickClassification,
+    ) -> Vec<Tick> {
         let first = self.log.len();
         let end = self.facts.now + length;
         while self.facts.now < end {

@@ -5,7 +5,7 @@ use crate::{ConfigError, Inputs, ports};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use zeta_bft_harness::checks;
-use zeta_bft_harness::settings::{Limits, PersonaSettings};
+use zeta_bft_harness::settings::{DailyLimits, PersonaSettings};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_policy::types::PersonaId;
 use zeta_bft_settings::merged::At;
@@ -25,7 +25,7 @@ pub(super) fn read_members(
 
     let mut names = inputs.names(|file| &file.personas);
     for (name, _) in names.extract_if(.., |name, _| has_no_member(inputs, name)) {
-        checks::refuse_without_member(&inputs.table(|file| file.personas.get(name)), name)?;
+        checks::refuse_wrapper_keys(&inputs.table(|file| file.personas.get(name)), name)?;
     }
 
     let mut personas = BTreeMap::new();
@@ -39,10 +39,10 @@ pub(super) fn read_members(
         let table = inputs.table(|file| file.personas.get(name));
         let agent = address(table.get(|p| &p.agent_metrics), offset_address(agents, offsets[name]));
         let wrapper = address(table.get(|p| &p.wrapper_metrics), offset_address(wrappers, offsets[name]));
-        let mut persona = checks::persona(&table, name, &header, agent, wrapper)?;
+        let mut persona = checks::validate_persona(&table, name, &header, agent, wrapper)?;
         if inputs.any(|file| file.posts.is_some()) {
             // With `[posts]`, the guard posts schedule the ticks and enforce the limits, so clear the wrapper's limits.
-            persona.work.limits = Limits::default();
+            persona.work.limits = DailyLimits::default();
         }
         personas.insert(id, persona);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::{Mode, Policy, Timing};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId, SubjectName};
 use zeta_bft_harness::brief::{QUIET_INTERVAL, REPORT_PROMPT, REPORT_TICK_LIMIT};
-use zeta_bft_harness::settings::Reporting;
+use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_host::paths::Paths;
 
 const EXAMPLE: &str = include_str!("../../../../../deploy/node.toml");
@@ -38,7 +38,7 @@ fn the_configurations_written_by_up_and_init_are_valid() {
     assert_eq!(quiet_interval, Some(std::time::Duration::from_hours(1)));
     for persona in settings.personas.values() {
         assert!(persona.command.last().unwrap().ends_with(REPORT_PROMPT), "`member add` writes the same prompt");
-        assert_eq!(persona.work.reporting, Reporting { brief: true, quiet_interval });
+        assert_eq!(persona.work.reporting, ReportingSettings { brief: true, quiet_interval });
         assert_eq!(persona.tick_limit, REPORT_TICK_LIMIT);
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// The files that a CLI reads. A name is relative to the [`UserDir`], unless its field says otherwise.
 #[derive(Debug)]
-pub struct Files {
+pub struct CliFiles {
     pub user_dir: UserDir,
     /// A file that only the CLI writes. It is in the home, or in the directory that the [`UserDir`]'s variable names.
     pub state: Option<&'static str>,
@@ -13,11 +13,11 @@ pub struct Files {
     pub local_settings: &'static [&'static str],
     /// Settings in the working directory that others use too.
     pub project_settings: &'static [&'static str],
-    pub rules: Option<Rules>,
+    pub rules: Option<RuleDirSpec>,
     /// Relative to the working directory.
-    pub project_rules: Option<Rules>,
+    pub project_rules: Option<RuleDirSpec>,
     /// The absolute paths of the files with rules that only root can write, and of the directory with more of them.
-    pub managed: Option<(&'static [&'static str], Rules)>,
+    pub managed: Option<(&'static [&'static str], RuleDirSpec)>,
     /// The files whose text is added to every prompt, also from the working directory and those above it.
     pub instructions: &'static [&'static str],
     /// The variable in which a hook gets the working directory.
@@ -26,7 +26,7 @@ pub struct Files {
 
 /// A directory from which a CLI loads every file with one extension.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct RuleDirSpec {
     pub dir: &'static str,
     pub extension: &'static str,
 }
@@ -35,12 +35,12 @@ pub struct Rules {
 #[derive(Debug)]
 pub struct UserDir {
     pub name: &'static str,
-    pub moved_by: MovedBy,
+    pub moved_by: DirOverride,
 }
 
 /// The environment variable that moves a [`UserDir`].
 #[derive(Clone, Copy, Debug)]
-pub enum MovedBy {
+pub enum DirOverride {
     Nothing,
     /// The variable names the directory itself.
     Dir(&'static str),
@@ -49,17 +49,17 @@ pub enum MovedBy {
 }
 
 impl UserDir {
-    pub const fn variable(&self) -> Option<&'static str> {
+    pub const fn override_variable(&self) -> Option<&'static str> {
         match self.moved_by {
-            MovedBy::Nothing => None,
-            MovedBy::Dir(variable) | MovedBy::Home(variable) => Some(variable),
+            DirOverride::Nothing => None,
+            DirOverride::Dir(variable) | DirOverride::Home(variable) => Some(variable),
         }
     }
 
     /// The directory's path. `lookup` reads a path from the CLI's environment.
     pub fn path(&self, home: &Path, lookup: impl Fn(&str) -> Option<PathBuf>) -> PathBuf {
-        match (self.moved_by, self.variable().and_then(lookup)) {
-            (MovedBy::Dir(_), Some(dir)) => dir,
+        match (self.moved_by, self.override_variable().and_then(lookup)) {
+            (DirOverride::Dir(_), Some(dir)) => dir,
             (_, moved_home) => moved_home.as_deref().unwrap_or(home).join(self.name),
         }
     }
@@ -67,22 +67,23 @@ impl UserDir {
 
 /// How to keep a CLI from storing a session, and which files it leaves nevertheless.
 #[derive(Debug)]
-pub struct Sessions {
-    pub storage: &'static [Storage],
-    /// The short flags that go on with a session, or name one.
+pub struct SessionHandling {
+    pub storage: &'static [SessionStorage],
+    /// The short flags that resume a session, or name one.
     pub short_flags: &'static [char],
-    /// The CLI takes `switch` and an id only together with one of these arguments. Empty if it always does.
+    /// The CLI accepts `switch` and a session id only together with one of these arguments. Empty if it always accepts
+    /// them.
     pub needs: &'static [&'static str],
     /// The flag that stops it from storing a session.
     pub switch: Option<&'static str>,
     /// Whether a run with `switch` leaves no file, so that no search is needed.
     pub switch_leaves_nothing: bool,
-    pub given_id: GivenId,
+    pub given_id: SessionIdPolicy,
 }
 
-/// When a run is given its session's id, because its output may not tell it.
+/// When zeta-bft chooses a run's session id, because the CLI's output may not reveal it.
 #[derive(Clone, Copy, Debug)]
-pub enum GivenId {
+pub enum SessionIdPolicy {
     Never,
     WithPlainOutput,
     Always,
@@ -90,7 +91,7 @@ pub enum GivenId {
 
 /// A directory in which a CLI stores sessions.
 #[derive(Debug)]
-pub struct Storage {
+pub struct SessionStorage {
     /// The environment variables that move the directory, in order of precedence.
     pub variables: &'static [&'static str],
     /// The directory without those variables. A relative path is in the home directory.
@@ -104,7 +105,7 @@ pub struct Storage {
 
 /// What a rollback must know about a CLI's installation.
 #[derive(Debug)]
-pub struct Installation {
+pub struct InstallationSpec {
     /// The environment variable and value that turn its self-update off. `None` if headless runs never update.
     pub update_switch: Option<(&'static str, &'static str)>,
     /// If its npm package launches a binary stored elsewhere: the end of the launcher's path, and the binary's path in

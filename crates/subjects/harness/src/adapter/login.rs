@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 #[derive(Debug)]
-pub struct Login {
+pub struct LoginSpec {
     /// The arguments that log in on a node without a browser. `None` if the CLI needs a key.
     pub start: Option<&'static [&'static str]>,
     /// The arguments that print the state of the login.
@@ -14,15 +14,16 @@ pub struct Login {
     pub reads_dot_env: bool,
     /// A lock in its own directory that can block an OAuth refresh, although the error does not name it.
     pub lock: Option<&'static str>,
-    pub end: Option<LoginEnd>,
+    pub end: Option<LoginExpiry>,
 }
 
-/// How to tell when a stored login ends.
+/// How to find out when a stored login expires.
 #[derive(Debug)]
-pub struct LoginEnd {
+pub struct LoginExpiry {
     /// Reads the time from one of the login's files, in Unix milliseconds.
     pub at_ms: fn(&Value) -> Option<u64>,
-    /// The variables with which the CLI does not use its stored login, in the environment or under `env` in its settings.
+    /// The CLI ignores its stored login if one of these variables is set in the environment, or under `env` in its
+    /// settings.
     pub overriding_variables: &'static [&'static str],
     /// The key in its settings that has the same effect.
     pub overriding_setting: &'static str,

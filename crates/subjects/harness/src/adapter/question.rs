@@ -14,14 +14,14 @@ pub struct QuestionMode {
     pub changes_directory: bool,
     /// Whether a flag and value of a tick's command select the model's endpoint. `--model` is always kept.
     pub keeps_option: fn(&str, &str) -> bool,
-    pub extras: fn(&Asking<'_>) -> Extras,
+    pub extras: fn(&QuestionContext<'_>) -> QuestionExtras,
     /// The flag without which it does not read its prompt from standard input.
     pub stdin_flag: Option<&'static str>,
-    pub isolation: Isolation,
+    pub isolation: QuestionIsolation,
 }
 
-/// What a CLI's further arguments may depend on.
-pub struct Asking<'a> {
+/// The facts about one question from which an adapter builds its [`QuestionExtras`].
+pub struct QuestionContext<'a> {
     /// The answer's JSON schema.
     pub schema: &'a str,
     /// The question's working directory.
@@ -32,29 +32,30 @@ pub struct Asking<'a> {
     pub read_config: &'a dyn Fn(&str) -> String,
 }
 
+/// The arguments and the file that one question needs, in addition to the CLI's fixed flags.
 #[derive(Debug, Default)]
-pub struct Extras {
+pub struct QuestionExtras {
     pub arguments: Vec<String>,
     /// The name and content of a file that the command needs in its working directory.
     pub file: Option<(&'static str, String)>,
 }
 
-impl Extras {
-    /// For a CLI that takes the schema itself as an argument.
-    pub(crate) fn json_schema(asking: &Asking<'_>) -> Self {
+impl QuestionExtras {
+    /// Passes the answer's schema on the command line, for a CLI that takes it as the value of `--json-schema`.
+    pub(crate) fn with_schema_argument(asking: &QuestionContext<'_>) -> Self {
         Self { arguments: vec!["--json-schema".to_owned(), asking.schema.to_owned()], file: None }
     }
 }
 
 /// How the user's hooks and memory are kept out of a question.
 #[derive(Debug)]
-pub enum Isolation {
+pub enum QuestionIsolation {
     /// Nothing is done beyond the flags.
     Flags,
     /// The CLI gets a temporary home, because it always loads the memory and the hooks in its home.
     EmptyHome(EmptyHome),
     /// The CLI is not asked if it has hooks, because nothing turns those off for one run.
-    NoHooks(Hooks),
+    NoHooks(HookLocations),
 }
 
 /// What a temporary home gets from the real one. Paths are relative to the home.
@@ -74,7 +75,7 @@ pub struct EmptyHome {
 
 /// Where a CLI finds hooks. Paths are relative to its own directory.
 #[derive(Debug)]
-pub struct Hooks {
+pub struct HookLocations {
     pub dir: &'static str,
     /// The settings that may have a table `hooks`.
     pub settings: &'static str,

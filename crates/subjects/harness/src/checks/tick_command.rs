@@ -3,11 +3,11 @@
 //! When `command` and `harness` are in different files, the later one replaces the other. When both are in the same
 //! file, `command` is run and `harness` only selects how its output is read.
 
-use super::reporting;
+use super::validate_reporting;
 use crate::brief::REPORT_PROMPT;
 use crate::fragments::PersonaFragment;
-use crate::settings::{Reporting, default_probe};
-use crate::{Harness, Invocation};
+use crate::settings::{ReportingSettings, default_probe};
+use crate::{Harness, PresetOptions};
 use zeta_bft_settings::merged::{At, ConfigError, Merged};
 use zeta_bft_settings::toml_source::{Place, remark_on};
 
@@ -18,11 +18,12 @@ pub(super) struct TickCommand {
     pub argv: Vec<String>,
     pub default_probe: Option<Vec<String>>,
     pub harness: Option<Harness>,
-    pub reporting: Reporting,
+    pub reporting: ReportingSettings,
     /// One message for each key that a later file overrides.
     pub overridden: Vec<String>,
 }
 
+/// Builds a persona's tick command from its `command` or its `harness`, whichever is in effect.
 pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Place) -> Result<TickCommand, ConfigError> {
     macro_rules! places {
         ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.place))),*] };
@@ -36,10 +37,17 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
         }
         is_earlier
     };
-    let preset = keys.get(|p| &p.harness).map(|at| harness(&at).map(|harness| (harness, at.place))).transpose()?;
-    let explicit = keys
-        .get(|p| &p.command)
-        .filter(|at| !preset.as_ref().is_some_and(|(_, place)| is_overridden("command", &at.place, "harness", place)));
+
+    let preset = match keys.get(|p| &p.harness) {
+        Some(at) => Some((parse_harness(&at)?, at.place)),
+        None => None,
+    };
+    let mut explicit = keys.get(|p| &p.command);
+    if let (Some(command), Some((_, preset_place))) = (&explicit, &preset)
+        && is_overridden("command", &command.place, "harness", preset_place)
+    {
+        explicit = None;
+    }
 
     if let Some(explicit) = explicit {
         for (key, place) in
@@ -50,6 +58,7 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
                 return place.refuse_with(message, "remove this key, or replace `command` with `harness`");
             }
         }
+
         let preset = preset.filter(|(_, place)| !is_overridden("harness", place, "command", &explicit.place));
         let argv = explicit.command()?;
         let harness = preset.map(|(harness, _)| harness);
@@ -57,7 +66,7 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
             default_probe: default_probe(&argv),
             argv,
             harness,
-            reporting: Reporting::default(),
+            reporting: ReportingSettings::default(),
             overridden,
         });
     }
@@ -65,32 +74,34 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
     let Some((harness, place)) = preset else {
         return header.refuse(format!("persona {name} has no `command` or `harness`"));
     };
-    let (reporting, notes) = reporting(keys)?;
+    let (reporting, notes) = validate_reporting(keys)?;
     overridden.extend(notes);
 
-    let prompt = keys.get(|p| &p.prompt).map(|at| text("prompt", &at)).transpose()?;
+    let prompt = keys.get(|p| &p.prompt).map(|at| validate_argument_text("prompt", &at)).transpose()?;
+    let report_prompt = reporting.brief.then_some(REPORT_PROMPT);
     let permissions = keys.get(|p| &p.permissions);
-    let model = keys.get(|p| &p.model).map(|at| word("model", &at)).transpose()?;
-    let invocation = Invocation {
-        program: keys.get(|p| &p.program).map(|at| program(&at)).transpose()?,
+    let model = keys.get(|p| &p.model).map(|at| validate_argument_name("model", &at)).transpose()?;
+    let invocation = PresetOptions {
+        program: keys.get(|p| &p.program).map(|at| validate_program(&at)).transpose()?,
         model,
-        prompt: prompt.or(reporting.brief.then_some(REPORT_PROMPT)),
+        prompt: prompt.or(report_prompt),
         permissions: permissions.as_ref().map(|at| *at.value).unwrap_or_default(),
         extra_args: &[],
     };
+
     let place = permissions.map_or(place, |at| at.place);
     let build =
-        |invocation: &Invocation<'_>| harness.argv(invocation).map_err(|error| place.complain(error.to_string()));
+        |invocation: &PresetOptions<'_>| harness.argv(invocation).map_err(|error| place.complain(error.to_string()));
     let default_probe = Some(harness.probe(invocation.program));
     let mut argv = build(&invocation)?;
     if let Some(extra) = keys.get(|p| &p.extra_args) {
         check_extra_args(&extra, harness, &argv)?;
-        argv = build(&Invocation { extra_args: extra.value, ..invocation })?;
+        argv = build(&PresetOptions { extra_args: extra.value, ..invocation })?;
     }
     Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, overridden })
 }
 
-fn harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {
+fn parse_harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {
     Harness::from_name(at.value).ok_or_else(|| {
         let names: Vec<_> = Harness::ALL.iter().map(|harness| harness.name()).collect();
         at.place.complain_with(format!("unknown harness `{}`", at.value), remark_on(at.value, &names)).into()
@@ -98,7 +109,7 @@ fn harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {
 }
 
 /// Checks a free-form value that becomes a command-line argument.
-pub fn text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+pub fn validate_argument_text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
     let problem = match at.value {
         value if value.trim().is_empty() => "is empty: remove the key to use the default".to_owned(),
         value if value.contains('\0') => "cannot contain a NUL".to_owned(),
@@ -108,17 +119,17 @@ pub fn text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> 
     at.refuse(format!("`{key}` {problem}"))
 }
 
-/// Like [`text`], for a name that must not be mistaken for a flag.
-pub fn word<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
-    let value = text(key, at)?;
+/// Checks a name, such as a model's, that becomes a command-line argument and must not be mistaken for a flag.
+pub fn validate_argument_name<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+    let value = validate_argument_text(key, at)?;
     if value.starts_with('-') || value.trim() != value {
         return at.refuse(format!("`{key}` cannot start with `-`, or start or end with a space"));
     }
     Ok(value)
 }
 
-fn program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
-    let value = word("program", at)?;
+fn validate_program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+    let value = validate_argument_name("program", at)?;
     if !value.starts_with('/') && value.contains(['/', ' ']) {
         let message = "`program` must be an absolute path or a name in PATH";
         return at.place.refuse_with(message, "`~` and variables are not expanded");
@@ -129,15 +140,18 @@ fn program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
 /// Rejects a flag in `extra_args` that is already in `preset`, the built-in command line for this CLI. The CLI would
 /// drop one of the two values, or fail on every tick.
 fn check_extra_args(extra: &At<'_, Vec<String>>, harness: Harness, preset: &[String]) -> Result<(), ConfigError> {
-    fn flag(argument: &str) -> Option<&str> {
+    fn flag_name(argument: &str) -> Option<&str> {
         argument.split('=').next().filter(|name| name.starts_with('-'))
     }
+
     for argument in extra.value {
         if argument.contains('\0') {
             return extra.refuse("`extra_args` cannot contain a NUL");
         }
-        let name = flag(argument).filter(|name| !harness.lets_override(name));
-        if let Some(name) = name.filter(|name| preset.iter().any(|own| flag(own) == Some(name))) {
+        if let Some(name) = flag_name(argument)
+            && !harness.lets_override(name)
+            && preset.iter().any(|own| flag_name(own) == Some(name))
+        {
             let message = format!("`extra_args` repeats `{name}`, which the preset already passes");
             return extra.place.refuse_with(message, "remove it, or write the whole `command`");
         }

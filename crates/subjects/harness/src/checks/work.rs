@@ -3,17 +3,23 @@
 use super::optional_command;
 use super::tick_command::TickCommand;
 use crate::fragments::{LimitsFragment, PersonaFragment};
-use crate::settings::{Limits, ProgressSettings, WorkSettings};
+use crate::settings::{DailyLimits, ProgressSettings, WorkSettings};
 use zeta_bft_settings::merged::{ConfigError, Merged};
 
 const STALLED_AFTER: u32 = 6;
 
 /// Validates a persona's `when`, `[progress]` and `[limits]`.
-pub(super) fn settings(keys: &Merged<&PersonaFragment>, tick: &TickCommand) -> Result<WorkSettings, ConfigError> {
+pub(super) fn validate_settings(
+    keys: &Merged<&PersonaFragment>,
+    tick: &TickCommand,
+) -> Result<WorkSettings, ConfigError> {
     Ok(WorkSettings {
-        limits: limits(keys, |p| p.limits.as_ref())?,
-        when: keys.get(|p| &p.when).map_or(Ok(None), optional_command)?,
-        progress: progress(keys)?,
+        limits: validate_limits(keys, |p| p.limits.as_ref())?,
+        when: match keys.get(|p| &p.when) {
+            Some(at) => optional_command(at)?,
+            None => None,
+        },
+        progress: validate_progress(keys)?,
         ends_with_prompt: keys.get(|p| &p.command).is_none_or(|at| *at.value != tick.argv),
         has_written_permissions: keys.get(|p| &p.permissions).is_some(),
         reporting: tick.reporting,
@@ -22,19 +28,26 @@ pub(super) fn settings(keys: &Merged<&PersonaFragment>, tick: &TickCommand) -> R
 
 /// Rejects the config keys `when` and `progress` for a persona without a `vendor`. Both name commands for the persona's
 /// own wrapper to run, and such a persona has no wrapper.
-pub fn refuse_without_member(keys: &Merged<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
-    let place = keys.get(|p| &p.when).map(|at| at.place).or_else(|| Some(keys.get(|p| &p.progress)?.place));
-    place.map_or(Ok(()), |place| place.refuse(format!("`when` and `progress` need a `vendor`, and {name} has none")))
+pub fn refuse_wrapper_keys(keys: &Merged<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
+    let when_place = keys.get(|p| &p.when).map(|at| at.place);
+    let progress_place = keys.get(|p| &p.progress).map(|at| at.place);
+
+    match when_place.or(progress_place) {
+        Some(place) => place.refuse(format!("`when` and `progress` need a `vendor`, and {name} has none")),
+        None => Ok(()),
+    }
 }
 
-pub fn limits<'a, F>(
+/// Validates the daily limits in the `[limits]` table that `table` selects from `parent`.
+pub fn validate_limits<'a, F>(
     parent: &'a Merged<F>,
     table: impl Fn(&'a F) -> Option<&'a LimitsFragment>,
-) -> Result<Limits, ConfigError> {
+) -> Result<DailyLimits, ConfigError> {
     let table = parent.table(table);
     let ticks = table.get(|limits| &limits.ticks_per_day);
     let tokens = table.get(|limits| &limits.tokens_per_day);
     let cost = table.get(|limits| &limits.cost_usd_per_day);
+
     if let Some(at) = ticks.as_ref().filter(|at| *at.value == 0) {
         return at.refuse("`ticks_per_day` must be at least 1: remove the key for no limit");
     }
@@ -44,14 +57,15 @@ pub fn limits<'a, F>(
     if let Some(at) = cost.as_ref().filter(|at| !(at.value.is_finite() && *at.value > 0.0)) {
         return at.refuse("`cost_usd_per_day` must be above 0: remove the key for no limit");
     }
-    Ok(Limits {
+
+    Ok(DailyLimits {
         ticks: ticks.map(|at| *at.value),
         tokens: tokens.map(|at| *at.value),
         cost_usd: cost.map(|at| *at.value),
     })
 }
 
-fn progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
+fn validate_progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
     let Some(header) = keys.get(|p| &p.progress) else { return Ok(None) };
     let table = keys.table(|p| Some(p.progress.as_ref()?.get_ref()));
     let stalled_after = match table.get(|progress| &progress.stalled_after) {

@@ -3,12 +3,13 @@
 //! This preset has not been run against the real program.
 
 use crate::adapter::{
-    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, EventFormat, ExtraDirectory, HEALTH_PROMPT, InstallationSpec,
+    LoginSpec, OptionRole, QuestionExtras, QuestionIsolation, QuestionMode, SessionHandling, SessionIdPolicy,
+    SessionStorage, UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "agy",
     program: "agy",
     vendor: "google-gemini",
@@ -18,8 +19,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     edit: Some(&["--mode", "accept-edits"]),
     full: &["--dangerously-skip-permissions"],
     grants: &["accept-edits", "--dangerously-skip-permissions"],
-    format: Some(Format::Agy),
-    layout: Layout::ReplacesAnswer,
+    format: Some(EventFormat::Agy),
+    layout: ErrorLayout::ReplacesAnswer,
     hides_api_errors: true,
     exits_with_http_status: false,
     exit_codes: &[],
@@ -43,23 +44,23 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     note: None,
     subcommands: &[],
     options: &[
-        (Flag::Prompt, &["-p"]),
-        (Flag::Format, &["--output-format"]),
-        (Flag::Mode, &["--mode"]),
-        (Flag::Full, &["--dangerously-skip-permissions"]),
+        (OptionRole::Prompt, &["-p"]),
+        (OptionRole::Format, &["--output-format"]),
+        (OptionRole::Mode, &["--mode"]),
+        (OptionRole::Full, &["--dangerously-skip-permissions"]),
     ],
     // Older configurations pass this in `extra_args`.
     overridable: &["--output-format"],
     extra_directory: ExtraDirectory::Always("--add-dir"),
-    reports: Reports { tokens: Some(Covers::Run), cost: None },
+    reports: UsageReporting { tokens: Some(UsageScope::Run), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,
     stops_at_denial: true,
     uses_login_shell: true,
     child_markers: &["ANTIGRAVITY_AGENT"],
-    files: Files {
-        user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Nothing },
+    files: CliFiles {
+        user_dir: UserDir { name: ".gemini", moved_by: DirOverride::Nothing },
         state: None,
         settings: &["antigravity-cli/settings.json", "config/mcp_config.json"],
         local_settings: &[],
@@ -70,9 +71,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         instructions: &["GEMINI.md", "AGENTS.md"],
         project_variable: None,
     },
-    sessions: Sessions {
+    sessions: SessionHandling {
         // From https://github.com/tenequm/pond/issues/201 and https://github.com/subinium/agf/pull/95.
-        storage: &[Storage {
+        storage: &[SessionStorage {
             variables: &[],
             default: ".gemini/antigravity-cli",
             sessions: &["conversations/{id}.*", "brain/{id}"],
@@ -82,9 +83,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         needs: &[],
         switch: None,
         switch_leaves_nothing: false,
-        given_id: GivenId::Never,
+        given_id: SessionIdPolicy::Never,
     },
-    login: Login {
+    login: LoginSpec {
         start: Some(&[]),
         status: None,
         files: &["oauth_creds.json", ".env"],
@@ -93,17 +94,17 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         end: None,
     },
     question: QuestionMode {
-        // This is reported to stop its edits, but not its shell, its read tools or its MCP servers.
+        // Plan mode is reported to stop edits, but not the shell, the read tools or MCP servers.
         flags: &["--mode", "plan"],
         hidden_flags: &[],
         is_without_tools: false,
         changes_directory: false,
         keeps_option: |_, _| false,
-        extras: Extras::json_schema,
+        extras: QuestionExtras::with_schema_argument,
         stdin_flag: None,
-        isolation: Isolation::Flags,
+        isolation: QuestionIsolation::Flags,
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: Some(("AGY_CLI_DISABLE_AUTO_UPDATE", "true")),
         home_binary: None,
         companions: &[],

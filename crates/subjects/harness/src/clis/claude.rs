@@ -1,12 +1,13 @@
 //! Claude Code (`@anthropic-ai/claude-code`). Sources: recordings of 2.1.330 and its error reference.
 
 use crate::adapter::{
-    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, Installation, Isolation, Layout, Login,
-    LoginEnd, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, EventFormat, ExtraDirectory, InstallationSpec, LoginExpiry,
+    LoginSpec, OptionRole, QuestionExtras, QuestionIsolation, QuestionMode, RuleDirSpec, SessionHandling,
+    SessionIdPolicy, SessionStorage, UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "claude",
     program: "claude",
     vendor: "anthropic",
@@ -23,8 +24,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "--allowedTools",
         "--allowed-tools",
     ],
-    format: Some(Format::Claude),
-    layout: Layout::ReplacesAnswer,
+    format: Some(EventFormat::Claude),
+    layout: ErrorLayout::ReplacesAnswer,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
@@ -61,19 +62,19 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     note: None,
     subcommands: &[],
     options: &[
-        (Flag::Kept, &["--max-turns"]),
-        (Flag::Format, &["--output-format"]),
-        (Flag::Mode, &["--permission-mode"]),
-        (Flag::Headless, &["-p", "--print", "--verbose"]),
-        (Flag::Full, &["--dangerously-skip-permissions"]),
+        (OptionRole::Kept, &["--max-turns"]),
+        (OptionRole::Format, &["--output-format"]),
+        (OptionRole::Mode, &["--permission-mode"]),
+        (OptionRole::Headless, &["-p", "--print", "--verbose"]),
+        (OptionRole::Full, &["--dangerously-skip-permissions"]),
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--add-dir"),
     // 2.1.270 reports the run's cost, and 2.1.290 the session's. 2.1.310 also itemises the run.
-    reports: Reports { tokens: Some(Covers::Run), cost: Some(Covers::Session) },
+    reports: UsageReporting { tokens: Some(UsageScope::Run), cost: Some(UsageScope::Session) },
     budget_flag: Some("--max-budget-usd"),
     hook_flag: Some("--include-hook-events"),
-    // claude goes on without a file that has one invalid value.
+    // claude needs this check, because it ignores a whole settings file that has one invalid value, and still runs.
     validation: Some(&["--print", "--no-session-persistence"]),
     stops_at_denial: false,
     uses_login_shell: true,
@@ -90,8 +91,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "CLAUDE_CODE_SESSION_ID",
         "CLAUDE_PID",
     ],
-    files: Files {
-        user_dir: UserDir { name: ".claude", moved_by: MovedBy::Dir("CLAUDE_CONFIG_DIR") },
+    files: CliFiles {
+        user_dir: UserDir { name: ".claude", moved_by: DirOverride::Dir("CLAUDE_CONFIG_DIR") },
         state: Some(".claude.json"),
         settings: &["settings.json"],
         local_settings: &[".claude/settings.local.json"],
@@ -100,14 +101,14 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         project_rules: None,
         managed: Some((
             &["/etc/claude-code/managed-settings.json"],
-            Rules { dir: "/etc/claude-code/managed-settings.d", extension: "json" },
+            RuleDirSpec { dir: "/etc/claude-code/managed-settings.d", extension: "json" },
         )),
         instructions: &["CLAUDE.md", "CLAUDE.local.md", ".claude/CLAUDE.md", "AGENTS.md"],
         project_variable: Some("CLAUDE_PROJECT_DIR"),
     },
-    sessions: Sessions {
+    sessions: SessionHandling {
         storage: &[
-            Storage {
+            SessionStorage {
                 variables: &["CLAUDE_CONFIG_DIR"],
                 default: ".claude",
                 sessions: &[
@@ -118,7 +119,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
                 ],
                 projects: &["projects/*{dir}"],
             },
-            Storage {
+            SessionStorage {
                 variables: &["CLAUDE_CODE_TMPDIR", "TMPDIR"],
                 default: "/tmp",
                 sessions: &["claude-*/*/{id}"],
@@ -129,11 +130,11 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         needs: &["--print", "-p"],
         switch: Some("--no-session-persistence"),
         switch_leaves_nothing: false,
-        given_id: GivenId::WithPlainOutput,
+        given_id: SessionIdPolicy::WithPlainOutput,
     },
-    login: Login {
+    login: LoginSpec {
         start: Some(&["auth", "login"]),
-        // Without a flag that it rejects, a release from before `auth` would take these words for a prompt.
+        // An old release without `auth` rejects `--json`. Without that flag, it would take these words for a prompt.
         status: Some(&["auth", "status", "--json"]),
         files: &[".credentials.json"],
         reads_dot_env: false,
@@ -147,11 +148,11 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         is_without_tools: true,
         changes_directory: false,
         keeps_option: |flag, _| flag == "--settings",
-        extras: Extras::json_schema,
+        extras: QuestionExtras::with_schema_argument,
         stdin_flag: None,
-        isolation: Isolation::Flags,
+        isolation: QuestionIsolation::Flags,
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: Some(("DISABLE_AUTOUPDATER", "1")),
         home_binary: None,
         companions: &[],
@@ -160,7 +161,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
 };
 
 /// claude 2.1.358 shows the same date in `auth status`.
-const LOGIN_END: LoginEnd = LoginEnd {
+const LOGIN_END: LoginExpiry = LoginExpiry {
     at_ms: |credentials| credentials["claudeAiOauth"]["refreshTokenExpiresAt"].as_u64(),
     // Other `CLAUDE_CODE_USE_` variables select no provider.
     overriding_variables: &[

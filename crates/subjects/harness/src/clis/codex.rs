@@ -1,17 +1,18 @@
 //! Codex CLI (`@openai/codex`). Sources: recordings of 0.169.0 and `codex-rs/protocol/src/error.rs`.
 
 use crate::adapter::{
-    Adapter, Asking, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation,
-    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, EventFormat, ExtraDirectory, HEALTH_PROMPT, InstallationSpec,
+    LoginSpec, OptionRole, QuestionContext, QuestionExtras, QuestionIsolation, QuestionMode, RuleDirSpec,
+    SessionHandling, SessionIdPolicy, SessionStorage, UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-const FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
+const DISABLE_FEATURES: &str = "--config=features={shell_tool=false,memories=false,hooks=false,apps=false,plugins=false,\
     multi_agent=false,view_image=false,image_generation=false,goals=false,sleep_tool=false}";
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "codex",
     program: "codex",
     vendor: "openai",
@@ -28,8 +29,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "--yolo",
         "--dangerously-bypass-approvals-and-sandbox",
     ],
-    format: Some(Format::Codex),
-    layout: Layout::Transcript,
+    format: Some(EventFormat::Codex),
+    layout: ErrorLayout::Transcript,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
@@ -58,15 +59,15 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     note: None,
     subcommands: &["exec", "e"],
     options: &[
-        (Flag::Model, &["-m"]),
-        (Flag::Mode, &["-s", "--sandbox"]),
-        (Flag::Headless, &["--json", "--skip-git-repo-check"]),
-        (Flag::Edit, &["--full-auto"]),
-        (Flag::Full, &["--yolo", "--dangerously-bypass-approvals-and-sandbox"]),
+        (OptionRole::Model, &["-m"]),
+        (OptionRole::Mode, &["-s", "--sandbox"]),
+        (OptionRole::Headless, &["--json", "--skip-git-repo-check"]),
+        (OptionRole::Edit, &["--full-auto"]),
+        (OptionRole::Full, &["--yolo", "--dangerously-bypass-approvals-and-sandbox"]),
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::ToEdit("--add-dir"),
-    reports: Reports { tokens: Some(Covers::Session), cost: None },
+    reports: UsageReporting { tokens: Some(UsageScope::Session), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,
@@ -80,23 +81,23 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "CODEX_THREAD_ID",
         "CODEX_TOOL_CALL_ID",
     ],
-    files: Files {
-        user_dir: UserDir { name: ".codex", moved_by: MovedBy::Dir("CODEX_HOME") },
+    files: CliFiles {
+        user_dir: UserDir { name: ".codex", moved_by: DirOverride::Dir("CODEX_HOME") },
         state: None,
         settings: &["config.toml", "hooks.json"],
         local_settings: &[],
         project_settings: &[".codex/config.toml", ".codex/hooks.json"],
-        rules: Some(Rules { dir: "rules", extension: "rules" }),
-        project_rules: Some(Rules { dir: ".codex/rules", extension: "rules" }),
+        rules: Some(RuleDirSpec { dir: "rules", extension: "rules" }),
+        project_rules: Some(RuleDirSpec { dir: ".codex/rules", extension: "rules" }),
         managed: Some((
             &["/etc/codex/requirements.toml", "/etc/codex/managed_config.toml", "/etc/codex/config.toml"],
-            Rules { dir: "/etc/codex/rules", extension: "rules" },
+            RuleDirSpec { dir: "/etc/codex/rules", extension: "rules" },
         )),
         instructions: &["AGENTS.md", "AGENTS.override.md"],
         project_variable: None,
     },
-    sessions: Sessions {
-        storage: &[Storage {
+    sessions: SessionHandling {
+        storage: &[SessionStorage {
             variables: &["CODEX_HOME"],
             default: ".codex",
             sessions: &["sessions/*/*/*/rollout-*-{id}.jsonl"],
@@ -107,9 +108,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         needs: &["exec", "e"],
         switch: Some("--ephemeral"),
         switch_leaves_nothing: true,
-        given_id: GivenId::Never,
+        given_id: SessionIdPolicy::Never,
     },
-    login: Login {
+    login: LoginSpec {
         start: Some(&["login", "--device-auth"]),
         status: Some(&["login", "status"]),
         files: &["auth.json", ".env"],
@@ -128,7 +129,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
             "--config=notify=[]",
             "--config=project_doc_max_bytes=0",
             "--config=web_search=disabled",
-            FEATURES,
+            DISABLE_FEATURES,
             // Newer models get subagents whatever `features` says, and skills are a kind of memory.
             "--config=agents.enabled=false",
             "--config=skills.include_instructions=false",
@@ -139,11 +140,12 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         keeps_option: selects_endpoint,
         extras: question_extras,
         stdin_flag: None,
-        isolation: Isolation::Flags,
+        isolation: QuestionIsolation::Flags,
     },
-    installation: Installation { update_switch: None, home_binary: None, companions: &[], never_copied: &[] },
+    installation: InstallationSpec { update_switch: None, home_binary: None, companions: &[], never_copied: &[] },
 };
 
+/// Whether this option of a tick's command selects the model or its provider, and so must be kept for a question.
 fn selects_endpoint(flag: &str, value: &str) -> bool {
     match flag {
         "--profile" | "-p" => true,
@@ -152,17 +154,17 @@ fn selects_endpoint(flag: &str, value: &str) -> bool {
     }
 }
 
-fn question_extras(asking: &Asking<'_>) -> Extras {
+fn question_extras(asking: &QuestionContext<'_>) -> QuestionExtras {
     let arguments = vec![
         format!("--cd={}", asking.directory.display()),
         format!("--output-schema={}", asking.directory.join("schema.json").display()),
-        without_servers(asking),
+        disable_mcp_option(asking),
     ];
-    Extras { arguments, file: Some(("schema.json", asking.schema.to_owned())) }
+    QuestionExtras { arguments, file: Some(("schema.json", asking.schema.to_owned())) }
 }
 
 /// Builds an option that disables each configured MCP server by name, because Codex cannot turn MCP off as a whole.
-fn without_servers(asking: &Asking<'_>) -> String {
+fn disable_mcp_option(asking: &QuestionContext<'_>) -> String {
     let profiles = asking.kept.iter().filter(|[flag, _]| matches!(*flag, "--profile" | "-p"));
     let mut entries = BTreeSet::new();
     for file in profiles.map(|[_, name]| format!("{name}.config.toml")).chain(["config.toml".to_owned()]) {

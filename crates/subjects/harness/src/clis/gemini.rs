@@ -2,8 +2,9 @@
 //! in version 0.61.0.
 
 use crate::adapter::{
-    Adapter, Covers, EmptyHome, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Installation,
-    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Rules, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, EmptyHome, ErrorLayout, EventFormat, ExtraDirectory, HEALTH_PROMPT,
+    InstallationSpec, LoginSpec, OptionRole, QuestionExtras, QuestionIsolation, QuestionMode, RuleDirSpec,
+    SessionHandling, SessionIdPolicy, SessionStorage, UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
@@ -18,18 +19,18 @@ pub(super) const EXIT_CODES: &[(i32, Reason)] = &[
     (55, Reason::Setup), // untrusted workspace (Qwen Code: run budget)
 ];
 
-/// Qwen Code has these too.
-pub(super) const OPTIONS: &[(Flag, &[&str])] = &[
-    (Flag::Prompt, &["-p", "--prompt"]),
-    (Flag::Model, &["-m"]),
-    (Flag::Format, &["--output-format"]),
-    (Flag::Mode, &["--approval-mode"]),
-    (Flag::Full, &["-y", "--yolo"]),
+/// The options of Gemini CLI that a preset can reproduce. Qwen Code has the same options.
+pub(super) const OPTIONS: &[(OptionRole, &[&str])] = &[
+    (OptionRole::Prompt, &["-p", "--prompt"]),
+    (OptionRole::Model, &["-m"]),
+    (OptionRole::Format, &["--output-format"]),
+    (OptionRole::Mode, &["--approval-mode"]),
+    (OptionRole::Full, &["-y", "--yolo"]),
 ];
 
-const DENY_ALL: &str = "[[rule]]\ntoolName = \"*\"\ndecision = \"deny\"\npriority = 999\n";
+const DENY_ALL_POLICY: &str = "[[rule]]\ntoolName = \"*\"\ndecision = \"deny\"\npriority = 999\n";
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "gemini",
     program: "gemini",
     vendor: "google-gemini",
@@ -39,8 +40,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     edit: Some(&["--approval-mode", "auto_edit"]),
     full: &["--approval-mode", "yolo"],
     grants: &["auto_edit", "yolo", "--yolo", "-y", "--allowed-tools", "--policy"],
-    format: Some(Format::Gemini),
-    layout: Layout::Stderr,
+    format: Some(EventFormat::Gemini),
+    layout: ErrorLayout::Stderr,
     hides_api_errors: false,
     exits_with_http_status: true,
     exit_codes: EXIT_CODES,
@@ -71,30 +72,30 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     options: OPTIONS,
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--include-directories"),
-    reports: Reports { tokens: Some(Covers::Run), cost: None },
+    reports: UsageReporting { tokens: Some(UsageScope::Run), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,
     stops_at_denial: false,
     uses_login_shell: false,
     child_markers: &["GEMINI_CLI"],
-    files: Files {
-        user_dir: UserDir { name: ".gemini", moved_by: MovedBy::Home("GEMINI_CLI_HOME") },
+    files: CliFiles {
+        user_dir: UserDir { name: ".gemini", moved_by: DirOverride::Home("GEMINI_CLI_HOME") },
         state: None,
         settings: &["settings.json"],
         local_settings: &[],
         project_settings: &[".gemini/settings.json"],
-        rules: Some(Rules { dir: "policies", extension: "toml" }),
+        rules: Some(RuleDirSpec { dir: "policies", extension: "toml" }),
         project_rules: None,
         managed: Some((
             &["/etc/gemini-cli/settings.json", "/etc/gemini-cli/system-defaults.json"],
-            Rules { dir: "/etc/gemini-cli/policies", extension: "toml" },
+            RuleDirSpec { dir: "/etc/gemini-cli/policies", extension: "toml" },
         )),
         instructions: &["GEMINI.md", "AGENTS.md"],
         project_variable: Some("GEMINI_PROJECT_DIR"),
     },
-    sessions: Sessions {
-        storage: &[Storage {
+    sessions: SessionHandling {
+        storage: &[SessionStorage {
             variables: &["GEMINI_CLI_HOME"],
             default: ".",
             sessions: &[".gemini/tmp/*/chats/session-*-{short}.jsonl", ".gemini/tmp/*/chats/session-*-{short}.json"],
@@ -104,9 +105,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         needs: &[],
         switch: None,
         switch_leaves_nothing: false,
-        given_id: GivenId::WithPlainOutput,
+        given_id: SessionIdPolicy::WithPlainOutput,
     },
-    login: Login {
+    login: LoginSpec {
         start: Some(&[]),
         status: None,
         files: &["oauth_creds.json", ".env"],
@@ -126,9 +127,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         is_without_tools: true,
         changes_directory: false,
         keeps_option: |_, _| false,
-        extras: |_| Extras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL.to_owned())) },
+        extras: |_| QuestionExtras { arguments: Vec::new(), file: Some(("policy.toml", DENY_ALL_POLICY.to_owned())) },
         stdin_flag: None,
-        isolation: Isolation::EmptyHome(EmptyHome {
+        isolation: QuestionIsolation::EmptyHome(EmptyHome {
             variable: "GEMINI_CLI_HOME",
             linked: &[
                 ".env",
@@ -138,12 +139,12 @@ pub(crate) static ADAPTER: Adapter = Adapter {
                 ".gemini/gemini-credentials.json",
             ],
             settings: ".gemini/settings.json",
-            // Others run commands or record the prompt: hooks, tools, telemetry.
+            // The other settings, such as hooks, tools and telemetry, can run commands or record the prompt.
             kept: &["admin", "advanced", "billing", "general", "model", "modelConfigs", "privacy", "security"],
             hooks_table: "hooksConfig",
         }),
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: None,
         home_binary: None,
         companions: &[],

@@ -2,14 +2,15 @@
 //! reports.
 
 use crate::adapter::{
-    Adapter, Covers, ExtraDirectory, Extras, Files, Flag, Format, GivenId, HEALTH_PROMPT, Hooks, Installation,
-    Isolation, Layout, Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, EventFormat, ExtraDirectory, HEALTH_PROMPT, HookLocations,
+    InstallationSpec, LoginSpec, OptionRole, QuestionExtras, QuestionIsolation, QuestionMode, SessionHandling,
+    SessionIdPolicy, SessionStorage, UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
-const AGENT: &str = "---\nname: question\ndescription: Answers one question.\nagentsMd: false\n---\n";
+const QUESTION_AGENT: &str = "---\nname: question\ndescription: Answers one question.\nagentsMd: false\n---\n";
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "grok",
     program: "grok",
     vendor: "xai-grok",
@@ -19,15 +20,15 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     edit: Some(&["--permission-mode", "acceptEdits"]),
     full: &["--always-approve"],
     grants: &["acceptEdits", "bypassPermissions", "--permission-mode=auto", "--always-approve", "--yolo", "--allow"],
-    format: Some(Format::Grok),
-    layout: Layout::Stderr,
+    format: Some(EventFormat::Grok),
+    layout: ErrorLayout::Stderr,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[],
     error_output: Pattern::new(r"^(error: )?(not signed in\. to|api error \(status \d)"),
     rules: rules![
         Quota: r"\bused all available credits\b|\busage balance exhausted\b|\bfree-usage-exhausted\b",
-        // It asks its vendor for a session that it does not have, and then reports only why that failed.
+        // If grok cannot find a session locally, it asks its vendor for it, and reports only why that request failed.
         Setup: r"\bfailed to (authenticate for session restore|restore session from remote)\b",
         Setup: r"\bno session found (for current directory|with id)\b|\bnot found locally and session registry\b",
         // "unknown model id" indicates a login failure. The model list comes from the API, and is empty without a
@@ -42,15 +43,15 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     note: None,
     subcommands: &[],
     options: &[
-        (Flag::Prompt, &["-p", "--single"]),
-        (Flag::Format, &["--output-format"]),
-        (Flag::Mode, &["--permission-mode"]),
-        (Flag::Full, &["--yolo", "--always-approve"]),
+        (OptionRole::Prompt, &["-p", "--single"]),
+        (OptionRole::Format, &["--output-format"]),
+        (OptionRole::Mode, &["--permission-mode"]),
+        (OptionRole::Full, &["--yolo", "--always-approve"]),
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Never,
-    // Its manual says that it has a cost with an API key, and often none with a login.
-    reports: Reports { tokens: Some(Covers::Run), cost: Some(Covers::Run) },
+    // Its manual says that it reports a cost when it uses an API key, and often none when it uses a login.
+    reports: UsageReporting { tokens: Some(UsageScope::Run), cost: Some(UsageScope::Run) },
     budget_flag: None,
     hook_flag: None,
     validation: None,
@@ -58,8 +59,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     uses_login_shell: true,
     // Any other value of GROK_AGENT selects an agent.
     child_markers: &["GROK_AGENT=1", "GROK_SESSION_ID"],
-    files: Files {
-        user_dir: UserDir { name: ".grok", moved_by: MovedBy::Dir("GROK_HOME") },
+    files: CliFiles {
+        user_dir: UserDir { name: ".grok", moved_by: DirOverride::Dir("GROK_HOME") },
         state: None,
         settings: &["config.toml"],
         local_settings: &[],
@@ -70,9 +71,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         instructions: &["AGENTS.md", "CLAUDE.md"],
         project_variable: None,
     },
-    sessions: Sessions {
+    sessions: SessionHandling {
         // grok's own log is not removed, and grew by about 27 KiB a tick in tests.
-        storage: &[Storage {
+        storage: &[SessionStorage {
             variables: &["GROK_HOME"],
             default: ".grok",
             sessions: &["sessions/*/{id}"],
@@ -83,9 +84,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         switch: None,
         switch_leaves_nothing: false,
         // grok prints the id only when it succeeds.
-        given_id: GivenId::Always,
+        given_id: SessionIdPolicy::Always,
     },
-    login: Login {
+    login: LoginSpec {
         start: Some(&["login", "--device-code"]),
         status: None,
         files: &["auth.json", ".env"],
@@ -110,15 +111,18 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         is_without_tools: true,
         changes_directory: false,
         keeps_option: |_, _| false,
-        extras: |asking| Extras { file: Some(("agent.md", AGENT.to_owned())), ..Extras::json_schema(asking) },
+        extras: |asking| QuestionExtras {
+            file: Some(("agent.md", QUESTION_AGENT.to_owned())),
+            ..QuestionExtras::with_schema_argument(asking)
+        },
         stdin_flag: Some("--prompt-file=/dev/stdin"),
-        isolation: Isolation::NoHooks(Hooks {
+        isolation: QuestionIsolation::NoHooks(HookLocations {
             dir: "hooks",
             settings: "config.toml",
             foreign_switches: &["GROK_CLAUDE_HOOKS_ENABLED", "GROK_CODEX_HOOKS_ENABLED", "GROK_CURSOR_HOOKS_ENABLED"],
         }),
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: Some(("GROK_DISABLE_AUTOUPDATER", "1")),
         home_binary: Some(("@xai-official/grok/bin/grok", ".grok/bin/grok")),
         companions: &[],

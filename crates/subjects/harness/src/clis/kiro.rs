@@ -1,13 +1,14 @@
 //! Kiro CLI. Sources: kiro.dev/docs and public bug reports. This preset has not been run against the real program.
 
 use crate::adapter::{
-    Adapter, ExtraDirectory, Extras, Files, Flag, ForeignModel, GivenId, HEALTH_PROMPT, Installation, Isolation,
-    Layout, Login, MovedBy, QuestionMode, Reports, Sessions, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, ExtraDirectory, ForeignModel, HEALTH_PROMPT, InstallationSpec,
+    LoginSpec, OptionRole, QuestionExtras, QuestionIsolation, QuestionMode, SessionHandling, SessionIdPolicy,
+    UsageReporting, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 use zeta_bft_core::protocol::evidence::Reason;
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "kiro",
     program: "kiro-cli",
     vendor: "amazon-nova",
@@ -18,7 +19,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     full: &["--trust-all-tools"],
     grants: &["--trust-all-tools", "-a", "--trust-tools"],
     format: None,
-    layout: Layout::Stderr,
+    layout: ErrorLayout::Stderr,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: &[
@@ -46,21 +47,21 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     note: Some("kiro needs KIRO_API_KEY for headless runs, and serves no Nova model"),
     subcommands: &["chat"],
     options: &[
-        (Flag::Mode, &["--trust-tools"]),
-        (Flag::Headless, &["--no-interactive"]),
-        (Flag::Full, &["-a", "--trust-all-tools"]),
+        (OptionRole::Mode, &["--trust-tools"]),
+        (OptionRole::Headless, &["--no-interactive"]),
+        (OptionRole::Full, &["-a", "--trust-all-tools"]),
     ],
     overridable: &[],
     extra_directory: ExtraDirectory::Never,
-    reports: Reports { tokens: None, cost: None },
+    reports: UsageReporting { tokens: None, cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,
     stops_at_denial: false,
     uses_login_shell: true,
     child_markers: &[],
-    files: Files {
-        user_dir: UserDir { name: ".kiro", moved_by: MovedBy::Nothing },
+    files: CliFiles {
+        user_dir: UserDir { name: ".kiro", moved_by: DirOverride::Nothing },
         state: None,
         settings: &["settings/cli.json", "settings/mcp.json"],
         local_settings: &[],
@@ -71,16 +72,16 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         instructions: &["AGENTS.md"],
         project_variable: None,
     },
-    sessions: Sessions {
-        // Where it stores them is unknown.
+    sessions: SessionHandling {
+        // It is not known where Kiro stores its sessions.
         storage: &[],
         short_flags: &['c', 'r'],
         needs: &[],
         switch: None,
         switch_leaves_nothing: false,
-        given_id: GivenId::Never,
+        given_id: SessionIdPolicy::Never,
     },
-    login: Login { start: None, status: None, files: &[], reads_dot_env: false, lock: None, end: None },
+    login: LoginSpec { start: None, status: None, files: &[], reads_dot_env: false, lock: None, end: None },
     question: QuestionMode {
         // It keeps its read tools and MCP servers.
         flags: &["--trust-tools="],
@@ -88,11 +89,11 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         is_without_tools: false,
         changes_directory: false,
         keeps_option: |_, _| false,
-        extras: |_| Extras::default(),
+        extras: |_| QuestionExtras::default(),
         stdin_flag: None,
-        isolation: Isolation::Flags,
+        isolation: QuestionIsolation::Flags,
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: Some(("KIRO_NO_AUTO_UPDATE", "1")),
         home_binary: None,
         companions: &["kiro-cli-chat", "kiro-cli-term"],

@@ -2,12 +2,13 @@
 //! 0.24.4.
 
 use crate::adapter::{
-    Adapter, Covers, ExtraDirectory, Extras, Files, Format, GivenId, HEALTH_PROMPT, Installation, Isolation, Layout,
-    Login, MovedBy, QuestionMode, Reports, Sessions, Storage, UserDir,
+    CliAdapter, CliFiles, DirOverride, ErrorLayout, EventFormat, ExtraDirectory, HEALTH_PROMPT, InstallationSpec,
+    LoginSpec, QuestionExtras, QuestionIsolation, QuestionMode, SessionHandling, SessionIdPolicy, SessionStorage,
+    UsageReporting, UsageScope, UserDir,
 };
 use crate::pattern::{Pattern, rules};
 
-pub(crate) static ADAPTER: Adapter = Adapter {
+pub(crate) static ADAPTER: CliAdapter = CliAdapter {
     name: "qwen",
     program: "qwen",
     vendor: "alibaba-qwen",
@@ -17,8 +18,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     edit: Some(&["--approval-mode", "auto-edit"]),
     full: &["--approval-mode", "yolo"],
     grants: &["auto-edit", "--approval-mode=auto", "yolo", "--yolo", "-y", "--allowed-tools"],
-    format: Some(Format::Claude),
-    layout: Layout::EndsAnswer,
+    format: Some(EventFormat::Claude),
+    layout: ErrorLayout::EndsAnswer,
     hides_api_errors: false,
     exits_with_http_status: false,
     exit_codes: super::gemini::EXIT_CODES,
@@ -41,7 +42,7 @@ pub(crate) static ADAPTER: Adapter = Adapter {
     options: super::gemini::OPTIONS,
     overridable: &[],
     extra_directory: ExtraDirectory::Always("--include-directories"),
-    reports: Reports { tokens: Some(Covers::Session), cost: None },
+    reports: UsageReporting { tokens: Some(UsageScope::Session), cost: None },
     budget_flag: None,
     hook_flag: None,
     validation: None,
@@ -56,8 +57,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         "QWEN_CODE_PROMPT_ID",
         "QWEN_CODE_SESSION_ID",
     ],
-    files: Files {
-        user_dir: UserDir { name: ".qwen", moved_by: MovedBy::Dir("QWEN_HOME") },
+    files: CliFiles {
+        user_dir: UserDir { name: ".qwen", moved_by: DirOverride::Dir("QWEN_HOME") },
         state: None,
         settings: &["settings.json"],
         local_settings: &[],
@@ -68,8 +69,8 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         instructions: &["QWEN.md", "AGENTS.md"],
         project_variable: Some("QWEN_PROJECT_DIR"),
     },
-    sessions: Sessions {
-        storage: &[Storage {
+    sessions: SessionHandling {
+        storage: &[SessionStorage {
             variables: &["QWEN_RUNTIME_DIR", "QWEN_HOME"],
             default: ".qwen",
             sessions: &["projects/*/chats/{id}.jsonl"],
@@ -79,9 +80,9 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         needs: &[],
         switch: Some("--chat-recording=false"),
         switch_leaves_nothing: false,
-        given_id: GivenId::Never,
+        given_id: SessionIdPolicy::Never,
     },
-    login: Login {
+    login: LoginSpec {
         start: None,
         status: None,
         files: &["oauth_creds.json", ".env"],
@@ -95,11 +96,11 @@ pub(crate) static ADAPTER: Adapter = Adapter {
         is_without_tools: true,
         changes_directory: false,
         keeps_option: |flag, _| matches!(flag, "--auth-type" | "--openai-base-url"),
-        extras: Extras::json_schema,
+        extras: QuestionExtras::with_schema_argument,
         stdin_flag: None,
-        isolation: Isolation::Flags,
+        isolation: QuestionIsolation::Flags,
     },
-    installation: Installation {
+    installation: InstallationSpec {
         update_switch: None,
         home_binary: None,
         companions: &[],

@@ -11,8 +11,9 @@ pub fn help_command(cli: Harness, program: &str) -> Vec<String> {
 
 /// A safety flag that is missing from the CLI's `help`. A release that has retired a flag may accept and ignore it.
 ///
-/// `None` also if `help` is not a list of options. Such a CLI is still given every flag, and fails if it rejects one.
-pub fn unlisted_flag(cli: Harness, help: &str) -> Option<&'static str> {
+/// Returns `None` if `help` is not a list of options. Such a CLI is still given every flag, and fails if it rejects
+/// one.
+pub fn missing_safety_flag(cli: Harness, help: &str) -> Option<&'static str> {
     let listed = listed_flags(help);
     if !listed.contains(&"--help") {
         return None;
@@ -20,5 +21,6 @@ pub fn unlisted_flag(cli: Harness, help: &str) -> Option<&'static str> {
 
     let mode = &cli.adapter().question;
     let names = mode.flags.iter().filter_map(|flag| flag.split('=').next());
-    names.filter(|name| name.starts_with("--") && !mode.hidden_flags.contains(name)).find(|name| !listed.contains(name))
+    let mut expected = names.filter(|name| name.starts_with("--") && !mode.hidden_flags.contains(name));
+    expected.find(|name| !listed.contains(name))
 }

@@ -1,7 +1,7 @@
 //! Tests of questions and answers. All questions and CLI outputs are made up, not recorded.
 
 use super::*;
-use crate::{Classifier, Invocation, Permissions};
+use crate::{Classifier, Permissions, PresetOptions};
 use proptest::prelude::*;
 use serde_json::json;
 use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
@@ -17,14 +17,14 @@ fn question() -> runbook::Question {
     serde_json::from_value(question).unwrap()
 }
 
-fn choosing(evidence: Option<String>) -> Question {
-    Question::Runbook { call: Box::new(question()), evidence }
+fn choosing(evidence: Option<String>) -> CliQuestion {
+    CliQuestion::Runbook { call: Box::new(question()), evidence }
 }
 
 fn chosen(stdout: &str) -> Option<String> {
     let mut capture = Classifier::new(None, &[], "anthropic", &[]).capture();
     capture.push_stdout(stdout.as_bytes());
-    Choice::parse(&final_output(&capture)?, &question()).ok().map(|choice| choice.runbook)
+    RunbookChoice::parse(&extract_answer(&capture)?, &question()).ok().map(|choice| choice.runbook)
 }
 
 #[test]
@@ -52,22 +52,22 @@ fn an_answer_needs_exactly_its_two_fields() {
         r#"{"runbook":"none","runbook":"fix","why":""}"#,
     ];
     for text in invalid {
-        assert!(Choice::parse(text, &question()).is_err(), "{text}");
+        assert!(RunbookChoice::parse(text, &question()).is_err(), "{text}");
     }
 }
 
 proptest! {
     #[test]
     fn only_an_offered_name_is_accepted_whatever_the_reason(runbook in "fix|none|(?i) ?fix.?|.*", why in ".*") {
-        let parsed = Choice::parse(&json!({ "runbook": runbook, "why": why }).to_string(), &question());
+        let parsed = RunbookChoice::parse(&json!({ "runbook": runbook, "why": why }).to_string(), &question());
         let is_offered = ["fix", NONE].contains(&runbook.as_str());
-        prop_assert_eq!(parsed.ok(), is_offered.then_some(Choice { runbook, why }));
+        prop_assert_eq!(parsed.ok(), is_offered.then_some(RunbookChoice { runbook, why }));
     }
 
     #[test]
     fn an_answer_that_is_cut_short_or_inside_other_text_is_refused(text in r".*\S.*", cut in 0..VALID.len()) {
         for invalid in [&[&text, VALID].concat(), &[VALID, &text].concat(), &VALID[..cut]] {
-            prop_assert!(Choice::parse(invalid, &question()).is_err());
+            prop_assert!(RunbookChoice::parse(invalid, &question()).is_err());
         }
     }
 }
@@ -79,8 +79,8 @@ fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
         let model = Some("large");
         let extra_args = &["--continue".to_owned()];
         let argv = |permissions, extra_args: &[String]| {
-            let tick = cli.argv(&Invocation { program, model, permissions, extra_args, prompt: None }).unwrap();
-            command(cli, &tick, &choosing(None), Path::new("/q"), |_| String::new()).argv
+            let tick = cli.argv(&PresetOptions { program, model, permissions, extra_args, prompt: None }).unwrap();
+            build_command(cli, &tick, &choosing(None), Path::new("/q"), |_| String::new()).argv
         };
         let asking = argv(Permissions::Full, extra_args);
         assert_eq!(asking, argv(Permissions::Default, &[]));
@@ -99,7 +99,7 @@ fn the_prompt_has_the_whole_question_but_mentions_no_file_or_skill() {
 fn codex_keeps_its_provider_and_loses_the_mcp_servers_of_its_profile_too() {
     let tick =
         ["codex", "exec", "-c", "model_provider=own", "-c", "sandbox_mode=x", "--profile=work"].map(String::from);
-    let argv = command(Harness::Codex, &tick, &choosing(None), Path::new("/q"), |file| {
+    let argv = build_command(Harness::Codex, &tick, &choosing(None), Path::new("/q"), |file| {
         format!("[mcp_servers.{}]", &file[..1])
     })
     .argv
@@ -111,9 +111,9 @@ fn codex_keeps_its_provider_and_loses_the_mcp_servers_of_its_profile_too() {
 #[test]
 fn an_evidence_document_is_on_no_command_line_and_mentions_no_file_or_skill() {
     let evidence = "MARK @notes.txt $skill".to_owned();
-    for question in [choosing(Some(evidence.clone())), Question::Diagnosis { subject: "k3s".to_owned(), evidence }] {
+    for question in [choosing(Some(evidence.clone())), CliQuestion::Diagnosis { subject: "k3s".to_owned(), evidence }] {
         for &cli in Harness::ALL {
-            let command = command(cli, &[], &question, Path::new("/q"), |_| String::new());
+            let command = build_command(cli, &[], &question, Path::new("/q"), |_| String::new());
             assert!(!command.argv.concat().contains("MARK"));
             assert!(command.stdin.is_some_and(|prompt| prompt.contains("MARK") && !prompt.contains(['@', '$'])));
         }

@@ -19,22 +19,26 @@ impl Runs {
         Self { cli, may_resume, stored: serde_json::to_string(&SessionTotals::default()).unwrap() }
     }
 
-    fn next(&mut self, events: &[Value]) -> Spent {
+    fn next(&mut self, events: &[Value]) -> RunSpending {
         let mut capture = Classifier::new(Some(self.cli), &[], "", &[]).capture();
         events.iter().for_each(|event| capture.push_stdout(format!("{event}\n").as_bytes()));
 
         let mut totals: SessionTotals = serde_json::from_str(&self.stored).unwrap();
-        let own = totals.own_part(Spent::of(&capture), self.cli.adapter().reports, self.may_resume);
+        let own = totals.subtract_earlier_runs(
+            RunSpending::from_capture(&capture),
+            self.cli.adapter().reports,
+            self.may_resume,
+        );
         self.stored = serde_json::to_string(&totals).unwrap();
         own
     }
 
     fn charge(&mut self, events: &[Value]) -> u64 {
-        self.next(events).charge(None, Some(9_000_000))
+        self.next(events).chargeable_micros(None, Some(9_000_000))
     }
 
     fn tokens(&mut self, events: &[Value]) -> u64 {
-        self.next(events).usage().map_or(0, Usage::tokens)
+        self.next(events).usage().map_or(0, TokenUsage::total_tokens)
     }
 }
 
@@ -64,11 +68,11 @@ fn itemised(session: &str, total_cost: f64) -> Value {
 #[test]
 fn a_run_that_itemises_its_cost_needs_no_earlier_total() {
     let mut runs = Runs::of(Harness::Claude, true);
-    let once = Usage { input: 1000, output: 20, cache_read: 500, cache_write: 3, cost_usd: None };
+    let once = TokenUsage { input: 1000, output: 20, cache_read: 500, cache_write: 3, cost_usd: None };
 
     let own = runs.next(&[itemised(ID, 40.0)]);
-    assert_eq!(own.usage().map(Usage::counts), Some(once.counts()));
-    assert_eq!(own.charge(None, None), 120_000);
+    assert_eq!(own.usage().map(TokenUsage::token_counts), Some(once.token_counts()));
+    assert_eq!(own.chargeable_micros(None, None), 120_000);
     assert_eq!(runs.charge(&[itemised(FORK, 40.12)]), 120_000);
     assert_eq!(runs.charge(&[itemised(ID, 40.12), message(5), itemised(ID, 40.24)]), 240_000);
 }
@@ -96,9 +100,9 @@ fn a_resumed_session_with_no_known_total_is_charged_by_its_tokens() {
     let mut runs = Runs::of(Harness::Claude, true);
     let own = runs.next(&[message(1000), result(400_000, 40.0)]);
 
-    assert_eq!(own.usage(), Some(Usage { input: 1000, ..Usage::default() }));
-    assert_eq!(own.charge(None, Some(9_000_000)), 100_000);
-    assert_eq!(own.charge(Price::of(30, 1.0), None), 30_000);
+    assert_eq!(own.usage(), Some(TokenUsage { input: 1000, ..TokenUsage::default() }));
+    assert_eq!(own.chargeable_micros(None, Some(9_000_000)), 100_000);
+    assert_eq!(own.chargeable_micros(TokenPrice::from_cost(30, 1.0), None), 30_000);
     assert_eq!(runs.charge(&[result(401_000, 40.2)]), 200_000);
 }
 
@@ -139,10 +143,10 @@ fn tokens_that_add_up_over_a_session_count_once() {
 fn only_the_latest_sessions_are_kept() {
     let mut totals = SessionTotals::default();
     for number in 0..100 {
-        totals.replace(number.to_string(), None);
-        totals.replace(ID.to_owned(), Some(Total::default()));
+        totals.replace_total(number.to_string(), None);
+        totals.replace_total(ID.to_owned(), Some(RecordedTotal::default()));
     }
 
     assert_eq!(totals.sessions.len(), MAX_SESSIONS);
-    assert_eq!(totals.replace(ID.to_owned(), None), Some(Some(Total::default())));
+    assert_eq!(totals.replace_total(ID.to_owned(), None), Some(Some(RecordedTotal::default())));
 }

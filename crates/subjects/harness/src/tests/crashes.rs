@@ -11,7 +11,7 @@ const REJECTION: &str = "This error originated either by throwing inside of an a
 const THROWN: &str = "TypeError: x is not a function\n    at start (/cli.js:1:2)\n\nNode.js v22.1.0\n";
 
 fn preset(cli: Harness) -> Classifier<'static> {
-    Classifier::new(Some(cli), &cli.argv(&Invocation::default()).unwrap(), "", &[])
+    Classifier::new(Some(cli), &cli.argv(&PresetOptions::default()).unwrap(), "", &[])
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_hang_after_an_uncaught_exception_is_broken_unless_that_names_an_outside_cau
         let stderr = format!("{REJECTION}{thrown}\n    at fEB (/$bunfs/root/claude:5948:78)\n");
         let report = read_with(preset(Claude), TimedOut, INIT, &stderr);
 
-        let reading = probed(report.reading, Probe::Starts);
+        let reading = apply_probe_result(report.reading, VersionProbeResult::Starts);
         assert_eq!((reading.fault, reading.reason), (Some(fault), reason), "{thrown}");
         assert_eq!(report.error_line.as_deref(), Some(thrown));
     }
@@ -41,11 +41,11 @@ fn any_other_silence_is_the_vendors() {
     ] {
         let classifier = preset(cli);
         let reading = read_with(classifier, TimedOut, stdout, stderr).reading;
-        assert_eq!(probed(reading, Probe::Starts).reason, VendorSilent, "{stderr}");
+        assert_eq!(apply_probe_result(reading, VersionProbeResult::Starts).reason, VendorSilent, "{stderr}");
 
         let mut capture = classifier.capture();
         capture.push_stderr(stderr.as_bytes());
-        assert_eq!(classifier.last_on_stderr(&capture).as_deref(), last_line);
+        assert_eq!(classifier.last_stderr_line(&capture).as_deref(), last_line);
     }
 }
 
@@ -57,7 +57,7 @@ fn an_exception_after_which_the_model_went_on_does_not_explain_a_hang() {
     capture.push_stdout(format!("{INIT}{ANSWER}").as_bytes());
 
     let report = classifier.classify(&capture, TimedOut, Duration::from_hours(1), &now());
-    assert_eq!(probed(report.reading, Probe::Starts).reason, VendorSilent);
+    assert_eq!(apply_probe_result(report.reading, VersionProbeResult::Starts).reason, VendorSilent);
 }
 
 #[test]

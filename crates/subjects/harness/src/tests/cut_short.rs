@@ -1,7 +1,7 @@
 //! Ticks that end before the model is done, and what they cost. The events are constructed.
 
 use super::*;
-use crate::budget::{self, Price};
+use crate::budget::{self, TokenPrice};
 use crate::reading::{GOOD, broken, environment};
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ fn claude() -> Classifier<'static> {
     Classifier::new(Some(Claude), &[], "", &[])
 }
 
-fn captured(events: &[Value]) -> Capture {
+fn captured(events: &[Value]) -> OutputCapture {
     let mut capture = claude().capture();
     capture.push_stdout(lines(events).as_bytes());
     capture
@@ -79,8 +79,8 @@ fn a_killed_tick_was_working_if_its_model_or_a_tool_had_just_been() {
         ("the model never answered", &events[..0], 29, broken(TickTimeout)),
     ] {
         let mut capture = captured(events);
-        capture.note_time(Duration::from_mins(minute));
-        capture.note_time(limit);
+        capture.record_activity_time(Duration::from_mins(minute));
+        capture.record_activity_time(limit);
         assert_eq!(claude().classify(&capture, TimedOut, limit, &now()).reading, expected, "{case}");
     }
 }
@@ -90,14 +90,14 @@ fn each_streamed_message_counts_once_and_has_no_reported_cost() {
     let events = [call("a", 100, 1), call("b", 100, 1), call("a", 100, 5), call("a", 300, 1)];
     let usage = read(Claude, TimedOut, &lines(&events), "").usage;
 
-    assert_eq!(usage, Some(Usage { input: 500, output: 7, ..Usage::default() }));
+    assert_eq!(usage, Some(TokenUsage { input: 500, output: 7, ..TokenUsage::default() }));
 }
 
 #[test]
 fn tokens_that_no_result_covers_are_charged_at_the_last_price() {
     let first = call("a", 100, 0);
     let second = call("b", 300, 0);
-    let price = captured(&[result("success", 100, 0.001)]).spent().price();
+    let price = captured(&[result("success", 100, 0.001)]).spending().price();
 
     for (case, events, price, expected) in [
         ("finished", vec![first.clone(), result("success", 100, 0.002)], price, 2000),
@@ -107,32 +107,32 @@ fn tokens_that_no_result_covers_are_charged_at_the_last_price() {
         ("killed before any price is known", vec![first], None, 25_000),
         ("killed before the first answer", vec![], None, 0),
     ] {
-        assert_eq!(captured(&events).spent().charge(price, Some(50_000)), expected, "{case}");
+        assert_eq!(captured(&events).spending().chargeable_micros(price, Some(50_000)), expected, "{case}");
     }
 }
 
 #[test]
 fn a_cache_read_weighs_a_tenth_in_a_price_and_in_a_charge() {
     let usage = json!({"input_tokens": 100, "cache_read_input_tokens": 9000, "cache_creation_input_tokens": 0});
-    let killed = captured(&[json!({"type": "assistant", "message": {"usage": usage}})]).spent();
+    let killed = captured(&[json!({"type": "assistant", "message": {"usage": usage}})]).spending();
     let cached = json!({"type": "result", "subtype": "success", "total_cost_usd": 0.003, "usage": usage});
 
     for priced in [result("success", 100, 0.0003), cached] {
-        assert_eq!(killed.charge(captured(&[priced]).spent().price(), None), 3000);
+        assert_eq!(killed.chargeable_micros(captured(&[priced]).spending().price(), None), 3000);
     }
 }
 
 #[test]
 fn a_run_ends_at_our_budget_only_if_it_has_spent_that() {
-    let spent = captured(&[call("a", 100, 0), call("b", 100, 0), result("error_max_budget_usd", 100, 0.6)]).spent();
+    let spent = captured(&[call("a", 100, 0), call("b", 100, 0), result("error_max_budget_usd", 100, 0.6)]).spending();
 
-    assert_eq!(spent.price(), Price::of(600_000, 200.0));
-    assert_eq!([600_000, 600_001].map(|budget| spent.ends_at(budget)), [true, false]);
+    assert_eq!(spent.price(), TokenPrice::from_cost(600_000, 200.0));
+    assert_eq!([600_000, 600_001].map(|budget| spent.was_stopped_by_budget(budget)), [true, false]);
 }
 
 #[test]
 fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
-    assert_eq!([0, 19_750_000].map(|left| budget::arguments("--budget", left)[1].clone()), ["0.000001", "19.75"]);
+    assert_eq!([0, 19_750_000].map(|left| budget::limit_arguments("--budget", left)[1].clone()), ["0.000001", "19.75"]);
 
     for (cli, command, expected) in [
         (Claude, "claude --print -- --max-budget-usd", true),
@@ -140,7 +140,7 @@ fn a_budget_is_a_positive_decimal_and_never_replaces_the_operators() {
         (Qwen, "qwen", false),
     ] {
         let argv: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        assert_eq!(budget::flag(cli, &argv).is_some(), expected, "{command}");
+        assert_eq!(budget::addable_flag(cli, &argv).is_some(), expected, "{command}");
     }
 }
 
@@ -152,8 +152,8 @@ proptest::proptest! {
     ) {
         let [once, twice] = [1, 2].map(|times| {
             let calls = messages.iter().flat_map(|(id, input, output)| vec![call(&id.to_string(), *input, *output); times]);
-            let spent = captured(&[result("success", 1, cost)].into_iter().chain(calls).collect::<Vec<_>>()).spent();
-            (spent.charge(spent.price(), Some(u64::MAX)), spent)
+            let spent = captured(&[result("success", 1, cost)].into_iter().chain(calls).collect::<Vec<_>>()).spending();
+            (spent.chargeable_micros(spent.price(), Some(u64::MAX)), spent)
         });
         proptest::prop_assert_eq!(once, twice);
     }

@@ -39,35 +39,35 @@ fn patterns() -> Vec<FaultPattern> {
     ]
 }
 
-fn tail(text: impl AsRef<[u8]>) -> Tail {
-    let mut tail = Tail::new();
+fn tail(text: impl AsRef<[u8]>) -> StreamTail {
+    let mut tail = StreamTail::new();
     tail.push(text.as_ref());
     tail
 }
 
-fn read(ended: Ended, millis: u64, stdout: &str, stderr: &str) -> Reading {
+fn read(ended: ProcessEnd, millis: u64, stdout: &str, stderr: &str) -> TickClassification {
     let stdout = tail(stdout);
     let stderr = tail(stderr);
     let duration = Duration::from_millis(millis);
-    classify(Outcome { ended, duration, stdout: &stdout, stderr: &stderr }, &patterns(), &now())
+    classify(FinishedRun { ended, duration, stdout: &stdout, stderr: &stderr }, &patterns(), &now())
 }
 
 /// Classifies `text` with a vendor's default patterns.
-fn read_of(vendor: &str, ended: Ended, text: &str) -> Reading {
+fn read_of(vendor: &str, ended: ProcessEnd, text: &str) -> TickClassification {
     let patterns = crate::default_patterns(vendor);
-    let stdout = Tail::new();
+    let stdout = StreamTail::new();
     let stderr = tail(text);
-    let tick = Outcome { ended, duration: Duration::from_secs(1), stdout: &stdout, stderr: &stderr };
+    let tick = FinishedRun { ended, duration: Duration::from_secs(1), stdout: &stdout, stderr: &stderr };
     classify(tick, &patterns, &now())
 }
 
-fn environment(reason: Reason) -> Reading {
+fn environment(reason: Reason) -> TickClassification {
     reading::environment(reason)
 }
 
 #[test]
 fn vendor_login_and_network_errors_are_environment_faults() {
-    use Ended::{Exited, TimedOut};
+    use ProcessEnd::{Exited, TimedOut};
     let auth = "Please set an Auth method in your /home/x/.gemini/settings.json or specify one of …";
     let trust = "Gemini CLI is not running in a trusted directory. To proceed, use --skip-trust";
     let checkout = "Not inside a trusted directory and --skip-git-repo-check was not specified.";
@@ -86,40 +86,46 @@ fn vendor_login_and_network_errors_are_environment_faults() {
 #[test]
 fn a_failure_with_no_known_error_text_counts_as_broken() {
     for (ended, millis, reason) in [
-        (Ended::TimedOut, 45_000, Reason::TickTimeout),
-        (Ended::Signalled(11), 3, Reason::TickFailed),
-        (Ended::Exited(1), 3, Reason::TickFailed),
-        (Ended::NotStarted, 0, Reason::TickNotStarted),
-        (Ended::Exited(0), 3, Reason::TickHollow),
+        (ProcessEnd::TimedOut, 45_000, Reason::TickTimeout),
+        (ProcessEnd::Signalled(11), 3, Reason::TickFailed),
+        (ProcessEnd::Exited(1), 3, Reason::TickFailed),
+        (ProcessEnd::NotStarted, 0, Reason::TickNotStarted),
+        (ProcessEnd::Exited(0), 3, Reason::TickHollow),
     ] {
         assert_eq!(read(ended, millis, "", ""), reading::broken(reason));
     }
-    assert_eq!(read(Ended::Signalled(11), 3, "quota exceeded", ""), reading::broken(Reason::TickFailed));
+    assert_eq!(read(ProcessEnd::Signalled(11), 3, "quota exceeded", ""), reading::broken(Reason::TickFailed));
 }
 
 #[test]
 fn an_oom_killed_tick_is_an_environment_fault() {
-    for ended in [Ended::Signalled(9), Ended::Exited(137)] {
+    for ended in [ProcessEnd::Signalled(9), ProcessEnd::Exited(137)] {
         assert_eq!(read(ended, 9000, "working", ""), reading::broken(Reason::TickFailed));
         assert_eq!(read(ended.without_memory(false), 9000, "working", ""), environment(Reason::OutOfMemory));
     }
     // An OOM kill during the tick must not reclassify these outcomes. The tick did not end with SIGKILL or exit 137, so
     // the victim was another process.
-    for ended in [Ended::Signalled(11), Ended::Exited(0), Ended::Exited(1), Ended::TimedOut, Ended::NotStarted] {
+    for ended in [
+        ProcessEnd::Signalled(11),
+        ProcessEnd::Exited(0),
+        ProcessEnd::Exited(1),
+        ProcessEnd::TimedOut,
+        ProcessEnd::NotStarted,
+    ] {
         assert_eq!(ended.without_memory(true), ended);
     }
 }
 
 #[test]
 fn an_oom_kill_caused_by_tmpfs_files_of_earlier_ticks_counts_as_broken() {
-    let ended = Ended::Signalled(9).without_memory(true);
+    let ended = ProcessEnd::Signalled(9).without_memory(true);
     let broken = reading::broken(Reason::TickFailed);
     assert_eq!(read(ended, 9000, "working", ""), broken);
     // If the version probe also runs out of memory, the tick's classification must stay unchanged.
-    let stdout = Tail::new();
-    let stderr = Tail::new();
-    let run = Outcome { ended, duration: Duration::ZERO, stdout: &stdout, stderr: &stderr };
-    assert_eq!(probed(broken, Probe::read(run)), broken);
+    let stdout = StreamTail::new();
+    let stderr = StreamTail::new();
+    let run = FinishedRun { ended, duration: Duration::ZERO, stdout: &stdout, stderr: &stderr };
+    assert_eq!(apply_probe_result(broken, VersionProbeResult::read(run)), broken);
 }
 
 #[test]
@@ -127,41 +133,57 @@ fn a_probe_distinguishes_a_broken_cli_from_an_unreachable_vendor() {
     let reading = |ended, millis, stdout: &str, probe| {
         let stdout = tail(stdout);
         let stderr = tail("");
-        let tick = Outcome { ended, duration: Duration::from_millis(millis), stdout: &stdout, stderr: &stderr };
+        let tick = FinishedRun { ended, duration: Duration::from_millis(millis), stdout: &stdout, stderr: &stderr };
         let reading = classify(tick, &patterns(), &now());
-        if wants_probe(tick, reading) { probed(reading, probe) } else { reading }
+        if wants_probe(tick, reading) { apply_probe_result(reading, probe) } else { reading }
     };
 
     let silent = environment(Reason::VendorSilent);
     let broken = reading::broken;
     for (ended, millis, stdout, starts, fails, late) in [
-        (Ended::TimedOut, 45_000, "", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
-        (Ended::TimedOut, 45_000, "working …\n", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
-        (Ended::Exited(1), 900, "", broken(Reason::TickFailed), broken(Reason::CliBroken), broken(Reason::TickFailed)),
+        (ProcessEnd::TimedOut, 45_000, "", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
+        (ProcessEnd::TimedOut, 45_000, "working …\n", silent, broken(Reason::CliBroken), broken(Reason::TickTimeout)),
         (
-            Ended::Signalled(11),
+            ProcessEnd::Exited(1),
+            900,
+            "",
+            broken(Reason::TickFailed),
+            broken(Reason::CliBroken),
+            broken(Reason::TickFailed),
+        ),
+        (
+            ProcessEnd::Signalled(11),
             3,
             "",
             broken(Reason::TickFailed),
             broken(Reason::CliBroken),
             broken(Reason::TickFailed),
         ),
-        (Ended::Exited(0), 3, "", broken(Reason::TickHollow), broken(Reason::CliBroken), broken(Reason::TickHollow)),
-        (Ended::Exited(0), 9000, "", reading::GOOD, broken(Reason::CliBroken), reading::GOOD),
+        (
+            ProcessEnd::Exited(0),
+            3,
+            "",
+            broken(Reason::TickHollow),
+            broken(Reason::CliBroken),
+            broken(Reason::TickHollow),
+        ),
+        (ProcessEnd::Exited(0), 9000, "", reading::GOOD, broken(Reason::CliBroken), reading::GOOD),
     ] {
-        for (probe, expected) in [(Probe::Starts, starts), (Probe::Fails, fails), (Probe::Late, late)] {
+        for (probe, expected) in
+            [(VersionProbeResult::Starts, starts), (VersionProbeResult::Fails, fails), (VersionProbeResult::Late, late)]
+        {
             assert_eq!(reading(ended, millis, stdout, probe), expected, "{ended:?} {probe:?}");
         }
     }
 
     // These tick results are conclusive, so even a failing probe of the CLI must not change their classification.
     for (ended, stdout, expected) in [
-        (Ended::Exited(0), "ok\n", reading::GOOD),
-        (Ended::Exited(1), "Not logged in\n", environment(Reason::Auth)),
-        (Ended::TimedOut, "network is unreachable\n", environment(Reason::NetworkDown)),
-        (Ended::NotStarted, "", broken(Reason::TickNotStarted)),
+        (ProcessEnd::Exited(0), "ok\n", reading::GOOD),
+        (ProcessEnd::Exited(1), "Not logged in\n", environment(Reason::Auth)),
+        (ProcessEnd::TimedOut, "network is unreachable\n", environment(Reason::NetworkDown)),
+        (ProcessEnd::NotStarted, "", broken(Reason::TickNotStarted)),
     ] {
-        assert_eq!(reading(ended, 900, stdout, Probe::Fails), expected);
+        assert_eq!(reading(ended, 900, stdout, VersionProbeResult::Fails), expected);
     }
 }
 
@@ -170,24 +192,29 @@ fn a_probe_passes_only_with_exit_0_and_some_output() {
     let probe = |ended, stdout: &str, stderr: &str| {
         let stdout = tail(stdout);
         let stderr = tail(stderr);
-        Probe::read(Outcome { ended, duration: Duration::from_millis(3), stdout: &stdout, stderr: &stderr })
+        VersionProbeResult::read(FinishedRun {
+            ended,
+            duration: Duration::from_millis(3),
+            stdout: &stdout,
+            stderr: &stderr,
+        })
     };
-    assert_eq!(probe(Ended::Exited(0), "1.2.3\n", ""), Probe::Starts);
-    assert_eq!(probe(Ended::Exited(0), "", ""), Probe::Fails, "an empty executable does that");
-    assert_eq!(probe(Ended::Exited(0), "", "a warning\n"), Probe::Fails);
-    assert_eq!(probe(Ended::Exited(1), "1.2.3\n", ""), Probe::Fails);
-    assert_eq!(probe(Ended::Signalled(11), "", ""), Probe::Fails);
-    assert_eq!(probe(Ended::NotStarted, "", ""), Probe::Fails);
-    assert_eq!(probe(Ended::TimedOut, "1.2.3\n", ""), Probe::Late);
-    assert_eq!(probe(Ended::OutOfMemory { left_taken: false }, "", ""), Probe::Late);
+    assert_eq!(probe(ProcessEnd::Exited(0), "1.2.3\n", ""), VersionProbeResult::Starts);
+    assert_eq!(probe(ProcessEnd::Exited(0), "", ""), VersionProbeResult::Fails, "an empty executable does that");
+    assert_eq!(probe(ProcessEnd::Exited(0), "", "a warning\n"), VersionProbeResult::Fails);
+    assert_eq!(probe(ProcessEnd::Exited(1), "1.2.3\n", ""), VersionProbeResult::Fails);
+    assert_eq!(probe(ProcessEnd::Signalled(11), "", ""), VersionProbeResult::Fails);
+    assert_eq!(probe(ProcessEnd::NotStarted, "", ""), VersionProbeResult::Fails);
+    assert_eq!(probe(ProcessEnd::TimedOut, "1.2.3\n", ""), VersionProbeResult::Late);
+    assert_eq!(probe(ProcessEnd::OutOfMemory { left_taken: false }, "", ""), VersionProbeResult::Late);
 }
 
 #[test]
 fn exit_0_is_a_good_tick_even_if_the_output_mentions_quotas() {
     let report = "I looked at the ingress: its rate limit and the namespace quota are fine.\n".repeat(40);
-    assert_eq!(read(Ended::Exited(0), 9000, &report, ""), reading::GOOD);
-    assert_eq!(read(Ended::Exited(0), 9000, "", ""), reading::GOOD, "slow and silent is not hollow");
-    assert_eq!(read(Ended::Exited(0), 3, "ok\n", ""), reading::GOOD);
+    assert_eq!(read(ProcessEnd::Exited(0), 9000, &report, ""), reading::GOOD);
+    assert_eq!(read(ProcessEnd::Exited(0), 9000, "", ""), reading::GOOD, "slow and silent is not hollow");
+    assert_eq!(read(ProcessEnd::Exited(0), 3, "ok\n", ""), reading::GOOD);
 }
 
 #[test]
@@ -200,8 +227,8 @@ fn a_short_answer_that_mentions_another_systems_error_is_a_good_tick() {
         ("Blocked 5 unauthenticated requests at the rate limit.", Reason::Quota),
     ] {
         for vendor in ["anthropic", "google-gemini", "openai", "other"] {
-            assert_eq!(read_of(vendor, Ended::Exited(0), text), reading::GOOD, "{vendor}: {text}");
-            assert_eq!(read_of(vendor, Ended::Exited(1), text), environment(failed), "{vendor}: {text}");
+            assert_eq!(read_of(vendor, ProcessEnd::Exited(0), text), reading::GOOD, "{vendor}: {text}");
+            assert_eq!(read_of(vendor, ProcessEnd::Exited(1), text), environment(failed), "{vendor}: {text}");
         }
     }
     for (vendor, text, reason) in [
@@ -210,15 +237,19 @@ fn a_short_answer_that_mentions_another_systems_error_is_a_good_tick() {
         ("google-gemini", "You have exhausted your daily quota on this model.", Reason::Quota),
         ("openai", "You've hit your usage limit.", Reason::Quota),
     ] {
-        assert_eq!(read_of(vendor, Ended::Exited(0), text), environment(reason), "{vendor} says so itself: {text}");
+        assert_eq!(
+            read_of(vendor, ProcessEnd::Exited(0), text),
+            environment(reason),
+            "{vendor} says so itself: {text}"
+        );
     }
 }
 
 #[test]
 fn a_short_quota_error_with_exit_0_is_an_environment_fault() {
-    let reading = read(Ended::Exited(0), 900, "You've hit your limit · resets 3pm\n", "");
-    assert_eq!(reading, Reading { resume_at: at(27, 15, 0), ..environment(Reason::Quota) });
-    let reading = read(Ended::Exited(0), 900, "no space left, cleaned up\n", "");
+    let reading = read(ProcessEnd::Exited(0), 900, "You've hit your limit · resets 3pm\n", "");
+    assert_eq!(reading, TickClassification { resume_at: at(27, 15, 0), ..environment(Reason::Quota) });
+    let reading = read(ProcessEnd::Exited(0), 900, "no space left, cleaned up\n", "");
     assert_eq!(reading, reading::GOOD, "with exit 0, only quota and login patterns apply");
 }
 
@@ -228,27 +259,27 @@ fn the_output_buffer_returns_unread_bytes_and_counts_dropped_bytes() {
     assert_eq!(tail.after(0), (0, b"one\ntwo\n".to_vec()));
     assert_eq!(tail.after(4), (0, b"two\n".to_vec()));
     assert_eq!(tail.after(8), (0, Vec::new()));
-    let mut long = Tail::new();
+    let mut long = StreamTail::new();
     long.push(&[b'a'; 100]);
-    long.push(&[b'b'; Tail::KEPT]);
-    assert_eq!(long.after(30), (70, vec![b'b'; Tail::KEPT]));
+    long.push(&[b'b'; StreamTail::KEPT]);
+    assert_eq!(long.after(30), (70, vec![b'b'; StreamTail::KEPT]));
 }
 
 #[test]
 fn a_timed_out_tick_is_judged_by_its_last_lines_only() {
     let early = format!("the quota of team a is 5\n{}", "step done\n".repeat(30));
-    assert_eq!(read(Ended::TimedOut, 9000, &early, ""), reading::broken(Reason::TickTimeout));
+    assert_eq!(read(ProcessEnd::TimedOut, 9000, &early, ""), reading::broken(Reason::TickTimeout));
 }
 
 #[test]
 fn the_first_matching_pattern_wins_across_both_streams() {
-    let reading = read(Ended::Exited(1), 900, "quota exceeded", "401 unauthorized");
+    let reading = read(ProcessEnd::Exited(1), 900, "quota exceeded", "401 unauthorized");
     assert_eq!(reading, environment(Reason::Quota));
 }
 
 #[test]
 fn the_quota_reset_time_is_found_on_a_line_near_the_quota_error() {
-    let reading = read(Ended::Exited(1), 900, "", "Quota exceeded.\nDetails below.\nPlease try again at 3pm.\n");
+    let reading = read(ProcessEnd::Exited(1), 900, "", "Quota exceeded.\nDetails below.\nPlease try again at 3pm.\n");
     assert_eq!(reading.resume_at, at(27, 15, 0));
 }
 
@@ -293,7 +324,7 @@ fn quota_reset_times_are_parsed_in_each_known_format() {
         ("blocked until 2024-06-27 15:00:00+02:00", at(27, 15, 0)),
         ("blocked until 2024-06-27 15:00:00 UTC", at(27, 17, 0)),
     ] {
-        assert_eq!(resume_at(text, &now()), expected, "{text}");
+        assert_eq!(parse_resume_time(text, &now()), expected, "{text}");
     }
 }
 
@@ -303,7 +334,7 @@ fn a_named_time_zone_overrides_the_local_one() {
         return; // no zone data on this machine
     }
     let utc = now().with_time_zone(TimeZone::UTC);
-    assert_eq!(resume_at("resets 3am (Europe/Berlin)", &utc), at(28, 3, 0));
+    assert_eq!(parse_resume_time("resets 3am (Europe/Berlin)", &utc), at(28, 3, 0));
 }
 
 #[test]
@@ -326,22 +357,22 @@ fn an_implausible_quota_reset_time_is_ignored() {
         "resets in 99999999999999999999999999 s",
         "2024-06-27T11:59:59Z ERROR something",
     ] {
-        assert_eq!(resume_at(text, &now()), None, "{text}");
+        assert_eq!(parse_resume_time(text, &now()), None, "{text}");
     }
 }
 
 #[test]
 fn a_tail_handles_escapes_invalid_utf_8_and_very_long_lines() {
-    let mut tail = Tail::new();
+    let mut tail = StreamTail::new();
     tail.push(&[b'x'; 100_000]);
     let hostile = b"\xff\xfe\x1b[1;31mquo\x1b[0mta\x1b]8;;http://x\x07 exceeded\x1b[";
     tail.push(hostile);
     assert_eq!(tail.total(), 100_000 + hostile.len() as u64);
     let lines = tail.lines();
     assert_eq!(lines.len(), 1);
-    assert!(lines[0].len() <= 2 * Tail::KEPT);
+    assert!(lines[0].len() <= 2 * StreamTail::KEPT);
     assert!(lines[0].ends_with("quota exceeded"), "{:?}", &lines[0][lines[0].len() - 40..]);
-    let one_byte_at_a_time = b"a\r\nb\x1b\nc\x1b]0;title".iter().fold(Tail::new(), |mut tail, byte| {
+    let one_byte_at_a_time = b"a\r\nb\x1b\nc\x1b]0;title".iter().fold(StreamTail::new(), |mut tail, byte| {
         tail.push(&[*byte]);
         tail
     });
@@ -354,9 +385,9 @@ proptest::proptest! {
         let mut text = line.into_bytes();
         text.extend(bytes);
         let tail = tail(&text);
-        let outcome = Outcome { ended: Ended::Exited(1), duration: Duration::ZERO, stdout: &tail, stderr: &tail };
+        let outcome = FinishedRun { ended: ProcessEnd::Exited(1), duration: Duration::ZERO, stdout: &tail, stderr: &tail };
         classify(outcome, &patterns(), &now());
-        resume_at(&String::from_utf8_lossy(&text), &now());
+        parse_resume_time(&String::from_utf8_lossy(&text), &now());
     }
 }
 
@@ -364,24 +395,29 @@ proptest::proptest! {
 fn the_default_patterns_match_their_vendors_error_messages() {
     let auth = "Please set an Auth method in your /home/x/.gemini/settings.json or specify one of the following";
     for (vendor, ended, text, reason) in [
-        ("anthropic", Ended::Exited(1), "Not logged in · Please run /login", Reason::Auth),
-        ("anthropic", Ended::Exited(1), "Claude AI usage limit reached|1719500000", Reason::Quota),
-        ("anthropic", Ended::Exited(1), "You've hit your limit · resets 3am (Europe/Berlin)", Reason::Quota),
-        ("google-gemini", Ended::Exited(41), auth, Reason::Auth),
+        ("anthropic", ProcessEnd::Exited(1), "Not logged in · Please run /login", Reason::Auth),
+        ("anthropic", ProcessEnd::Exited(1), "Claude AI usage limit reached|1719500000", Reason::Quota),
+        ("anthropic", ProcessEnd::Exited(1), "You've hit your limit · resets 3am (Europe/Berlin)", Reason::Quota),
+        ("google-gemini", ProcessEnd::Exited(41), auth, Reason::Auth),
         (
             "google-gemini",
-            Ended::Exited(55),
+            ProcessEnd::Exited(55),
             "Gemini CLI is not running in a trusted directory … --skip-trust",
             Reason::Setup,
         ),
         (
             "openai",
-            Ended::Exited(1),
+            ProcessEnd::Exited(1),
             "Not inside a trusted directory and --skip-git-repo-check was not specified.",
             Reason::Setup,
         ),
-        ("openai", Ended::TimedOut, "Reconnecting... 3/5\nfailed to lookup address information", Reason::NetworkDown),
-        ("other", Ended::Exited(1), "quota exceeded, try again at 3pm", Reason::Quota),
+        (
+            "openai",
+            ProcessEnd::TimedOut,
+            "Reconnecting... 3/5\nfailed to lookup address information",
+            Reason::NetworkDown,
+        ),
+        ("other", ProcessEnd::Exited(1), "quota exceeded, try again at 3pm", Reason::Quota),
     ] {
         let reading = read_of(vendor, ended, text);
         assert_eq!((reading.fault, reading.reason), (Some(FaultClass::Environment), reason), "{vendor}: {text}");

@@ -9,7 +9,7 @@ const ANSWER: &str = r#"{"type":"assistant","message":{"content":[{"type":"text"
 
 /// The second in which a CLI is stopped. `prints` gives its output in each second: JSON, or a line of stderr.
 fn stopped_at(cli: Harness, has_changed: bool, prints: impl Fn(u64) -> Option<&'static str>) -> Option<u64> {
-    let mut capture = Capture::new(Some(cli.adapter()));
+    let mut capture = OutputCapture::new(Some(cli.adapter()));
     let mut watch = RetryWatch::new(has_changed);
     (0..1800).find(|second| {
         match prints(*second) {

@@ -101,8 +101,8 @@ fn lines(events: impl IntoIterator<Item = Value>) -> String {
     events.into_iter().map(|event| event.to_string() + "\n").collect()
 }
 
-fn capture(cli: Harness, stdout: &str) -> Capture {
-    let mut capture = Capture::new(Some(cli.adapter()));
+fn capture(cli: Harness, stdout: &str) -> OutputCapture {
+    let mut capture = OutputCapture::new(Some(cli.adapter()));
     capture.push_stdout(stdout.as_bytes());
     capture
 }
@@ -356,7 +356,7 @@ fn result_events_from_agy_are_classified() {
     let result = |fields: Value| lines([json!({"event": "result", "result": fields})]);
     let usage = json!({"input_tokens": 3, "output_tokens": 5, "cache_read_tokens": 7});
     let good = result(json!({"status": "SUCCESS", "response": "Done.", "usage": usage}));
-    let expected = Usage { input: 3, output: 5, cache_read: 7, ..Usage::default() };
+    let expected = TokenUsage { input: 3, output: 5, cache_read: 7, ..TokenUsage::default() };
     assert_eq!(read(Agy, Exited(0), &good, "").usage, Some(expected));
     let denied = result(json!({"status": "SUCCESS", "response": "", "denied_actions": [{"action": "command"}]}));
     let retrying = r#"{"event":"step_update","step_update":{"step_type":"error_message","state":"DONE"}}"#;
@@ -380,7 +380,7 @@ fn documented_kiro_exit_codes_are_setup_faults() {
 #[test]
 fn the_default_prompt_forbids_shell_commands_if_a_denial_would_end_the_run() {
     let forbids_shell = |cli: Harness, permissions, extra_args: &[String]| {
-        let argv = cli.argv(&Invocation { permissions, extra_args, ..Invocation::default() }).unwrap();
+        let argv = cli.argv(&PresetOptions { permissions, extra_args, ..PresetOptions::default() }).unwrap();
         argv.last().unwrap().contains("Do not run shell commands")
     };
     for cli in Harness::ALL.iter().copied() {
@@ -401,7 +401,7 @@ fn the_vendor_is_derived_from_the_model_name() {
         ("deepseek-r1-distill-llama-70b", Some("deepseek")),
         ("supernova", None),
     ] {
-        assert_eq!(model_family(model), family, "{model}");
+        assert_eq!(model_vendor(model), family, "{model}");
     }
 }
 
@@ -431,7 +431,7 @@ fn failed_calls_and_the_locks_that_they_name_are_found_for_every_cli() {
         let capture = capture(cli, &run(cli, &[Runs, locked, Denied, Says("Done.")]));
         let ToolUse { all, shell, .. } = capture.tool_use();
         assert_eq!((all, all.total, all.failed, all.denied), (shell, 3, 2, 1), "{cli:?}");
-        assert_eq!(capture.locks(), ["/a/.git/index.lock"], "{cli:?}");
+        assert_eq!(capture.blocking_lock_files(), ["/a/.git/index.lock"], "{cli:?}");
     }
 }
 
@@ -539,7 +539,7 @@ fn a_web_page_in_place_of_the_apis_answer_is_no_login_error() {
 }
 
 /// One shell command that exits with `status`, in the form in which each real CLI printed it.
-fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> Capture {
+fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> OutputCapture {
     let input = json!({"command": command});
     let with_content = |content: String| {
         let call = json!({"type": "tool_use", "name": "Bash", "input": input});
@@ -571,13 +571,17 @@ fn failed_command(cli: Harness, command: &str, status: i32, output: &str) -> Cap
 fn a_command_has_run_unless_it_was_not_found_or_not_executable() {
     for cli in [Claude, Qwen, Codex, Gemini] {
         for (command, status, output, failure) in [
-            ("git commit -m work", 1, "", Failure::Ran),
-            ("./work.sh", 126, "", Failure::NotStarted),
-            ("cargo test", 127, "bash: cargo: command not found", Failure::NotStarted),
+            ("git commit -m work", 1, "", ToolFailureKind::Ran),
+            ("./work.sh", 126, "", ToolFailureKind::NotStarted),
+            ("cargo test", 127, "bash: cargo: command not found", ToolFailureKind::NotStarted),
         ] {
             let capture = failed_command(cli, command, status, output);
             let calls = capture.tool_use().shell;
-            assert_eq!((calls.all_failed(), calls.any_ran()), (true, failure == Failure::Ran), "{cli:?} {command}");
+            assert_eq!(
+                (calls.all_failed(), calls.any_ran()),
+                (true, failure == ToolFailureKind::Ran),
+                "{cli:?} {command}"
+            );
 
             let call = capture.failed_call().map(|it| (&*it.argument, it.exit_status, &*it.output, it.failure));
             assert_eq!(call, Some((command, Some(status.into()), output, failure)), "{cli:?}");
@@ -588,13 +592,13 @@ fn a_command_has_run_unless_it_was_not_found_or_not_executable() {
 #[test]
 fn a_call_without_an_exit_status_is_judged_by_its_tool_and_its_error() {
     for (tool, error, failure) in [
-        ("Bash", "PreToolUse:Bash hook error: [sh ~/missing.sh]: No such file", Failure::Denied),
-        ("Read", "PreToolUse:Read hook error: [sh ~/guard.sh]: no", Failure::Denied),
-        ("Bash", "This command requires approval", Failure::Denied),
-        ("Bash", "x is not a function", Failure::NotStarted),
-        ("Bash", "Command timed out after 2m 0s", Failure::Ran),
-        ("Read", "File does not exist.", Failure::Ran),
-        ("WebFetch", "Request failed with status code 503", Failure::Ran),
+        ("Bash", "PreToolUse:Bash hook error: [sh ~/missing.sh]: No such file", ToolFailureKind::Denied),
+        ("Read", "PreToolUse:Read hook error: [sh ~/guard.sh]: no", ToolFailureKind::Denied),
+        ("Bash", "This command requires approval", ToolFailureKind::Denied),
+        ("Bash", "x is not a function", ToolFailureKind::NotStarted),
+        ("Bash", "Command timed out after 2m 0s", ToolFailureKind::Ran),
+        ("Read", "File does not exist.", ToolFailureKind::Ran),
+        ("WebFetch", "Request failed with status code 503", ToolFailureKind::Ran),
     ] {
         let capture = capture(Claude, &run(Claude, &[Fails(error)]).replace("Bash", tool));
         assert_eq!(capture.failed_call().map(|call| call.failure), Some(failure), "{error}");
@@ -626,7 +630,7 @@ fn a_command_that_a_rule_of_codex_forbids_is_found_in_its_log() {
 
     let call = capture.failed_call().unwrap();
     assert_eq!((&*call.argument, &*call.output), ("sh work.sh", "policy forbids commands starting with `sh`"));
-    assert!(capture.tool_use().all.none_ran() && call.failure == Failure::Denied);
+    assert!(capture.tool_use().all.none_ran() && call.failure == ToolFailureKind::Denied);
 }
 
 /// The first error is from <https://github.com/openai/codex/issues/31746>.

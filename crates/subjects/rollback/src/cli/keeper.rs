@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_harness::Probe;
+use zeta_bft_harness::VersionProbeResult;
 use zeta_bft_host::clock;
 use zeta_bft_judge::{CliHistory, PersonaHistory};
 use zeta_bft_published::wrapper_notes::CliChange;
@@ -208,10 +208,10 @@ impl CliKeeper {
     }
 
     /// Records the result and output of asking the CLI for its version.
-    pub fn set_version(&mut self, probe: Probe, output: &str) {
+    pub fn set_version(&mut self, probe: VersionProbeResult, output: &str) {
         let Some(CliScan { installed, .. }) = &mut self.tick_scan else { return };
-        installed.starts = probe != Probe::Fails;
-        if probe == Probe::Starts
+        installed.starts = probe != VersionProbeResult::Fails;
+        if probe == VersionProbeResult::Starts
             && let Some(version) = find_version(output)
         {
             installed.version = Some(version);

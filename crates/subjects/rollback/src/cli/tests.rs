@@ -18,21 +18,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::{Ended, Probe, Reading, ToolUse, reading};
+use zeta_bft_harness::{ProcessEnd, TickClassification, ToolUse, VersionProbeResult, reading};
 use zeta_bft_judge::{CliRun, JudgeHistory, TickObservation, judge_tick};
 use zeta_bft_published::wrapper_notes::Stage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
 
-const GOOD: Reading = reading::GOOD;
-const REFUSED: Reading = reading::environment(Reason::Setup);
-const QUOTA: Reading = reading::environment(Reason::Quota);
+const GOOD: TickClassification = reading::GOOD;
+const REFUSED: TickClassification = reading::environment(Reason::Setup);
+const QUOTA: TickClassification = reading::environment(Reason::Quota);
 
 /// A run that exits with 0, makes no call and has this result.
-pub(crate) fn run_with(reading: Reading) -> CliRun<'static> {
+pub(crate) fn run_with(reading: TickClassification) -> CliRun<'static> {
     CliRun {
         reading,
-        ended: Ended::Exited(0),
+        ended: ProcessEnd::Exited(0),
         duration: Duration::ZERO,
         error_line: None,
         obstacle: None,
@@ -239,12 +239,15 @@ impl<'a> Wrapper<'a> {
         self.1.changed_at = None;
         let output = fs::read_to_string(self.0.path("bin/cli")).unwrap_or_default();
         if self.1.needs_version_probe() {
-            self.1.set_version(if output.contains('.') { Probe::Starts } else { Probe::Fails }, &output);
+            self.1.set_version(
+                if output.contains('.') { VersionProbeResult::Starts } else { VersionProbeResult::Fails },
+                &output,
+            );
         }
     }
 
     /// Simulates a tick with this result. Returns whether the update is blamed for a failure.
-    async fn tick(&mut self, reading: Reading) -> bool {
+    async fn tick(&mut self, reading: TickClassification) -> bool {
         self.begin().await;
         self.end(reading, None).await
     }
@@ -255,7 +258,7 @@ impl<'a> Wrapper<'a> {
         self.end(REFUSED, Some(error_line)).await
     }
 
-    async fn end(&mut self, reading: Reading, error_line: Option<&str>) -> bool {
+    async fn end(&mut self, reading: TickClassification, error_line: Option<&str>) -> bool {
         self.1.record_run(None).await;
         let run = CliRun { error_line, ..run_with(reading) };
         let is_installing = self.1.is_installing() || (reading != GOOD && self.1.has_changed_since_scan().await);

@@ -8,7 +8,7 @@ use super::watched::list_rule_files;
 use crate::home::{cli_home, path_variable};
 use std::path::{Path, PathBuf};
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_harness::settings_files::{Places, managed_rules};
+use zeta_bft_harness::settings_files::{CliDirectories, managed_rules};
 use zeta_bft_harness::{Harness, script_interpreter};
 use zeta_bft_host::files;
 
@@ -30,9 +30,9 @@ impl RuleFiles {
         let Some(cli) = persona.likely_cli() else { return Self::default() };
         let home = cli_home();
         let working_dir = persona.working_dir.clone().or_else(|| std::env::current_dir().ok()).unwrap_or_default();
-        let places = Places { home: &home, working_dir: &working_dir, variable: path_variable };
+        let places = CliDirectories { home: &home, working_dir: &working_dir, variable: path_variable };
 
-        let settings = places.settings(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path);
+        let settings = places.settings_files(cli).into_iter().filter(|file| !file.is_state).map(|file| file.path);
         let own: Vec<_> = settings.chain(places.rule_dirs(cli).iter().flat_map(list_rule_files)).collect();
         let mut managed = Vec::new();
         if let Some((files, dir)) = managed_rules(cli) {

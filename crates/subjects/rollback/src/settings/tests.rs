@@ -53,7 +53,7 @@ impl Home {
         let is_state = self.file.ends_with(STATE);
         let file = SettingsFile { path: self.file.clone(), is_state, is_shared: self.is_shared };
         let files = PersonaFiles {
-            settings: vec![file, SettingsFile::edited(home.join(LOCAL))],
+            settings: vec![file, SettingsFile::user_edited(home.join(LOCAL))],
             rule_dirs: ["rules", "toml"]
                 .map(|extension| RuleDir { path: home.join("rules"), extension, is_shared: false })
                 .into(),

@@ -12,8 +12,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::settings::Footprint;
-use zeta_bft_harness::settings_files::{Places, RuleDir, SHELL_FILES, SettingsFile};
+use zeta_bft_harness::settings::PersonaFootprint;
+use zeta_bft_harness::settings_files::{CliDirectories, RuleDir, SHELL_FILES, SettingsFile};
 
 /// The most files that are read from one directory of rules.
 const MAX_RULE_FILES: usize = 256;
@@ -54,7 +54,7 @@ impl PersonaFiles {
         let own = &members.personas[persona];
         let default_dir = env::current_dir().unwrap_or_else(|_| home.clone());
         let working_dir = own.working_dir.as_deref().unwrap_or(&default_dir);
-        let places = Places { home: &home, working_dir, variable: path_variable };
+        let places = CliDirectories { home: &home, working_dir, variable: path_variable };
 
         let mut settings = settings_files_for(own, places);
         settings.retain(|file| {
@@ -74,22 +74,25 @@ impl PersonaFiles {
 
             // Another user's home holds none of these files, so its real path does not matter.
             let has_same_user = peer.uid == own.uid;
-            let elsewhere = Places { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
-            let base = if has_same_user { Places { working_dir: &default_dir, ..places } } else { elsewhere };
+            let elsewhere = CliDirectories { home: Path::new("/"), working_dir: Path::new("/"), variable: |_| None };
+            let base = if has_same_user { CliDirectories { working_dir: &default_dir, ..places } } else { elsewhere };
             let working_dir = peer.working_dir.as_deref().unwrap_or(base.working_dir);
-            let theirs = settings_files_for(peer, Places { working_dir, ..base });
+            let theirs = settings_files_for(peer, CliDirectories { working_dir, ..base });
             for file in settings.iter_mut().filter(|file| theirs.iter().any(|their| their.path == file.path)) {
                 file.is_shared = true;
             }
-            let theirs = rule_dirs_for(peer, Places { working_dir, ..base });
+            let theirs = rule_dirs_for(peer, CliDirectories { working_dir, ..base });
             for dir in rule_dirs.iter_mut().filter(|dir| theirs.iter().any(|their| their.path == dir.path)) {
                 dir.is_shared = true;
             }
         }
 
         let shell_files = SHELL_FILES.iter().map(|name| home.join(name)).chain(path_variable("BASH_ENV"));
-        let cli_files =
-            own.likely_cli.into_iter().flat_map(|cli| [places.instructions(cli), places.logins(cli)]).flatten();
+        let cli_files = own
+            .likely_cli
+            .into_iter()
+            .flat_map(|cli| [places.instruction_files(cli), places.login_paths(cli)])
+            .flatten();
         let others = shell_files.chain(cli_files).collect();
 
         let runs_cli_directly = Harness::of_command(std::slice::from_ref(&own.program)).is_some();
@@ -119,7 +122,8 @@ impl PersonaFiles {
             for (script, is_used) in good.chain(current) {
                 let path = script.file.path().to_owned();
                 let is_shared = settings.is_shared || (self.shares_working_dir && self.is_in_working_dir(&path));
-                let unused = WatchedFile { file: SettingsFile::edited(path.clone()), role: FileRole::UnusedScript };
+                let unused =
+                    WatchedFile { file: SettingsFile::user_edited(path.clone()), role: FileRole::UnusedScript };
 
                 let watched = scripts.entry(path).or_insert(unused);
                 watched.file.is_shared |= is_shared;
@@ -143,7 +147,7 @@ impl PersonaFiles {
 
         for dir in &self.rule_dirs {
             let mut paths = list_rule_files(dir);
-            paths.extend(state.files.keys().filter(|path| dir.covers(path) && has_copy(path)).cloned());
+            paths.extend(state.files.keys().filter(|path| dir.includes_file(path) && has_copy(path)).cloned());
             paths.retain(|path| self.settings.iter().all(|file| file.path != *path));
             files.extend(paths.into_iter().map(|path| SettingsFile {
                 path,
@@ -155,7 +159,7 @@ impl PersonaFiles {
     }
 
     pub fn is_rule_file(&self, path: &Path) -> bool {
-        self.rule_dirs.iter().any(|dir| dir.covers(path))
+        self.rule_dirs.iter().any(|dir| dir.includes_file(path))
     }
 
     /// Whether a hook of the good copy of `file` would not guard as it did, even if `file` were restored.
@@ -195,21 +199,21 @@ impl PersonaFiles {
     }
 }
 
-fn settings_files_for(persona: &Footprint, places: Places<'_>) -> Vec<SettingsFile> {
-    let mut files = persona.likely_cli.map(|cli| places.settings(cli)).unwrap_or_default();
+fn settings_files_for(persona: &PersonaFootprint, places: CliDirectories<'_>) -> Vec<SettingsFile> {
+    let mut files = persona.likely_cli.map(|cli| places.settings_files(cli)).unwrap_or_default();
     for path in &persona.settings_files {
         if files.iter().all(|file| file.path != *path) {
-            files.push(SettingsFile::edited(path.clone()));
+            files.push(SettingsFile::user_edited(path.clone()));
         }
     }
     files
 }
 
-fn rule_dirs_for(persona: &Footprint, places: Places<'_>) -> Vec<RuleDir> {
+fn rule_dirs_for(persona: &PersonaFootprint, places: CliDirectories<'_>) -> Vec<RuleDir> {
     persona.likely_cli.map(|cli| places.rule_dirs(cli)).unwrap_or_default()
 }
 
 pub(super) fn list_rule_files(dir: &RuleDir) -> BTreeSet<PathBuf> {
     let entries = dir.path.read_dir().into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).filter(|path| dir.covers(path)).take(MAX_RULE_FILES).collect()
+    entries.map(|entry| entry.path()).filter(|path| dir.includes_file(path)).take(MAX_RULE_FILES).collect()
 }

@@ -4,7 +4,7 @@ use crate::job::TickJob;
 use crate::process::program::ProgramFile;
 use crate::process::{CommandRunner, describe_silent_failure, probe};
 use std::collections::BTreeSet;
-use zeta_bft_harness::{Ended, Harness};
+use zeta_bft_harness::{Harness, ProcessEnd};
 
 /// Interpreters that are known to answer `--version`, without a version suffix. No other program is run.
 const RUNTIMES: &[&str] = &["bash", "bun", "deno", "node", "nodejs", "perl", "python", "ruby"];
@@ -52,9 +52,9 @@ async fn probe_start_error(name: &str, runner: &CommandRunner<'_>) -> Option<Str
     let run = runner.run_check(&[path.clone(), "--version".to_owned()], probe::TIME_LIMIT).await?;
 
     let error = match (run.ended, run.error_line()) {
-        (Ended::TimedOut | Ended::OutOfMemory { .. }, _) => return None,
-        (Ended::Exited(0), _) if run.capture.stdout().total() + run.capture.stderr().total() > 0 => return None,
-        (Ended::Exited(0), _) => "it prints no version".to_owned(),
+        (ProcessEnd::TimedOut | ProcessEnd::OutOfMemory { .. }, _) => return None,
+        (ProcessEnd::Exited(0), _) if run.capture.stdout().total() + run.capture.stderr().total() > 0 => return None,
+        (ProcessEnd::Exited(0), _) => "it prints no version".to_owned(),
         (ended, line) => line.unwrap_or_else(|| describe_silent_failure(ended, probe::TIME_LIMIT)),
     };
     Some(format!("the interpreter {path} does not start: {error}"))

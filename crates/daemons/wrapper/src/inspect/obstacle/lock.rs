@@ -62,9 +62,9 @@ fn suspected_locks(settings: &PersonaSettings, finished: &FinishedTick) -> Vec<P
     }
 
     let capture = &finished.run.capture;
-    let mut suspects: Vec<_> = capture.locks().iter().map(PathBuf::from).collect();
+    let mut suspects: Vec<_> = capture.blocking_lock_files().iter().map(PathBuf::from).collect();
     // git's error may have been discarded, or the output format may show only the model's answer.
-    let hints_at_git = capture.tool_use().shell.all_failed() || capture.shown_answer().contains("index.lock");
+    let hints_at_git = capture.tool_use().shell.all_failed() || capture.answer_or_stdout().contains("index.lock");
     if reading.fault.is_none() && hints_at_git {
         suspects.push(".git/index.lock".into());
     }

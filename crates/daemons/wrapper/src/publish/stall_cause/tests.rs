@@ -12,13 +12,13 @@ const PULL: Command = ("git pull", Some("error: you have unmerged files"));
 const CAT: Command = ("cat NOTES.md", Some("cat: NOTES.md: No such file or directory"));
 const GREP: Command = ("grep -r TODO", Some(""));
 
-fn capture(cli: Harness, events: impl Iterator<Item = serde_json::Value>) -> Capture {
+fn capture(cli: Harness, events: impl Iterator<Item = serde_json::Value>) -> OutputCapture {
     let mut capture = Classifier::new(Some(cli), &[], "", &[]).capture();
     events.for_each(|event| capture.push_stdout(format!("{event}\n").as_bytes()));
     capture
 }
 
-fn claude(tool: &str, commands: &[Command]) -> Capture {
+fn claude(tool: &str, commands: &[Command]) -> OutputCapture {
     let message = |kind, block| serde_json::json!({"type": kind, "message": {"content": [block]}});
     let calls = commands.iter().flat_map(|(command, error)| {
         let content = error.map(|error| format!("Exit code 1\n{error}"));
@@ -33,7 +33,7 @@ fn claude(tool: &str, commands: &[Command]) -> Capture {
     capture(Harness::Claude, calls.chain([message("assistant", serde_json::json!({"type": "text", "text": "Done."}))]))
 }
 
-fn cause(ticks: impl IntoIterator<Item = Capture>, stalled_ticks: u32) -> String {
+fn cause(ticks: impl IntoIterator<Item = OutputCapture>, stalled_ticks: u32) -> String {
     let mut recent = RecentCalls::default();
     ticks.into_iter().for_each(|tick| recent.record(&tick, &[]));
     recent.stall_cause(stalled_ticks).map(|cause| cause.text_with_call()).unwrap_or_default()
@@ -74,7 +74,7 @@ fn planning_is_no_call_and_plain_output_shows_none_of_this() {
         cause([(); 3].map(|()| claude("ScheduleWakeup", &[("", None)])), 3),
         "its last 3 ticks made no tool call"
     );
-    assert_eq!(cause([(); 3].map(|()| Capture::default()), 3), "");
+    assert_eq!(cause([(); 3].map(|()| OutputCapture::default()), 3), "");
 }
 
 #[test]

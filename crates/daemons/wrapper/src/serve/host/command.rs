@@ -3,8 +3,8 @@
 
 use crate::job::{TickJob, TickRole};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::settings::Reporting;
-use zeta_bft_harness::{Harness, Invocation, Permissions, preset};
+use zeta_bft_harness::settings::ReportingSettings;
+use zeta_bft_harness::{Harness, Permissions, PresetOptions, preset};
 use zeta_bft_net::v1::TickName;
 use zeta_bft_posts::memory::workspace::TickWorkspace;
 use zeta_bft_posts::memory::{MAX_FILES, MAX_TOTAL_BYTES};
@@ -56,7 +56,7 @@ pub(super) fn build_job(
         role,
         limit: profile.tick_limit.min(own.limit),
         // A `command` has no prompt that could take the brief.
-        reporting: Reporting { brief: false, ..reporting },
+        reporting: ReportingSettings { brief: false, ..reporting },
         env: variables.into_iter().chain(token).filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
         ..own.clone()
     };
@@ -73,13 +73,13 @@ pub(super) fn build_job(
 
     let permissions = lower_permissions(profile.permissions, config.profiles.get(name)?.permissions);
     let mut extra_args = preset.map(|preset| preset.extra_args.clone()).unwrap_or_default();
-    extra_args.extend(preset::extra_directory(harness, &workspace.dir, permissions));
+    extra_args.extend(preset::extra_directory_argument(harness, &workspace.dir, permissions));
 
     // The default prompt depends on the permissions, because for some CLIs it must tell the model not to run shell
     // commands.
     let default = preset::default_prompt_for(
         harness,
-        &Invocation { permissions, extra_args: &extra_args, ..Invocation::default() },
+        &PresetOptions { permissions, extra_args: &extra_args, ..PresetOptions::default() },
     );
     let pointer = if reporting.brief { "A copy of your brief" } else { "First read your brief" };
     let task = match profile.prompt.as_deref() {
@@ -89,7 +89,7 @@ pub(super) fn build_job(
     let prompt = format!("{}\n\n{pointer}: {}\n{introduction}", task, workspace.brief_file().display());
 
     let preset_model = preset.and_then(|preset| preset.model.as_ref());
-    let invocation = Invocation {
+    let invocation = PresetOptions {
         program: preset.and_then(|preset| preset.program.as_deref()),
         model: model.or(preset_model).map(String::as_str),
         prompt: Some(&prompt),
@@ -98,7 +98,7 @@ pub(super) fn build_job(
     };
     // If the CLI does not support the `edit` permission level, fall back to its default permissions. Never widen
     // them to `full`.
-    let without_permissions = Invocation { permissions: Permissions::Default, ..invocation };
+    let without_permissions = PresetOptions { permissions: Permissions::Default, ..invocation };
     job.argv = harness.argv(&invocation).or_else(|_| harness.argv(&without_permissions)).ok()?;
     job.harness = Some(harness);
     job.is_preset = true;

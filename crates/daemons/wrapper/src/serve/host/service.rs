@@ -9,8 +9,8 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_backend::Backend as _;
 use zeta_bft_backend::process::ProcessBackend;
-use zeta_bft_harness::pace::Pace;
-use zeta_bft_harness::relay::{Relay, Sink};
+use zeta_bft_harness::pace::TickPace;
+use zeta_bft_harness::relay::{OutputRelay, StandardStream};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::{Peer, older_peers, server};
 use zeta_bft_net::v1::{
@@ -45,7 +45,7 @@ impl HostService {
     }
 
     /// Hands the requested tick to the tick loop, or returns why it is refused.
-    fn accept(&self, request: RunRequest, output: Relay) -> Result<(), &'static str> {
+    fn accept(&self, request: RunRequest, output: OutputRelay) -> Result<(), &'static str> {
         let tick = request.tick.clone().ok_or("the request names no tick")?;
         let workspace = self.host.workspace(&tick.instance).ok_or("the instance id is invalid")?;
         let token = request.token.as_deref();
@@ -72,7 +72,7 @@ impl HostService {
         };
         let accepted = AcceptedTick { request, instance: tick.instance.clone(), job, introduction };
         self.accepted.try_send(accepted).map_err(|_| "the wrapper is stopping")?;
-        *latest = Some(LatestTick { tick, running: true, result: None, pace: Pace::default() });
+        *latest = Some(LatestTick { tick, running: true, result: None, pace: TickPace::default() });
         Ok(())
     }
 }
@@ -85,9 +85,11 @@ impl host_service_server::HostService for HostService {
         let caller = server::peer(&request)?;
         self.check_caller(caller).await?;
         let request = older_peers::read_first(request).await?.unwrap_or_default();
-        let (output, lines) = Relay::stream();
+        let (output, lines) = OutputRelay::with_stream();
         self.accept(request, output).map_err(Status::failed_precondition)?;
-        Ok(Response::new(Box::pin(lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == Sink::Stderr, text })))))
+        Ok(Response::new(Box::pin(
+            lines.map(|(sink, text)| Ok(OutputLine { stderr: sink == StandardStream::Stderr, text })),
+        )))
     }
 
     async fn collect(&self, request: Request<CollectRequest>) -> Result<Response<CollectResponse>, Status> {

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io};
-use zeta_bft_harness::adapter::{Adapter, EmptyHome, Isolation};
+use zeta_bft_harness::adapter::{CliAdapter, EmptyHome, QuestionIsolation};
 use zeta_bft_host::files;
 use zeta_bft_rollback::SettingsFormat;
 use zeta_bft_rollback::home::{cli_home, path_variable};
 
 /// Makes `empty` a home directory for a CLI, with only the user's login and choice of model.
-pub(super) fn create_minimal_home(adapter: &Adapter, home: &EmptyHome, empty: &Path) -> io::Result<()> {
+pub(super) fn create_minimal_home(adapter: &CliAdapter, home: &EmptyHome, empty: &Path) -> io::Result<()> {
     let real = path_variable(home.variable).unwrap_or_else(cli_home);
     fs::create_dir(empty.join(adapter.files.user_dir.name))?;
     for name in home.linked.iter().filter(|name| real.join(name).exists()) {
@@ -24,8 +24,8 @@ pub(super) fn create_minimal_home(adapter: &Adapter, home: &EmptyHome, empty: &P
 }
 
 /// Whether the user has hooks that the CLI would run during a question, because it cannot be told to skip them.
-pub(super) fn has_hooks(adapter: &Adapter) -> bool {
-    let Isolation::NoHooks(hooks) = &adapter.question.isolation else { return false };
+pub(super) fn has_hooks(adapter: &CliAdapter) -> bool {
+    let QuestionIsolation::NoHooks(hooks) = &adapter.question.isolation else { return false };
     let dir = adapter.files.user_dir.path(&cli_home(), path_variable);
     let has_files = dir.join(hooks.dir).read_dir().is_ok_and(|mut entries| entries.next().is_some());
     has_files || read_settings(&dir.join(hooks.settings)).contains_key("hooks")

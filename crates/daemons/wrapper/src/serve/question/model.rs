@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::question::{self, Question};
-use zeta_bft_harness::{Classifier, Ended, Harness, Usage};
+use zeta_bft_harness::question::{self, CliQuestion};
+use zeta_bft_harness::{Classifier, Harness, ProcessEnd, TokenUsage};
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::{clock, files};
 use zeta_bft_published::opinion::{MAX_ANSWER, Opinion, Reply};
@@ -37,7 +37,7 @@ pub struct ModelClient {
 pub(super) struct QuestionAttempt {
     /// The model's unchecked answer, or why there is none. Both are untrusted.
     pub(super) answer: Result<String, String>,
-    pub(super) usage: Option<Usage>,
+    pub(super) usage: Option<TokenUsage>,
 }
 
 impl ModelClient {
@@ -86,7 +86,7 @@ impl ModelClient {
 
     /// Asks which cause `evidence` shows, and checks the answer. Dropping the future kills the model's processes.
     pub async fn diagnose(&self, subject: &str, evidence: &str, limit: Duration) -> Opinion {
-        let question = Question::Diagnosis { subject: subject.to_owned(), evidence: evidence.to_owned() };
+        let question = CliQuestion::Diagnosis { subject: subject.to_owned(), evidence: evidence.to_owned() };
         let (_running, stopped) = watch::channel(false);
 
         let reply = match self.ask(&question, limit, &stopped).await.answer {
@@ -99,7 +99,7 @@ impl ModelClient {
     /// Puts the question to the model, and returns its answer or error with secrets masked.
     pub(super) async fn ask(
         &self,
-        question: &Question,
+        question: &CliQuestion,
         limit: Duration,
         stopped: &watch::Receiver<bool>,
     ) -> QuestionAttempt {
@@ -111,9 +111,10 @@ impl ModelClient {
         // Pass a dummy date. The classifier needs it only for a quota's reset time, which is not used here.
         let report =
             self.classifier(&prepared).classify(&run.capture, run.ended, run.duration, &jiff::Zoned::default());
-        let has_succeeded = run.ended == Ended::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
+        let has_succeeded =
+            run.ended == ProcessEnd::Exited(0) || (self.launch.cli.is_some() && run.capture.is_finished());
         if has_succeeded
-            && let Some(answer) = read_answer_file(&prepared).or_else(|| question::final_output(&run.capture))
+            && let Some(answer) = read_answer_file(&prepared).or_else(|| question::extract_answer(&run.capture))
         {
             // The runner has not masked an answer that comes from a file, or from the end of plain output.
             let answer = own_secrets::collect(&[]).mask_values(&answer);
@@ -137,7 +138,7 @@ impl ModelClient {
     /// Checks the CLI, prepares the question's files, runs the command, and removes the session that it has left.
     async fn run_command(
         &self,
-        question: &Question,
+        question: &CliQuestion,
         limit: Duration,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(PreparedQuestion, CommandRun), String> {
@@ -180,7 +181,7 @@ impl ModelClient {
 /// The answer that a custom command wrote to `ZETA_BFT_DIAGNOSIS`.
 fn read_answer_file(prepared: &PreparedQuestion) -> Option<String> {
     let text = files::read_text(prepared.answer_file.as_ref()?, MAX_ANSWER as u64).ok()?;
-    let answer = question::unfenced(&text).to_owned();
+    let answer = question::strip_code_fence(&text).to_owned();
     if answer.is_empty() { None } else { Some(answer) }
 }
 
@@ -189,16 +190,18 @@ fn has_quote_from(line: &str, evidence: &str) -> bool {
     (0..line.len()).filter_map(|start| line.get(start..start + QUOTE_LENGTH)).any(|part| evidence.contains(part))
 }
 
-fn describe_failure(ended: Ended, error: Option<String>, limit: Duration) -> String {
+fn describe_failure(ended: ProcessEnd, error: Option<String>, limit: Duration) -> String {
     let end = describe_end(ended, limit);
-    if ended == Ended::TimedOut { end } else { format!("the command failed: {}", error.unwrap_or(end)) }
+    if ended == ProcessEnd::TimedOut { end } else { format!("the command failed: {}", error.unwrap_or(end)) }
 }
 
-fn describe_end(ended: Ended, limit: Duration) -> String {
+fn describe_end(ended: ProcessEnd, limit: Duration) -> String {
     match ended {
-        Ended::TimedOut => format!("no answer within {} s", limit.as_secs()),
-        Ended::Exited(0) | Ended::NotStarted => "it did not finish its answer".to_owned(),
-        Ended::Exited(status) => format!("exit status {status}"),
-        Ended::Signalled(_) | Ended::OutOfMemory { .. } => crate::process::describe_silent_failure(ended, limit),
+        ProcessEnd::TimedOut => format!("no answer within {} s", limit.as_secs()),
+        ProcessEnd::Exited(0) | ProcessEnd::NotStarted => "it did not finish its answer".to_owned(),
+        ProcessEnd::Exited(status) => format!("exit status {status}"),
+        ProcessEnd::Signalled(_) | ProcessEnd::OutOfMemory { .. } => {
+            crate::process::describe_silent_failure(ended, limit)
+        }
     }
 }

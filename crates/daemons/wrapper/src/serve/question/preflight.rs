@@ -27,7 +27,7 @@ pub(super) async fn check(mut launch: LaunchSpec, limit: Duration) -> Result<Lau
 
     let help = question::help_command(cli, &program.to_string_lossy());
     let help = whole_output::read_stdout(&help, checkout.as_deref(), limit).await.unwrap_or_default();
-    if let Some(flag) = question::unlisted_flag(cli, &help) {
+    if let Some(flag) = question::missing_safety_flag(cli, &help) {
         return Err(missing_flag_error(cli, flag));
     }
 

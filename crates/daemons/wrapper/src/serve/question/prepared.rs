@@ -6,8 +6,8 @@ use std::ffi::OsString;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
-use zeta_bft_harness::adapter::{Adapter, EmptyHome, Isolation};
-use zeta_bft_harness::question::{self, Question};
+use zeta_bft_harness::adapter::{CliAdapter, EmptyHome, QuestionIsolation};
+use zeta_bft_harness::question::{self, CliQuestion};
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::files;
 use zeta_bft_rollback::home::{cli_home, path_variable};
@@ -47,7 +47,7 @@ pub(super) struct PreparedQuestion {
 }
 
 impl PreparedQuestion {
-    pub(super) fn new(launch: &LaunchSpec, question: &Question) -> io::Result<Self> {
+    pub(super) fn new(launch: &LaunchSpec, question: &CliQuestion) -> io::Result<Self> {
         // The runtime directory works even if the disk is full, but has space for only a few documents.
         let scratch = ScratchDir::with_question_file(&launch.scratch, question)
             .or_else(|_| ScratchDir::with_question_file(&env::temp_dir(), question))?;
@@ -69,13 +69,13 @@ impl PreparedQuestion {
             prepared.use_cli(cli, launch, question, directory)?;
             let adapter = preset::adapter(cli);
             match &adapter.question.isolation {
-                Isolation::Flags => {}
-                Isolation::EmptyHome(home) => prepared.use_empty_home(adapter, home, launch, question)?,
-                Isolation::NoHooks(hooks) => {
+                QuestionIsolation::Flags => {}
+                QuestionIsolation::EmptyHome(home) => prepared.use_empty_home(adapter, home, launch, question)?,
+                QuestionIsolation::NoHooks(hooks) => {
                     prepared.env.extend(hooks.foreign_switches.iter().map(|name| ((*name).to_owned(), "false".into())));
                 }
             }
-        } else if matches!(question, Question::Diagnosis { .. }) {
+        } else if matches!(question, CliQuestion::Diagnosis { .. }) {
             let file = directory.join("answer.json");
             prepared.env.push(("ZETA_BFT_DIAGNOSIS".to_owned(), file.clone().into()));
             prepared.answer_file = Some(file);
@@ -93,13 +93,13 @@ impl PreparedQuestion {
         &mut self,
         cli: Harness,
         launch: &LaunchSpec,
-        question: &Question,
+        question: &CliQuestion,
         directory: PathBuf,
     ) -> io::Result<()> {
         let adapter = preset::adapter(cli);
         let user_dir = adapter.files.user_dir.path(&cli_home(), path_variable);
         let read_config = |name: &str| files::read_text(&user_dir.join(name), files::SMALL_FILE).unwrap_or_default();
-        let command = question::command(cli, &self.argv, question, &directory, read_config);
+        let command = question::build_command(cli, &self.argv, question, &directory, read_config);
         if let Some((name, text)) = command.file {
             fs::write(directory.join(name), text)?;
         }
@@ -123,10 +123,10 @@ impl PreparedQuestion {
     /// Gives the CLI a temporary home directory.
     fn use_empty_home(
         &mut self,
-        adapter: &Adapter,
+        adapter: &CliAdapter,
         home: &EmptyHome,
         launch: &LaunchSpec,
-        question: &Question,
+        question: &CliQuestion,
     ) -> io::Result<()> {
         // The CLI stores the conversation there. Writing the question first shows whether the disk has space for that.
         let empty =
@@ -159,7 +159,7 @@ impl ScratchDir {
         Ok(Self(path))
     }
 
-    fn with_question_file(parent: &Path, question: &Question) -> io::Result<Self> {
+    fn with_question_file(parent: &Path, question: &CliQuestion) -> io::Result<Self> {
         let scratch = Self::new(parent)?;
         files::make_anew(&scratch.0.join(QUESTION_FILE), 0o600)?.write_all_at(question.to_json().as_bytes(), 0)?;
         Ok(scratch)

@@ -2,11 +2,11 @@
 
 use crate::catalogue::{Catalogue, CatalogueMember};
 use crate::command_line::{CliPreset, CommandLine};
-use crate::plan::{Limits, Tier};
+use crate::plan::{DailyLimits, Tier};
 use crate::settings::fragments::PostsInputs;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_harness::checks::{VENDORS, limits, word};
+use zeta_bft_harness::checks::{VENDORS, validate_argument_name, validate_limits};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_settings::merged::{At, ConfigError};
@@ -27,7 +27,7 @@ pub(super) fn build_catalogue(
             let Some(at) = inputs.last(|file| Some(&file.model_lines.get(line)?.tiers.get(&tier)?.model)) else {
                 continue;
             };
-            let model = word("model", &at)?.to_owned();
+            let model = validate_argument_name("model", &at)?.to_owned();
             catalogue.models.entry(line.to_owned()).or_default().insert(tier, model);
         }
     }
@@ -36,7 +36,7 @@ pub(super) fn build_catalogue(
         let vendor = member.vendor.as_str();
         // If the wrapper runs a custom script, assume that the script calls the vendor's usual CLI, as the output
         // classifier does.
-        let own_cli = member.cli().or_else(|| preset::of_vendor(vendor));
+        let own_cli = member.cli().or_else(|| preset::harness_for_vendor(vendor));
         let own = own_cli.map_or(PLAIN_COMMAND, Harness::name);
         let mut harnesses = vec![own.to_owned()];
         if let Some(at) = inputs.last(|file| file.model_lines.get(vendor)?.harnesses.as_ref()) {
@@ -76,10 +76,10 @@ pub(super) fn member_presets(
     members.iter().filter_map(preset).collect()
 }
 
-pub(super) fn check_line_limits(inputs: &PostsInputs<'_>) -> Result<BTreeMap<String, Limits>, ConfigError> {
+pub(super) fn check_line_limits(inputs: &PostsInputs<'_>) -> Result<BTreeMap<String, DailyLimits>, ConfigError> {
     let lines = inputs.names(|file| file.model_lines).into_keys();
     lines
-        .map(|line| Ok((line.to_owned(), limits(inputs, |file| file.model_lines.get(line)?.limits.as_ref())?)))
+        .map(|line| Ok((line.to_owned(), validate_limits(inputs, |file| file.model_lines.get(line)?.limits.as_ref())?)))
         .collect()
 }
 

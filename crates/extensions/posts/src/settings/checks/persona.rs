@@ -109,13 +109,15 @@ pub(super) fn add_persona(
     let default_prompt =
         if has_command { None } else { harness.map(|harness| preset::default_prompt(harness).to_owned()) };
 
-    let text = |key, at: Option<At<'_, String>>| at.map(|at| checks::text(key, &at).map(str::to_owned)).transpose();
+    let text = |key, at: Option<At<'_, String>>| {
+        at.map(|at| checks::validate_argument_text(key, &at).map(str::to_owned)).transpose()
+    };
     if let Some(at) = identity.get(|table| &table.rules).filter(|at| at.value.len() > MAX_RULES) {
         return at.refuse(format!("`rules` has {} bytes; the limit is {MAX_RULES}", at.value.len()));
     }
     let reporting = match member {
         Some(member) => member.work.reporting,
-        None => checks::reporting(&keys)?.0,
+        None => checks::validate_reporting(&keys)?.0,
     };
     let permissions = match &command_line {
         Some(command_line) => command_line.permissions,
@@ -151,7 +153,7 @@ pub(super) fn add_persona(
         placements,
         interval: duration(keys.get(|persona| &persona.tick_interval), TICK_INTERVAL, INTERVALS)?,
         blocked_retry_max: duration(keys.get(|persona| &persona.blocked_retry_max), default_retry_max, INTERVALS)?,
-        limits: checks::limits(&keys, |persona| persona.limits.as_ref())?,
+        limits: checks::validate_limits(&keys, |persona| persona.limits.as_ref())?,
     });
     Ok(())
 }

@@ -9,7 +9,7 @@ const MOVED_ASIDE: &str = "lib/node_modules/@v/.cli-1devilah";
 
 impl Wrapper<'_> {
     /// Simulates a tick just after the last change of the CLI. Returns whether the update is blamed.
-    async fn tick_at_once(&mut self, reading: Reading) -> bool {
+    async fn tick_at_once(&mut self, reading: TickClassification) -> bool {
         self.1.before_tick(false).await;
         self.end(reading, None).await
     }

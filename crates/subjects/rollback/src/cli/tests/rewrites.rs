@@ -12,7 +12,7 @@ const HABITS: [Habit; 3] = [Habit::GrowsCache, Habit::AddsLog, Habit::UnpacksPro
 
 impl Wrapper<'_> {
     /// Returns whether the last of the ticks blames the update.
-    async fn ticks_with(&mut self, habit: Habit, readings: &[Reading]) -> bool {
+    async fn ticks_with(&mut self, habit: Habit, readings: &[TickClassification]) -> bool {
         let home = self.0;
         let cache = home.path(PACKAGE).join("cache");
         let mut is_blamed = false;

@@ -7,7 +7,7 @@ use crate::settings::document::SettingsFormat;
 use sha2::{Digest as _, Sha256};
 use std::path::Path;
 use zeta_bft_harness::Harness;
-use zeta_bft_harness::settings_files::Places;
+use zeta_bft_harness::settings_files::CliDirectories;
 
 /// A setting that restricts the model. Its path has slashes between the keys.
 #[derive(Clone, Copy, Debug)]
@@ -261,10 +261,10 @@ async fn an_unattended_restore_keeps_every_restriction_of_both_versions() {
     let given = std::env::var("ZETA_BFT_SEED").ok().map(|seed| seed.parse().unwrap());
     let seed = given.unwrap_or_else(|| u64::from(getrandom::u32().unwrap()));
     println!("ZETA_BFT_SEED={seed}");
-    let places = Places { home: Path::new("/home"), working_dir: Path::new("/work"), variable: |_| None };
+    let places = CliDirectories { home: Path::new("/home"), working_dir: Path::new("/work"), variable: |_| None };
 
     for (first, &cli) in (seed..).step_by(CASES as usize).zip(Harness::ALL) {
-        let file = places.settings(cli).into_iter().find(|file| !file.is_state).unwrap();
+        let file = places.settings_files(cli).into_iter().find(|file| !file.is_state).unwrap();
         let name = file.path.file_name().unwrap().to_str().unwrap();
 
         let mut restored = 0;
