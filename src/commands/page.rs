@@ -11,7 +11,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::digest::ATTEMPT_LIMIT;
-use zeta_bft_paging::notice::{Notice, Undelivered};
+use zeta_bft_paging::notice::{DeliveryError, Notice};
 use zeta_bft_paging::send;
 use zeta_bft_paging::settings::PageSettings;
 use zeta_bft_report::digest::DailyDigest;
@@ -65,7 +65,7 @@ pub fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 }
 
-async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), Undelivered> {
+async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), DeliveryError> {
     // Do not report the parser's error: it could quote a line with a secret URL.
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.map_err(|_| "cannot load the configuration; run `zeta-bft check-config`")?;
@@ -75,7 +75,7 @@ async fn deliver_all(paths: &Paths, args: &Args) -> Result<(), Undelivered> {
         failures.extend(deliver(&settings, notice).await.err());
     }
 
-    let join = |all: Undelivered, next: Undelivered| format!("{}; {}", all.why, next.why).into();
+    let join = |all: DeliveryError, next: DeliveryError| format!("{}; {}", all.why, next.why).into();
     match failures.into_iter().reduce(join) {
         Some(failure) => Err(failure),
         None => Ok(()),
@@ -104,11 +104,15 @@ fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<V
 
     let page = Page::read(&file).map_err(unreadable)?;
     let now_ms = clock::unix_ms();
-    Ok(settings.destinations().into_iter().map(|destination| Notice::of_page(destination, &page, now_ms)).collect())
+    Ok(settings
+        .destinations()
+        .into_iter()
+        .map(|destination| Notice::from_legacy_page(destination, &page, now_ms))
+        .collect())
 }
 
 /// Writes the text of `notice`, unless it is a heartbeat, and sends the notice to its destination.
-async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered> {
+async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), DeliveryError> {
     if notice.is_digest() {
         return match tokio::time::timeout(ATTEMPT_LIMIT, deliver_digest(node, notice)).await {
             Ok(result) => result,
@@ -126,16 +130,16 @@ async fn deliver(node: &Settings, mut notice: Notice) -> Result<(), Undelivered>
         None if notice.is_bare_update() => page_text::headline(&notice).as_str().into(),
         None => page_text::complete_page(&node.paths, &notice, super::ask::PATIENCE).await,
     };
-    send_text(node, &notice.worded(node.node.as_str(), text)).await
+    send_text(node, &notice.with_final_text(node.node.as_str(), text)).await
 }
 
-async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), Undelivered> {
+async fn deliver_digest(node: &Settings, notice: Notice) -> Result<(), DeliveryError> {
     let digest = DailyDigest::collect(node, notice.started_ms, super::ask::PATIENCE).await;
-    let text = digest.render(|text| send::fits(notice.destination, text));
+    let text = digest.render(|text| send::digest_fits(notice.destination, text));
     send_text(node, &Notice { text, ..notice }).await
 }
 
-async fn send_text(node: &Settings, notice: &Notice) -> Result<(), Undelivered> {
-    let origin = send::Origin { cluster: node.cluster.as_str(), node: node.node.as_str() };
+async fn send_text(node: &Settings, notice: &Notice) -> Result<(), DeliveryError> {
+    let origin = send::PageOrigin { cluster: node.cluster.as_str(), node: node.node.as_str() };
     send::deliver(&node.paths, &node.page, origin, notice).await
 }

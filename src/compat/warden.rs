@@ -6,7 +6,7 @@ use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
 use std::sync::Arc;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_paging::courier::{Courier, Routes};
+use zeta_bft_paging::courier::{Courier, PageRoutes};
 use zeta_bft_paging::destination::Destination;
 
 pub use crate::compat::warden::subscribers as audience;
@@ -37,10 +37,10 @@ pub async fn run<B: Backend>(
 ) -> Result<(), WardenError> {
     let backend = Arc::new(backend);
     let adapter = Adapter(Arc::clone(&backend));
-    let courier = Courier::new(backend, |backend, notice| async move { backend.page(&notice.page()).await });
+    let courier = Courier::new(backend, |backend, notice| async move { backend.page(&notice.to_page()).await });
     let mut settings = crate::commands::warden::warden_settings(settings.current(), courier);
     // Send all pages to [`Backend::page`], whatever `[page]` configures. The backend gets no "resolved" notices.
-    let only_backend = |_: &Paths| Some(Routes { all: vec![Destination::Program], ..Routes::default() });
+    let only_backend = |_: &Paths| Some(PageRoutes { all: vec![Destination::Program], ..PageRoutes::default() });
     settings.sources.routes = only_backend;
     settings.fleet = None;
     settings.routes = only_backend(&settings.paths).unwrap_or_default();

@@ -15,7 +15,7 @@ use zeta_bft_host::{clock, socket};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_paging::pager::outside::ANSWER_LIMIT;
-use zeta_bft_paging::settings::Address;
+use zeta_bft_paging::settings::DestinationAddress;
 use zeta_bft_report::{client, error_watch};
 
 /// Identifies the version of the file from which systemd copied the heartbeat's secret URL.
@@ -79,12 +79,13 @@ async fn send_heartbeats(paths: &Paths, loaded: Option<SecretVersion>) -> Option
         socket::read_line::<(), _>(&mut warden).await.ok()??;
 
         let settings = zeta_bft_config::load(paths).ok()?;
-        let is_secret = matches!(settings.page.addresses.get(&Destination::Heartbeat), Some(Address::Secret { .. }));
+        let is_secret =
+            matches!(settings.page.addresses.get(&Destination::Heartbeat), Some(DestinationAddress::Secret { .. }));
         if is_secret && (loaded.is_none() || loaded != SecretVersion::read(paths)) {
             return None;
         }
 
-        let notice = Notice::once(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
+        let notice = Notice::one_off(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
         let result = super::deliver(&settings, notice).await.map_err(|failure| failure.to_line());
         socket::write_line(&mut warden, &result).await.ok()?;
         if result.is_err() {

@@ -18,8 +18,8 @@ use zeta_bft_host::systemd::BackendError;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_host::{clock, config_watch, files, runtime};
 use zeta_bft_paging::courier::Courier;
-use zeta_bft_paging::digest::Schedule;
-use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
+use zeta_bft_paging::digest::DigestSchedule;
+use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, WardenCheck, WardenWatch};
 use zeta_bft_report::{client, error_watch};
 
 /// The timer's period. If checks are due more often, one run makes all those of its period.
@@ -60,9 +60,13 @@ fn configuration_stamp(paths: &Paths) -> u64 {
 }
 
 async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, stamp: u64) {
-    let mut watch =
-        Watch::load(&settings.paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
-    let mut digests = Schedule::load(&settings.paths);
+    let mut watch = WardenWatch::load(
+        &settings.paths,
+        Arc::clone(&settings.policy),
+        settings.has_fixed_repeats,
+        settings.page.routes(),
+    );
+    let mut digests = DigestSchedule::load(&settings.paths);
     let courier = Courier::new(Arc::clone(&settings), |settings, notice| async move {
         super::deliver(&settings, notice).await.map_err(|failure| BackendError::Refused(failure.to_line()))
     });
@@ -70,7 +74,7 @@ async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, st
     tokio::join!(
         check_for_one_period(&settings, &mut watch, &courier),
         error_watch::run(&settings, ERROR_WATCH_TIME),
-        digests.update(&settings.page, &courier),
+        digests.send_due(&settings.page, &courier),
     );
 
     // Go on standby only if the unit's drop-in, which also sets the watchdog, is installed. Without it, systemd waits
@@ -78,23 +82,23 @@ async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, st
     if watch.is_at_rest() && sd_notify::watchdog_enabled().is_some() {
         // A new run sends the digest, because it has the current time of day, destinations and secrets.
         let needs_new_run = || digests.is_due(&settings.page) || configuration_stamp(&settings.paths) != stamp;
-        standby::run(&settings.paths, watch.interval(), secret, needs_new_run).await;
+        standby::run(&settings.paths, watch.check_interval(), secret, needs_new_run).await;
     }
 }
 
-async fn check_for_one_period(settings: &Settings, watch: &mut Watch, courier: &Courier) {
+async fn check_for_one_period(settings: &Settings, watch: &mut WardenWatch, courier: &Courier) {
     let end = clock::now() + PERIOD;
 
     loop {
         watch.update(&check_warden(&settings.paths).await, courier).await;
-        if clock::now() + watch.interval() >= end {
+        if clock::now() + watch.check_interval() >= end {
             return;
         }
-        tokio::time::sleep(watch.interval()).await;
+        tokio::time::sleep(watch.check_interval()).await;
     }
 }
 
-async fn check_warden(paths: &Paths) -> Seen {
+async fn check_warden(paths: &Paths) -> WardenCheck {
     let answer = tokio::time::timeout(ANSWER_LIMIT, client::fetch_quorum(paths)).await;
 
     // If systemd does not answer, the properties are empty, so a silent warden does not count as stopped on purpose.
@@ -107,17 +111,17 @@ async fn check_warden(paths: &Paths) -> Seen {
 }
 
 /// Decides whether the warden works, was stopped by the operator, or has failed. `answers` is whether it answered.
-fn classify_warden(answers: bool, warden: &ShownUnit, target: &ShownUnit, uptime: Duration) -> Seen {
+fn classify_warden(answers: bool, warden: &ShownUnit, target: &ShownUnit, uptime: Duration) -> WardenCheck {
     let age = uptime.saturating_sub(Duration::from_micros(warden.numeric_property("ActiveEnterTimestampMonotonic")));
     if answers {
         let has_crashed = warden.numeric_property("NRestarts") > 0;
-        return Seen::Answers { since_crash: has_crashed.then_some(age) };
+        return WardenCheck::Answers { since_crash: has_crashed.then_some(age) };
     }
 
     if warden.is_turned_off() || target.is_turned_off() || warden.was_stopped() {
-        return Seen::Stopped;
+        return WardenCheck::Stopped;
     }
-    Seen::Silent { how: warden.failure_text() }
+    WardenCheck::Silent { how: warden.failure_text() }
 }
 
 /// A unit's properties, from `systemctl show`.
@@ -179,8 +183,9 @@ mod tests {
 
     #[test]
     fn a_silent_warden_is_excused_only_by_evidence_of_the_operators_intent() {
-        let is_excused =
-            |warden: &ShownUnit, target| classify_warden(false, warden, &unit(target), Duration::ZERO) == Seen::Stopped;
+        let is_excused = |warden: &ShownUnit, target| {
+            classify_warden(false, warden, &unit(target), Duration::ZERO) == WardenCheck::Stopped
+        };
 
         for intent in [
             "",

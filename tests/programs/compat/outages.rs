@@ -73,7 +73,7 @@ fn an_upgraded_node_delivers_every_kind_of_queued_notice_and_resolves_the_open_p
     node.start_agents();
     let await_page = |status: &str, cause: &str, text: &str| {
         let notice = notices.iter().find(|notice| notice.topic.cause == cause).unwrap();
-        let start = format!("{status} {cause} {} ", zeta_bft_paging::notice::time(notice.started_ms));
+        let start = format!("{status} {cause} {} ", zeta_bft_paging::notice::format_rfc3339(notice.started_ms));
         let is_the_page = |page: &str| page.starts_with(&start) && page.contains(text);
         node.wait_for(&format!("{start}{text}"), |_| node.read("pages").lines().any(is_the_page));
     };

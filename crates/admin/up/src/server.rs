@@ -155,7 +155,7 @@ async fn handle_connection(
             }
         }
         Request::Page(page) => {
-            let notice = Notice::of_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
+            let notice = Notice::from_legacy_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
             let paths = with_fallback(Paths::below(&served.dir));
             let page = Page {
                 text: zeta_bft_report::page::complete_page_line(&paths, &notice, PAGE_DETAILS_LIMIT).await,

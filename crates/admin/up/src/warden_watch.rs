@@ -13,23 +13,26 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_paging::courier::Courier;
-use zeta_bft_paging::digest::Schedule;
-use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, Seen, Watch};
+use zeta_bft_paging::digest::DigestSchedule;
+use zeta_bft_paging::pager::outside::{ANSWER_LIMIT, WardenCheck, WardenWatch};
 use zeta_bft_report::{client, error_watch};
 
 /// Checks the warden at intervals and pages if it stays down. Also sends the daily digest. Runs until it is dropped.
 pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &Path) -> Infallible {
     let paths = with_fallback(settings.paths.clone());
     let mut watch =
-        Watch::load(&paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
+        WardenWatch::load(&paths, Arc::clone(&settings.policy), settings.has_fixed_repeats, settings.page.routes());
     let courier = Courier::new((supervisor.clone(), dir.to_owned()), |(supervisor, dir), notice| async move {
         delivery::deliver(&supervisor, &dir, &notice).await.map_err(BackendError::Refused)
     });
 
-    let digests = send_digests(&paths, watch.interval(), &courier);
+    let digests = send_digests(&paths, watch.check_interval(), &courier);
     let checks = async {
         loop {
-            tokio::join!(tokio::time::sleep(watch.interval()), error_watch::run(settings, watch.interval()));
+            tokio::join!(
+                tokio::time::sleep(watch.check_interval()),
+                error_watch::run(settings, watch.check_interval())
+            );
             if let Ok(current) = config::load(&paths) {
                 watch.set_routes(current.page.routes());
             }
@@ -48,20 +51,20 @@ pub(super) async fn run(supervisor: &UnitSupervisor, settings: &Settings, dir: &
 }
 
 async fn send_digests(paths: &Paths, interval: Duration, courier: &Courier) -> Infallible {
-    let mut schedule = Schedule::load(paths);
+    let mut schedule = DigestSchedule::load(paths);
     loop {
         tokio::time::sleep(interval).await;
         if let Ok(current) = config::load(paths) {
-            schedule.update(&current.page, courier).await;
+            schedule.send_due(&current.page, courier).await;
         }
     }
 }
 
 /// Describes the warden for the pager, from whether it `answers` and from the state of its unit.
-fn warden_observation(answers: bool, state: &UnitState) -> Seen {
+fn warden_observation(answers: bool, state: &UnitState) -> WardenCheck {
     if answers {
         let crashed_at = state.active_since.filter(|_| state.restarts > 0);
-        return Seen::Answers { since_crash: crashed_at.map(|at| clock::now().saturating_since(at)) };
+        return WardenCheck::Answers { since_crash: crashed_at.map(|at| clock::now().saturating_since(at)) };
     }
 
     let how = match state.last_exit {
@@ -69,5 +72,5 @@ fn warden_observation(answers: bool, state: &UnitState) -> Seen {
         LastExit::Signal(signal) => format!("it was killed by signal {signal}"),
         _ => "it does not answer".to_owned(),
     };
-    Seen::Silent { how }
+    WardenCheck::Silent { how }
 }

@@ -5,7 +5,7 @@ use crate::ledger::{DAY_MS, InquiryLedger, InquiryRefusal};
 use crate::selection::VENDORS_TO_ASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use zeta_bft_paging::notice::{SEPARATOR, time};
+use zeta_bft_paging::notice::{SEPARATOR, format_rfc3339};
 use zeta_bft_published::opinion::{self, Diagnosis, Opinion, Reply};
 use zeta_bft_untrusted as untrusted;
 
@@ -87,7 +87,7 @@ impl DiagnosisSummary {
     }
 
     fn asked_at(&self) -> Option<String> {
-        self.asked_ms.map(|ms| time(ms / 1000 * 1000))
+        self.asked_ms.map(|ms| format_rfc3339(ms / 1000 * 1000))
     }
 
     /// Whether it is about the subject's present state.

@@ -1,17 +1,17 @@
 //! Page destinations, and the function that makes one delivery attempt.
 
 use crate::destination::Destination;
-use crate::notice::{Notice, Undelivered};
+use crate::notice::{DeliveryError, Notice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_host::systemd::BackendError;
 
-type Sending = Pin<Box<dyn Future<Output = Result<(), BackendError>> + Send>>;
+type DeliveryFuture = Pin<Box<dyn Future<Output = Result<(), BackendError>> + Send>>;
 
 /// Makes one attempt at delivering a notice.
 #[derive(Clone)]
-pub struct Courier(Arc<dyn Fn(Notice) -> Sending + Send + Sync>);
+pub struct Courier(Arc<dyn Fn(Notice) -> DeliveryFuture + Send + Sync>);
 
 impl Courier {
     /// Delivers through `send`, which gets a clone of `sender` for each attempt.
@@ -23,16 +23,16 @@ impl Courier {
         Self(Arc::new(move |notice| Box::pin(send(sender.clone(), notice))))
     }
 
-    pub(crate) async fn deliver(self, notice: Notice) -> Result<(), Undelivered> {
+    pub(crate) async fn deliver(self, notice: Notice) -> Result<(), DeliveryError> {
         (self.0)(notice).await.map_err(|error| match error {
-            BackendError::Refused(why) => Undelivered::from_line(&why),
-            other => Undelivered::from_line(&other.to_string()),
+            BackendError::Refused(why) => DeliveryError::from_line(&why),
+            other => DeliveryError::from_line(&other.to_string()),
         })
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Routes {
+pub struct PageRoutes {
     pub all: Vec<Destination>,
     /// The destinations that are also notified when the cause of a page has ended.
     pub resolving: Vec<Destination>,

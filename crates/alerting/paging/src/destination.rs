@@ -25,14 +25,14 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Whether it keeps a record of each alert. Each then needs its own resolved notice, and an update must repeat the
-    /// whole page, whose text it may replace. The other destinations are read by people.
+    /// Whether the destination keeps a record of each alert. If so, each alert needs its own resolved notice, and an
+    /// update must repeat the whole page, because it may replace the text. The other destinations are read by people.
     pub fn tracks_alerts(self) -> bool {
         matches!(self, Self::Alertmanager(_) | Self::PagerDuty | Self::Webhook)
     }
 
     /// Whether it shows a page to a person, in lines. The others get one line, which programs parse.
-    pub(crate) const fn takes_lines(self) -> bool {
+    pub(crate) const fn takes_multiline_text(self) -> bool {
         matches!(self, Self::Ntfy | Self::Slack | Self::Discord | Self::Telegram)
     }
 

@@ -1,14 +1,14 @@
 //! Decides when the daily digest is sent. This runs beside the [check of the warden](crate::pager::outside), so no page
 //! waits behind a digest. Its text is written at delivery.
 //!
-//! * A digest is due once the configured time has passed since the last one. Several missed ones become one, which covers
-//!   the whole time.
+//! * A digest is due once the configured time of day has come since the last one. Several missed digests become one,
+//!   which covers the whole period.
 //! * The first is sent at the next such time after `page_digest` was set.
 //! * A destination that fails is tried again after each of [`RETRY_WAITS`].
 
 use crate::courier::Courier;
 use crate::destination::Destination;
-use crate::notice::{Notice, Retry, Undelivered};
+use crate::notice::{DeliveryError, Notice, RetryAdvice};
 use crate::saved_state::SavedState;
 use crate::settings::PageSettings;
 use jiff::civil::Time;
@@ -34,7 +34,7 @@ const BOOT_WAIT: Duration = Duration::from_mins(3);
 /// All times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct State {
+struct ScheduleState {
     /// When the last digest was raised, or else the schedule began. `None` while there is no schedule.
     last_ms: Option<u64>,
     /// The start of the time that the last digest covers.
@@ -48,8 +48,9 @@ struct Attempts {
     next_ms: u64,
 }
 
-impl State {
-    /// Returns the notices to send now. Each counts as failed until [`Self::finish`], so that a crash cannot repeat it at once.
+impl ScheduleState {
+    /// Returns the notices to send now. Each counts as failed until [`Self::record_result`], so that a crash cannot
+    /// repeat it at once.
     fn take_due(&mut self, now: &Zoned, page: &PageSettings) -> Vec<Notice> {
         let destinations = page.digest_destinations();
         let Some(time) = page.digest_time.filter(|_| !destinations.is_empty()) else {
@@ -60,7 +61,8 @@ impl State {
         let now_ms = unix_ms(now);
         let last_ms = *self.last_ms.get_or_insert(now_ms);
         let scheduled_ms = last_occurrence(time, now);
-        // A clock that was once far ahead must not stop the digests, nor one that is not set yet cause one.
+        // If the clock was once far ahead, `last_ms` is in the future, and must not stop the digests. They resume only
+        // just after the scheduled time, so that a clock that is not set yet does not cause a digest.
         let is_after_reset = last_ms > now_ms + DAY_MS && now_ms - scheduled_ms < 10 * MINUTE_MS;
         if scheduled_ms > last_ms || is_after_reset {
             let undelivered = destinations.iter().map(|to| (*to, Attempts::default())).collect();
@@ -72,15 +74,15 @@ impl State {
         for (to, attempts) in self.undelivered.iter_mut().filter(|(_, attempts)| attempts.next_ms <= now_ms) {
             let wait_ms = RETRY_WAITS.get(attempts.made).map_or(0, |minutes| minutes * MINUTE_MS);
             *attempts = Attempts { made: attempts.made + 1, next_ms: now_ms + wait_ms };
-            notices.push(Notice::of_digest(*to, self.from_ms, self.last_ms.unwrap_or(now_ms)));
+            notices.push(Notice::for_digest(*to, self.from_ms, self.last_ms.unwrap_or(now_ms)));
         }
         notices
     }
 
-    fn finish(&mut self, now_ms: u64, destination: Destination, result: &Result<(), Undelivered>) {
+    fn record_result(&mut self, now_ms: u64, destination: Destination, result: &Result<(), DeliveryError>) {
         match (result, self.undelivered.get_mut(&destination)) {
             (Ok(()), _) => drop(self.undelivered.remove(&destination)),
-            (Err(Undelivered { retry: Retry::After(pause), .. }), Some(attempts)) => {
+            (Err(DeliveryError { retry: RetryAdvice::After(pause), .. }), Some(attempts)) => {
                 attempts.next_ms = attempts.next_ms.max(now_ms + pause.as_millis() as u64);
             }
             (Err(_), _) => {}
@@ -88,8 +90,10 @@ impl State {
     }
 }
 
-/// The last time at which the local clock showed `time`. One that a change of the clocks skips comes that much later, and
-/// one that it repeats counts only the first time.
+/// The last Unix time, in milliseconds, at which the local clock showed `time`.
+///
+/// If a daylight saving change skips `time`, it comes later by the length of the gap. If the change repeats it, only
+/// the first occurrence counts.
 fn last_occurrence(time: Time, now: &Zoned) -> u64 {
     let dates = [Ok(now.date()), now.date().yesterday()].into_iter().flatten();
     let mut times = dates.filter_map(|date| date.to_datetime(time).to_zoned(now.time_zone().clone()).ok());
@@ -107,26 +111,26 @@ pub fn local_time(unix_ms: u64, zone: &TimeZone) -> Zoned {
 }
 
 /// The schedule of one node's digests.
-pub struct Schedule {
-    state: State,
-    saved: SavedState<State>,
+pub struct DigestSchedule {
+    state: ScheduleState,
+    saved: SavedState<ScheduleState>,
 }
 
-impl Schedule {
+impl DigestSchedule {
     /// Continues from the saved state, if there is any.
     pub fn load(paths: &Paths) -> Self {
         let saved = SavedState::new(paths, "digest.json");
-        Self { state: saved.of_this_boot().or_else(|| saved.of_any_boot()).unwrap_or_default(), saved }
+        Self { state: saved.read_runtime_copy().or_else(|| saved.read_durable_copy()).unwrap_or_default(), saved }
     }
 
-    /// Whether [`Self::update`] has anything to do.
+    /// Whether [`Self::send_due`] has anything to do.
     pub fn is_due(&self, page: &PageSettings) -> bool {
-        self.next(page).is_some()
+        self.due_changes(page).is_some()
     }
 
     /// Makes one attempt at each destination whose digest is due.
-    pub async fn update(&mut self, page: &PageSettings, courier: &Courier) {
-        let Some((state, notices)) = self.next(page) else { return };
+    pub async fn send_due(&mut self, page: &PageSettings, courier: &Courier) {
+        let Some((state, notices)) = self.due_changes(page) else { return };
         self.state = state;
         self.saved.write(&self.state);
 
@@ -141,17 +145,21 @@ impl Schedule {
                 Ok(()) => tracing::info!(%destination, "daily digest delivered"),
                 Err(failure) => tracing::warn!(%destination, error = failure.why, "cannot deliver the daily digest"),
             }
-            self.state.finish(clock::unix_ms(), destination, &result);
+            self.state.record_result(clock::unix_ms(), destination, &result);
             self.saved.write(&self.state);
         }
     }
 
-    fn next(&self, page: &PageSettings) -> Option<(State, Vec<Notice>)> {
+    /// The next state, and the notices to send now. `None` if nothing changes, or the node has only just booted.
+    fn due_changes(&self, page: &PageSettings) -> Option<(ScheduleState, Vec<Notice>)> {
         let mut state = self.state.clone();
         let notices = state.take_due(&local_time(clock::unix_ms(), &TimeZone::system()), page);
 
         let has_booted = clock::now().saturating_since(BootTime::ZERO) >= BOOT_WAIT;
-        (has_booted && state != self.state).then_some((state, notices))
+        if !has_booted || state == self.state {
+            return None;
+        }
+        Some((state, notices))
     }
 }
 

@@ -20,7 +20,7 @@ pub use zeta_bft_alerter::Topic;
 pub use zeta_bft_status::page_text::SEPARATOR;
 
 /// The `cause` value of a page sent by `zeta-bft test-page`.
-pub(crate) const TEST: &str = "test";
+pub(crate) const TEST_CAUSE: &str = "test";
 /// The `cause` and the `status` of the daily digest.
 const DIGEST: &str = "digest";
 
@@ -40,7 +40,7 @@ pub struct Notice {
     /// When the problem began, if the page has no `outage`. In Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Whether its start is only when the problem was first seen.
+    /// Whether the start time is only when the problem was first seen, so that it may have begun earlier.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_only_noticed: bool,
     /// When this page was raised, in Unix milliseconds.
@@ -56,12 +56,12 @@ pub struct Notice {
     /// Whether the page's severity is `warning` instead of `critical`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_warning: bool,
-    /// The severity of each earlier page of this alert that news has replaced, oldest first. Alertmanager and PagerDuty
-    /// notify only of a new alert, so they have one for each. All stay open until the problem ends.
+    /// The severity of each earlier page on this topic that a page with news has replaced, oldest first. Alertmanager
+    /// and PagerDuty notify only of a new alert, so they get one alert per page. All stay open until the problem ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Severity>,
-    /// Whether Alertmanager's alert has the labels `service` and `instance`. One that 0.6.0 or earlier opened has not. Its
-    /// labels identify an alert, so they stay the same until it is resolved.
+    /// Whether Alertmanager's alert has the labels `service` and `instance`. An alert that release 0.6.0 or earlier
+    /// opened lacks them. Labels identify an alert, so they must stay the same until it is resolved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_service_labels: bool,
     /// The headline of another page about the subject, which this resolved notice leaves open.
@@ -76,7 +76,7 @@ pub struct Notice {
     /// Whether the page repeats an earlier one, without news.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reminder: bool,
-    /// Whether it is the first such repeat, which names `zeta-bft ack`.
+    /// Whether it is the first reminder, which mentions `zeta-bft ack`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first_reminder: bool,
     /// Whether this resolved notice is sent because the configuration now keeps its persona stopped.
@@ -86,19 +86,19 @@ pub struct Notice {
 
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
-    pub fn once(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
-        Message::new(Topic::of_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
+    pub fn one_off(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
+        PageMessage::new(Topic::of_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
     /// The notice for a page in the form of an earlier release, which names no destination.
-    pub fn of_page(destination: Destination, page: &Page, now_ms: u64) -> Self {
+    pub fn from_legacy_page(destination: Destination, page: &Page, now_ms: u64) -> Self {
         let topic = Topic { subject: Some(page.subject.clone()), ..Topic::of_node(&page.cause) };
-        Self { topic, ..Self::once(destination, &page.cause, &page.text, now_ms) }
+        Self { topic, ..Self::one_off(destination, &page.cause, &page.text, now_ms) }
     }
 
-    /// The digest of the time from `from_ms` on, which gets its text at delivery.
-    pub(crate) fn of_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
-        Self { started_ms: from_ms, ..Self::once(destination, DIGEST, "", now_ms) }
+    /// Creates the notice for a daily digest that covers the time since `from_ms`. Its text is written at delivery.
+    pub(crate) fn for_digest(destination: Destination, from_ms: u64, now_ms: u64) -> Self {
+        Self { started_ms: from_ms, ..Self::one_off(destination, DIGEST, "", now_ms) }
     }
 
     pub fn is_digest(&self) -> bool {
@@ -109,7 +109,8 @@ impl Notice {
         if self.is_digest() {
             return "info";
         }
-        if self.is_warning { Severity::Warning } else { Severity::Critical }.as_str()
+        let severity = if self.is_warning { Severity::Warning } else { Severity::Critical };
+        severity.as_str()
     }
 
     pub fn status(&self) -> &'static str {
@@ -128,7 +129,7 @@ impl Notice {
         }
     }
 
-    pub fn page(&self) -> Page {
+    pub fn to_page(&self) -> Page {
         Page {
             cause: self.topic.cause.clone(),
             subject: self.topic.subject_or_node().to_owned(),
@@ -144,7 +145,7 @@ impl Notice {
 /// A page, or a notice that its problem is resolved, before destinations are assigned. Unresolved pages are also saved
 /// to disk in this form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Message {
+pub(crate) struct PageMessage {
     pub(crate) topic: Topic,
     #[serde(flatten)]
     pub(crate) text: PageText,
@@ -161,7 +162,7 @@ pub(crate) struct Message {
     pub(crate) still_open: Option<String>,
     #[serde(skip)]
     pub(crate) is_reminder: bool,
-    /// The reminders that people were sent since the last page with news.
+    /// How many reminders people were sent since the last page with news.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reminders: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -173,12 +174,13 @@ pub(crate) struct Message {
     /// When the page was last raised, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) raised_ms: Option<u64>,
-    /// Release 0.4.0 also saved the pages that it had not sent, because another reported the same full disk.
+    /// Whether the page was never sent, because another page reported the same full disk. Only release 0.4.0 saved
+    /// such pages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_covered: bool,
 }
 
-impl Message {
+impl PageMessage {
     /// A critical page.
     pub(crate) fn new(topic: Topic, text: PageText, started_ms: u64) -> Self {
         Self { topic, text, started_ms, has_service_labels: true, ..Self::default() }
@@ -215,7 +217,7 @@ impl Message {
     }
 
     /// The acknowledgement, unless it has run out.
-    pub(crate) fn ack_at(&self, now_ms: u64) -> Option<&Ack> {
+    pub(crate) fn active_ack(&self, now_ms: u64) -> Option<&Ack> {
         self.ack.as_ref().filter(|ack| now_ms < ack.until_ms)
     }
 
@@ -238,17 +240,21 @@ pub struct Ack {
     pub reason: Option<String>,
 }
 
-/// The name that commands in messages give to a page. A shell takes it as it is.
+/// The name of a page in a suggested command, such as `zeta-bft ack NAME`. It needs no shell quoting.
 pub(crate) fn short_name(topic: &Topic) -> &str {
-    let is_plain = |reason: &&str| {
+    let is_plain = |reason: &str| {
         !reason.starts_with('-') && reason.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it))
     };
-    topic.subject.as_deref().or(topic.reason.as_deref().filter(is_plain)).unwrap_or(&topic.cause)
+    match (&topic.subject, &topic.reason) {
+        (Some(subject), _) => subject,
+        (None, Some(reason)) if is_plain(reason) => reason,
+        (None, _) => &topic.cause,
+    }
 }
 
 /// How to retry a failed delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retry {
+pub enum RetryAdvice {
     Soon,
     /// Retry after this pause, which the destination asked for.
     After(Duration),
@@ -258,46 +264,50 @@ pub enum Retry {
 
 /// Why a delivery failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Undelivered {
+pub struct DeliveryError {
     pub why: String,
-    pub retry: Retry,
+    pub retry: RetryAdvice,
 }
 
-impl Undelivered {
+impl DeliveryError {
     /// Upper limit on the retry delay that a destination requests, in seconds.
-    const MAX_PAUSE: u64 = 3600;
+    const MAX_PAUSE_SECONDS: u64 = 3600;
 
     /// Encodes the failure for the warden: the reason, prefixed with `[rejected]` or `[retry-after SECONDS]` if either
     /// applies.
     pub fn to_line(&self) -> String {
         match self.retry {
-            Retry::Soon => self.why.clone(),
-            Retry::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.why),
-            Retry::Rejected => format!("[rejected] {}", self.why),
+            RetryAdvice::Soon => self.why.clone(),
+            RetryAdvice::After(pause) => format!("[retry-after {}] {}", pause.as_secs(), self.why),
+            RetryAdvice::Rejected => format!("[rejected] {}", self.why),
         }
     }
 
+    /// Decodes [`Self::to_line`]. A line without a valid prefix is a failure that is retried soon.
     pub fn from_line(line: &str) -> Self {
-        let tagged = line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).and_then(|(tag, why)| {
-            if tag == "rejected" {
-                return Some((Retry::Rejected, why));
-            }
-            let seconds: u64 = tag.strip_prefix("retry-after ")?.parse().ok()?;
-            Some((Retry::After(Duration::from_secs(seconds.min(Self::MAX_PAUSE))), why))
-        });
-        let (retry, why) = tagged.unwrap_or((Retry::Soon, line));
+        let (retry, why) = Self::split_retry_prefix(line).unwrap_or((RetryAdvice::Soon, line));
         Self { why: untrusted::line(why), retry }
+    }
+
+    fn split_retry_prefix(line: &str) -> Option<(RetryAdvice, &str)> {
+        let (tag, why) = line.strip_prefix('[')?.split_once("] ")?;
+        if tag == "rejected" {
+            return Some((RetryAdvice::Rejected, why));
+        }
+
+        let seconds: u64 = tag.strip_prefix("retry-after ")?.parse().ok()?;
+        Some((RetryAdvice::After(Duration::from_secs(seconds.min(Self::MAX_PAUSE_SECONDS))), why))
     }
 }
 
-impl<T: Into<String>> From<T> for Undelivered {
+impl<T: Into<String>> From<T> for DeliveryError {
     fn from(why: T) -> Self {
-        Self { why: why.into(), retry: Retry::Soon }
+        Self { why: why.into(), retry: RetryAdvice::Soon }
     }
 }
 
 /// Formats a time as RFC 3339.
-pub fn time(unix_ms: u64) -> String {
+pub fn format_rfc3339(unix_ms: u64) -> String {
     let at = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     at.unwrap_or_default().to_string()
 }

@@ -1,8 +1,8 @@
 //! The task that runs the alerter, and delivers its notices.
 //!
-//! * The warden sends a [`Survey`] about once a second. The [`Alerter`] decides from it what is due.
+//! * The warden sends a [`NodeSurvey`] about once a second. The [`Alerter`] decides from it what is due.
 //! * [`dispatch`] queues each notice for its destinations, and [`sent`] keeps the texts of the open alerts.
-//! * [`ack`] keeps back the reminders that the operator does not want.
+//! * [`ack`] holds back the reminders that the operator does not want.
 //! * [`queue`] retries each destination separately. Delivery is at least once.
 //! * [`spool`] saves alerts and the queue across restarts. Delivery never waits for a write.
 //! * [`heartbeat`] tells a dead man's switch that the warden works.
@@ -24,19 +24,19 @@ mod test_page;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use dispatch::Dispatch;
-pub use link::{PageChange, Settings, WardenLink};
-pub use queue::Queue;
-pub use sent::Sent;
+pub use dispatch::Dispatcher;
+pub use link::{PageChange, PagerSettings, WardenLink};
+pub use queue::DeliveryQueue;
+pub use sent::SentAlerts;
 pub use spool::Spool;
-pub use survey::Survey;
-pub use test_page::Test;
+pub use survey::NodeSurvey;
+pub use test_page::TestKind;
 
-use crate::courier::Routes;
+use crate::courier::PageRoutes;
 use crate::destination::Destination;
-use crate::notice::{Notice, Topic, Undelivered};
+use crate::notice::{DeliveryError, Notice, Topic};
 use ack::AckOrder;
-use heartbeat::Heartbeat;
+use heartbeat::HeartbeatSchedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -53,65 +53,65 @@ pub const LOG_EVENT: &str = "page";
 
 /// How often the `[page]` settings are reloaded between pages. Otherwise a heartbeat newly configured there would not
 /// start until the next page.
-const RELOAD: Duration = Duration::from_secs(60);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout for disk access: reading the `[page]` configuration, and saving the pager's state at shutdown.
-const DISK_LIMIT: Duration = Duration::from_secs(2);
+const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
-enum Event {
-    Surveyed(Box<Survey>),
+enum PagerEvent {
+    Surveyed(Box<NodeSurvey>),
     /// The agents' current warnings, by subject.
     Warnings(BTreeMap<String, Reports>),
     Diagnosis(BTreeSet<Topic>, Option<String>),
-    Test(Test, oneshot::Sender<Result<Vec<PageResult>, String>>),
+    Test(TestKind, oneshot::Sender<Result<Vec<PageResult>, String>>),
     Ack(AckOrder, oneshot::Sender<Result<Vec<String>, String>>),
-    Attempted(Notice, Result<(), Undelivered>),
-    Heartbeat(heartbeat::Outcome),
+    Attempted(Notice, Result<(), DeliveryError>),
+    Heartbeat(heartbeat::HeartbeatOutcome),
     /// A test page reached this destination.
     Reachable(Destination),
     Loaded(Spool),
 }
 
 /// What a [`Pager`] has sent to the task, which [`run`] reads.
-pub struct Events(mpsc::UnboundedReceiver<Event>);
+pub struct PagerEvents(mpsc::UnboundedReceiver<PagerEvent>);
 
 /// The handle through which the warden pages.
 #[derive(Clone)]
 pub struct Pager {
-    events: mpsc::UnboundedSender<Event>,
+    events: mpsc::UnboundedSender<PagerEvent>,
     undelivered: watch::Sender<UndeliveredPages>,
 }
 
 impl Pager {
-    pub fn new() -> (Self, Events) {
+    pub fn new() -> (Self, PagerEvents) {
         let (events, receiver) = mpsc::unbounded_channel();
-        (Self { events, undelivered: watch::Sender::default() }, Events(receiver))
+        (Self { events, undelivered: watch::Sender::default() }, PagerEvents(receiver))
     }
 
-    pub fn set_survey(&self, survey: Survey) {
-        self.send(Event::Surveyed(Box::new(survey)));
+    pub fn set_survey(&self, survey: NodeSurvey) {
+        self.send(PagerEvent::Surveyed(Box::new(survey)));
     }
 
     /// Takes the agents' current warnings, by subject.
     pub fn set_warnings(&self, reports: BTreeMap<String, Reports>) {
-        self.send(Event::Warnings(reports));
+        self.send(PagerEvent::Warnings(reports));
     }
 
     /// Attaches the models' answers to the open pages about one fault.
     pub fn set_diagnosis(&self, topics: BTreeSet<Topic>, text: Option<String>) {
-        self.send(Event::Diagnosis(topics, text));
+        self.send(PagerEvent::Diagnosis(topics, text));
     }
 
     /// Sends a test page or a digest to each of its destinations.
-    pub fn test(&self, test: Test, answer: oneshot::Sender<Result<Vec<PageResult>, String>>) {
-        self.send(Event::Test(test, answer));
+    pub fn send_test(&self, test: TestKind, answer: oneshot::Sender<Result<Vec<PageResult>, String>>) {
+        self.send(PagerEvent::Test(test, answer));
     }
 
     /// Acknowledges open pages, or undoes that. The answer has their headlines.
     pub fn ack(&self, order: AckOrder, answer: oneshot::Sender<Result<Vec<String>, String>>) {
-        self.send(Event::Ack(order, answer));
+        self.send(PagerEvent::Ack(order, answer));
     }
 
-    fn send(&self, event: Event) {
+    fn send(&self, event: PagerEvent) {
         // Sending fails only during shutdown, because the pager task runs as long as the warden does.
         let _ = self.events.send(event);
     }
@@ -121,19 +121,19 @@ impl Pager {
     }
 }
 
-struct Task<W> {
-    settings: Settings,
+struct PagerTask<W> {
+    settings: PagerSettings,
     pager: Pager,
     warden: W,
-    routes: Routes,
+    routes: PageRoutes,
     alerter: Alerter,
     /// The agents' warnings, by subject. `None` until they are first read.
     reports: Option<BTreeMap<String, Reports>>,
     /// The problems of the last survey.
     listed: Vec<Listed>,
-    sent: Sent,
-    queue: Queue,
-    heartbeat: Heartbeat,
+    sent: SentAlerts,
+    queue: DeliveryQueue,
+    heartbeat: HeartbeatSchedule,
     reload_at: Timestamp,
     /// Whether the spool file of saved alerts has been read. The file must not be overwritten until then.
     loaded: bool,
@@ -142,44 +142,44 @@ struct Task<W> {
 
 /// Runs until `shutdown`, then saves open alerts and undelivered notices.
 pub async fn run(
-    settings: Settings,
+    settings: PagerSettings,
     pager: Pager,
     warden: impl WardenLink,
-    Events(mut events): Events,
+    PagerEvents(mut events): PagerEvents,
     shutdown: impl Future<Output = ()>,
 ) {
     let (saved, to_save) = watch::channel(Vec::new());
-    let keeper = tokio::spawn(spool::keep(
-        spool::file(&settings.paths),
-        spool::spare_file(&settings.paths),
+    let spool_writer = tokio::spawn(spool::load_and_keep_saved(
+        spool::spool_path(&settings.paths),
+        spool::spare_path(&settings.paths),
         pager.clone(),
         to_save,
     ));
-    let mut task = Task {
+    let mut task = PagerTask {
         alerter: Alerter::new(settings.alerter.clone(), now()),
         reports: None,
         listed: Vec::new(),
-        sent: Sent::default(),
+        sent: SentAlerts::default(),
         routes: settings.routes.clone(),
         settings,
         pager,
         warden,
-        queue: Queue::default(),
-        heartbeat: Heartbeat::default(),
-        reload_at: clock::now() + RELOAD,
+        queue: DeliveryQueue::default(),
+        heartbeat: HeartbeatSchedule::default(),
+        reload_at: clock::now() + RELOAD_INTERVAL,
         loaded: false,
         saved,
     };
 
-    for event in spool_first(&mut events).await {
+    for event in receive_until_spool_loaded(&mut events).await {
         task.handle(event).await;
     }
 
     tokio::pin!(shutdown);
     loop {
         task.start_deliveries();
-        task.publish();
-        let wait = task.wake_at().saturating_since(clock::now());
+        task.publish_and_save();
+        let wait = task.next_wakeup().saturating_since(clock::now());
         tokio::select! {
             biased;
             Some(event) = events.recv() => task.handle(event).await,
@@ -189,23 +189,24 @@ pub async fn run(
     }
 
     drop(task);
-    let _ = tokio::time::timeout(DISK_LIMIT, keeper).await;
+    let _ = tokio::time::timeout(DISK_TIMEOUT, spool_writer).await;
 }
 
-/// The first events, with the saved pages moved to the front. A new warden then continues their outages, instead
-/// of paging for them again. Waits at most [`DISK_LIMIT`] for them.
-async fn spool_first(events: &mut mpsc::UnboundedReceiver<Event>) -> Vec<Event> {
+/// Receives events until the spool is loaded, or for [`DISK_TIMEOUT`], and returns them with the spool's event first.
+/// A new warden thus continues the saved outages, instead of paging for them again.
+async fn receive_until_spool_loaded(events: &mut mpsc::UnboundedReceiver<PagerEvent>) -> Vec<PagerEvent> {
     let mut first = Vec::new();
     let receive = async {
         while let Some(event) = events.recv().await {
-            if matches!(event, Event::Loaded(_)) {
-                return first.insert(0, event);
+            if matches!(event, PagerEvent::Loaded(_)) {
+                first.insert(0, event);
+                return;
             }
             first.push(event);
         }
     };
 
-    let _ = tokio::time::timeout(DISK_LIMIT, receive).await;
+    let _ = tokio::time::timeout(DISK_TIMEOUT, receive).await;
     first
 }
 
@@ -217,18 +218,18 @@ fn now() -> Now {
     Now { boot: clock::now(), unix_ms: clock::unix_ms() }
 }
 
-impl<W: WardenLink> Task<W> {
-    fn wake_at(&self) -> Timestamp {
-        let heartbeat = self.heartbeat.due(self.routes.heartbeat_interval);
+impl<W: WardenLink> PagerTask<W> {
+    fn next_wakeup(&self) -> Timestamp {
+        let heartbeat = self.heartbeat.next_due(self.routes.heartbeat_interval);
         [self.queue.next_attempt(), heartbeat].into_iter().flatten().fold(self.reload_at, Timestamp::min)
     }
 
-    async fn handle(&mut self, event: Event) {
+    async fn handle(&mut self, event: PagerEvent) {
         match event {
-            Event::Surveyed(survey) => self.step(&survey).await,
-            Event::Warnings(reports) => self.reports = Some(reports),
-            Event::Diagnosis(topics, text) => self.sent.set_diagnosis(&topics, text.as_deref()),
-            Event::Test(test, answer) => match self.reload().await {
+            PagerEvent::Surveyed(survey) => self.on_survey(&survey).await,
+            PagerEvent::Warnings(reports) => self.reports = Some(reports),
+            PagerEvent::Diagnosis(topics, text) => self.sent.set_diagnosis(&topics, text.as_deref()),
+            PagerEvent::Test(test, answer) => match self.reload_routes().await {
                 Ok(()) => drop(tokio::spawn(test_page::send(
                     test,
                     self.pager.clone(),
@@ -239,26 +240,26 @@ impl<W: WardenLink> Task<W> {
                 ))),
                 Err(why) => drop(answer.send(Err(why))),
             },
-            Event::Ack(order, answer) => {
+            PagerEvent::Ack(order, answer) => {
                 let headlines = order.apply(&mut self.sent, &self.listed, clock::unix_ms());
-                self.publish();
+                self.publish_and_save();
                 drop(answer.send(headlines));
             }
-            Event::Attempted(notice, result) => {
+            PagerEvent::Attempted(notice, result) => {
                 let failed = result.is_err();
-                self.queue.finish(clock::now(), clock::unix_ms(), &notice, result);
+                self.queue.record_attempt(clock::now(), clock::unix_ms(), &notice, result);
                 if failed {
-                    let _ = self.reload().await;
+                    let _ = self.reload_routes().await;
                 }
             }
-            Event::Heartbeat(outcome) => self.heartbeat.finish(clock::now(), clock::unix_ms(), outcome),
-            Event::Reachable(Destination::Heartbeat) => self.heartbeat.resume(),
-            Event::Reachable(destination) => self.queue.resume(destination),
-            Event::Loaded(spool) => self.resume(spool),
+            PagerEvent::Heartbeat(outcome) => self.heartbeat.record_outcome(clock::now(), clock::unix_ms(), outcome),
+            PagerEvent::Reachable(Destination::Heartbeat) => self.heartbeat.reset_failures(),
+            PagerEvent::Reachable(destination) => self.queue.resume_destination(destination),
+            PagerEvent::Loaded(spool) => self.restore_from_spool(spool),
         }
     }
 
-    fn resume(&mut self, spool: Spool) {
+    fn restore_from_spool(&mut self, spool: Spool) {
         self.loaded = true;
         // Store the loaded content without waking the writer task, so that the file is rewritten only after a change.
         self.saved.send_if_modified(|saved| {
@@ -267,16 +268,18 @@ impl<W: WardenLink> Task<W> {
         });
 
         let now = now();
-        let memory = spool.memory_of_this_boot();
+        let memory = spool.memory_to_resume();
         spool.restore(now.boot, &mut self.sent, &mut self.queue);
-        self.alerter = Alerter::resume(self.settings.alerter.clone(), now, self.sent.for_alerter(now.unix_ms), memory);
+        self.alerter =
+            Alerter::resume(self.settings.alerter.clone(), now, self.sent.to_open_alerts(now.unix_ms), memory);
 
-        self.queue.keep_only(&self.routes.all);
+        self.queue.retain_destinations(&self.routes.all);
         self.announce_open_pages();
         self.warden.set_starts(self.alerter.starts());
     }
 
-    async fn step(&mut self, survey: &Survey) {
+    /// Steps the alerter with the node's present state, and queues the notices that it returns.
+    async fn on_survey(&mut self, survey: &NodeSurvey) {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.reports.as_ref());
         let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
@@ -285,61 +288,61 @@ impl<W: WardenLink> Task<W> {
 
         if !notices.is_empty() {
             // If the configuration is unusable, keep the last known destinations.
-            let _ = self.reload().await;
+            let _ = self.reload_routes().await;
         }
         for notice in notices {
-            self.carry_out(now, notice, survey);
+            self.dispatch_notice(now, notice, survey);
         }
-        self.dispatch(now).refresh_alertmanagers();
+        self.dispatcher(now).refresh_alertmanagers();
     }
 
-    fn carry_out(&mut self, now: Now, notice: alerter::Notice, survey: &Survey) {
+    fn dispatch_notice(&mut self, now: Now, notice: alerter::Notice, survey: &NodeSurvey) {
         match notice {
             alerter::Notice::Page(page) => {
                 let text = PageText::of_page(&page, &survey.overview, &survey.facts, now.unix_ms);
                 log_page(&page.topic, &text);
                 self.warden.paged(&page.topic, &text.headline);
 
-                self.dispatch(now).page(&page, text);
+                self.dispatcher(now).queue_page(&page, text);
                 self.warden.pages_changed(PageChange::Raised(page.topic));
             }
-            alerter::Notice::Diagnosis(topic) => self.dispatch(now).diagnosis(&topic),
+            alerter::Notice::Diagnosis(topic) => self.dispatcher(now).queue_diagnosis(&topic),
             alerter::Notice::Resolved { topics, ended_ms, spells } => {
                 for topic in &topics {
                     info!(cause = topic.cause, subject = topic.subject_or_node(), "page resolved");
                 }
-                survey.turned_off().for_each(|persona| self.sent.set_turned_off(persona, &topics));
-                self.dispatch(now).resolved(&topics, ended_ms, spells);
+                survey.turned_off_personas().for_each(|persona| self.sent.set_turned_off(persona, &topics));
+                self.dispatcher(now).queue_resolved(&topics, ended_ms, spells);
                 self.announce_open_pages();
             }
         }
     }
 
-    fn dispatch(&mut self, now: Now) -> Dispatch<'_> {
-        Dispatch { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
+    fn dispatcher(&mut self, now: Now) -> Dispatcher<'_> {
+        Dispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
     fn announce_open_pages(&self) {
-        let open = self.sent.open().map(|message| message.topic.clone()).collect();
+        let open = self.sent.open_pages().map(|message| message.topic.clone()).collect();
         self.warden.pages_changed(PageChange::StillOpen(open));
     }
 
-    async fn reload(&mut self) -> Result<(), String> {
-        self.reload_at = clock::now() + RELOAD;
+    async fn reload_routes(&mut self) -> Result<(), String> {
+        self.reload_at = clock::now() + RELOAD_INTERVAL;
         let paths = self.settings.paths.clone();
         let read = self.settings.read_routes;
         let load = tokio::task::spawn_blocking(move || read(&paths));
-        let Ok(Ok(loaded)) = tokio::time::timeout(DISK_LIMIT, load).await else {
+        let Ok(Ok(loaded)) = tokio::time::timeout(DISK_TIMEOUT, load).await else {
             return Err("reading the configuration timed out; check the disk".to_owned());
         };
         self.routes = loaded.ok_or("the warden cannot load the configuration; run `zeta-bft check-config`")?;
-        self.queue.keep_only(&self.routes.all);
+        self.queue.retain_destinations(&self.routes.all);
         Ok(())
     }
 
     async fn reload_if_due(&mut self) {
         if clock::now() >= self.reload_at {
-            let _ = self.reload().await;
+            let _ = self.reload_routes().await;
         }
     }
 
@@ -351,11 +354,12 @@ impl<W: WardenLink> Task<W> {
     fn start_heartbeat(&self) {
         let pager = self.pager.clone();
         if self.are_pages_stuck() {
-            return pager.send(Event::Heartbeat(heartbeat::Outcome::Withheld(heartbeat::PAGES_STUCK)));
+            pager.send(PagerEvent::Heartbeat(heartbeat::HeartbeatOutcome::Withheld(heartbeat::PAGES_STUCK)));
+            return;
         }
 
-        let attempt = heartbeat::attempt(self.warden.clone(), self.settings.courier.clone());
-        tokio::spawn(async move { pager.send(Event::Heartbeat(attempt.await)) });
+        let attempt = heartbeat::send_heartbeat(self.warden.clone(), self.settings.courier.clone());
+        tokio::spawn(async move { pager.send(PagerEvent::Heartbeat(attempt.await)) });
     }
 
     fn start_deliveries(&mut self) {
@@ -367,24 +371,29 @@ impl<W: WardenLink> Task<W> {
             let courier = self.settings.courier.clone();
             tokio::spawn(async move {
                 let result = courier.deliver(notice.clone()).await;
-                pager.send(Event::Attempted(notice, result));
+                pager.send(PagerEvent::Attempted(notice, result));
             });
         }
     }
 
-    fn publish(&self) {
+    /// Tells the warden about undelivered and acknowledged pages, and hands a changed spool to its writer.
+    fn publish_and_save(&self) {
         let mut undelivered = self.queue.undelivered();
         if self.routes.heartbeat_interval.is_some() && self.are_pages_stuck() {
             for backlog in &mut undelivered.destinations {
                 backlog.error += &format!("; the heartbeat is withheld while {}", heartbeat::PAGES_STUCK);
             }
         }
-        undelivered.destinations.extend(self.routes.heartbeat_interval.and_then(|_| self.heartbeat.backlog()));
-        self.warden.set_acks(ack::problems(&self.sent, clock::unix_ms()));
+        if self.routes.heartbeat_interval.is_some() {
+            undelivered.destinations.extend(self.heartbeat.backlog());
+        }
+
+        self.warden.set_acks(ack::ack_problems(&self.sent, clock::unix_ms()));
         self.warden.set_undelivered(undelivered.count);
         self.pager.undelivered.send_replace(undelivered);
+
         if self.loaded {
-            let mut spool = Spool::of(&self.sent, &self.queue).with_memory(self.alerter.memory());
+            let mut spool = Spool::snapshot(&self.sent, &self.queue).with_memory(self.alerter.memory());
             if self.routes.all.is_empty() {
                 spool.alerts.clear();
             }

@@ -12,7 +12,7 @@ const MAX_BYTES: u64 = 4 * 1024 * 1024;
 pub(crate) struct SavedState<T> {
     /// `None` under `up`, which keeps the state in memory.
     runtime: Option<StoredFile<T>>,
-    /// It is outside the state directory, whose loss is one reason to page.
+    /// Survives a reboot. It is outside the state directory, because losing that directory is one reason to page.
     durable: StoredFile<T>,
 }
 
@@ -25,11 +25,11 @@ impl<T: Serialize + DeserializeOwned> SavedState<T> {
         }
     }
 
-    pub(crate) fn of_this_boot(&self) -> Option<T> {
+    pub(crate) fn read_runtime_copy(&self) -> Option<T> {
         self.runtime.as_ref()?.read().ok()
     }
 
-    pub(crate) fn of_any_boot(&self) -> Option<T> {
+    pub(crate) fn read_durable_copy(&self) -> Option<T> {
         self.durable.read().ok()
     }
 

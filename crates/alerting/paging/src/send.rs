@@ -1,6 +1,7 @@
 //! Sends a notice (a page, or the news that one is resolved) to its destination. This runs only in `zeta-bft page`.
 //!
-//! Errors reach logs and `zeta-bft status`, so they never contain a token, a URL's path, a secret URL's host or a response body.
+//! Errors reach logs and `zeta-bft status`, so they never contain a token, a URL's path, a secret URL's host or a
+//! response body.
 
 mod client;
 mod command;
@@ -9,11 +10,11 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-pub use services::{Origin, alertmanager, fits, pagerduty};
+pub use services::{PageOrigin, alertmanager_body, digest_fits, pagerduty_event};
 
 use crate::destination::Destination;
-use crate::notice::{Notice, Undelivered};
-use crate::settings::{Address, PageSettings};
+use crate::notice::{DeliveryError, Notice};
+use crate::settings::{DestinationAddress, PageSettings};
 use crate::url::Url;
 use secret::{SecretFile, read_secret};
 use zeta_bft_host::paths::Paths;
@@ -22,30 +23,30 @@ use zeta_bft_host::paths::Paths;
 pub async fn deliver(
     paths: &Paths,
     page: &PageSettings,
-    origin: Origin<'_>,
+    origin: PageOrigin<'_>,
     notice: &Notice,
-) -> Result<(), Undelivered> {
+) -> Result<(), DeliveryError> {
     let missing = || format!("[page] has no `{}`", notice.destination);
     match notice.destination {
         to if notice.is_digest() && !page.digest_destinations().contains(&to) => Err("it takes no digest".into()),
         // Skip a "resolved" notice if the operator has turned `command_resolved` off since it was queued.
         Destination::Program if notice.ended_ms.is_some() && !page.command_resolved => Ok(()),
         Destination::Program => command::run(page.command.as_ref().ok_or_else(missing)?, paths, origin, notice).await,
-        other => over_http(paths, page, origin, page.addresses.get(&other).ok_or_else(missing)?, notice).await,
+        other => deliver_over_http(paths, page, origin, page.addresses.get(&other).ok_or_else(missing)?, notice).await,
     }
 }
 
-async fn over_http(
+async fn deliver_over_http(
     paths: &Paths,
     page: &PageSettings,
-    origin: Origin<'_>,
-    address: &Address,
+    origin: PageOrigin<'_>,
+    address: &DestinationAddress,
     notice: &Notice,
-) -> Result<(), Undelivered> {
+) -> Result<(), DeliveryError> {
     let secret = |kind| SecretFile::new(paths, notice.destination, kind);
     let (url, shown) = match address {
-        Address::Public(url) => (url.clone(), format!("{url:?}")),
-        Address::Secret { line, lines } => {
+        DestinationAddress::Public(url) => (url.clone(), format!("{url:?}")),
+        DestinationAddress::Secret { line, lines } => {
             let file = secret("url");
             let shown = format!("the URL in {}", file.source.display());
             let urls = read_secret(&file, *lines)?;
@@ -53,10 +54,13 @@ async fn over_http(
             (Url::parse(text).map_err(|problem| format!("{shown} {problem}"))?, shown)
         }
     };
+
     let token = if notice.destination.takes_token() { read_secret(&secret("token"), 1)?.pop() } else { None };
-    let request = services::request(origin, notice, url, token).map_err(|problem| format!("{shown} {problem}"))?;
-    let late = || format!("no response within {}", humantime::format_duration(page.http_limit)).into();
+    let request =
+        services::build_request(origin, notice, url, token).map_err(|problem| format!("{shown} {problem}"))?;
+
+    let timed_out = || format!("no response within {}", humantime::format_duration(page.http_limit)).into();
     let sent = tokio::time::timeout(page.http_limit, client::send(request, page.ca.as_deref())).await;
-    let sent = sent.unwrap_or_else(|_| Err(late()));
-    sent.map_err(|failure| Undelivered { why: format!("{shown}: {}", failure.why), ..failure })
+    let sent = sent.unwrap_or_else(|_| Err(timed_out()));
+    sent.map_err(|failure| DeliveryError { why: format!("{shown}: {}", failure.why), ..failure })
 }

@@ -3,10 +3,10 @@
 mod checks;
 mod fragment;
 
-pub use checks::{digest_time, from_table};
+pub use checks::{from_table, parse_digest_time};
 pub use fragment::PageFragment;
 
-use crate::courier::Routes;
+use crate::courier::PageRoutes;
 use crate::destination::Destination;
 use crate::url::Url;
 use jiff::civil::Time;
@@ -21,7 +21,7 @@ pub(crate) const SECRET: &str = "secret";
 #[derive(Clone, Debug, Default)]
 pub struct PageSettings {
     /// The address of each HTTP page destination, and of the heartbeat monitor.
-    pub addresses: BTreeMap<Destination, Address>,
+    pub addresses: BTreeMap<Destination, DestinationAddress>,
     /// The time between requests to the heartbeat URL, which tell an external monitor that this node is alive. `None`
     /// if no such URL is configured.
     pub heartbeat_interval: Option<Duration>,
@@ -58,16 +58,16 @@ impl PageSettings {
     }
 
     /// The part of these settings that the warden needs. It has no address or command.
-    pub fn routes(&self) -> Routes {
+    pub fn routes(&self) -> PageRoutes {
         let all = self.destinations();
         let resolving = all.iter().copied().filter(|to| *to != Destination::Program || self.command_resolved).collect();
         let digest = self.digest_destinations();
-        Routes { all, resolving, digest, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
+        PageRoutes { all, resolving, digest, heartbeat_interval: self.heartbeat_interval, severities: self.severities }
     }
 }
 
 #[derive(Clone, Debug)]
-pub enum Address {
+pub enum DestinationAddress {
     Public(Url),
     /// The URL is on line `line` (from 0) of a secret file that holds `lines` URLs. The file is read at each
     /// delivery.

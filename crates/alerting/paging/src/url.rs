@@ -33,7 +33,10 @@ impl Url {
         };
 
         let whole = uri.authority().map_or("", |authority| authority.as_str());
-        let (login, authority) = whole.rsplit_once('@').map_or((None, whole), |(login, rest)| (Some(login), rest));
+        let (login, authority) = match whole.rsplit_once('@') {
+            Some((login, rest)) => (Some(login), rest),
+            None => (None, whole),
+        };
         let written_host = uri.host().unwrap_or_default();
         let host = written_host.trim_matches(['[', ']']);
         if rustls::pki_types::ServerName::try_from(host).is_err() {

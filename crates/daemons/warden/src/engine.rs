@@ -35,7 +35,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
 use zeta_bft_net::grpc::refusals::Refusals;
 use zeta_bft_net::http::Health;
-use zeta_bft_paging::pager::{Pager, Survey};
+use zeta_bft_paging::pager::{NodeSurvey, Pager};
 use zeta_bft_status as inspect;
 use zeta_bft_status::overview::Overview;
 use zeta_bft_status::receipts::Receipts;
@@ -585,7 +585,7 @@ impl<B: Backend> Engine<B> {
         }
 
         let tracker = &self.parts.tracker;
-        self.parts.pager.set_survey(Survey {
+        self.parts.pager.set_survey(NodeSurvey {
             facts,
             overview,
             is_complete: tracker.has_surveyed(),

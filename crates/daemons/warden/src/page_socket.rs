@@ -11,7 +11,7 @@ use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
 use zeta_bft_paging::notice::Ack;
 use zeta_bft_paging::pager::ack::{AckOrder, MAX_SECONDS};
-use zeta_bft_paging::pager::{Pager, Test};
+use zeta_bft_paging::pager::{Pager, TestKind};
 
 pub(super) use zeta_bft_net::v1::page_service_server::SERVICE_NAME as NAME;
 
@@ -39,12 +39,12 @@ impl PageSocket {
 
     async fn send_test(
         &self,
-        test: Test,
+        test: TestKind,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
         self.require_operator(&request, "a test page")?;
         let (answer, answered) = tokio::sync::oneshot::channel();
-        self.pager.test(test, answer);
+        self.pager.send_test(test, answer);
         let results = answered.await.map_err(|_| WardenStopping)?.map_err(Status::failed_precondition)?;
         Ok(Response::new(v1::TestPageResponse { results }))
     }
@@ -79,14 +79,14 @@ impl PageService for PageSocket {
     }
 
     async fn test(&self, request: Request<v1::TestPageRequest>) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send_test(Test::Page, request).await
+        self.send_test(TestKind::Page, request).await
     }
 
     async fn test_digest(
         &self,
         request: Request<v1::TestPageRequest>,
     ) -> Result<Response<v1::TestPageResponse>, Status> {
-        self.send_test(Test::Digest, request).await
+        self.send_test(TestKind::Digest, request).await
     }
 
     async fn undelivered(&self, _: Request<v1::UndeliveredRequest>) -> Result<Response<v1::UndeliveredPages>, Status> {

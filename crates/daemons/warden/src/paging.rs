@@ -54,8 +54,8 @@ impl WardenLink for PagerLink {
     }
 }
 
-pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::Settings {
-    pager::Settings {
+pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::PagerSettings {
+    pager::PagerSettings {
         paths: warden.paths.clone(),
         routes: warden.routes.clone(),
         read_routes: warden.sources.routes,

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::runbook::Runbook;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_paging::courier::{Courier, Routes};
+use zeta_bft_paging::courier::{Courier, PageRoutes};
 use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Node, Problem};
@@ -30,7 +30,7 @@ pub struct WardenSettings {
     pub runbooks: Vec<Runbook>,
     pub diagnosis: Option<DiagnosisSettings>,
     /// The page destinations at startup.
-    pub routes: Routes,
+    pub routes: PageRoutes,
     pub courier: Courier,
     pub sources: FileReaders,
 }
@@ -51,7 +51,7 @@ pub struct FleetGateSettings {
 /// Functions that read files, and so may block. Their results feed pages, metrics and the problem list, never a repair.
 pub struct FileReaders {
     /// The current page destinations; `None` if the configuration cannot be loaded.
-    pub routes: fn(&Paths) -> Option<Routes>,
+    pub routes: fn(&Paths) -> Option<PageRoutes>,
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> Summary,
     /// The sources of problems that need a crate on which the warden does not depend.

@@ -26,7 +26,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_paging::settings::{PageSettings, digest_time};
+use zeta_bft_paging::settings::{PageSettings, parse_digest_time};
 use zeta_bft_settings::duration::Length;
 use zeta_bft_settings::merged::{At, duration};
 
@@ -135,7 +135,7 @@ fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<D
 }
 
 fn page_settings(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
-    let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(digest_time).transpose()?;
+    let digest_time = inputs.get(|file| &file.page_digest).as_ref().map(parse_digest_time).transpose()?;
     let severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
 
     // Without a destination, pages are still logged and counted.

@@ -290,19 +290,21 @@ mod tests {
             ("disk_full", None, "ended after 9 s. Was: text"),
             ("unit_failed", None, "failed units are no longer reported"),
         ] {
-            let mut notice = Notice::once(Destination::Webhook, cause, "text", 0);
+            let mut notice = Notice::one_off(Destination::Webhook, cause, "text", 0);
             notice.topic.subject = subject.map(str::to_owned);
             assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, expected);
         }
 
-        let mut notice = Notice { is_turned_off: true, ..Notice::once(Destination::Webhook, "environment", "text", 0) };
+        let mut notice =
+            Notice { is_turned_off: true, ..Notice::one_off(Destination::Webhook, "environment", "text", 0) };
         notice.topic.subject = Some("otto".to_owned());
         assert_eq!(resolved_text(&notice, 9000, removal_reason(&notice, &settings)).headline, "otto is turned off");
     }
 
     #[test]
     fn the_resolved_notice_of_an_outage_gives_its_length_and_no_cause() {
-        let mut notice = Notice::once(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
+        let mut notice =
+            Notice::one_off(Destination::Webhook, "environment", "k3s is not ready: health checks fail", 0);
         notice.topic.subject = Some("k3s".to_owned());
         assert_eq!(
             resolved_text(&notice, 181_000, None).headline,

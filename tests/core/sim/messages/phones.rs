@@ -8,16 +8,16 @@ use std::time::Duration;
 use testkit::rng::Rng;
 use zeta_bft_alerter::{self as alerter, Now, Page};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_paging::courier::Routes;
+use zeta_bft_paging::courier::PageRoutes;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_paging::pager::{Dispatch, Queue, Sent, Spool};
-use zeta_bft_paging::send::{self, Origin};
+use zeta_bft_paging::pager::{DeliveryQueue, Dispatcher, SentAlerts, Spool};
+use zeta_bft_paging::send::{self, PageOrigin};
 use zeta_bft_status::outage::Outage;
 use zeta_bft_status::page_text::PageText;
 
 const DESTINATIONS: [Destination; 3] = [Destination::Ntfy, Destination::Alertmanager(0), Destination::PagerDuty];
-const ORIGIN: Origin<'_> = Origin { cluster: "zeta", node: "a" };
+const ORIGIN: PageOrigin<'_> = PageOrigin { cluster: "zeta", node: "a" };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Message {
@@ -37,9 +37,9 @@ pub struct Thread {
 
 pub struct Phones {
     second: u64,
-    routes: Routes,
-    sent: Sent,
-    queue: Queue,
+    routes: PageRoutes,
+    sent: SentAlerts,
+    queue: DeliveryQueue,
     down_until: BTreeMap<Destination, u64>,
     threads: BTreeMap<(Destination, String), Thread>,
 }
@@ -49,9 +49,9 @@ impl Phones {
         let all = DESTINATIONS.to_vec();
         Self {
             second: 0,
-            routes: Routes { resolving: all.clone(), all, severities: true, ..Routes::default() },
-            sent: Sent::default(),
-            queue: Queue::default(),
+            routes: PageRoutes { resolving: all.clone(), all, severities: true, ..PageRoutes::default() },
+            sent: SentAlerts::default(),
+            queue: DeliveryQueue::default(),
             down_until: BTreeMap::new(),
             threads: BTreeMap::new(),
         }
@@ -66,7 +66,8 @@ impl Phones {
     }
 
     pub fn restart_warden(&mut self) {
-        let saved = serde_json::json!(Spool::of(&std::mem::take(&mut self.sent), &std::mem::take(&mut self.queue)));
+        let saved =
+            serde_json::json!(Spool::snapshot(&std::mem::take(&mut self.sent), &std::mem::take(&mut self.queue)));
         serde_json::from_value::<Spool>(saved).unwrap().restore(self.now().boot, &mut self.sent, &mut self.queue);
     }
 
@@ -82,11 +83,13 @@ impl Phones {
         self.second += 1;
         let now = self.now();
 
-        let mut dispatch = Dispatch { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue };
+        let mut dispatch = Dispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue };
         for notice in notices {
             match notice {
-                alerter::Notice::Page(page) => dispatch.page(page, text(page)),
-                alerter::Notice::Resolved { topics, spells, .. } => dispatch.resolved(topics, now.unix_ms, *spells),
+                alerter::Notice::Page(page) => dispatch.queue_page(page, text(page)),
+                alerter::Notice::Resolved { topics, spells, .. } => {
+                    dispatch.queue_resolved(topics, now.unix_ms, *spells)
+                }
                 alerter::Notice::Diagnosis(_) => {}
             }
         }
@@ -99,7 +102,12 @@ impl Phones {
             if is_up {
                 self.receive(notice);
             }
-            self.queue.finish(now.boot, now.unix_ms, notice, if is_up { Ok(()) } else { Err("HTTP 503".into()) });
+            self.queue.record_attempt(
+                now.boot,
+                now.unix_ms,
+                notice,
+                if is_up { Ok(()) } else { Err("HTTP 503".into()) },
+            );
         }
     }
 
@@ -130,10 +138,10 @@ fn text(page: &Page) -> PageText {
 fn keys(notice: &Notice) -> Vec<String> {
     match notice.destination {
         Destination::Alertmanager(_) => {
-            let alerts = send::alertmanager(ORIGIN, notice);
+            let alerts = send::alertmanager_body(ORIGIN, notice);
             alerts.as_array().unwrap().iter().map(|alert| alert["labels"].to_string()).collect()
         }
-        Destination::PagerDuty => vec![send::pagerduty(ORIGIN, notice, "key")["dedup_key"].to_string()],
+        Destination::PagerDuty => vec![send::pagerduty_event(ORIGIN, notice, "key")["dedup_key"].to_string()],
         _ => Vec::new(),
     }
 }

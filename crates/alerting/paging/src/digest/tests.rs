@@ -1,5 +1,5 @@
 use super::*;
-use crate::settings::Address;
+use crate::settings::DestinationAddress;
 use Destination::{Alertmanager, Discord, Heartbeat, Ntfy, PagerDuty, Program, Slack, Telegram, Webhook};
 use zeta_bft_backend::page::CommandSettings;
 
@@ -9,12 +9,17 @@ fn berlin(time: &str) -> Zoned {
 }
 
 fn settings(time: &str, destinations: &[Destination]) -> PageSettings {
-    let addresses = destinations.iter().map(|to| (*to, Address::Secret { line: 0, lines: 1 })).collect();
+    let addresses = destinations.iter().map(|to| (*to, DestinationAddress::Secret { line: 0, lines: 1 })).collect();
     PageSettings { addresses, digest_time: time.parse().ok(), ..PageSettings::default() }
 }
 
 /// Checks once a minute, with a restart before each check. Returns the attempts, which fail at `broken`.
-fn run(state: &mut State, page: &PageSettings, [from, until]: [&str; 2], broken: Option<Destination>) -> Vec<String> {
+fn run(
+    state: &mut ScheduleState,
+    page: &PageSettings,
+    [from, until]: [&str; 2],
+    broken: Option<Destination>,
+) -> Vec<String> {
     let zone = berlin(from).time_zone().clone();
     let text = |ms| local_time(ms, &zone).strftime("%d %H:%M").to_string();
 
@@ -24,7 +29,7 @@ fn run(state: &mut State, page: &PageSettings, [from, until]: [&str; 2], broken:
         for Notice { destination, started_ms, .. } in state.take_due(&local_time(now_ms, &zone), page) {
             attempts.push(format!("{} {destination} since {}", text(now_ms), text(started_ms)));
             let result = if broken == Some(destination) { Err("refused".into()) } else { Ok(()) };
-            state.finish(now_ms, destination, &result);
+            state.record_result(now_ms, destination, &result);
         }
     }
     attempts
@@ -32,24 +37,25 @@ fn run(state: &mut State, page: &PageSettings, [from, until]: [&str; 2], broken:
 
 #[test]
 fn one_digest_is_sent_each_day_from_the_next_occurrence_on() {
-    let sent = run(&mut State::default(), &settings("08:00", &[Ntfy]), ["2027-01-01T09:00", "2027-01-03T23:00"], None);
+    let sent =
+        run(&mut ScheduleState::default(), &settings("08:00", &[Ntfy]), ["2027-01-01T09:00", "2027-01-03T23:00"], None);
     assert_eq!(sent, ["02 08:00 ntfy since 01 08:00", "03 08:00 ntfy since 02 08:00"]);
 }
 
 #[test]
 fn a_time_that_the_clocks_skip_or_repeat_gets_one_digest() {
     let page = settings("02:30", &[Ntfy]);
-    let spring = run(&mut State::default(), &page, ["2027-03-27T12:00", "2027-03-29T12:00"], None);
+    let spring = run(&mut ScheduleState::default(), &page, ["2027-03-27T12:00", "2027-03-29T12:00"], None);
     assert_eq!(spring, ["28 03:30 ntfy since 27 02:30", "29 02:30 ntfy since 28 01:30"]);
 
-    let autumn = run(&mut State::default(), &page, ["2027-10-30T12:00", "2027-11-01T12:00"], None);
+    let autumn = run(&mut ScheduleState::default(), &page, ["2027-10-30T12:00", "2027-11-01T12:00"], None);
     assert_eq!(autumn, ["31 02:30 ntfy since 30 02:30", "01 02:30 ntfy since 31 02:30"]);
 }
 
 #[test]
 fn the_digests_that_a_node_missed_become_one() {
     let page = settings("08:00", &[Ntfy]);
-    let mut state = State::default();
+    let mut state = ScheduleState::default();
     run(&mut state, &page, ["2027-01-01T07:00", "2027-01-01T20:00"], None);
 
     let sent = run(&mut state, &page, ["2027-01-04T12:00", "2027-01-05T12:00"], None);
@@ -59,7 +65,7 @@ fn the_digests_that_a_node_missed_become_one() {
 #[test]
 fn only_a_failing_destination_is_retried_and_not_for_ever() {
     let page = settings("08:00", &[Ntfy, Slack]);
-    let sent = run(&mut State::default(), &page, ["2027-01-02T07:00", "2027-01-03T07:00"], Some(Slack));
+    let sent = run(&mut ScheduleState::default(), &page, ["2027-01-02T07:00", "2027-01-03T07:00"], Some(Slack));
 
     let expected = ["08:00 ntfy", "08:00 slack", "08:01 slack", "08:11 slack", "09:11 slack", "13:11 slack"];
     assert_eq!(sent, expected.map(|attempt| format!("02 {attempt} since 01 08:00")));
@@ -68,10 +74,10 @@ fn only_a_failing_destination_is_retried_and_not_for_ever() {
 #[test]
 fn a_retry_waits_as_long_as_the_destination_asks() {
     let page = settings("08:00", &[Slack]);
-    let mut state = State { last_ms: Some(unix_ms(&berlin("2027-01-01T08:00"))), ..State::default() };
+    let mut state = ScheduleState { last_ms: Some(unix_ms(&berlin("2027-01-01T08:00"))), ..ScheduleState::default() };
     let now = berlin("2027-01-02T08:00");
     state.take_due(&now, &page);
-    state.finish(unix_ms(&now), Slack, &Err(Undelivered::from_line("[retry-after 300] HTTP 429")));
+    state.record_result(unix_ms(&now), Slack, &Err(DeliveryError::from_line("[retry-after 300] HTTP 429")));
 
     let sent = run(&mut state, &page, ["2027-01-02T08:00", "2027-01-02T09:00"], None);
     assert_eq!(sent, ["02 08:05 slack since 01 08:00"]);
@@ -80,7 +86,7 @@ fn a_retry_waits_as_long_as_the_destination_asks() {
 #[test]
 fn a_wrong_clock_neither_repeats_nor_ends_the_digests() {
     let page = settings("08:00", &[Ntfy]);
-    let mut state = State::default();
+    let mut state = ScheduleState::default();
     run(&mut state, &page, ["2027-01-01T07:00", "2027-01-01T09:00"], None);
     for wrong in [["2020-01-01T00:00", "2020-01-01T00:05"], ["2027-01-01T07:50", "2027-01-01T10:00"]] {
         assert_eq!(run(&mut state, &page, wrong, None), [""; 0]);
@@ -94,9 +100,9 @@ fn a_wrong_clock_neither_repeats_nor_ends_the_digests() {
 #[test]
 fn without_a_time_or_a_destination_nothing_is_sent_or_stored() {
     for page in [settings("", &[Ntfy]), settings("08:00", &[Alertmanager(0), PagerDuty, Webhook, Heartbeat])] {
-        let mut state = State::default();
+        let mut state = ScheduleState::default();
         assert_eq!(run(&mut state, &page, ["2027-01-01T07:00", "2027-01-02T09:00"], None), [""; 0]);
-        assert_eq!(state, State::default());
+        assert_eq!(state, ScheduleState::default());
     }
 }
 
@@ -118,7 +124,7 @@ fn a_released_schedule_retries_its_undelivered_digest() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("digest.json"), released).unwrap();
 
-    let state = Schedule::load(&Paths::below(dir.path())).state;
+    let state = DigestSchedule::load(&Paths::below(dir.path())).state;
     testkit::whole::assert_whole(&state, released);
     assert_eq!(state.undelivered[&Program].made, 1);
 }

@@ -5,21 +5,25 @@ use crate::destination::Destination;
 use zeta_bft_status::page_text::{Field, Layout, PageText};
 
 impl Notice {
-    /// Replaces the queued text by `text`, after the name of the `node`.
+    /// Replaces the queued headline by the whole page: the name of the `node`, and `text` in the destination's layout.
     #[must_use]
-    pub fn worded(self, node: &str, mut text: PageText) -> Self {
-        if self.is_first_reminder && self.is_lasting_reminder() && !self.destination.has_own_ack() {
+    pub fn with_final_text(self, node: &str, mut text: PageText) -> Self {
+        if self.is_first_reminder && self.is_reminder_of_ongoing_problem() && !self.destination.has_own_ack() {
             text.fields.push(Field::new(Field::ACK, format!("`zeta-bft ack {}`", short_name(&self.topic))));
         }
 
         let start = match self.ended_ms {
             Some(_) => format!("{node}: resolved: "),
             None if self.is_bare_update() => format!("{node}: update: "),
-            None if !self.is_lasting_reminder() => format!("{node}: "),
-            None if self.destination.takes_lines() => format!("Reminder: {node}: "),
+            None if !self.is_reminder_of_ongoing_problem() => format!("{node}: "),
+            None if self.destination.takes_multiline_text() => format!("Reminder: {node}: "),
             None => format!("{node}: reminder: "),
         };
-        let text = if self.destination.takes_lines() { self.lines(&start, &text) } else { format!("{start}{text}") };
+        let text = if self.destination.takes_multiline_text() {
+            self.multiline_text(&start, &text)
+        } else {
+            format!("{start}{text}")
+        };
         Self { text, ..self }
     }
 
@@ -28,11 +32,11 @@ impl Notice {
         self.is_update && !self.destination.tracks_alerts()
     }
 
-    const fn is_lasting_reminder(&self) -> bool {
+    const fn is_reminder_of_ongoing_problem(&self) -> bool {
         self.is_reminder && self.over_ms.is_none()
     }
 
-    fn lines(&self, start: &str, text: &PageText) -> String {
+    fn multiline_text(&self, start: &str, text: &PageText) -> String {
         let layout = Layout {
             start,
             cause: self.topic.known_cause(),

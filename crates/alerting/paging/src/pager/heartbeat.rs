@@ -7,7 +7,7 @@
 use super::link::WardenLink;
 use crate::courier::Courier;
 use crate::destination::Destination;
-use crate::notice::{Notice, Retry, Undelivered, time};
+use crate::notice::{DeliveryError, Notice, RetryAdvice, format_rfc3339};
 use std::time::Duration;
 use tracing::{info, warn};
 use zeta_bft_core::protocol::types::Timestamp;
@@ -16,7 +16,7 @@ use zeta_bft_net::v1::PageBacklog;
 
 /// Heartbeats stop once every destination has failed to take a page for this long.
 pub(super) const STUCK_LIMIT: Duration = Duration::from_mins(10);
-/// Why the heartbeat is withheld then.
+/// The reason that is given when heartbeats stop after [`STUCK_LIMIT`].
 pub(super) const PAGES_STUCK: &str = "no destination accepts pages";
 /// The warden withholds heartbeats while it cannot do its job. This is how often to check whether they can resume.
 const RECHECK: Duration = Duration::from_secs(5);
@@ -25,15 +25,15 @@ const RECHECK: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum HeartbeatOutcome {
     Sent,
     /// The heartbeat was deliberately not sent, because the warden cannot do its job. The string says why.
     Withheld(&'static str),
-    Failed(Undelivered),
+    Failed(DeliveryError),
 }
 
-impl Outcome {
-    pub(super) fn into_result(self) -> Result<(), Undelivered> {
+impl HeartbeatOutcome {
+    pub(super) fn into_result(self) -> Result<(), DeliveryError> {
         match self {
             Self::Sent => Ok(()),
             Self::Withheld(why) => Err(format!("not sent, because {why}").into()),
@@ -44,32 +44,39 @@ impl Outcome {
 
 /// Tracks when to send the next heartbeat, the request that tells an external monitor that this node is alive.
 #[derive(Debug, Default)]
-pub(super) struct Heartbeat {
+pub(super) struct HeartbeatSchedule {
     started_at: Timestamp,
     running: bool,
-    last: Option<Outcome>,
+    last: Option<HeartbeatOutcome>,
     /// Consecutive failed requests.
     failures: u32,
     /// When the failures began, in Unix milliseconds.
     failing_since_ms: u64,
 }
 
-impl Heartbeat {
-    pub(super) fn due(&self, interval: Option<Duration>) -> Option<Timestamp> {
-        let interval = interval.filter(|_| !self.running)?;
+impl HeartbeatSchedule {
+    /// When the next heartbeat is due. `None` if heartbeats are off, or one is being sent.
+    pub(super) fn next_due(&self, interval: Option<Duration>) -> Option<Timestamp> {
+        if self.running {
+            return None;
+        }
+
+        let interval = interval?;
         let wait = match &self.last {
             None => Duration::ZERO,
-            Some(Outcome::Sent) => interval,
-            Some(Outcome::Withheld(_)) => RECHECK.min(interval),
-            Some(Outcome::Failed(Undelivered { retry: Retry::After(pause), .. })) => (*pause).max(RETRY.min(interval)),
-            Some(Outcome::Failed(_)) => RETRY.saturating_mul(self.failures).min(interval),
+            Some(HeartbeatOutcome::Sent) => interval,
+            Some(HeartbeatOutcome::Withheld(_)) => RECHECK.min(interval),
+            Some(HeartbeatOutcome::Failed(DeliveryError { retry: RetryAdvice::After(pause), .. })) => {
+                (*pause).max(RETRY.min(interval))
+            }
+            Some(HeartbeatOutcome::Failed(_)) => RETRY.saturating_mul(self.failures).min(interval),
         };
         Some(self.started_at + wait)
     }
 
     /// If a heartbeat is due to be sent, marks it as started and returns true.
     pub(super) fn take_due(&mut self, now: Timestamp, interval: Option<Duration>) -> bool {
-        let is_due = self.due(interval).is_some_and(|due| due <= now);
+        let is_due = self.next_due(interval).is_some_and(|due| due <= now);
         if is_due {
             self.started_at = now;
             self.running = true;
@@ -79,15 +86,15 @@ impl Heartbeat {
 
     /// Records the outcome of a heartbeat to the external monitor, and logs it if it differs from the last one. If the
     /// very first heartbeat is withheld, that is not a warning: it is normal to have no quorum just after startup.
-    pub(super) fn finish(&mut self, now: Timestamp, wall_ms: u64, outcome: Outcome) {
+    pub(super) fn record_outcome(&mut self, now: Timestamp, wall_ms: u64, outcome: HeartbeatOutcome) {
         match &outcome {
             _ if self.last.as_ref() == Some(&outcome) => {}
-            Outcome::Sent => info!("sending heartbeats"),
-            Outcome::Withheld(why) if self.last.is_none() => info!("no heartbeat yet, because {why}"),
-            Outcome::Withheld(why) => warn!("heartbeats are paused, because {why}"),
-            Outcome::Failed(failure) => warn!(error = failure.why, "heartbeat failed; will retry"),
+            HeartbeatOutcome::Sent => info!("sending heartbeats"),
+            HeartbeatOutcome::Withheld(why) if self.last.is_none() => info!("no heartbeat yet, because {why}"),
+            HeartbeatOutcome::Withheld(why) => warn!("heartbeats are paused, because {why}"),
+            HeartbeatOutcome::Failed(failure) => warn!(error = failure.why, "heartbeat failed; will retry"),
         }
-        if matches!(outcome, Outcome::Failed(_)) {
+        if matches!(outcome, HeartbeatOutcome::Failed(_)) {
             if self.failures == 0 {
                 self.failing_since_ms = wall_ms;
             }
@@ -101,26 +108,33 @@ impl Heartbeat {
     }
 
     /// Resets the failure count after `test-page` has delivered a heartbeat.
-    pub(super) fn resume(&mut self) {
+    pub(super) fn reset_failures(&mut self) {
         self.failures = 0;
     }
 
     /// Returns a delivery problem for `zeta-bft status` to show once two heartbeats in a row have failed. The external
     /// monitor cannot be relied on for this, because it may not alert if it has never received a heartbeat.
     pub(super) fn backlog(&self) -> Option<PageBacklog> {
-        let Some(Outcome::Failed(failure)) = self.last.as_ref().filter(|_| self.failures > 1) else { return None };
+        let Some(HeartbeatOutcome::Failed(failure)) = &self.last else { return None };
+        if self.failures <= 1 {
+            return None;
+        }
+
         let destination = Destination::Heartbeat.to_string();
-        let since = time(self.failing_since_ms / 1000 * 1000);
+        let since = format_rfc3339(self.failing_since_ms / 1000 * 1000);
         Some(PageBacklog { destination, since, error: failure.why.clone(), ..PageBacklog::default() })
     }
 }
 
-pub(super) async fn attempt(warden: impl WardenLink, courier: Courier) -> Outcome {
-    match warden.outage().await {
-        None => {
-            let notice = Notice::once(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
-            courier.deliver(notice).await.map_or_else(Outcome::Failed, |()| Outcome::Sent)
-        }
-        Some(why) => Outcome::Withheld(why),
+/// Sends one heartbeat, unless the warden says that it cannot repair anything now.
+pub(super) async fn send_heartbeat(warden: impl WardenLink, courier: Courier) -> HeartbeatOutcome {
+    if let Some(why) = warden.outage().await {
+        return HeartbeatOutcome::Withheld(why);
+    }
+
+    let notice = Notice::one_off(Destination::Heartbeat, "heartbeat", "", clock::unix_ms());
+    match courier.deliver(notice).await {
+        Ok(()) => HeartbeatOutcome::Sent,
+        Err(failure) => HeartbeatOutcome::Failed(failure),
     }
 }

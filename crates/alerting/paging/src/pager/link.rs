@@ -1,18 +1,18 @@
 //! What the pager needs from the warden that it runs in.
 
-use crate::courier::{Courier, Routes};
+use crate::courier::{Courier, PageRoutes};
 use crate::notice::Topic;
 use std::collections::BTreeSet;
 use zeta_bft_alerter::Starts;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::Problem;
 
-pub struct Settings {
+pub struct PagerSettings {
     pub paths: Paths,
     /// The page destinations at startup.
-    pub routes: Routes,
+    pub routes: PageRoutes,
     /// Reads the current destinations, and so may block. Returns `None` if the configuration cannot be loaded.
-    pub read_routes: fn(&Paths) -> Option<Routes>,
+    pub read_routes: fn(&Paths) -> Option<PageRoutes>,
     pub courier: Courier,
     pub alerter: zeta_bft_alerter::Settings,
 }

@@ -1,16 +1,17 @@
 //! Pages about a warden that stays down. `zeta-bft-page@warden.service` runs this, and so does `zeta-bft up`.
 //!
-//! * The warden works only if it answers. After a crash, it must also have run for one [`Watch::interval`], so that a
-//!   crash loop does not count as working.
-//! * Anything else pages after the grace, and is repeated like any critical page, unless the operator has stopped the warden.
-//! * The page stays open until the warden works, also across a stop and a reboot. Alertmanager hears it again like any
+//! * The warden works only if it answers. After a crash, it must also have run for one
+//!   [`WardenWatch::check_interval`], so that a crash loop does not count as working.
+//! * Anything else pages after the grace period, unless the operator has stopped the warden. The page is repeated like
+//!   any critical page.
+//! * The page stays open until the warden works, also across a stop and a reboot. It is resent to Alertmanager like any
 //!   other alert.
 
-use super::queue::{Delivery, Queue};
-use super::sent::{REFRESH, RESOLVED_REPEATS};
-use crate::courier::{Courier, Routes};
+use super::queue::{Delivery, DeliveryQueue};
+use super::sent::{REFRESH_INTERVAL, RESOLVED_REPEAT_PERIOD};
+use crate::courier::{Courier, PageRoutes};
 use crate::destination::Destination;
-use crate::notice::{Message, Topic};
+use crate::notice::{PageMessage, Topic};
 use crate::saved_state::SavedState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ const MAX_NAMES: usize = 20;
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum WardenCheck {
     /// `since_crash` is the age of a warden that was restarted automatically.
     Answers { since_crash: Option<Duration> },
     /// The operator has stopped, disabled, masked or frozen it.
@@ -45,96 +46,106 @@ pub enum Seen {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct State {
+struct WardenWatchState {
     /// The first of the checks that have failed in a row, in nanoseconds of `CLOCK_BOOTTIME`.
     down_since: Option<u64>,
     /// When the open page was last raised, on the same clock.
     paged_at: Option<u64>,
-    page: Option<Message>,
+    page: Option<PageMessage>,
     /// How often it has been repeated.
     reminders: u32,
     queue: Vec<Delivery>,
     /// When Alertmanager was last sent the open page, in nanoseconds of `CLOCK_BOOTTIME`.
     refreshed_at: Option<u64>,
     /// The last resolved notice, for as long as it is repeated to Alertmanager.
-    resolved: Option<Message>,
+    resolved: Option<PageMessage>,
 }
 
 /// The state of the checks on one node's warden.
-pub struct Watch {
+pub struct WardenWatch {
     paths: Paths,
     policy: Arc<Policy>,
     rule: Rule,
-    routes: Routes,
-    state: State,
-    saved: State,
-    files: SavedState<State>,
-    queue: Queue,
+    routes: PageRoutes,
+    state: WardenWatchState,
+    saved: WardenWatchState,
+    files: SavedState<WardenWatchState>,
+    queue: DeliveryQueue,
 }
 
-impl Watch {
+impl WardenWatch {
     /// Continues from the saved state, if there is any.
-    pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: Routes) -> Self {
+    pub fn load(paths: &Paths, policy: Arc<Policy>, has_fixed_repeats: bool, routes: PageRoutes) -> Self {
         let files = SavedState::new(paths, "warden-down.json");
-        let of_earlier_boot =
-            || Some(State { down_since: None, paged_at: None, refreshed_at: None, ..files.of_any_boot()? });
-        let state = files.of_this_boot().or_else(of_earlier_boot).unwrap_or_default();
+        let from_earlier_boot = || {
+            Some(WardenWatchState {
+                down_since: None,
+                paged_at: None,
+                refreshed_at: None,
+                ..files.read_durable_copy()?
+            })
+        };
+        let state = files.read_runtime_copy().or_else(from_earlier_boot).unwrap_or_default();
 
-        let mut queue = Queue::default();
+        let mut queue = DeliveryQueue::default();
         queue.restore(state.queue.clone());
         let settings = Settings { timing: policy.timing, has_fixed_repeats, ..Settings::default() };
         let rule = Case::of(PageCause::WardenDown, false).rule(&settings);
         Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, files, queue }
     }
 
-    pub fn set_routes(&mut self, routes: Routes) {
+    pub fn set_routes(&mut self, routes: PageRoutes) {
         self.routes = routes;
     }
 
     /// The time between two checks: a minute, unless `page_interval` is very short.
-    pub fn interval(&self) -> Duration {
-        self.grace() * 2 / 3
+    pub fn check_interval(&self) -> Duration {
+        self.grace_period() * 2 / 3
     }
 
-    /// Whether the warden is in no doubt, and no page is open or undelivered.
+    /// Whether the last check did not fail, and no page is open or undelivered.
     pub fn is_at_rest(&self) -> bool {
-        self.state == State::default()
+        self.state == WardenWatchState::default()
     }
 
-    /// Half of a short `page_interval` is left for the checks. The minimum lets any restart finish.
-    fn grace(&self) -> Duration {
+    /// How long the warden must be down before a page. It is at most half of `page_interval`, which leaves the other
+    /// half for the checks, but always long enough for a restart to finish.
+    fn grace_period(&self) -> Duration {
         self.rule.wait.min(self.policy.timing.page_interval / 2).max(CALM)
     }
 
     /// Records a check, and makes one attempt at each notice that is due.
-    pub async fn update(&mut self, seen: &Seen, courier: &Courier) {
+    pub async fn update(&mut self, seen: &WardenCheck, courier: &Courier) {
         let now = clock::now();
-        self.observe(now, clock::unix_ms(), seen);
+        self.record_check(now, clock::unix_ms(), seen);
         self.refresh_alertmanagers(now, clock::unix_ms());
-        self.queue.keep_only(&self.routes.all);
+        self.queue.retain_destinations(&self.routes.all);
 
         let mut attempts = JoinSet::new();
         loop {
-            self.save();
+            self.save_if_changed();
             while let Some(notice) = self.queue.take_due(now) {
                 let courier = courier.clone();
                 attempts.spawn(async move { (notice.clone(), courier.deliver(notice).await) });
             }
 
             let Some(Ok((notice, result))) = attempts.join_next().await else { return };
-            self.queue.finish(now, clock::unix_ms(), &notice, result);
+            self.queue.record_attempt(now, clock::unix_ms(), &notice, result);
         }
     }
 
-    fn observe(&mut self, now: Timestamp, wall_ms: u64, seen: &Seen) {
+    /// Updates the state with one check's result, and queues a page, a reminder or a resolved notice if one is due.
+    fn record_check(&mut self, now: Timestamp, wall_ms: u64, seen: &WardenCheck) {
         let how = match seen {
-            Seen::Answers { since_crash: Some(age) } if *age < self.interval() => "it keeps crashing or hanging",
-            Seen::Answers { .. } => return self.resolve(wall_ms),
-            Seen::Stopped => {
+            WardenCheck::Answers { since_crash: Some(age) } if *age < self.check_interval() => {
+                "it keeps crashing or hanging"
+            }
+            WardenCheck::Answers { .. } => return self.resolve_page(wall_ms),
+            WardenCheck::Stopped => {
                 self.state.down_since = None;
                 return;
             }
-            Seen::Silent { how } => how,
+            WardenCheck::Silent { how } => how,
         };
 
         let age = |nanos| now.saturating_since(Timestamp::from_nanos(nanos));
@@ -143,19 +154,23 @@ impl Watch {
         let by_wall_clock = || wall_ms.checked_sub(self.state.page.as_ref()?.raised_ms?).map(Duration::from_millis);
         let page_age = self.state.paged_at.map(age).or_else(by_wall_clock);
         let is_recent = page_age.is_some_and(|age| age < self.rule.repeat.after(self.state.reminders));
-        if lasted < self.grace() || is_recent {
+        if lasted < self.grace_period() || is_recent {
             return;
         }
 
         let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
-        let text = PageText::of_problem(&self.problem(how).since(Some(started_ms)));
+        let text = PageText::of_problem(&self.warden_down_problem(how).since(Some(started_ms)));
         let has_service_labels = self.state.page.as_ref().is_none_or(|open| open.has_service_labels);
-        let page = Message { has_service_labels, raised_ms: Some(wall_ms), ..Message::new(topic(), text, started_ms) };
+        let page = PageMessage {
+            has_service_labels,
+            raised_ms: Some(wall_ms),
+            ..PageMessage::new(warden_down_topic(), text, started_ms)
+        };
 
         super::log_page(&page.topic, &page.text);
         let is_reminder = self.state.page.is_some();
-        self.queue.push(wall_ms, &Message { is_reminder, ..page.clone() }, &self.routes.all);
+        self.queue.push(wall_ms, &PageMessage { is_reminder, ..page.clone() }, &self.routes.all);
         self.state.reminders = self.state.reminders.saturating_add(is_reminder.into());
         self.state.page = Some(page);
         self.state.paged_at = Some(now.as_nanos());
@@ -163,14 +178,15 @@ impl Watch {
         self.state.resolved = None;
     }
 
+    /// Queues a resend to each Alertmanager: of the open page if that is due, or else of a recent resolved notice.
     fn refresh_alertmanagers(&mut self, now: Timestamp, wall_ms: u64) {
         let alertmanagers: Vec<_> =
             self.routes.all.iter().copied().filter(|to| matches!(to, Destination::Alertmanager(_))).collect();
 
-        let is_old = |ended_ms: u64| Duration::from_millis(wall_ms.abs_diff(ended_ms)) > RESOLVED_REPEATS;
+        let is_old = |ended_ms: u64| Duration::from_millis(wall_ms.abs_diff(ended_ms)) > RESOLVED_REPEAT_PERIOD;
         self.state.resolved.take_if(|notice| alertmanagers.is_empty() || notice.ended_ms.is_none_or(is_old));
 
-        let is_fresh = |nanos| now.saturating_since(Timestamp::from_nanos(nanos)) < REFRESH;
+        let is_fresh = |nanos| now.saturating_since(Timestamp::from_nanos(nanos)) < REFRESH_INTERVAL;
         let message = match (&self.state.page, &self.state.resolved) {
             (Some(page), _) if !self.state.refreshed_at.is_some_and(is_fresh) => {
                 self.state.refreshed_at = Some(now.as_nanos());
@@ -184,7 +200,7 @@ impl Watch {
         }
     }
 
-    fn resolve(&mut self, wall_ms: u64) {
+    fn resolve_page(&mut self, wall_ms: u64) {
         self.state.down_since = None;
         self.state.paged_at = None;
         self.state.refreshed_at = None;
@@ -193,13 +209,13 @@ impl Watch {
         if let Some(page) = self.state.page.take() {
             tracing::info!(cause = page.topic.cause, subject = page.topic.subject_or_node(), "page resolved");
             let ended_ms = Some(wall_ms.max(page.started_ms));
-            let notice = Message { ended_ms, ..page };
+            let notice = PageMessage { ended_ms, ..page };
             self.queue.push(wall_ms, &notice, &self.routes.resolving);
             self.state.resolved = Some(notice);
         }
     }
 
-    fn problem(&self, how: &str) -> Problem {
+    fn warden_down_problem(&self, how: &str) -> Problem {
         let subjects = self.policy.subjects.iter().filter(|(_, it)| !matches!(it.kind, SubjectKind::Agent(_)));
         let mut names: Vec<_> = subjects.map(|(name, _)| name.to_string()).collect();
         if names.len() > MAX_NAMES {
@@ -213,9 +229,8 @@ impl Watch {
         Problem { error: Some(error.line), ..problem }
     }
 
-    /// Saves a changed state.
-    fn save(&mut self) {
-        self.state.queue = self.queue.saved();
+    fn save_if_changed(&mut self) {
+        self.state.queue = self.queue.deliveries_to_save();
         if self.state == self.saved {
             return;
         }
@@ -224,7 +239,7 @@ impl Watch {
     }
 }
 
-fn topic() -> Topic {
+fn warden_down_topic() -> Topic {
     Topic::of_node(PageCause::WardenDown.as_str())
 }
 

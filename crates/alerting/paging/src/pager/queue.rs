@@ -1,10 +1,11 @@
 //! The queue of undelivered pages and other notices, with their retry times.
 //!
-//! Destinations do not affect each other. Notices about one subject, or one problem of the node, go out in order, so that
-//! the last to arrive is true. Only a notice that its destination rejects is overtaken, because it may never be taken.
+//! Destinations do not affect each other. Notices about one subject, or one problem of the node, go out in order, so
+//! that the last to arrive is the current one. Only a notice that its destination rejects is overtaken, because it may
+//! never be accepted.
 
 use crate::destination::Destination;
-use crate::notice::{Message, Notice, Retry, Topic, Undelivered, time};
+use crate::notice::{DeliveryError, Notice, PageMessage, RetryAdvice, Topic, format_rfc3339};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub(crate) struct Delivery {
     error: Option<String>,
     #[serde(skip)]
     failures: usize,
-    /// The number of consecutive attempts that have failed with [`Retry::Rejected`].
+    /// The number of consecutive attempts that have failed with [`RetryAdvice::Rejected`].
     #[serde(skip)]
     rejections: usize,
     #[serde(skip)]
@@ -56,13 +57,14 @@ impl Delivery {
         self.notice.destination == other.destination && self.notice.topic.has_same_subject(&other.topic)
     }
 
-    fn holds_up(&self, later: &Notice) -> bool {
+    /// Whether `later` must wait until this delivery is done.
+    fn blocks(&self, later: &Notice) -> bool {
         self.is_same_alert(later) || (self.is_same_subject(later) && self.rejections == 0)
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct DeliveryQueue {
     /// All queued deliveries, oldest first.
     all: Vec<Delivery>,
     last_id: u64,
@@ -70,16 +72,16 @@ pub struct Queue {
     paused: BTreeMap<Destination, Timestamp>,
 }
 
-impl Queue {
+impl DeliveryQueue {
     /// Queues a message for each destination. A repeated page replaces its queued copy.
-    pub(super) fn push(&mut self, wall_ms: u64, message: &Message, destinations: &[Destination]) {
+    pub(super) fn push(&mut self, wall_ms: u64, message: &PageMessage, destinations: &[Destination]) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         for destination in destinations {
-            let new = self.delivery(wall_ms, message, *destination);
+            let new = self.new_delivery(wall_ms, message, *destination);
             // An update must not hold up a later notice. A repeated page has the diagnosis too.
             self.drop_waiting_update(&new.notice);
             // An earlier notice may wait hours for its retry. Retry it now, so that it does not hold up the new one.
-            self.all.iter_mut().filter(|old| old.holds_up(&new.notice)).for_each(|old| old.due = Timestamp::ZERO);
+            self.all.iter_mut().filter(|old| old.blocks(&new.notice)).for_each(|old| old.due = Timestamp::ZERO);
 
             let is_waiting_page = |it: &Delivery| !it.sending && it.notice.ended_ms.is_none();
             let last = self.all.iter().rposition(|old| old.is_same_alert(&new.notice));
@@ -99,11 +101,11 @@ impl Queue {
         }
     }
 
-    /// Queues an update behind its page, which it leaves as it is.
-    pub(super) fn push_update(&mut self, wall_ms: u64, message: &Message, destinations: &[Destination]) {
+    /// Queues an update with the diagnosis. Unlike a repeat, it does not replace a queued copy of its page.
+    pub(super) fn push_update(&mut self, wall_ms: u64, message: &PageMessage, destinations: &[Destination]) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
         for destination in destinations {
-            let mut new = self.delivery(wall_ms, message, *destination);
+            let mut new = self.new_delivery(wall_ms, message, *destination);
             new.notice.is_update = true;
             self.drop_waiting_update(&new.notice);
             self.add(new);
@@ -114,15 +116,18 @@ impl Queue {
         self.all.retain(|old| old.sending || !old.notice.is_update || !old.is_same_alert(successor));
     }
 
-    pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &Message, destination: Destination) {
+    /// Queues a periodic resend to Alertmanager, unless the queue is full or already has a notice of that alert.
+    pub(super) fn push_refresh(&mut self, wall_ms: u64, message: &PageMessage, destination: Destination) {
         self.last_id = wall_ms.max(self.last_id.saturating_add(1));
-        let new = Delivery { is_refresh: true, ..self.delivery(wall_ms, message, destination) };
-        if self.to(destination).count() < MAX_WAITING && !self.all.iter().any(|old| old.is_same_alert(&new.notice)) {
+        let new = Delivery { is_refresh: true, ..self.new_delivery(wall_ms, message, destination) };
+        if self.deliveries_to(destination).count() < MAX_WAITING
+            && !self.all.iter().any(|old| old.is_same_alert(&new.notice))
+        {
             self.all.push(new);
         }
     }
 
-    fn delivery(&self, wall_ms: u64, message: &Message, destination: Destination) -> Delivery {
+    fn new_delivery(&self, wall_ms: u64, message: &PageMessage, destination: Destination) -> Delivery {
         Delivery {
             notice: message.clone().into_notice(self.last_id, destination),
             queued_ms: wall_ms,
@@ -139,46 +144,46 @@ impl Queue {
     fn add(&mut self, new: Delivery) {
         let destination = new.notice.destination;
         self.all.push(new);
-        if self.to(destination).count() <= MAX_WAITING {
+        if self.deliveries_to(destination).count() <= MAX_WAITING {
             return;
         }
+
+        let importance = |old: &Delivery| (!old.is_refresh, !old.notice.is_update, old.notice.ended_ms.is_none());
         let waiting =
             self.all.iter().enumerate().filter(|(_, old)| old.notice.destination == destination && !old.sending);
-        if let Some((at, _)) =
-            waiting.min_by_key(|(_, old)| (!old.is_refresh, !old.notice.is_update, old.notice.ended_ms.is_none()))
-        {
+        if let Some((at, _)) = waiting.min_by_key(|(_, old)| importance(old)) {
             log_dropped(&self.all.remove(at), "the queue is full");
         }
     }
 
-    fn to(&self, destination: Destination) -> impl Iterator<Item = &Delivery> {
+    fn deliveries_to(&self, destination: Destination) -> impl Iterator<Item = &Delivery> {
         self.all.iter().filter(move |delivery| delivery.notice.destination == destination)
     }
 
     /// The indices of the deliveries that can be sent once due: not already being sent, first in line, and
     /// within [`MAX_SENDING`].
-    fn ready(&self) -> impl Iterator<Item = usize> {
+    fn ready_indices(&self) -> impl Iterator<Item = usize> {
         (0..self.all.len()).filter(|at| {
             let Delivery { notice, sending, .. } = &self.all[*at];
             !sending
-                && !self.all[..*at].iter().any(|earlier| earlier.holds_up(notice))
-                && self.to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
+                && !self.all[..*at].iter().any(|earlier| earlier.blocks(notice))
+                && self.deliveries_to(notice.destination).filter(|other| other.sending).count() < MAX_SENDING
         })
     }
 
-    fn due(&self, at: usize) -> Timestamp {
+    fn due_at(&self, at: usize) -> Timestamp {
         let Delivery { notice, due, .. } = &self.all[at];
         self.paused.get(&notice.destination).map_or(*due, |until| *until.max(due))
     }
 
     pub fn next_attempt(&self) -> Option<Timestamp> {
-        self.ready().map(|at| self.due(at)).min()
+        self.ready_indices().map(|at| self.due_at(at)).min()
     }
 
     /// Returns a due notice and marks it as being sent. Updates come last, and first attempts before retries.
     pub fn take_due(&mut self, now: Timestamp) -> Option<Notice> {
         let rank = |at: &usize| (self.all[*at].notice.is_update, self.all[*at].failures);
-        let at = self.ready().filter(|at| self.due(*at) <= now).min_by_key(rank)?;
+        let at = self.ready_indices().filter(|at| self.due_at(*at) <= now).min_by_key(rank)?;
         self.all[at].sending = true;
 
         // A resolved notice that is waiting behind a page also shows that the page's problem has ended.
@@ -190,20 +195,26 @@ impl Queue {
     }
 
     /// Records in the waiting pages on `topic` when their problem ended, so that a late delivery says so.
-    pub(super) fn mark_over(&mut self, topic: &Topic, ended_ms: u64) {
-        let pages =
-            self.all.iter_mut().map(|old| &mut old.notice).filter(|it| it.topic == *topic && it.ended_ms.is_none());
-        pages.for_each(|page| page.over_ms = page.over_ms.or(Some(ended_ms)));
+    pub(super) fn mark_problem_ended(&mut self, topic: &Topic, ended_ms: u64) {
+        for Delivery { notice, .. } in &mut self.all {
+            if notice.topic == *topic && notice.ended_ms.is_none() {
+                notice.over_ms.get_or_insert(ended_ms);
+            }
+        }
     }
 
-    pub fn finish(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), Undelivered>) {
+    /// Records the result of sending `notice`: removes its delivery, schedules a retry, or gives up.
+    pub fn record_attempt(&mut self, now: Timestamp, wall_ms: u64, notice: &Notice, result: Result<(), DeliveryError>) {
         let Some(at) = self.all.iter().position(|old| old.sending && old.is_same_alert(notice)) else { return };
         let destination = notice.destination;
         let cause = &notice.topic.cause;
         let subject = notice.topic.subject_or_node();
 
-        let retry = result.as_ref().map_or_else(|failure| failure.retry, |()| Retry::Soon);
-        let pause = if let Retry::After(pause) = retry { pause } else { Duration::ZERO };
+        let retry = match &result {
+            Ok(()) => RetryAdvice::Soon,
+            Err(failure) => failure.retry,
+        };
+        let pause = if let RetryAdvice::After(pause) = retry { pause } else { Duration::ZERO };
         if !pause.is_zero() {
             let until = self.paused.entry(destination).or_default();
             *until = (*until).max(now + pause);
@@ -212,7 +223,7 @@ impl Queue {
         let has_successor =
             self.all[at + 1..].iter().any(|later| later.is_same_alert(notice) && !later.notice.is_update);
         let delivery = &mut self.all[at];
-        delivery.rejections = if retry == Retry::Rejected { delivery.rejections + 1 } else { 0 };
+        delivery.rejections = if retry == RetryAdvice::Rejected { delivery.rejections + 1 } else { 0 };
         match result.map_err(|failure| failure.why) {
             Ok(()) => {
                 let done = self.all.remove(at);
@@ -251,7 +262,8 @@ impl Queue {
         }
     }
 
-    /// A person must not read that a problem has ended after a newer message. `at` was the place of `delivered`.
+    /// Drops the older notices about the subject of `delivered` which say that a problem has ended, because a person
+    /// must not read them after a newer message. `at` was the index of `delivered`.
     fn drop_overtaken(&mut self, at: usize, delivered: &Notice) {
         let is_outdated = |old: &mut Delivery| {
             let is_over = old.notice.ended_ms.or(old.notice.over_ms).is_some();
@@ -263,7 +275,7 @@ impl Queue {
     }
 
     /// Retries this destination's queued notices at once, because a test page has just reached it.
-    pub(super) fn resume(&mut self, destination: Destination) {
+    pub(super) fn resume_destination(&mut self, destination: Destination) {
         self.paused.remove(&destination);
         self.retry_now(destination);
     }
@@ -274,7 +286,7 @@ impl Queue {
         waiting.for_each(|delivery| delivery.due = Timestamp::ZERO);
     }
 
-    pub(super) fn keep_only(&mut self, destinations: &[Destination]) {
+    pub(super) fn retain_destinations(&mut self, destinations: &[Destination]) {
         for removed in self.all.extract_if(.., |old| !old.sending && !destinations.contains(&old.notice.destination)) {
             log_dropped(&removed, "its destination is no longer configured");
         }
@@ -285,7 +297,8 @@ impl Queue {
         let is_stuck = |delivery: &Delivery| {
             delivery.error.is_some() && Duration::from_millis(wall_ms.saturating_sub(delivery.queued_ms)) >= limit
         };
-        !destinations.is_empty() && destinations.iter().all(|destination| self.to(*destination).any(is_stuck))
+        !destinations.is_empty()
+            && destinations.iter().all(|destination| self.deliveries_to(*destination).any(is_stuck))
     }
 
     /// The backlog of every destination that has a failed delivery.
@@ -294,12 +307,12 @@ impl Queue {
         let mut ids = BTreeSet::new();
         let mut destinations = Vec::new();
         for (destination, error) in failing.collect::<BTreeMap<_, _>>() {
-            let waiting: Vec<_> = self.to(destination).filter(|old| !old.is_refresh).collect();
+            let waiting: Vec<_> = self.deliveries_to(destination).filter(|old| !old.is_refresh).collect();
             ids.extend(waiting.iter().map(|old| old.notice.id));
             destinations.extend(waiting.iter().min_by_key(|old| old.queued_ms).map(|oldest| PageBacklog {
                 destination: destination.to_string(),
                 count: u32::try_from(waiting.len()).unwrap_or(u32::MAX),
-                since: time(oldest.queued_ms / 1000 * 1000),
+                since: format_rfc3339(oldest.queued_ms / 1000 * 1000),
                 cause: oldest.notice.topic.cause.clone(),
                 subject: oldest.notice.topic.subject_or_node().to_owned(),
                 error: oldest.error.as_ref().unwrap_or(error).clone(),
@@ -308,7 +321,7 @@ impl Queue {
         UndeliveredPages { count: u32::try_from(ids.len()).unwrap_or(u32::MAX), destinations }
     }
 
-    pub(super) fn saved(&self) -> Vec<Delivery> {
+    pub(super) fn deliveries_to_save(&self) -> Vec<Delivery> {
         self.all.iter().filter(|delivery| !delivery.is_refresh).cloned().collect()
     }
 

@@ -1,65 +1,69 @@
 //! The texts of the alerts that were sent. A resolved notice quotes them, and Alertmanager must hear them again.
 
-use crate::notice::{Message, Topic};
+use crate::notice::{PageMessage, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_alerter::{OpenAlert, Spells};
 use zeta_bft_core::protocol::types::Timestamp;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
-pub(super) const REFRESH: Duration = Duration::from_secs(300);
-/// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load balancer.
-pub(super) const RESOLVED_REPEATS: Duration = Duration::from_secs(15 * 60);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+/// A resolved notice is repeated to Alertmanager for this long, so that it reaches each instance behind a load
+/// balancer.
+pub(super) const RESOLVED_REPEAT_PERIOD: Duration = Duration::from_secs(15 * 60);
 /// The most alerts that are read from a saved file.
 const MAX_RESTORED: usize = 4096;
 
 #[derive(Debug)]
-struct Alert {
-    message: Message,
+struct SentAlert {
+    message: PageMessage,
     refreshed_at: Timestamp,
     resolved_at: Option<Timestamp>,
 }
 
-impl Alert {
+impl SentAlert {
     /// Whether to resend to Alertmanager now. For a resolved notice, the interval doubles from 2 s to a minute.
     fn needs_refresh(&self, now: Timestamp) -> bool {
-        let wait = self.resolved_at.map_or(REFRESH, |at| {
-            self.refreshed_at.saturating_since(at).clamp(Duration::from_secs(2), Duration::from_secs(60))
-        });
+        let wait = match self.resolved_at {
+            Some(at) => self.refreshed_at.saturating_since(at).clamp(Duration::from_secs(2), Duration::from_secs(60)),
+            None => REFRESH_INTERVAL,
+        };
         now.saturating_since(self.refreshed_at) >= wait
     }
 }
 
-/// Sorted by the time of their last page, oldest first.
+/// The open and the recently resolved alerts, sorted by the time of their last page, oldest first.
 #[derive(Debug, Default)]
-pub struct Sent(Vec<Alert>);
+pub struct SentAlerts(Vec<SentAlert>);
 
-impl Sent {
-    pub(super) fn open(&self) -> impl Iterator<Item = &Message> {
+impl SentAlerts {
+    pub(super) fn open_pages(&self) -> impl Iterator<Item = &PageMessage> {
         self.0.iter().filter(|alert| alert.resolved_at.is_none()).map(|alert| &alert.message)
     }
 
-    pub(super) fn open_mut(&mut self) -> impl Iterator<Item = &mut Message> {
+    pub(super) fn open_pages_mut(&mut self) -> impl Iterator<Item = &mut PageMessage> {
         self.0.iter_mut().filter(|alert| alert.resolved_at.is_none()).map(|alert| &mut alert.message)
     }
 
-    pub(super) fn find(&self, topic: &Topic) -> Option<&Message> {
-        self.open().find(|message| message.topic == *topic)
+    pub(super) fn find_open(&self, topic: &Topic) -> Option<&PageMessage> {
+        self.open_pages().find(|message| message.topic == *topic)
     }
 
     /// Records a page, and returns it as it is sent. A page on an open topic continues that alert, unless it is about a
     /// later outage.
-    pub(super) fn raise(&mut self, now: Timestamp, mut page: Message) -> Message {
-        if let Some(open) = self.find(&page.topic) {
+    pub(super) fn raise(&mut self, now: Timestamp, mut page: PageMessage) -> PageMessage {
+        if let Some(open) = self.find_open(&page.topic) {
             let is_later = open.outage_since_ms().zip(page.outage_since_ms()).is_some_and(|(old, new)| old < new);
-            page.started_ms = if is_later { page.started_ms } else { open.started_ms };
+            if !is_later {
+                page.started_ms = open.started_ms;
+            }
             page.is_warning &= open.is_warning;
             page.has_service_labels = open.has_service_labels;
             page.diagnosis.clone_from(&open.diagnosis);
         }
 
         self.0.retain(|alert| alert.message.topic != page.topic);
-        self.0.push(Alert { message: page.clone(), refreshed_at: now, resolved_at: None });
+        self.0.push(SentAlert { message: page.clone(), refreshed_at: now, resolved_at: None });
         page
     }
 
@@ -70,7 +74,7 @@ impl Sent {
         topic: &Topic,
         ended_ms: u64,
         spells: Option<Spells>,
-    ) -> Option<Message> {
+    ) -> Option<PageMessage> {
         let alert = self.0.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
         alert.resolved_at = Some(now);
         alert.refreshed_at = now;
@@ -82,12 +86,12 @@ impl Sent {
     }
 
     pub(super) fn set_diagnosis(&mut self, topics: &BTreeSet<Topic>, diagnosis: Option<&str>) {
-        for message in self.open_mut().filter(|message| topics.contains(&message.topic)) {
+        for message in self.open_pages_mut().filter(|message| topics.contains(&message.topic)) {
             message.diagnosis = diagnosis.map(str::to_owned);
         }
     }
 
-    /// Notes that those of the alerts on `topics` which are about `persona` end because it was turned off.
+    /// Marks the alerts on `topics` that are about `persona` as ending because that persona was turned off.
     pub(super) fn set_turned_off(&mut self, persona: &str, topics: &[Topic]) {
         let messages = self.0.iter_mut().map(|alert| &mut alert.message);
         for message in messages.filter(|message| topics.contains(&message.topic)) {
@@ -95,32 +99,34 @@ impl Sent {
         }
     }
 
-    pub(super) fn diagnoses(&self) -> BTreeMap<Topic, u64> {
-        self.open().filter_map(|message| Some((message.topic.clone(), message.diagnosis_digest()?))).collect()
+    pub(super) fn diagnosis_digests(&self) -> BTreeMap<Topic, u64> {
+        self.open_pages().filter_map(|message| Some((message.topic.clone(), message.diagnosis_digest()?))).collect()
     }
 
-    /// Returns the messages that are due to be resent to Alertmanager, and forgets the resolved ones that never will be.
-    pub(super) fn take_refreshes(&mut self, now: Timestamp) -> Vec<Message> {
-        self.0.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) <= RESOLVED_REPEATS));
-        let refresh = |alert: &mut Alert| {
+    /// Returns the messages that are due to be resent to Alertmanager, and forgets the resolved ones that never will
+    /// be.
+    pub(super) fn take_refreshes(&mut self, now: Timestamp) -> Vec<PageMessage> {
+        self.0.retain(|alert| alert.resolved_at.is_none_or(|at| now.saturating_since(at) <= RESOLVED_REPEAT_PERIOD));
+        let refresh = |alert: &mut SentAlert| {
             alert.refreshed_at = now;
             alert.message.clone()
         };
         self.0.iter_mut().filter(|alert| alert.needs_refresh(now)).map(refresh).collect()
     }
 
-    /// Puts the alerts that an earlier warden has sent before this one's.
-    pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<Message>) {
+    /// Inserts the alerts that an earlier warden saved, ahead of the present ones. Skips a topic that is already there.
+    pub(super) fn restore(&mut self, now: Timestamp, saved: Vec<PageMessage>) {
         let mut topics: BTreeSet<_> = self.0.iter().map(|alert| alert.message.topic.clone()).collect();
         let sent = saved.into_iter().filter(|message| !message.is_covered && topics.insert(message.topic.clone()));
 
-        let restored = sent.take(MAX_RESTORED).map(|message| Alert { message, refreshed_at: now, resolved_at: None });
+        let restored =
+            sent.take(MAX_RESTORED).map(|message| SentAlert { message, refreshed_at: now, resolved_at: None });
         self.0.splice(..0, restored);
     }
 
     /// What the alerter must know of the open alerts after a restart.
-    pub(super) fn for_alerter(&self, now_ms: u64) -> Vec<OpenAlert> {
-        let describe = |message: &Message| OpenAlert {
+    pub(super) fn to_open_alerts(&self, now_ms: u64) -> Vec<OpenAlert> {
+        let describe = |message: &PageMessage| OpenAlert {
             topic: message.topic.clone(),
             severity: message.severity(),
             paged_ms: message.raised_ms.unwrap_or(now_ms),
@@ -129,6 +135,6 @@ impl Sent {
             needs_person: message.text.outage.as_ref().is_none_or(|outage| outage.needs_person),
             diagnosis: message.diagnosis_digest(),
         };
-        self.open().map(describe).collect()
+        self.open_pages().map(describe).collect()
     }
 }

@@ -1,13 +1,13 @@
-//! The spool is the file that keeps open alerts, undelivered notices and the alerter's memory across restarts. It exists
-//! only while there is something to keep.
+//! The spool is the file that keeps open alerts, undelivered notices and the alerter's memory across restarts. It
+//! exists only while there is something to keep.
 //!
 //! A separate task rewrites the whole file. If the file cannot be read or written, paging continues from memory.
 //! A spool that cannot be written goes to the runtime directory instead, where it survives a restart of the warden.
 
-use super::queue::{Delivery, Queue};
-use super::sent::Sent;
-use super::{Event, Pager};
-use crate::notice::Message;
+use super::queue::{Delivery, DeliveryQueue};
+use super::sent::SentAlerts;
+use super::{Pager, PagerEvent};
+use crate::notice::PageMessage;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ const WRITE_RETRY: Duration = Duration::from_secs(10);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spool {
     version: u32,
-    pub(super) alerts: Vec<Message>,
+    pub(super) alerts: Vec<PageMessage>,
     pub(super) queue: Vec<Delivery>,
     #[serde(default, skip_serializing_if = "Memory::is_empty")]
     memory: Memory,
@@ -37,32 +37,34 @@ pub struct Spool {
     boot: Option<String>,
 }
 
-fn this_boot() -> Option<String> {
+fn current_boot_id() -> Option<String> {
     static BOOT: OnceLock<Option<String>> = OnceLock::new();
     BOOT.get_or_init(|| Some(clock::boot_id().ok()?.to_string())).clone()
 }
 
 impl Spool {
-    pub(super) fn new(alerts: Vec<Message>, queue: Vec<Delivery>) -> Self {
+    pub(super) fn new(alerts: Vec<PageMessage>, queue: Vec<Delivery>) -> Self {
         Self { version: VERSION, alerts, queue, memory: Memory::default(), boot: None }
     }
 
-    pub fn of(sent: &Sent, queue: &Queue) -> Self {
-        Self::new(sent.open().cloned().collect(), queue.saved())
+    pub fn snapshot(sent: &SentAlerts, queue: &DeliveryQueue) -> Self {
+        Self::new(sent.open_pages().cloned().collect(), queue.deliveries_to_save())
     }
 
-    pub fn restore(self, now: Timestamp, sent: &mut Sent, queue: &mut Queue) {
+    pub fn restore(self, now: Timestamp, sent: &mut SentAlerts, queue: &mut DeliveryQueue) {
         sent.restore(now, self.alerts);
         queue.restore(self.queue);
     }
 
     pub(super) fn with_memory(self, memory: Memory) -> Self {
-        Self { boot: if memory.is_empty() { None } else { this_boot() }, memory, ..self }
+        let boot = if memory.is_empty() { None } else { current_boot_id() };
+        Self { boot, memory, ..self }
     }
 
-    pub(super) fn memory_of_this_boot(&self) -> Memory {
+    /// The alerter's saved memory. If it is from an earlier boot, the waits in it are dropped.
+    pub(super) fn memory_to_resume(&self) -> Memory {
         let mut memory = self.memory.clone();
-        if self.boot != this_boot() {
+        if self.boot != current_boot_id() {
             memory.forget_waits();
         }
         memory
@@ -88,17 +90,17 @@ impl Spool {
     }
 }
 
-pub(super) fn file(paths: &Paths) -> PathBuf {
+pub(super) fn spool_path(paths: &Paths) -> PathBuf {
     paths.state().join("warden/pages.json")
 }
 
-/// The file that exists, and is newer than [`file()`], while that cannot be written.
-pub(super) fn spare_file(paths: &Paths) -> PathBuf {
+/// Where the spool goes while [`spool_path`] cannot be written. If this file exists, it is the newer one.
+pub(super) fn spare_path(paths: &Paths) -> PathBuf {
     paths.run().join("warden/pages.json")
 }
 
-/// Returns the result for `file`, whatever happens to `spare`.
-fn write(file: &Path, spare: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Writes `bytes` to `file`, or to `spare` if that fails. No bytes remove the file. Returns the result for `file`.
+fn write_with_fallback(file: &Path, spare: &Path, bytes: &[u8]) -> io::Result<()> {
     let write_to = |path| if bytes.is_empty() { files::remove(path) } else { files::replace(path, bytes, 0o600) };
     let written = write_to(file);
 
@@ -121,25 +123,30 @@ fn load(file: &Path) -> Option<Spool> {
 }
 
 /// Loads the spool file, then rewrites it whenever `contents` changes, until the sender is dropped.
-pub(super) async fn keep(file: PathBuf, spare: PathBuf, pager: Pager, mut contents: watch::Receiver<Vec<u8>>) {
+pub(super) async fn load_and_keep_saved(
+    file: PathBuf,
+    spare: PathBuf,
+    pager: Pager,
+    mut contents: watch::Receiver<Vec<u8>>,
+) {
     let files = [spare.clone(), file.clone()];
     let loaded = tokio::task::spawn_blocking(move || files.iter().find_map(|path| load(path))).await.ok().flatten();
-    pager.send(Event::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
+    pager.send(PagerEvent::Loaded(loaded.unwrap_or_else(|| Spool::new(Vec::new(), Vec::new()))));
 
     let mut failing = false;
     loop {
-        let last = tokio::select! {
+        let is_closed = tokio::select! {
             changed = contents.changed() => changed.is_err(),
             () = tokio::time::sleep(WRITE_RETRY), if failing => false,
         };
-        if last && !failing {
+        if is_closed && !failing {
             return;
         }
 
         let path = file.clone();
         let bytes = contents.borrow_and_update().clone();
         let spare = spare.clone();
-        let written = tokio::task::spawn_blocking(move || write(&path, &spare, &bytes))
+        let written = tokio::task::spawn_blocking(move || write_with_fallback(&path, &spare, &bytes))
             .await
             .unwrap_or_else(|error| Err(error.into()));
 
@@ -151,7 +158,7 @@ pub(super) async fn keep(file: PathBuf, spare: PathBuf, pager: Pager, mut conten
             _ => {}
         }
         failing = written.is_err();
-        if last {
+        if is_closed {
             return;
         }
     }

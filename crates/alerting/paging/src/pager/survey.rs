@@ -1,7 +1,7 @@
-//! One moment of the node, and what the alerter needs of it.
+//! A snapshot of the node's state, and the facts that the alerter needs from it.
 
-use super::sent::Sent;
-use crate::courier::Routes;
+use super::sent::SentAlerts;
+use crate::courier::PageRoutes;
 use crate::error_digests;
 use crate::notice::Topic;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use zeta_bft_status::problems::{Kind, Problem};
 use zeta_bft_status::warnings::{self, Reports};
 
 /// The protocol core's facts, and the problem list that was built from them.
-pub struct Survey {
+pub struct NodeSurvey {
     pub facts: Facts,
     pub overview: Overview,
     /// Whether the problems outside the core have been collected at least once.
@@ -24,34 +24,34 @@ pub struct Survey {
     pub disks: Option<DiskUse>,
 }
 
-impl Survey {
-    /// `reports` are the agents' warnings by subject, once they have been read.
+impl NodeSurvey {
+    /// Builds the alerter's facts about the node. `reports` are the agents' warnings by subject, once they are read.
     pub(super) fn node_facts(
         &self,
         paths: &Paths,
-        sent: &Sent,
-        routes: &Routes,
+        sent: &SentAlerts,
+        routes: &PageRoutes,
         reports: Option<&BTreeMap<String, Reports>>,
     ) -> NodeFacts {
         let problems = &self.overview.problems;
         let is_starting = problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none());
-        let unchecked = sent.open().map(|open| &open.topic).filter(|topic| !self.is_ruled_out(topic, reports));
-        let has_outage = sent.open().any(|open| open.text.outage.is_some());
+        let unchecked = sent.open_pages().map(|open| &open.topic).filter(|topic| !self.is_ruled_out(topic, reports));
+        let has_outage = sent.open_pages().any(|open| open.text.outage.is_some());
 
         NodeFacts {
             listed: problems.iter().filter_map(Problem::listed).collect(),
             is_starting: is_starting || !self.is_complete,
             has_severities: routes.severities,
-            turned_off: self.turned_off().map(str::to_owned).collect(),
+            turned_off: self.turned_off_personas().map(str::to_owned).collect(),
             unchecked: unchecked.cloned().collect(),
             error_lines: if has_outage { error_digests::load(paths) } else { BTreeMap::new() },
-            diagnoses: sent.diagnoses(),
+            diagnoses: sent.diagnosis_digests(),
             disks: self.disks.clone(),
         }
     }
 
     /// The personas that the configuration keeps stopped.
-    pub(super) fn turned_off(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn turned_off_personas(&self) -> impl Iterator<Item = &str> {
         let view = &self.overview.view;
         let subjects =
             view.subjects.iter().filter(|subject| health::assess(view, subject).is_declared_stopped(subject));
@@ -60,15 +60,19 @@ impl Survey {
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
     fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, Reports>>) -> bool {
-        if let Some(cause) = topic.known_cause().filter(|cause| PageCause::NODE_WARNINGS.contains(cause)) {
-            return reports.and_then(|all| all.get(Reports::NODE)).is_some_and(|reports| match &topic.reason {
-                Some(key) => reports.has_ended(cause, key),
-                None => reports.have_all_ended(cause),
-            });
+        let Some(cause) = topic.known_cause() else { return true };
+        if PageCause::NODE_WARNINGS.contains(&cause) {
+            let Some(node_reports) = reports.and_then(|all| all.get(Reports::NODE)) else { return false };
+            return match &topic.reason {
+                Some(key) => node_reports.has_ended(cause, key),
+                None => node_reports.have_all_ended(cause),
+            };
         }
 
-        let cause = topic.known_cause().filter(|cause| PageCause::WARNINGS.contains(cause));
-        let Some((cause, key)) = cause.zip(topic.reason.as_ref()) else { return true };
+        if !PageCause::WARNINGS.contains(&cause) {
+            return true;
+        }
+        let Some(key) = &topic.reason else { return true };
         let Some(reports) = reports else { return false };
 
         let sources = self.overview.view.subjects.iter().filter(|subject| match &topic.subject {

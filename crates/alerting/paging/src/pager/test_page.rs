@@ -1,18 +1,18 @@
 //! The warden's part of `zeta-bft test-page`.
 
 use super::link::WardenLink;
-use super::{Event, Pager, heartbeat};
-use crate::courier::{Courier, Routes};
+use super::{Pager, PagerEvent, heartbeat};
+use crate::courier::{Courier, PageRoutes};
 use crate::destination::Destination;
 use crate::digest::DAY_MS;
-use crate::notice::{Notice, TEST};
+use crate::notice::{Notice, TEST_CAUSE};
 use tokio::sync::oneshot;
 use tracing::warn;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::PageResult;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Test {
+pub enum TestKind {
     /// A test page, and a heartbeat to the external monitor.
     Page,
     /// The digest of the last 24 hours.
@@ -21,25 +21,25 @@ pub enum Test {
 
 /// Sends to all destinations at once. Nothing is retried.
 pub(super) async fn send(
-    test: Test,
+    test: TestKind,
     pager: Pager,
     courier: Courier,
     warden: impl WardenLink,
-    routes: Routes,
+    routes: PageRoutes,
     answer: oneshot::Sender<Result<Vec<PageResult>, String>>,
 ) {
     let now_ms = clock::unix_ms();
-    let page = |to| Notice::once(to, TEST, "test page from `zeta-bft test-page`; no action is needed", now_ms);
-    let digest = |to| Notice::of_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
+    let page = |to| Notice::one_off(to, TEST_CAUSE, "test page from `zeta-bft test-page`; no action is needed", now_ms);
+    let digest = |to| Notice::for_digest(to, now_ms.saturating_sub(DAY_MS), now_ms);
     let notices: Vec<_> = match test {
-        Test::Page => routes.all.into_iter().map(page).collect(),
-        Test::Digest => routes.digest.into_iter().map(digest).collect(),
+        TestKind::Page => routes.all.into_iter().map(page).collect(),
+        TestKind::Digest => routes.digest.into_iter().map(digest).collect(),
     };
 
     let start = |notice: Notice| (notice.destination, tokio::spawn(courier.clone().deliver(notice)));
     let mut attempts: Vec<_> = notices.into_iter().map(start).collect();
-    if test == Test::Page && routes.heartbeat_interval.is_some() {
-        let attempt = heartbeat::attempt(warden, courier);
+    if test == TestKind::Page && routes.heartbeat_interval.is_some() {
+        let attempt = heartbeat::send_heartbeat(warden, courier);
         attempts.push((Destination::Heartbeat, tokio::spawn(async { attempt.await.into_result() })));
     }
 
@@ -49,7 +49,7 @@ pub(super) async fn send(
             attempt.await.unwrap_or_else(|error| Err(error.to_string().into())).err().map(|failure| failure.why);
         match &error {
             Some(error) => warn!(%destination, error, "test page failed"),
-            None => pager.send(Event::Reachable(destination)),
+            None => pager.send(PagerEvent::Reachable(destination)),
         }
         results.push(PageResult { destination: destination.to_string(), delivered: error.is_none(), error });
     }

@@ -2,12 +2,12 @@ mod acks;
 pub(crate) mod incidents;
 pub(super) mod released;
 
-use super::heartbeat::{Heartbeat, Outcome};
-use super::queue::{MAX_WAITING, Queue};
-use super::sent::Sent;
+use super::heartbeat::{HeartbeatOutcome, HeartbeatSchedule};
+use super::queue::{DeliveryQueue, MAX_WAITING};
+use super::sent::SentAlerts;
 use super::spool::Spool;
 use crate::destination::Destination::{Alertmanager, Program, Webhook};
-use crate::notice::{Message, Notice, Retry, Topic, Undelivered};
+use crate::notice::{DeliveryError, Notice, PageMessage, RetryAdvice, Topic};
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -25,30 +25,30 @@ fn blocked(reason: Reason) -> Topic {
     Topic { cause: "environment".into(), subject: Some("otto".into()), reason: Some(reason.to_string()) }
 }
 
-fn page(cause: &str) -> Message {
-    Message::new(Topic::of_node(cause), cause.into(), 0)
+fn page(cause: &str) -> PageMessage {
+    PageMessage::new(Topic::of_node(cause), cause.into(), 0)
 }
 
-fn resolved(cause: &str) -> Message {
-    Message { ended_ms: Some(1), ..page(cause) }
+fn resolved(cause: &str) -> PageMessage {
+    PageMessage { ended_ms: Some(1), ..page(cause) }
 }
 
 #[test]
 fn an_open_alert_is_repeated_to_alertmanager_without_counting_as_undelivered() {
-    let mut sent = Sent::default();
-    let mut queue = Queue::default();
-    let raised = sent.raise(at(0), Message { started_ms: 7, ..page("a") });
+    let mut sent = SentAlerts::default();
+    let mut queue = DeliveryQueue::default();
+    let raised = sent.raise(at(0), PageMessage { started_ms: 7, ..page("a") });
     assert_eq!([299, 300, 301].map(|second| sent.take_refreshes(at(second))), [vec![], vec![raised.clone()], vec![]]);
     queue.push_refresh(0, &raised, Alertmanager(0));
     let notice = queue.take_due(at(300)).unwrap();
-    assert_eq!((notice.destination, notice.started_ms, queue.saved().len()), (Alertmanager(0), 7, 0));
-    queue.finish(at(300), 0, &notice, Err("down".into()));
+    assert_eq!((notice.destination, notice.started_ms, queue.deliveries_to_save().len()), (Alertmanager(0), 7, 0));
+    queue.record_attempt(at(300), 0, &notice, Err("down".into()));
     assert_eq!((queue.undelivered().count, queue.next_attempt()), (0, None));
 }
 
 #[test]
 fn only_the_failing_destination_is_retried_for_seven_days() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook, Program]);
     let mut webhook = Vec::new();
     let mut command = 0;
@@ -61,7 +61,7 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
         } else {
             command += 1
         }
-        queue.finish(now, second * 1000, &notice, if dead { Err("down".into()) } else { Ok(()) });
+        queue.record_attempt(now, second * 1000, &notice, if dead { Err("down".into()) } else { Ok(()) });
     }
     assert_eq!((&webhook[..5], command), (&[0, 1, 3, 8, 18][..], 1));
     assert_eq!(webhook.last().unwrap() / 86_400, 7);
@@ -69,23 +69,23 @@ fn only_the_failing_destination_is_retried_for_seven_days() {
 
 #[test]
 fn pages_are_stuck_only_once_every_destination_has_failed_for_the_limit() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let notice = queue.take_due(at(0)).unwrap();
-    queue.finish(at(0), 0, &notice, Err("down".into()));
+    queue.record_attempt(at(0), 0, &notice, Err("down".into()));
 
     let is_stuck = |minutes: u64, to: &[_]| queue.is_stuck(minutes * 60_000, to, Duration::from_mins(10));
     assert!(is_stuck(10, &[Webhook]));
     assert!(!is_stuck(9, &[Webhook]) && !is_stuck(10, &[Webhook, Program]) && !is_stuck(10, &[]));
 }
 
-fn rejected() -> Result<(), Undelivered> {
-    Err(Undelivered { why: "HTTP 404".into(), retry: Retry::Rejected })
+fn rejected() -> Result<(), DeliveryError> {
+    Err(DeliveryError { why: "HTTP 404".into(), retry: RetryAdvice::Rejected })
 }
 
 #[test]
 fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_for_a_day() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     let mut attempts = Vec::new();
     queue.push(0, &page("a"), &[Webhook]);
     while let Some(now) = queue.next_attempt() {
@@ -93,19 +93,19 @@ fn a_page_that_the_destination_rejects_is_tried_six_times_and_shown_in_status_fo
         let notice = queue.take_due(now).unwrap();
         let second = now.saturating_since(Timestamp::ZERO).as_secs();
         attempts.push(second);
-        queue.finish(now, second * 1000, &notice, rejected());
+        queue.record_attempt(now, second * 1000, &notice, rejected());
     }
     assert_eq!(attempts, [0, 10, 70, 670, 4270, 87_070]);
 }
 
 #[test]
 fn a_rejected_page_that_is_raised_again_stays_queued_without_delaying_its_resolution() {
-    let mut queue = Queue::default();
-    let mut reject = |message: Message| {
+    let mut queue = DeliveryQueue::default();
+    let mut reject = |message: PageMessage| {
         queue.push(0, &message, &[Webhook]);
         let notice = queue.take_due(at(0)).unwrap();
-        queue.finish(at(0), 0, &notice, rejected());
-        queue.saved().len()
+        queue.record_attempt(at(0), 0, &notice, rejected());
+        queue.deliveries_to_save().len()
     };
     assert!((0..20).all(|_| reject(page("a")) == 1));
     assert_eq!(reject(resolved("a")), 1);
@@ -114,20 +114,20 @@ fn a_rejected_page_that_is_raised_again_stays_queued_without_delaying_its_resolu
 
 #[test]
 fn a_retry_after_header_pauses_all_notices_to_that_destination_only() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let notice = queue.take_due(at(0)).unwrap();
-    queue.finish(at(0), 0, &notice, Err(Undelivered::from_line("[retry-after 90] HTTP 429")));
+    queue.record_attempt(at(0), 0, &notice, Err(DeliveryError::from_line("[retry-after 90] HTTP 429")));
     queue.push(0, &page("b"), &[Webhook, Program]);
     assert_eq!(queue.take_due(at(1)).unwrap().destination, Program);
     assert_eq!((queue.take_due(at(89)), queue.next_attempt()), (None, Some(at(90))));
-    queue.resume(Webhook);
+    queue.resume_destination(Webhook);
     assert!(queue.take_due(at(2)).is_some());
 }
 
 #[test]
 fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns() {
-    let mut sent = Sent::default();
+    let mut sent = SentAlerts::default();
     let topic = sent.raise(at(0), page("a")).topic;
     let end = sent.resolve(at(0), &topic, 5, None).unwrap();
     let repeats: Vec<_> =
@@ -141,16 +141,22 @@ fn a_resolved_notice_is_repeated_for_fifteen_minutes_or_until_the_cause_returns(
 
 #[test]
 fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
-    let mut heartbeat = Heartbeat::default();
+    let mut heartbeat = HeartbeatSchedule::default();
     let interval = Some(Duration::from_secs(60));
     assert!(!heartbeat.take_due(at(0), None));
-    let failed = |line| Outcome::Failed(Undelivered::from_line(line));
-    let outcomes =
-        [Outcome::Withheld("w"), Outcome::Sent, failed("x"), failed("x"), failed("[retry-after 100] x"), Outcome::Sent];
+    let failed = |line| HeartbeatOutcome::Failed(DeliveryError::from_line(line));
+    let outcomes = [
+        HeartbeatOutcome::Withheld("w"),
+        HeartbeatOutcome::Sent,
+        failed("x"),
+        failed("x"),
+        failed("[retry-after 100] x"),
+        HeartbeatOutcome::Sent,
+    ];
     let starts = outcomes.map(|outcome| {
-        let now = heartbeat.due(interval).unwrap();
+        let now = heartbeat.next_due(interval).unwrap();
         assert!(heartbeat.take_due(now, interval) && !heartbeat.take_due(now + HOUR, interval));
-        heartbeat.finish(now, 0, outcome);
+        heartbeat.record_outcome(now, 0, outcome);
         (now, heartbeat.backlog().is_some())
     });
     assert_eq!(starts.map(|(now, _)| now), [0, 5, 65, 80, 110, 210].map(at));
@@ -159,17 +165,17 @@ fn a_heartbeat_waits_for_its_interval_and_never_overlaps() {
 
 #[test]
 fn notices_are_ordered_per_topic_and_repeated_pages_are_merged() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let first = queue.take_due(at(0)).unwrap();
-    queue.finish(at(0), 0, &first, Err("down".into()));
+    queue.record_attempt(at(0), 0, &first, Err("down".into()));
     for message in [page("a"), resolved("a"), page("b")] {
         queue.push(0, &message, &[Webhook]);
     }
     assert_eq!(queue.undelivered().count, 3);
     let mut sent = Vec::new();
     while let Some(notice) = queue.take_due(at(0)) {
-        queue.finish(at(0), 0, &notice, Ok(()));
+        queue.record_attempt(at(0), 0, &notice, Ok(()));
         sent.push(format!("{} {}", notice.text, notice.status()));
     }
     assert_eq!(sent, ["b firing", "a firing", "a resolved"]);
@@ -177,21 +183,22 @@ fn notices_are_ordered_per_topic_and_repeated_pages_are_merged() {
 
 #[test]
 fn a_full_queue_drops_resolved_notices_first_and_does_not_affect_other_destinations() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("first"), &[Webhook, Program]);
     queue.push(0, &resolved("first"), &[Webhook]);
     (1..MAX_WAITING).for_each(|n| queue.push(0, &page(&n.to_string()), &[Webhook]));
-    let count = |queue: &Queue, word| serde_json::to_string(&queue.saved()).unwrap().matches(word).count();
-    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 2));
+    let count =
+        |queue: &DeliveryQueue, word| serde_json::to_string(&queue.deliveries_to_save()).unwrap().matches(word).count();
+    assert_eq!((queue.deliveries_to_save().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 2));
     queue.push(0, &page("last"), &[Webhook]);
-    assert_eq!((queue.saved().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 1));
+    assert_eq!((queue.deliveries_to_save().len(), count(&queue, "\"text\":\"first\"")), (MAX_WAITING + 1, 1));
 }
 
 #[test]
 fn a_saved_page_queue_of_version_1_is_read_and_another_version_is_refused() {
     let spool = Spool::parse(SPOOL_V1.as_bytes()).unwrap();
     assert_eq!(spool.to_bytes(), SPOOL_V1.as_bytes());
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.restore(spool.queue);
     assert_eq!(queue.undelivered().destinations[0].error, "HTTP 503");
     assert_eq!(queue.take_due(at(0)).unwrap().topic, blocked(Reason::Quota));
@@ -203,7 +210,7 @@ proptest! {
     fn loading_a_damaged_page_queue_file_never_panics(position in 0..SPOOL_V1.len(), damage in "[0-9]{1,20}|.{0,3}") {
         let text = format!("{}{damage}{}", &SPOOL_V1[..position], &SPOOL_V1[position + 1..]);
         if let Ok(spool) = Spool::parse(text.as_bytes()) {
-            let mut queue = Queue::default();
+            let mut queue = DeliveryQueue::default();
             queue.restore(spool.queue);
             queue.push(1, &page("a"), &[Program]);
             prop_assert!(queue.undelivered().count <= 2 && queue.take_due(at(0)).is_some());
@@ -213,20 +220,20 @@ proptest! {
 
 #[test]
 fn an_update_waits_for_its_page_and_gives_way_to_the_resolved_notice() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
-    queue.push_update(0, &Message { diagnosis: Some("d".into()), ..page("a") }, &[Webhook]);
+    queue.push_update(0, &PageMessage { diagnosis: Some("d".into()), ..page("a") }, &[Webhook]);
 
     let first = queue.take_due(at(0)).unwrap();
     assert_eq!((first.is_update, &first.diagnosis), (false, &None));
-    queue.finish(at(0), 0, &first, Err(Undelivered { why: "404".into(), retry: Retry::Rejected }));
+    queue.record_attempt(at(0), 0, &first, Err(DeliveryError { why: "404".into(), retry: RetryAdvice::Rejected }));
     assert_eq!(queue.take_due(at(1)), None);
     assert_eq!(queue.take_due(at(10)).unwrap(), first);
-    queue.finish(at(10), 0, &first, Ok(()));
+    queue.record_attempt(at(10), 0, &first, Ok(()));
 
     let update = queue.take_due(at(10)).unwrap();
     assert!(update.is_update && update.id != first.id);
-    queue.finish(at(10), 0, &update, Err("503".into()));
+    queue.record_attempt(at(10), 0, &update, Err("503".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
     assert_eq!(queue.take_due(at(10)).unwrap().status(), "resolved");
 }

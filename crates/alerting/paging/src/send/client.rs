@@ -1,6 +1,6 @@
 //! One HTTP/1.1 request, with or without TLS. Redirects are not followed, so a token goes to the configured host only.
 
-use crate::notice::{Retry, Undelivered};
+use crate::notice::{DeliveryError, RetryAdvice};
 use crate::url::Url;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, StatusCode};
@@ -24,13 +24,13 @@ const MAX_BODY: usize = 4096;
 /// Maximum time spent reading a response's body.
 const BODY_LIMIT: Duration = Duration::from_secs(1);
 
-pub(super) struct Request {
+pub(super) struct HttpRequest {
     pub(super) url: Url,
     pub(super) headers: Vec<(&'static str, String)>,
-    pub(super) body: Body,
+    pub(super) body: RequestBody,
 }
 
-pub(super) enum Body {
+pub(super) enum RequestBody {
     /// No body: a heartbeat, sent as a GET.
     None,
     Text(String),
@@ -39,11 +39,14 @@ pub(super) enum Body {
 
 /// Sends a page, or a heartbeat to an external monitor. A 2xx status means success, except that Healthchecks.io reports
 /// some errors in the body of a 200. Error messages never include any part of the URL.
-pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Path>) -> Result<(), Undelivered> {
+pub(super) async fn send(
+    HttpRequest { url, headers, body }: HttpRequest,
+    ca: Option<&Path>,
+) -> Result<(), DeliveryError> {
     let (method, content_type, body) = match body {
-        Body::None => (Method::GET, None, String::new()),
-        Body::Text(text) => (Method::POST, Some("text/plain; charset=utf-8"), text),
-        Body::Json(json) => (Method::POST, Some("application/json"), json.to_string()),
+        RequestBody::None => (Method::GET, None, String::new()),
+        RequestBody::Text(text) => (Method::POST, Some("text/plain; charset=utf-8"), text),
+        RequestBody::Json(json) => (Method::POST, Some("application/json"), json.to_string()),
     };
     let is_heartbeat = method == Method::GET;
 
@@ -59,13 +62,14 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
     let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
     let request = request.body(body).map_err(|error| format!("invalid request: {error}"))?;
 
-    let tls = url.tls.then(|| connector(ca)).transpose()?;
+    let tls = if url.tls { Some(tls_connector(ca)?) } else { None };
     let tcp = connect(&url.host, url.port).await.map_err(|error| format!("cannot connect: {error}"))?;
     let connection = match tls {
         None => Connection::open(tcp, MAX_HEAD).await,
         Some(tls) => {
             let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
-            Connection::open(tls.connect(name, tcp).await.map_err(|error| handshake_failure(&error))?, MAX_HEAD).await
+            Connection::open(tls.connect(name, tcp).await.map_err(|error| describe_handshake_error(&error))?, MAX_HEAD)
+                .await
         }
     };
 
@@ -75,10 +79,11 @@ pub(super) async fn send(Request { url, headers, body }: Request, ca: Option<&Pa
 
     let needs_body = is_heartbeat || head.status == StatusCode::TOO_MANY_REQUESTS;
     let body = if needs_body { read_body(body, MAX_BODY, clock::deadline(BODY_LIMIT)).await.0 } else { Vec::new() };
-    outcome(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)
+    check_response(head.status, head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()), &body)
 }
 
-pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]) -> Result<(), Undelivered> {
+/// Decides whether a response means success. If not, the error has advice for the operator, and says how to retry.
+pub(super) fn check_response(status: StatusCode, retry_after: Option<&str>, body: &[u8]) -> Result<(), DeliveryError> {
     let advice = match status.as_u16() {
         // The Healthchecks.io monitor returns these two errors with status 200.
         200 if body.trim_ascii() == b"OK (not found)" => "; but the monitor does not know this check",
@@ -90,35 +95,41 @@ pub(super) fn outcome(status: StatusCode, retry_after: Option<&str>, body: &[u8]
         404 | 405 | 410 => "; check the URL's path",
         _ => "",
     };
-    let retry = match pause(retry_after, body) {
-        Some(pause) => Retry::After(pause),
-        None if status.is_client_error() && ![408, 425, 429].contains(&status.as_u16()) => Retry::Rejected,
-        None => Retry::Soon,
+    let retry = match requested_pause(retry_after, body) {
+        Some(pause) => RetryAdvice::After(pause),
+        None if status.is_client_error() && ![408, 425, 429].contains(&status.as_u16()) => RetryAdvice::Rejected,
+        None => RetryAdvice::Soon,
     };
-    Err(Undelivered { why: format!("HTTP {status}{advice}"), retry })
+    Err(DeliveryError { why: format!("HTTP {status}{advice}"), retry })
 }
 
 /// The retry delay that the server asks for, rounded up to whole seconds. It comes from a Discord or Telegram body, or
 /// else from the `Retry-After` header (RFC 9110). Discord's header can be in milliseconds, for a URL without a version.
-fn pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
+fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
     let until = |date: &str| {
         let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
         Some(Duration::from_secs(u64::try_from(at.as_second()).ok()?.saturating_sub(clock::unix().as_secs())))
     };
-    let header = header.and_then(|value| value.parse().ok().map_or_else(|| until(value), seconds));
+    let in_header = header.and_then(|value| match value.parse::<f64>() {
+        Ok(number) => seconds(number),
+        Err(_) => until(value),
+    });
+
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let in_body = json["retry_after"].as_f64().or_else(|| json["parameters"]["retry_after"].as_f64());
-    in_body.and_then(seconds).or(header)
+    in_body.and_then(seconds).or(in_header)
 }
 
-fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
+/// Builds a connector that trusts the system's first usable CA bundle, and also the file `ca`.
+fn tls_connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
     let mut roots = rustls::RootCertStore::empty();
     let mut add = |file: &Path| {
         let pem = files::read_regular(file, MAX_BUNDLE).map_err(|error| error.to_string())?;
         let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
         if added == 0 { Err("it holds no PEM certificate".to_owned()) } else { Ok(()) }
     };
+
     let mut bundles =
         std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from));
     let has_bundle = bundles.any(|bundle| add(&bundle).is_ok());
@@ -129,13 +140,14 @@ fn connector(ca: Option<&Path>) -> Result<tokio_rustls::TlsConnector, String> {
         }
         None => {}
     }
+
     let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     Ok(Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
-fn handshake_failure(error: &io::Error) -> String {
+fn describe_handshake_error(error: &io::Error) -> String {
     use CertificateError::{NotValidForName, NotValidForNameContext, Other, UnknownIssuer};
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(UnknownIssuer)) => {

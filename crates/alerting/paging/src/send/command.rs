@@ -1,9 +1,9 @@
 //! Runs the operator's page command.
 
-use super::Origin;
+use super::PageOrigin;
 use super::secret::SecretFile;
 use crate::destination::Destination;
-use crate::notice::{self, Notice, Retry, Topic, Undelivered};
+use crate::notice::{self, DeliveryError, Notice, RetryAdvice, Topic};
 use std::io;
 use std::time::Duration;
 use zeta_bft_backend::page::{CommandSettings, Page};
@@ -13,29 +13,30 @@ use zeta_bft_host::paths::Paths;
 pub(super) async fn run(
     settings: &CommandSettings,
     paths: &Paths,
-    origin: Origin<'_>,
+    origin: PageOrigin<'_>,
     notice: &Notice,
-) -> Result<(), Undelivered> {
-    let page = Page { text: notice.full_text(), ..notice.page() };
+) -> Result<(), DeliveryError> {
+    let page = Page { text: notice.full_text(), ..notice.to_page() };
     let mut command = page.command(settings).ok_or("the page command is empty")?;
     command.env("ZETA_BFT_PAGE_NODE", origin.node);
-    command.env("ZETA_BFT_PAGE_KEY", key(origin, &notice.topic));
+    command.env("ZETA_BFT_PAGE_KEY", problem_key(origin, &notice.topic));
     command.env("ZETA_BFT_PAGE_STATUS", notice.status());
     command.env("ZETA_BFT_PAGE_UPDATE", if notice.is_update { "1" } else { "" });
     command.env("ZETA_BFT_PAGE_DIAGNOSIS", notice.diagnosis.as_deref().unwrap_or_default());
     command.env("ZETA_BFT_PAGE_SEVERITY", notice.severity());
     command.env("ZETA_BFT_PAGE_REASON", notice.topic.reason.as_deref().unwrap_or_default());
-    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::time(notice.started_ms));
+    command.env("ZETA_BFT_PAGE_STARTED_AT", notice::format_rfc3339(notice.started_ms));
     command.env("ZETA_BFT_PAGE_TOKEN_FILE", SecretFile::new(paths, Destination::Program, "token").readable);
 
     let program = command.get_program().display().to_string();
     let (mut child, output) =
-        spawn(command).map_err(|error| format!("cannot run the page command {program}: {error}"))?;
+        spawn_with_output(command).map_err(|error| format!("cannot run the page command {program}: {error}"))?;
     match tokio::time::timeout(settings.limit, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => {
-            Err(Undelivered { why: format!("the page command failed: {status}"), retry: retry(&output.finish().await) })
-        }
+        Ok(Ok(status)) => Err(DeliveryError {
+            why: format!("the page command failed: {status}"),
+            retry: retry_advice(&output.finish().await),
+        }),
         Ok(Err(error)) => Err(format!("cannot wait for the page command: {error}").into()),
         Err(_) => Err(format!(
             "the page command timed out after {} and was killed",
@@ -45,21 +46,21 @@ pub(super) async fn run(
     }
 }
 
-fn spawn(mut command: std::process::Command) -> io::Result<(tokio::process::Child, Output)> {
+fn spawn_with_output(mut command: std::process::Command) -> io::Result<(tokio::process::Child, Output)> {
     let (reader, writer) = io::pipe()?;
     command.stdout(writer);
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
     Ok((child, Output::collect(reader)?))
 }
 
-/// A command that fails can ask for a pause by ending its output with `retry-after SECONDS`.
-fn retry(output: &str) -> Retry {
+/// How to retry a command that failed. It can ask for a pause by ending its output with `retry-after SECONDS`.
+fn retry_advice(output: &str) -> RetryAdvice {
     let seconds = output.lines().next_back().and_then(|line| line.strip_prefix("retry-after ")?.parse().ok());
-    seconds.map_or(Retry::Soon, |seconds| Retry::After(Duration::from_secs(seconds)))
+    seconds.map_or(RetryAdvice::Soon, |seconds| RetryAdvice::After(Duration::from_secs(seconds)))
 }
 
-/// What all pages about one problem share with its resolved notice. An outage keeps it when its cause changes.
-pub(super) fn key(origin: Origin<'_>, topic: &Topic) -> String {
+/// The key that all pages about one problem, and its resolved notice, share. An outage keeps it when its cause changes.
+pub(super) fn problem_key(origin: PageOrigin<'_>, topic: &Topic) -> String {
     let mut parts = vec![origin.cluster, origin.node, topic.subject_or_node()];
     if topic.outage_of().is_none() {
         parts.push(&topic.cause);

@@ -22,8 +22,11 @@ impl SecretFile {
     pub(super) fn new(paths: &Paths, destination: Destination, kind: &str) -> Self {
         let name = format!("page-{}-{kind}", destination.key());
         let source = paths.keys().join(&name);
-        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|_| Manager::of(paths) == Manager::Systemd);
-        Self { readable: credentials.map_or_else(|| source.clone(), |dir| PathBuf::from(dir).join(name)), source }
+        let readable = match std::env::var_os("CREDENTIALS_DIRECTORY") {
+            Some(directory) if Manager::of(paths) == Manager::Systemd => PathBuf::from(directory).join(name),
+            _ => source.clone(),
+        };
+        Self { source, readable }
     }
 }
 
@@ -34,12 +37,16 @@ pub(super) fn read_secret(file: &SecretFile, count: usize) -> Result<Vec<String>
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         read => read.map_err(|error| format!("cannot read {name}: {error}"))?,
     };
+
     let text = String::from_utf8_lossy(&bytes);
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
     let values: Vec<_> = lines.map(str::to_owned).collect();
     let is_ascii = values.iter().all(|value| value.bytes().all(|byte| byte.is_ascii_graphic()));
+    if is_ascii && (values.is_empty() || values.len() == count) {
+        return Ok(values);
+    }
+
     match count {
-        _ if is_ascii && [0, count].contains(&values.len()) => Ok(values),
         1 => Err(format!("{name} must hold only the value: one line of ASCII without spaces")),
         _ => {
             Err(format!("{name} must hold {count} lines of ASCII without spaces, one for each \"secret\" in the list"))

@@ -3,9 +3,9 @@
 //! A page quotes the output of a CLI, so each service is told to show it as plain text. Length limits are applied in
 //! bytes, which is safe even if the service counts characters.
 
-use super::client::{Body, Request};
+use super::client::{HttpRequest, RequestBody};
 use crate::destination::Destination;
-use crate::notice::{Notice, TEST, time};
+use crate::notice::{Notice, TEST_CAUSE, format_rfc3339};
 use crate::url::Url;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ const MIN_LINE: usize = 128;
 
 /// The node that sends the page.
 #[derive(Clone, Copy)]
-pub struct Origin<'a> {
+pub struct PageOrigin<'a> {
     pub cluster: &'a str,
     pub node: &'a str,
 }
@@ -48,20 +48,20 @@ pub struct Origin<'a> {
 /// Builds the HTTP request that delivers `notice` to its destination. The error says what is wrong with the URL, such
 /// as "must end with a topic", and the caller completes the sentence. The error never quotes the URL, which may be
 /// secret.
-pub(super) fn request(
-    origin: Origin<'_>,
+pub(super) fn build_request(
+    origin: PageOrigin<'_>,
     notice: &Notice,
     mut url: Url,
     mut token: Option<String>,
-) -> Result<Request, &'static str> {
+) -> Result<HttpRequest, &'static str> {
     let mut headers = Vec::new();
     let body = match notice.destination {
         Destination::Alertmanager(_) => {
             let prefix = url.path.trim_end_matches('/');
             url.path = format!("{}{ALERTS_PATH}", prefix.strip_suffix(ALERTS_PATH).unwrap_or(prefix));
-            Body::Json(alertmanager(origin, notice))
+            RequestBody::Json(alertmanager_body(origin, notice))
         }
-        Destination::Webhook => Body::Json(webhook(origin, notice)),
+        Destination::Webhook => RequestBody::Json(webhook_body(origin, notice)),
         Destination::Ntfy => {
             url.path = url.path.trim_end_matches('/').to_owned();
             if url.path.is_empty() {
@@ -84,45 +84,46 @@ pub(super) fn request(
                 None => (None, notice.text.as_str()),
             };
             headers.extend(title.map(|title| ("title", ntfy_title(title))));
-            Body::Text(fit(message, NTFY_TEXT))
+            RequestBody::Text(fit_lines(message, NTFY_TEXT))
         }
-        Destination::Slack => Body::Json(slack(notice)),
+        Destination::Slack => RequestBody::Json(slack_body(notice)),
         Destination::Discord => {
             // Add `wait=true`. Without it, Discord reports success even for a message that it did not save.
-            let others = query(&url).filter(|pair| !pair.starts_with("wait="));
+            let others = query_pairs(&url).filter(|pair| !pair.starts_with("wait="));
             url.query = format!("?{}", others.chain(["wait=true"]).collect::<Vec<_>>().join("&"));
-            Body::Json(discord(notice))
+            RequestBody::Json(discord_body(notice))
         }
         Destination::Telegram => {
-            let body = telegram(notice, &url).ok_or("must end with /sendMessage?chat_id=CHAT")?;
+            let body = telegram_body(notice, &url).ok_or("must end with /sendMessage?chat_id=CHAT")?;
             url.query.clear();
-            Body::Json(body)
+            RequestBody::Json(body)
         }
         Destination::PagerDuty => {
             let key = token.take().ok_or("needs an integration key in keys/page-pagerduty-token")?;
-            Body::Json(pagerduty(origin, notice, &key))
+            RequestBody::Json(pagerduty_event(origin, notice, &key))
         }
-        Destination::Heartbeat => Body::None,
+        Destination::Heartbeat => RequestBody::None,
         Destination::Program => return Err("is not used by the command"),
     };
 
     match (token, &url.login) {
         (Some(_), Some(_)) => return Err("has a login and there is a token too; remove one of them"),
         (Some(token), None) => headers.push(("authorization", format!("Bearer {token}"))),
-        (None, Some(login)) => headers.push(("authorization", basic(login))),
+        (None, Some(login)) => headers.push(("authorization", basic_auth_header(login))),
         (None, None) => {}
     }
-    Ok(Request { url, headers, body })
+    Ok(HttpRequest { url, headers, body })
 }
 
-/// The page's alert, and then those of the pages that it has replaced. All have the present text.
-pub fn alertmanager(origin: Origin<'_>, notice: &Notice) -> Value {
+/// Builds the list of alerts for Alertmanager: this page's, and then those of the pages that it has replaced. All have
+/// the present text.
+pub fn alertmanager_body(origin: PageOrigin<'_>, notice: &Notice) -> Value {
     let earlier = notice.replaced.iter().map(|severity| severity.as_str()).enumerate();
     let all = earlier.chain([(notice.replaced.len(), notice.severity())]).rev();
-    all.map(|(update, severity)| alert(origin, notice, update, severity)).collect()
+    all.map(|(update, severity)| alertmanager_alert(origin, notice, update, severity)).collect()
 }
 
-fn alert(origin: Origin<'_>, notice: &Notice, update: usize, severity: &str) -> Value {
+fn alertmanager_alert(origin: PageOrigin<'_>, notice: &Notice, update: usize, severity: &str) -> Value {
     let topic = &notice.topic;
     let mut labels = json!({
         "alertname": "ZetaBftPage",
@@ -132,7 +133,8 @@ fn alert(origin: Origin<'_>, notice: &Notice, update: usize, severity: &str) -> 
         "cause": topic.cause,
         "subject": topic.subject_or_node(),
     });
-    // Debian's inhibit rules compare these. Where both alerts lack one, any critical alert mutes every warning.
+    // The inhibit rules in Debian's Alertmanager configuration compare these labels. A label that both alerts lack
+    // counts as equal, so without them any critical alert would mute every warning.
     if notice.has_service_labels {
         let service = format!("{}/{}", origin.node, topic.subject_or_node());
         labels["service"] = json!(service);
@@ -145,26 +147,26 @@ fn alert(origin: Origin<'_>, notice: &Notice, update: usize, severity: &str) -> 
         labels["update"] = json!(update.to_string());
     }
 
-    let is_test = topic.cause == TEST;
+    let is_test = topic.cause == TEST_CAUSE;
     if is_test {
         // Make each test unique, or Alertmanager would treat it as a repeat and not notify.
         labels["test"] = json!(notice.id.to_string());
     }
 
-    let expires =
-        clock::unix_ms().max(notice.started_ms).saturating_add(if is_test { TEST_LIFE_MS } else { ALERT_LIFE_MS });
+    let life_ms = if is_test { TEST_LIFE_MS } else { ALERT_LIFE_MS };
+    let expires = clock::unix_ms().max(notice.started_ms).saturating_add(life_ms);
     json!({
         "labels": labels,
         "annotations": {
-            "summary": title(origin, notice),
+            "summary": alert_summary(origin, notice),
             "description": notice.full_text(),
         },
-        "startsAt": time(notice.started_ms),
-        "endsAt": time(notice.ended_ms.unwrap_or(expires)),
+        "startsAt": format_rfc3339(notice.started_ms),
+        "endsAt": format_rfc3339(notice.ended_ms.unwrap_or(expires)),
     })
 }
 
-fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
+fn webhook_body(origin: PageOrigin<'_>, notice: &Notice) -> Value {
     let mut body = json!({
         "version": 1,
         "id": format!("{}/{}/{}", origin.cluster, origin.node, notice.id),
@@ -176,8 +178,8 @@ fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
         "subject": notice.topic.subject_or_node(),
         "reason": notice.topic.reason,
         "text": notice.full_text(),
-        "started_at": time(notice.started_ms),
-        "ended_at": notice.ended_ms.map(time),
+        "started_at": format_rfc3339(notice.started_ms),
+        "ended_at": notice.ended_ms.map(format_rfc3339),
     });
 
     if let Some(diagnosis) = &notice.diagnosis {
@@ -188,15 +190,15 @@ fn webhook(origin: Origin<'_>, notice: &Notice) -> Value {
 }
 
 /// Builds a Slack message. Escaping disables mentions and links, which Slack writes in angle brackets.
-fn slack(notice: &Notice) -> Value {
-    let text = escape(&fit(&without_broadcasts(&notice.text), SLACK_TEXT));
+fn slack_body(notice: &Notice) -> Value {
+    let text = escape_html(&fit_lines(&without_broadcasts(&notice.text), SLACK_TEXT));
     json!({ "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false })
 }
 
 /// Builds a Discord message as a code block, so that Markdown is not rendered. Backticks are replaced, because they
 /// could end the block.
-fn discord(notice: &Notice) -> Value {
-    let text = fit(&for_code_block(&notice.text), DISCORD_TEXT);
+fn discord_body(notice: &Notice) -> Value {
+    let text = fit_lines(&for_code_block(&notice.text), DISCORD_TEXT);
     json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] }, "flags": DISCORD_SUPPRESS_EMBEDS })
 }
 
@@ -205,35 +207,43 @@ fn for_code_block(text: &str) -> String {
 }
 
 /// Builds a Telegram message inside `<pre>`. Otherwise Telegram would turn `@name` into a mention and `/login` into a
-/// command.
-fn telegram(notice: &Notice, url: &Url) -> Option<Value> {
-    let text = format!("<pre>{}</pre>", escape(&fit(&notice.text, TELEGRAM_TEXT)));
+/// command. `None` if the URL does not end with `/sendMessage`, or has no `chat_id`.
+fn telegram_body(notice: &Notice, url: &Url) -> Option<Value> {
+    let text = format!("<pre>{}</pre>", escape_html(&fit_lines(&notice.text, TELEGRAM_TEXT)));
     let mut body = json!({ "text": text, "parse_mode": "HTML", "link_preview_options": { "is_disabled": true } });
-    for (key, value) in query(url).filter_map(|pair| pair.split_once('=')) {
+    for (key, value) in query_pairs(url).filter_map(|pair| pair.split_once('=')) {
         if ["chat_id", "message_thread_id"].contains(&key) && !value.is_empty() {
             let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
             body[key] = value.parse::<i64>().map_or(Value::String(value), Value::from);
         }
     }
-    (url.path.ends_with("/sendMessage") && body.get("chat_id").is_some()).then_some(body)
+
+    let is_valid_url = url.path.ends_with("/sendMessage") && body.get("chat_id").is_some();
+    is_valid_url.then_some(body)
 }
 
 /// Builds a PagerDuty event (Events API v2). `dedup_key` ties repeats and the resolved notice to the same alert.
-pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Value {
+pub fn pagerduty_event(origin: PageOrigin<'_>, notice: &Notice, routing_key: &str) -> Value {
     let topic = &notice.topic;
     // Make each test page and each page with news unique, or PagerDuty would only log it in the open alert.
-    let update = Some(notice.replaced.len() as u64).filter(|update| *update > 0);
-    let serial = if topic.cause == TEST { Some(notice.id) } else { update };
+    let serial = if topic.cause == TEST_CAUSE {
+        Some(notice.id)
+    } else if notice.replaced.is_empty() {
+        None
+    } else {
+        Some(notice.replaced.len() as u64)
+    };
     let identity = json!([origin.cluster, origin.node, topic.cause, topic.subject_or_node(), topic.reason, serial]);
     let dedup_key = data_encoding::HEXLOWER.encode(&Sha256::digest(identity.to_string()));
+
     let mut event = json!({ "routing_key": routing_key, "dedup_key": dedup_key, "event_action": "resolve" });
     if notice.ended_ms.is_none() {
         event["event_action"] = json!("trigger");
         event["payload"] = json!({
-            "summary": cut(&notice.text, PAGERDUTY_SUMMARY),
+            "summary": truncate(&notice.text, PAGERDUTY_SUMMARY),
             "source": origin.node,
             "severity": notice.severity(),
-            "timestamp": time(notice.started_ms),
+            "timestamp": format_rfc3339(notice.started_ms),
             "component": topic.subject_or_node(),
             "group": origin.cluster,
             "class": topic.cause,
@@ -246,18 +256,18 @@ pub fn pagerduty(origin: Origin<'_>, notice: &Notice, routing_key: &str) -> Valu
     event
 }
 
-/// A title is an encoded word (RFC 2047), because a header is ASCII, and because
-/// ntfy would decode any such word that the headline quotes.
+/// Encodes a headline for ntfy's `title` header, as an RFC 2047 encoded word. A header must be ASCII, and ntfy would
+/// otherwise decode any encoded word that the headline quotes.
 fn ntfy_title(headline: &str) -> String {
-    format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(cut(headline, NTFY_TITLE).as_bytes()))
+    format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(truncate(headline, NTFY_TITLE).as_bytes()))
 }
 
-fn title(origin: Origin<'_>, notice: &Notice) -> String {
+fn alert_summary(origin: PageOrigin<'_>, notice: &Notice) -> String {
     format!("{}: {} ({})", origin.node, notice.topic.cause, notice.topic.subject_or_node())
 }
 
 /// Whether `destination` gets the whole of a digest with this text.
-pub fn fits(destination: Destination, text: &str) -> bool {
+pub fn digest_fits(destination: Destination, text: &str) -> bool {
     match destination {
         Destination::Ntfy => text.len() <= NTFY_TEXT,
         Destination::Slack => without_broadcasts(text).len() <= SLACK_TEXT,
@@ -269,18 +279,18 @@ pub fn fits(destination: Destination, text: &str) -> bool {
 }
 
 /// Fits lines into `max` bytes. The longest is cut first, so that the steps at the end stay.
-fn fit(text: &str, max: usize) -> String {
+fn fit_lines(text: &str, max: usize) -> String {
     let mut lines: Vec<_> = text.split('\n').map(str::to_owned).collect();
     for _ in 0..lines.len() {
         let surplus = lines.join("\n").len().saturating_sub(max);
         let longest = lines.iter_mut().max_by_key(|line| line.len()).expect("a text has a line");
-        *longest = cut(longest, longest.len().saturating_sub(surplus).max(MIN_LINE));
+        *longest = truncate(longest, longest.len().saturating_sub(surplus).max(MIN_LINE));
     }
-    cut(&lines.join("\n"), max)
+    truncate(&lines.join("\n"), max)
 }
 
 /// Truncates `text` to `max` bytes, ending with an ellipsis if it was cut.
-fn cut(text: &str, max: usize) -> String {
+fn truncate(text: &str, max: usize) -> String {
     if text.len() <= max {
         return text.to_owned();
     }
@@ -288,7 +298,7 @@ fn cut(text: &str, max: usize) -> String {
     format!("{}…", &text[..end])
 }
 
-fn escape(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
@@ -306,14 +316,16 @@ fn without_broadcasts(text: &str) -> String {
     safe
 }
 
-fn query(url: &Url) -> impl Iterator<Item = &str> {
+fn query_pairs(url: &Url) -> impl Iterator<Item = &str> {
     url.query.trim_start_matches('?').split('&').filter(|pair| !pair.is_empty())
 }
 
 /// Builds the HTTP Basic `Authorization` header from the `user:password` part of a URL.
-fn basic(login: &str) -> String {
+fn basic_auth_header(login: &str) -> String {
     let mut bytes: Vec<u8> = percent_decode_str(login).collect();
-    bytes.extend((!login.contains(':')).then_some(b':'));
+    if !login.contains(':') {
+        bytes.push(b':');
+    }
     format!("Basic {}", data_encoding::BASE64.encode(&bytes))
 }
 
@@ -324,6 +336,6 @@ mod tests {
     #[test]
     fn a_login_keeps_a_stray_percent_sign_a_plus_and_bytes_that_are_not_utf_8() {
         let expected = data_encoding::BASE64.encode(b"me:a+%zz%A\xff@%4");
-        assert_eq!(basic("me:a+%zz%%41%fF%40%4"), format!("Basic {expected}"));
+        assert_eq!(basic_auth_header("me:a+%zz%%41%fF%40%4"), format!("Basic {expected}"));
     }
 }

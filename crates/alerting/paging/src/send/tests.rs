@@ -1,7 +1,7 @@
-use super::client::{Body, Request, outcome};
-use super::services::{Origin, request};
+use super::client::{HttpRequest, RequestBody, check_response};
+use super::services::{PageOrigin, build_request};
 use crate::destination::Destination::{self, Discord, Ntfy, PagerDuty, Slack, Telegram};
-use crate::notice::{Notice, Retry, TEST, Topic, Undelivered};
+use crate::notice::{DeliveryError, Notice, RetryAdvice, TEST_CAUSE, Topic};
 use crate::url::Url;
 use hyper::StatusCode;
 use proptest::prelude::*;
@@ -13,20 +13,20 @@ use zeta_bft_untrusted::quoted;
 
 const URL: &str = "http://127.0.0.1/botT/sendMessage?chat_id=%40ops&message_thread_id=7&wait=false";
 
-fn build(notice: &Notice, url: &str, token: Option<&str>) -> Result<Request, &'static str> {
-    request(Origin { cluster: "zeta", node: "a" }, notice, Url::parse(url).unwrap(), token.map(str::to_owned))
+fn build(notice: &Notice, url: &str, token: Option<&str>) -> Result<HttpRequest, &'static str> {
+    build_request(PageOrigin { cluster: "zeta", node: "a" }, notice, Url::parse(url).unwrap(), token.map(str::to_owned))
 }
 
 fn body(notice: &Notice) -> Value {
     match build(notice, URL, Some("key")).unwrap().body {
-        Body::Json(json) => json,
-        Body::Text(text) => json!(text),
-        Body::None => Value::Null,
+        RequestBody::Json(json) => json,
+        RequestBody::Text(text) => json!(text),
+        RequestBody::None => Value::Null,
     }
 }
 
 fn field(destination: Destination, text: &str, pointer: &str) -> String {
-    body(&Notice::once(destination, "failing", text, 5)).pointer(pointer).unwrap().as_str().unwrap().to_owned()
+    body(&Notice::one_off(destination, "failing", text, 5)).pointer(pointer).unwrap().as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -48,26 +48,26 @@ fn markup_and_mentions_in_a_page_are_escaped() {
 
 /// All that a person reads, without the service's frame.
 fn shown(notice: Notice, text: PageText) -> String {
-    let request = build(&notice.worded("n", text), URL, None).unwrap();
+    let request = build(&notice.with_final_text("n", text), URL, None).unwrap();
     let title = request.headers.iter().find(|(name, _)| *name == "title").map(|(_, title)| {
         let encoded = title.strip_prefix("=?UTF-8?B?").unwrap().strip_suffix("?=").unwrap();
         String::from_utf8(data_encoding::BASE64.decode(encoded.as_bytes()).unwrap()).unwrap() + "\n"
     });
 
     match request.body {
-        Body::Text(message) => title.unwrap_or_default() + &message,
-        Body::Json(json) => {
+        RequestBody::Text(message) => title.unwrap_or_default() + &message,
+        RequestBody::Json(json) => {
             let text = json["text"].as_str().or(json["content"].as_str()).unwrap();
             let framed = |opening, closing| text.strip_prefix(opening)?.strip_suffix(closing);
             framed("```\n", "\n```").or(framed("<pre>", "</pre>")).unwrap_or(text).to_owned()
         }
-        Body::None => panic!("it has no text"),
+        RequestBody::None => panic!("it has no text"),
     }
 }
 
 fn about_shop(destination: Destination) -> Notice {
     let topic = Topic { subject: Some("shop".into()), ..Topic::of_node("still_down") };
-    Notice { topic, ..Notice::once(destination, "", "", 5) }
+    Notice { topic, ..Notice::one_off(destination, "", "", 5) }
 }
 
 #[test]
@@ -114,14 +114,14 @@ fn a_reminder_says_so_first_and_the_first_one_names_ack() {
         assert!(!shown(Notice { is_first_reminder: false, ..first(to) }, text()).contains("ack"));
     }
 
-    let line = |to| first(to).worded("n", text()).text;
+    let line = |to| first(to).with_final_text("n", text()).text;
     assert_eq!(line(Destination::Webhook), "n: reminder: shop is down | To stop reminders: `zeta-bft ack shop`");
     assert_eq!([PagerDuty, Destination::Alertmanager(0)].map(line), ["n: reminder: shop is down"; 2]);
 }
 
 #[test]
 fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
-    let notice = |destination| Notice::once(destination, "failing", "t", 5);
+    let notice = |destination| Notice::one_off(destination, "failing", "t", 5);
     let telegram = body(&notice(Telegram));
     assert_eq!((&telegram["chat_id"], &telegram["message_thread_id"]), (&json!("@ops"), &json!(7)));
     let discord = build(&notice(Discord), "http://127.0.0.1/hook?wait=false&thread_id=1", None).unwrap();
@@ -138,10 +138,10 @@ fn service_parameters_are_taken_from_the_url_and_a_missing_one_is_an_error() {
 
 #[test]
 fn each_topic_and_each_test_page_has_its_own_pagerduty_dedup_key() {
-    let key = |cause, id| body(&Notice::once(PagerDuty, cause, "t", id))["dedup_key"].clone();
+    let key = |cause, id| body(&Notice::one_off(PagerDuty, cause, "t", id))["dedup_key"].clone();
     assert_eq!(key("failing", 1), key("failing", 2));
     assert_ne!(key("failing", 1), key("journal", 1));
-    assert_ne!(key(TEST, 1), key(TEST, 2));
+    assert_ne!(key(TEST_CAUSE, 1), key(TEST_CAUSE, 2));
 }
 
 #[test]
@@ -151,35 +151,35 @@ fn a_commands_key_is_the_same_for_all_causes_of_an_outage_and_differs_for_other_
         ("environment", Some("db"), Some("disk"), "zeta/a/db"),
         ("crashes_often", Some("db"), None, "zeta/a/db/crashes_often"),
         ("pages_undelivered", None, Some("ntfy"), "zeta/a/node/pages_undelivered/ntfy"),
-        (TEST, None, None, "zeta/a/node/test"),
+        (TEST_CAUSE, None, None, "zeta/a/node/test"),
     ] {
         let topic = Topic { cause: cause.into(), subject: subject.map(Into::into), reason: reason.map(Into::into) };
-        assert_eq!(super::command::key(Origin { cluster: "zeta", node: "a" }, &topic), expected);
+        assert_eq!(super::command::problem_key(PageOrigin { cluster: "zeta", node: "a" }, &topic), expected);
     }
 }
 
 #[test]
 fn a_paging_services_http_response_decides_when_the_page_is_retried() {
     let retry = |status, header, body: &str| {
-        let failure = outcome(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
-        let received = Undelivered::from_line(&failure.to_line());
+        let failure = check_response(StatusCode::from_u16(status).unwrap(), header, body.as_bytes()).err()?;
+        let received = DeliveryError::from_line(&failure.to_line());
         assert_eq!(received.why, failure.why);
         Some(received.retry)
     };
 
-    let after = |seconds| Retry::After(Duration::from_secs(seconds));
+    let after = |seconds| RetryAdvice::After(Duration::from_secs(seconds));
     for (status, header, body, expected) in [
         (204, None, "", None),
         (200, None, "OK", None),
-        (200, None, "OK (not found)", Some(Retry::Soon)),
-        (400, None, "", Some(Retry::Rejected)),
-        (410, None, "", Some(Retry::Rejected)),
-        (408, None, "", Some(Retry::Soon)),
-        (429, None, "[1]", Some(Retry::Soon)),
-        (500, None, "", Some(Retry::Soon)),
+        (200, None, "OK (not found)", Some(RetryAdvice::Soon)),
+        (400, None, "", Some(RetryAdvice::Rejected)),
+        (410, None, "", Some(RetryAdvice::Rejected)),
+        (408, None, "", Some(RetryAdvice::Soon)),
+        (429, None, "[1]", Some(RetryAdvice::Soon)),
+        (500, None, "", Some(RetryAdvice::Soon)),
         (503, Some("30"), "", Some(after(30))),
-        (429, Some("-1"), "", Some(Retry::Soon)),
-        (429, Some("NaN"), "", Some(Retry::Soon)),
+        (429, Some("-1"), "", Some(RetryAdvice::Soon)),
+        (429, Some("NaN"), "", Some(RetryAdvice::Soon)),
         (429, Some("99999999"), "", Some(after(3600))),
         (429, Some("Sun, 06 Nov 1994 08:49:37 GMT"), "", Some(after(0))),
         (429, Some("1"), r#"{"retry_after": 64.57}"#, Some(after(65))),
@@ -192,7 +192,9 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
 
     let soon = jiff::Timestamp::from_second(i64::try_from(clock::unix().as_secs()).unwrap() + 600).unwrap();
     let date = soon.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
-    assert!(matches!(retry(503, Some(&date), ""), Some(Retry::After(pause)) if (500..=600).contains(&pause.as_secs())));
+    assert!(
+        matches!(retry(503, Some(&date), ""), Some(RetryAdvice::After(pause)) if (500..=600).contains(&pause.as_secs()))
+    );
 }
 
 proptest! {
@@ -213,9 +215,9 @@ proptest! {
 fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
     let diagnosis = "d".repeat(1800);
     for destination in [Ntfy, Slack, Discord, Telegram, PagerDuty, Destination::Webhook, Destination::Alertmanager(0)] {
-        let page = Notice::once(destination, "failing", &"t".repeat(5000), 5);
+        let page = Notice::one_off(destination, "failing", &"t".repeat(5000), 5);
         let repeat = Notice { id: 6, diagnosis: Some(diagnosis.clone()), ..page.clone() };
-        let body = |notice: &Notice| body(&notice.clone().worded("a", notice.text.as_str().into()));
+        let body = |notice: &Notice| body(&notice.clone().with_final_text("a", notice.text.as_str().into()));
         let update = body(&Notice { is_update: true, ..repeat.clone() });
 
         assert!(update.to_string().contains(&diagnosis), "{destination}");
@@ -229,16 +231,19 @@ fn an_update_keeps_the_whole_diagnosis_and_the_incidents_identity() {
 
 #[test]
 fn news_is_a_new_alert_and_all_alerts_stay_open_until_the_end() {
-    let origin = Origin { cluster: "zeta", node: "a" };
+    let origin = PageOrigin { cluster: "zeta", node: "a" };
     let notices = crate::pager::tests::incidents::outage_with_news();
 
-    let events = notices.iter().filter(|it| it.destination == PagerDuty).map(|it| super::pagerduty(origin, it, "key"));
+    let events =
+        notices.iter().filter(|it| it.destination == PagerDuty).map(|it| super::pagerduty_event(origin, it, "key"));
     let keys: Vec<_> = events.map(|event| event["dedup_key"].clone()).collect();
     let first_uses = keys.iter().filter_map(|key| keys.iter().position(|other| other == key));
     assert_eq!(Vec::from_iter(first_uses), [0, 1, 1, 3, 0, 1, 3]);
 
-    let ended =
-        super::alertmanager(origin, notices.iter().rfind(|it| it.destination == Destination::Alertmanager(0)).unwrap());
+    let ended = super::alertmanager_body(
+        origin,
+        notices.iter().rfind(|it| it.destination == Destination::Alertmanager(0)).unwrap(),
+    );
     let labels = ended.as_array().unwrap().iter().map(|it| [&it["labels"]["update"], &it["labels"]["severity"]]);
     assert_eq!(json!(Vec::from_iter(labels)), json!([["2", "critical"], ["1", "critical"], [null, "warning"]]));
 }

@@ -1,7 +1,7 @@
 //! Checks `[page]`.
 
 use super::fragment::PageFragment;
-use super::{Address, PageSettings, SECRET};
+use super::{DestinationAddress, PageSettings, SECRET};
 use crate::destination::{Destination, MAX_ALERTMANAGERS};
 use crate::url::Url;
 use jiff::civil::Time;
@@ -16,7 +16,8 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// `header` is the position of the table, and `severities` is the value of `page_severities`.
+/// Checks the merged `[page]` table, and builds its settings. `header` is the position of the table, and `severities`
+/// is the value of `page_severities`.
 pub fn from_table(
     table: &Merged<&PageFragment>,
     header: &Place,
@@ -25,9 +26,9 @@ pub fn from_table(
     // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
     // backward compatibility.
     let command_file = table.get(|p| &p.command).and_then(|argv| table.file_index(&argv.place));
-    let written = table.get(|p| &p.limit).filter(|limit| table.file_index(&limit.place) >= command_file);
-    let has_limit = written.is_some();
-    let limit = duration(written, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
+    let written_limit = table.get(|p| &p.limit).filter(|limit| table.file_index(&limit.place) >= command_file);
+    let has_limit = written_limit.is_some();
+    let limit = duration(written_limit, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
 
     let argv = table.get(|p| &p.command).map(|argv| argv.absolute_command()).transpose()?;
     let command_resolved = match table.get(|p| &p.command_resolved) {
@@ -43,7 +44,7 @@ pub fn from_table(
         written => written.map(|at| PathBuf::from(at.value)),
     };
 
-    let addresses = addresses(table)?;
+    let addresses = parse_addresses(table)?;
     let webhook_digest = match table.get(|p| &p.webhook_digest) {
         Some(at) if !addresses.contains_key(&Destination::Webhook) => {
             return at.refuse("`webhook_digest` needs a `webhook`");
@@ -58,6 +59,7 @@ pub fn from_table(
     if addresses.is_empty() && argv.is_none() {
         return header.refuse(format!("[page] needs a destination: {}", destination_keys()));
     }
+
     Ok(PageSettings {
         addresses,
         heartbeat_interval: has_heartbeat.then_some(interval),
@@ -73,7 +75,7 @@ pub fn from_table(
 }
 
 /// Parses the value of `page_digest`.
-pub fn digest_time(written: &At<'_, String>) -> Result<Time, ConfigError> {
+pub fn parse_digest_time(written: &At<'_, String>) -> Result<Time, ConfigError> {
     let parsed = Time::strptime("%H:%M", written.value);
     parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\""))
 }
@@ -86,17 +88,17 @@ fn destination_keys() -> String {
     format!("{} or {last}", keys.join(", "))
 }
 
-fn addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination, Address>, ConfigError> {
+fn parse_addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
     let mut addresses = match table.get(|page| &page.alertmanager) {
-        Some(at) => alertmanagers(at.value.as_slice(), &at.place)?,
+        Some(at) => parse_alertmanagers(at.value.as_slice(), &at.place)?,
         None => BTreeMap::new(),
     };
 
     for destination in Destination::all() {
         let address = match table.last(|page| page.url(destination)) {
             None => continue,
-            Some(at) if at.value == SECRET => Address::Secret { line: 0, lines: 1 },
-            Some(at) => public(destination, at.value, &at.place)?,
+            Some(at) if at.value == SECRET => DestinationAddress::Secret { line: 0, lines: 1 },
+            Some(at) => parse_public_address(destination, at.value, &at.place)?,
         };
         addresses.insert(destination, address);
     }
@@ -105,23 +107,40 @@ fn addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination, Addr
 
 /// Parses the `alertmanager` list. The nth `"secret"` entry stands for the URL on the nth line of the secret file. The
 /// number of secret URLs comes from this list, because the warden cannot read that file.
-fn alertmanagers(urls: &[String], place: &Place) -> Result<BTreeMap<Destination, Address>, ConfigError> {
+fn parse_alertmanagers(
+    urls: &[String],
+    place: &Place,
+) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
     if urls.is_empty() || urls.len() > MAX_ALERTMANAGERS.into() {
-        return Err(unquoted(place, format!("`alertmanager` must list 1 to {MAX_ALERTMANAGERS} URLs")));
+        return Err(error_without_excerpt(place, format!("`alertmanager` must list 1 to {MAX_ALERTMANAGERS} URLs")));
     }
-    let secrets = |urls: &[String]| urls.iter().filter(|url| *url == SECRET).count();
-    let entry = |(position, url): (u8, &String)| {
+
+    let count_secrets = |urls: &[String]| urls.iter().filter(|url| *url == SECRET).count();
+    let mut by_destination = BTreeMap::new();
+    for (position, url) in (0_u8..).zip(urls) {
         let destination = Destination::Alertmanager(position);
-        let secret = Address::Secret { line: secrets(&urls[..position.into()]), lines: secrets(urls) };
-        Ok((destination, if url == SECRET { secret } else { public(destination, url, place)? }))
-    };
-    (0..).zip(urls).map(entry).collect()
+        let address = if url == SECRET {
+            DestinationAddress::Secret {
+                line: count_secrets(&urls[..usize::from(position)]),
+                lines: count_secrets(urls),
+            }
+        } else {
+            parse_public_address(destination, url, place)?
+        };
+        by_destination.insert(destination, address);
+    }
+    Ok(by_destination)
 }
 
-fn public(destination: Destination, text: &str, place: &Place) -> Result<Address, ConfigError> {
+/// Parses a URL that is written in the configuration, which every user can read. Refuses one that holds a credential.
+fn parse_public_address(
+    destination: Destination,
+    text: &str,
+    place: &Place,
+) -> Result<DestinationAddress, ConfigError> {
     let key = destination.key();
     let problem = match Url::parse(text) {
-        Ok(url) if url.login.is_none() && !destination.has_secret_url() => return Ok(Address::Public(url)),
+        Ok(url) if url.login.is_none() && !destination.has_secret_url() => return Ok(DestinationAddress::Public(url)),
         Ok(url) => format!(
             "contains a {}, and every user can read this file: write {key} = \"{SECRET}\" and put the URL in \
              keys/page-{key}-url",
@@ -129,12 +148,12 @@ fn public(destination: Destination, text: &str, place: &Place) -> Result<Address
         ),
         Err(problem) => problem.to_owned(),
     };
-    Err(unquoted(place, format!("the `{destination}` URL {problem}")))
+    Err(error_without_excerpt(place, format!("the `{destination}` URL {problem}")))
 }
 
 /// Builds an error with the file and line number but no excerpt, because errors are logged and the line may contain a
 /// secret URL.
-fn unquoted(place: &Place, message: String) -> ConfigError {
+fn error_without_excerpt(place: &Place, message: String) -> ConfigError {
     let Complaint { file, line, .. } = place.complain("");
     ConfigError::Whole { file: format!("{file}:{line}"), message }
 }

@@ -27,7 +27,8 @@ pub struct PageFragment {
 }
 
 impl PageFragment {
-    /// The key of a destination that has a single URL.
+    /// The URL that this file sets for `destination`. Always `None` for Alertmanager, which has a list, and the
+    /// command.
     pub(super) fn url(&self, destination: Destination) -> Option<&Spanned<String>> {
         match destination {
             Destination::Webhook => self.webhook.as_ref(),

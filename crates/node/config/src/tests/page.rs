@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::settings::{Address, PageSettings};
+use zeta_bft_paging::settings::{DestinationAddress, PageSettings};
 use zeta_bft_settings::toml_source::Source;
 
 fn read(fragments: &[&str]) -> Result<(Settings, PageSettings), String> {
@@ -70,7 +70,7 @@ fn each_alertmanager_is_a_page_destination_but_the_heartbeat_is_not() {
     let names = serde_json::to_string(&page.destinations()).unwrap();
     assert_eq!(names, r#"["alertmanager","alertmanager-2","alertmanager-3"]"#);
     assert_eq!(serde_json::from_str::<Vec<Destination>>(&names).unwrap(), page.destinations());
-    assert!(matches!(page.addresses[&Destination::Alertmanager(2)], Address::Secret { line: 1, lines: 2 }));
+    assert!(matches!(page.addresses[&Destination::Alertmanager(2)], DestinationAddress::Secret { line: 1, lines: 2 }));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use zeta_bft_alerter::Spells;
 use zeta_bft_paging::destination::Destination;
-use zeta_bft_paging::send::fits;
+use zeta_bft_paging::send::digest_fits;
 use zeta_bft_published::outages::{Cause, End, Ending, Repair, RepairResult, Span};
 
 const MINUTE: u64 = 60_000;
@@ -134,14 +134,14 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
 
-    let short = busy(0).render(|text| fits(Destination::Discord, text));
+    let short = busy(0).render(|text| digest_fits(Destination::Discord, text));
     assert_eq!(short.matches("Its model wrote").count(), 2);
     assert!(short.contains("vera: 24 good ticks") && short.contains("\nLeft out: 1 report. See "), "{short}");
 
     for destination in [Destination::Ntfy, Destination::Slack, Destination::Discord, Destination::Telegram] {
-        let text = busy(100).render(|text| fits(destination, text));
+        let text = busy(100).render(|text| digest_fits(destination, text));
         let missing = 100 - text.matches("\nunit-").count();
-        assert!(fits(destination, &text) && missing < 90, "{text}");
+        assert!(digest_fits(destination, &text) && missing < 90, "{text}");
         assert!(text.contains(&format!("\nLeft out: {missing} subjects, 3 personas, 3 reports. ")), "{text}");
     }
 }

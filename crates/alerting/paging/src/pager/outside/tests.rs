@@ -4,29 +4,29 @@ use crate::pager::tests::released::recorded;
 use testkit::whole::assert_whole;
 use zeta_bft_core::fixture::policy;
 
-const WORKS: Seen = Seen::Answers { since_crash: None };
+const WORKS: WardenCheck = WardenCheck::Answers { since_crash: None };
 
-fn silent() -> Seen {
-    Seen::Silent { how: "it exited with status 203".to_owned() }
+fn silent() -> WardenCheck {
+    WardenCheck::Silent { how: "it exited with status 203".to_owned() }
 }
 
 /// A watch with default timings and one check a minute.
 struct Bench {
     dir: tempfile::TempDir,
-    watch: Watch,
+    watch: WardenWatch,
     minute: u64,
     is_reachable: bool,
     /// Each delivered notice as `MINUTE STATUS`.
     sent: Vec<String>,
 }
 
-fn load(dir: &tempfile::TempDir) -> Watch {
+fn load(dir: &tempfile::TempDir) -> WardenWatch {
     let all = vec![Destination::Webhook];
-    Watch::load(
+    WardenWatch::load(
         &Paths::below(dir.path()),
         Arc::new(policy()),
         false,
-        Routes { resolving: all.clone(), all, ..Routes::default() },
+        PageRoutes { resolving: all.clone(), all, ..PageRoutes::default() },
     )
 }
 
@@ -36,18 +36,18 @@ impl Bench {
         Self { watch: load(&dir), dir, minute: 0, is_reachable: true, sent: Vec::new() }
     }
 
-    fn see(&mut self, minutes: u64, seen: &Seen) -> &mut Self {
+    fn see(&mut self, minutes: u64, seen: &WardenCheck) -> &mut Self {
         for minute in self.minute..self.minute + minutes {
             let now = Timestamp::ZERO + Duration::from_mins(minute);
-            self.watch.observe(now, minute * 60_000, seen);
+            self.watch.record_check(now, minute * 60_000, seen);
             self.watch.refresh_alertmanagers(now, minute * 60_000);
 
             while let Some(notice) = self.watch.queue.take_due(now) {
                 let result = if self.is_reachable { Ok(()) } else { Err("refused".into()) };
                 self.sent.extend(result.is_ok().then(|| format!("{minute} {}", notice.status())));
-                self.watch.queue.finish(now, minute * 60_000, &notice, result);
+                self.watch.queue.record_attempt(now, minute * 60_000, &notice, result);
             }
-            self.watch.save();
+            self.watch.save_if_changed();
         }
         self.minute += minutes;
         self
@@ -57,7 +57,7 @@ impl Bench {
 #[test]
 fn a_silent_warden_pages_at_the_third_check_then_ever_less_often_until_it_works() {
     let mut bench = Bench::new();
-    assert_eq!(bench.watch.interval(), Duration::from_mins(1));
+    assert_eq!(bench.watch.check_interval(), Duration::from_mins(1));
 
     let text = bench.see(1440, &silent()).watch.state.page.clone().unwrap().text.to_string();
     assert!(text.contains("otto") && !text.contains("/agent") && text.contains("status 203"), "{text}");
@@ -80,17 +80,17 @@ fn a_reboot_does_not_start_the_repeats_again() {
 
 #[test]
 fn a_restart_a_single_crash_and_a_stop_send_nothing() {
-    let crashed = |seconds| Seen::Answers { since_crash: Some(Duration::from_secs(seconds)) };
+    let crashed = |seconds| WardenCheck::Answers { since_crash: Some(Duration::from_secs(seconds)) };
     let mut bench = Bench::new();
 
     bench.see(2, &silent()).see(1, &WORKS).see(1, &crashed(5)).see(9, &crashed(65));
-    bench.see(2, &silent()).see(99, &Seen::Stopped).see(2, &silent());
+    bench.see(2, &silent()).see(99, &WardenCheck::Stopped).see(2, &silent());
     assert_eq!(bench.see(1, &WORKS).sent, [""; 0]);
 }
 
 #[test]
 fn a_warden_that_answers_between_its_crashes_pages() {
-    let young = Seen::Answers { since_crash: Some(Duration::from_secs(20)) };
+    let young = WardenCheck::Answers { since_crash: Some(Duration::from_secs(20)) };
     assert_eq!(Bench::new().see(1, &young).see(1, &silent()).see(9, &young).sent, ["2 firing"]);
 }
 
@@ -102,19 +102,19 @@ fn an_undelivered_page_survives_a_stop_and_a_reboot_and_is_then_resolved() {
 
     bench.watch = load(&bench.dir);
     bench.is_reachable = true;
-    assert_eq!(bench.see(90, &Seen::Stopped).see(2, &WORKS).sent, ["5 firing", "95 resolved"]);
+    assert_eq!(bench.see(90, &WardenCheck::Stopped).see(2, &WORKS).sent, ["5 firing", "95 resolved"]);
 }
 
 #[test]
 fn a_released_open_page_is_read_whole() {
     let released = recorded("warden-down");
-    let state: State = serde_json::from_str(&released).unwrap();
+    let state: WardenWatchState = serde_json::from_str(&released).unwrap();
     assert_whole(&state, &released);
 
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("warden-down.json"), &released).unwrap();
     let loaded = load(&dir).state;
-    assert_eq!(loaded.page.unwrap().topic, topic());
+    assert_eq!(loaded.page.unwrap().topic, warden_down_topic());
     assert!(!loaded.queue.is_empty() && loaded.queue == state.queue);
 }
 
@@ -132,13 +132,13 @@ fn a_released_open_page_keeps_its_labels_and_the_next_gets_todays() {
 #[test]
 fn alertmanager_hears_an_open_page_every_five_minutes_and_its_end_for_fifteen() {
     let all = vec![Destination::Alertmanager(0)];
-    let routes = Routes { resolving: all.clone(), all, ..Routes::default() };
+    let routes = PageRoutes { resolving: all.clone(), all, ..PageRoutes::default() };
     let mut bench = Bench::new();
 
     bench.watch.set_routes(routes);
 
     // A stop of the warden leaves the page open.
-    bench.see(10, &silent()).see(5, &Seen::Stopped).see(20, &WORKS);
+    bench.see(10, &silent()).see(5, &WardenCheck::Stopped).see(20, &WORKS);
 
     let resolved = (15..=30).map(|minute| format!("{minute} resolved"));
     let firing = [2, 7, 12].map(|minute| format!("{minute} firing"));

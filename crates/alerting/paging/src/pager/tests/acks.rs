@@ -42,11 +42,11 @@ fn reminders_stop_until_the_acknowledgement_ends_even_across_a_restart() {
     let mut bench = acknowledged();
     assert_eq!(remind(&mut bench, 50), WITH_OWN_ACK);
 
-    let saved = Spool::of(&bench.sent, &bench.queue).to_bytes();
+    let saved = Spool::snapshot(&bench.sent, &bench.queue).to_bytes();
     let mut bench = Bench::new();
     Spool::parse(&saved).unwrap().restore(at(0), &mut bench.sent, &mut bench.queue);
     assert_eq!(remind(&mut bench, 99), WITH_OWN_ACK);
-    assert_eq!([99_999, 100_000].map(|now_ms| ack::problems(&bench.sent, now_ms).len()), [1, 0]);
+    assert_eq!([99_999, 100_000].map(|now_ms| ack::ack_problems(&bench.sent, now_ms).len()), [1, 0]);
     assert_eq!(remind(&mut bench, 100), ALL);
 }
 
@@ -71,11 +71,11 @@ fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
         let mut bench = acknowledged();
         bench.page(50, cause, why, severity, since_ms);
         assert_eq!(reached(&mut bench), ALL, "{case}");
-        assert_eq!(ack::problems(&bench.sent, 50_000), [], "{case}");
+        assert_eq!(ack::ack_problems(&bench.sent, 50_000), [], "{case}");
     }
 
     let mut bench = acknowledged();
-    bench.at(50).resolved(&[of_db("still_down")], 50_000, None);
+    bench.at(50).queue_resolved(&[of_db("still_down")], 50_000, None);
     assert_eq!(reached(&mut bench), ALL);
     bench.page(60, "still_down", Why::First, Warning, 0);
     bench.deliver();
@@ -91,7 +91,7 @@ fn a_fault_that_comes_and_goes_stays_acknowledged() {
     let mut bench = acknowledged();
     let earlier = Some(Spells { since_ms: 0, down_ms: 20_000 });
     let page = Page { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), Why::Repeat) };
-    bench.at(50).page(&page, "db is down".into());
+    bench.at(50).queue_page(&page, "db is down".into());
     assert_eq!(reached(&mut bench), WITH_OWN_ACK);
 }
 
@@ -102,7 +102,7 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
     for (second, needs_person) in [(50, true), (60, false)] {
         let outage = Outage { since_ms: Some(0), needs_person, ..Outage::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is not shown to work") };
-        bench.at(second).page(&page_on(of_db("still_down"), Why::Repeat), text);
+        bench.at(second).queue_page(&page_on(of_db("still_down"), Why::Repeat), text);
         assert_eq!(reached(&mut bench), WITH_OWN_ACK);
     }
 }
@@ -117,7 +117,7 @@ fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
 
     let mut bench = Bench::new();
     for topic in listed.iter().map(|it| &it.topic) {
-        bench.at(1).page(&page_on(topic.clone(), Why::First), topic.cause.as_str().into());
+        bench.at(1).queue_page(&page_on(topic.clone(), Why::First), topic.cause.as_str().into());
     }
 
     let mut take = |names: &[&str]| order(names).apply(&mut bench.sent, &listed, 0);

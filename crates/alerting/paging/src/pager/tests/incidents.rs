@@ -1,9 +1,9 @@
 //! The way from the alerter's notices to the destinations, and from the problem list to the alerter.
 
 use super::*;
-use crate::courier::Routes;
+use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
-use crate::pager::dispatch::Dispatch;
+use crate::pager::dispatch::Dispatcher;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
 use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::outage::Outage;
@@ -19,26 +19,26 @@ pub(super) fn of_db(cause: &str) -> Topic {
 }
 
 pub(super) struct Bench {
-    routes: Routes,
-    pub(super) sent: Sent,
-    pub(super) queue: Queue,
+    routes: PageRoutes,
+    pub(super) sent: SentAlerts,
+    pub(super) queue: DeliveryQueue,
 }
 
 impl Bench {
     pub(super) fn new() -> Self {
         let all = vec![Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
-        let routes = Routes { resolving: all.clone(), all, severities: true, ..Routes::default() };
-        Self { routes, sent: Sent::default(), queue: Queue::default() }
+        let routes = PageRoutes { resolving: all.clone(), all, severities: true, ..PageRoutes::default() };
+        Self { routes, sent: SentAlerts::default(), queue: DeliveryQueue::default() }
     }
 
-    pub(super) fn at(&mut self, second: u64) -> Dispatch<'_> {
-        Dispatch { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
+    pub(super) fn at(&mut self, second: u64) -> Dispatcher<'_> {
+        Dispatcher { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
     pub(super) fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
         let outage = Outage { what: "db is down".into(), since_ms: Some(since_ms), ..Outage::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
-        self.at(second).page(
+        self.at(second).queue_page(
             &Page {
                 topic: of_db(cause),
                 why,
@@ -55,7 +55,7 @@ impl Bench {
     pub(super) fn deliver(&mut self) -> Vec<Notice> {
         let next = || {
             let notice = self.queue.take_due(at(0))?;
-            self.queue.finish(at(0), 0, &notice, Ok(()));
+            self.queue.record_attempt(at(0), 0, &notice, Ok(()));
             Some(notice)
         };
         std::iter::from_fn(next).collect()
@@ -80,7 +80,7 @@ fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
     let mut bench = Bench::new();
     bench.page(1, "still_down", Why::First, alerter::Severity::Critical, 0);
     bench.page(2, "ladder_spent", Why::Request, alerter::Severity::Critical, 0);
-    bench.at(9).resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None);
+    bench.at(9).queue_resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None);
 
     let notices = bench.deliver();
     let count = |to| notices.iter().filter(|notice| notice.destination == to && notice.ended_ms.is_some()).count();
@@ -116,7 +116,7 @@ pub(crate) fn outage_with_news() -> Vec<Notice> {
     }
     assert!(notices.iter().all(|notice| notice.ended_ms.is_none()));
 
-    bench.at(9).resolved(&[of_db("environment")], 5000, None);
+    bench.at(9).queue_resolved(&[of_db("environment")], 5000, None);
     notices.extend(bench.deliver());
     notices
 }
@@ -127,9 +127,9 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
         let mut bench = Bench::new();
         bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
         bench.deliver();
-        bench.at(2).resolved(&[of_db("ladder_spent")], 2000, None);
+        bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None);
         while let Some(notice) = bench.queue.take_due(at(0)) {
-            bench.queue.finish(at(0), 0, &notice, failure.clone());
+            bench.queue.record_attempt(at(0), 0, &notice, failure.clone());
         }
 
         bench.page(3, "budget_spent", Why::First, alerter::Severity::Critical, 3000);
@@ -145,7 +145,7 @@ fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
     bench.page(2, "still_stopped", Why::First, alerter::Severity::Warning, 0);
 
     for (cause, expected) in [("still_stopped", Some("db is down")), ("ladder_spent", None)] {
-        bench.at(3).resolved(&[of_db(cause)], 3000, None);
+        bench.at(3).queue_resolved(&[of_db(cause)], 3000, None);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
         assert_eq!(last.still_open.as_deref(), expected);
     }
@@ -153,10 +153,10 @@ fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
 
 #[test]
 fn a_page_that_waits_behind_its_resolution_knows_when_its_cause_ended() {
-    let mut queue = Queue::default();
+    let mut queue = DeliveryQueue::default();
     queue.push(0, &page("a"), &[Webhook]);
     let first = queue.take_due(at(0)).unwrap();
-    queue.finish(at(0), 0, &first, Err("down".into()));
+    queue.record_attempt(at(0), 0, &first, Err("down".into()));
     queue.push(0, &resolved("a"), &[Webhook]);
 
     let late = queue.take_due(at(9)).unwrap();

@@ -2,8 +2,8 @@
 
 use super::incidents::now;
 use crate::error_digests;
-use crate::notice::Message;
-use crate::pager::sent::Sent;
+use crate::notice::PageMessage;
+use crate::pager::sent::SentAlerts;
 use crate::pager::spool::Spool;
 use std::collections::BTreeSet;
 use std::fs;
@@ -36,10 +36,10 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     let mut open: BTreeSet<_> = was_sent.map(|page| page.topic.clone()).collect();
     let start = spool.alerts.iter().filter_map(|page| page.raised_ms).max().unwrap() / 1000 + 1;
 
-    let mut sent = Sent::default();
-    let memory = spool.memory_of_this_boot();
+    let mut sent = SentAlerts::default();
+    let memory = spool.memory_to_resume();
     sent.restore(Timestamp::ZERO, spool.alerts);
-    let mut alerter = Alerter::resume(Settings::default(), now(start), sent.for_alerter(start * 1000), memory);
+    let mut alerter = Alerter::resume(Settings::default(), now(start), sent.to_open_alerts(start * 1000), memory);
     assert!(alerter.starts().outages["crasher"] < start * 1000);
 
     for second in start..start + 200 {
@@ -69,10 +69,10 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
         // The memory is taken as it is, because the recording is of another boot.
         let memory = &serde_json::from_str::<serde_json::Value>(&released).unwrap()["memory"];
         let start = spool.alerts.iter().filter_map(|page| page.raised_ms).max().unwrap() / 1000 + 600;
-        let mut sent = Sent::default();
+        let mut sent = SentAlerts::default();
         sent.restore(Timestamp::ZERO, spool.alerts);
         let saved = serde_json::from_value(memory.clone()).unwrap();
-        let alerter = Alerter::resume(Settings::default(), now(start), sent.for_alerter(start * 1000), saved);
+        let alerter = Alerter::resume(Settings::default(), now(start), sent.to_open_alerts(start * 1000), saved);
 
         assert_whole(&alerter.memory(), &memory.to_string());
     }
@@ -81,10 +81,10 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
 #[test]
 fn a_released_alert_keeps_its_labels_when_it_pages_again() {
     let spool = Spool::parse(recorded("pages-news").as_bytes()).unwrap();
-    let page = Message::new(spool.alerts[0].topic.clone(), "again".into(), 0);
-    assert!(Sent::default().raise(Timestamp::ZERO, page.clone()).has_service_labels);
+    let page = PageMessage::new(spool.alerts[0].topic.clone(), "again".into(), 0);
+    assert!(SentAlerts::default().raise(Timestamp::ZERO, page.clone()).has_service_labels);
 
-    let mut sent = Sent::default();
+    let mut sent = SentAlerts::default();
     sent.restore(Timestamp::ZERO, spool.alerts);
     assert!(!sent.raise(Timestamp::ZERO, page).has_service_labels);
 }
