@@ -11,14 +11,14 @@ use log_tail::LogTail;
 use std::io::{BufReader, IsTerminal as _};
 use std::process::ExitCode;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::Role;
+use zeta_bft_k3s::NodeRole;
 use zeta_bft_k3s::advice::datastore;
 use zeta_bft_k3s::advice::with_manual_path;
 use zeta_bft_k3s::decision::classify;
-use zeta_bft_k3s::diagnose::input::{self, Obstacle};
-use zeta_bft_k3s::diagnose::{Scene, State, diagnose, is_k3s_log, order};
+use zeta_bft_k3s::diagnose::input::{self, StartBlocker};
+use zeta_bft_k3s::diagnose::{AssumedState, DiagnosisScenario, diagnose, is_k3s_log, order};
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_k3s::settings::rules::Act;
+use zeta_bft_k3s::settings::rules::RuleAction;
 use zeta_bft_published::opinion::{self, Opinion};
 use zeta_bft_report as report;
 use zeta_bft_untrusted as untrusted;
@@ -26,12 +26,12 @@ use zeta_bft_untrusted as untrusted;
 const LOG_HINT: &str = "run journalctl as root, and use `-u k3s-agent` on a worker";
 
 /// Explains why systemd never ran k3s.
-fn failed_start_text(obstacle: &Obstacle) -> String {
+fn failed_start_text(obstacle: &StartBlocker) -> String {
     const SEE_UNIT: &str = "See `systemctl cat` and `systemctl status` for the unit.";
 
     let command = match obstacle {
-        Obstacle::Command(command) => command,
-        Obstacle::Refusal(line) => {
+        StartBlocker::Command(command) => command,
+        StartBlocker::Refusal(line) => {
             return format!("k3s did not run, because systemd refuses its unit. {SEE_UNIT} Log: {line}");
         }
     };
@@ -72,7 +72,7 @@ struct K3sArgs {
     role: Option<RoleArg>,
     /// The state of the unit. Default: inferred from the log.
     #[arg(long)]
-    state: Option<State>,
+    state: Option<AssumedState>,
     /// The log is this node's: ask its agents what changed since k3s was last stable.
     #[arg(long)]
     local: bool,
@@ -127,7 +127,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 }
 
 fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
-    if args.state == Some(State::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
+    if args.state == Some(AssumedState::CutOff) && matches!(args.role, Some(RoleArg::Server)) {
         return Err(
             Failure::new("only an agent can be in the state cut-off").hint("use `--state unready` for a server")
         );
@@ -140,21 +140,21 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     let mut lines = order::oldest_first(stdin.lock()).map_err(input::InputError::Read)?;
     let mut tail = LogTail::new(&mut lines);
     let log = if args.ask || args.evidence {
-        input::read(BufReader::new(&mut tail))?
+        input::read_saved_log(BufReader::new(&mut tail))?
     } else {
-        input::read(tail.input_mut())?
+        input::read_saved_log(tail.input_mut())?
     };
     if args.ask && tail.is_empty() {
         return Err(Failure::new("the log is empty, so no model was asked").hint(LOG_HINT));
     }
 
     let role = args.role.map(|role| match role {
-        RoleArg::Server => Role::Server,
-        RoleArg::Agent => Role::Agent,
+        RoleArg::Server => NodeRole::Server,
+        RoleArg::Agent => NodeRole::Agent,
     });
-    let scene = Scene::infer(role, args.state, &log);
+    let scene = DiagnosisScenario::infer(role, args.state, &log);
     if !is_k3s_log(&log) {
-        if scene.is_baseless() && !args.ask && !args.evidence {
+        if scene.is_pure_guess() && !args.ask && !args.evidence {
             return Err(Failure::new("no result, because the input has no line in a k3s log format").hint(LOG_HINT));
         }
         complain!("warning: the input has no line in a k3s log format; {LOG_HINT}");
@@ -195,8 +195,13 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Runs the built-in k3s rules on `log`. With `local`, also uses this node's files and its agents' record of changes.
-fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Result<K3sDiagnosis, Failure> {
-    let Scene { role, state, .. } = scene;
+fn apply_rules(
+    paths: &Paths,
+    local: bool,
+    scene: DiagnosisScenario,
+    log: input::SavedLog,
+) -> Result<K3sDiagnosis, Failure> {
+    let DiagnosisScenario { role, state, .. } = scene;
 
     let mut finding = diagnose(&K3sConfig::new(role), state, &log.runs);
     if local {
@@ -212,14 +217,14 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     }
 
     let line = classify::log_line(&finding).map(|line| line.replace(untrusted::is_invisible, ""));
-    let exit = if matches!(state, State::CrashLoop | State::Failed) { log.last_exit } else { None };
+    let exit = if matches!(state, AssumedState::CrashLoop | AssumedState::Failed) { log.last_exit } else { None };
     let cause = match (&line, exit) {
         (Some(line), Some(exit)) if is_minor || exit.contains("code=killed") => {
             format!("{} systemd reports: {exit}. Log: {line}", finding.says)
         }
         (Some(line), _) => format!("{} Log: {line}", finding.says),
         (None, Some(exit)) => format!("{} The log has no current error. systemd reports: {exit}", finding.says),
-        (None, None) if state == State::Running => format!(
+        (None, None) if state == AssumedState::Running => format!(
             "{} Errors about single pods are ignored, and so are most others if k3s passes its health checks. If it does not, use `--state unready` or `node-not-ready`.",
             finding.says
         ),
@@ -238,16 +243,16 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
     } else {
         None
     };
-    let logged = log.changes.map(|changes| changes.weigh_upgrades(&finding.row));
+    let logged = log.changes.map(|changes| changes.discount_unrelated_upgrades(&finding.row));
     let cause = match recorded.or(logged) {
         Some(changes) => format!("{changes} {cause}"),
         None => cause,
     };
 
-    if let Some(Obstacle::Refusal(line)) = log.obstacle {
+    if let Some(StartBlocker::Refusal(line)) = log.obstacle {
         return Ok(K3sDiagnosis {
             rule: classify::NO_RULE.to_owned(),
-            action: Act::None.as_str(),
+            action: RuleAction::None.as_str(),
             page: true,
             is_conditional: false,
             cause,
@@ -264,7 +269,7 @@ fn apply_rules(paths: &Paths, local: bool, scene: Scene, log: input::Runs) -> Re
         page: finding.page,
         cause,
         line,
-        assumed: scene.assumed(),
+        assumed: scene.describe_assumptions(),
         model_output: None,
     })
 }

@@ -23,8 +23,10 @@ pub mod faults {
     pub use zeta_bft_k3s::compat::read_rules as read;
 }
 pub mod k3s {
-    pub use zeta_bft_k3s::settings::config::{FAILED_SAMPLES as FAILED_LOOKS, GRACE, K3sConfig};
-    pub use zeta_bft_k3s::settings::schedule::{Turn, Window};
+    pub use zeta_bft_k3s::settings::config::{
+        DEFAULT_FAILED_SAMPLES as FAILED_LOOKS, DEFAULT_GRACE as GRACE, K3sConfig,
+    };
+    pub use zeta_bft_k3s::settings::schedule::{MaintenanceWindow as Window, RestartTurn as Turn};
 }
 pub mod never {
     pub use zeta_bft_policy::never::{Aside, Grounds, Never, check_command, check_normal, check_path};

@@ -1,7 +1,7 @@
 //! Keeps the public API `zeta_bft::lookout` of earlier releases working.
 
 pub use zeta_bft_k3s::collector::{
-    CollectorError, CollectorError as LookoutError, FILE_CHECK_INTERVAL as LOOK_EVERY, Watched,
+    CollectorError, CollectorError as LookoutError, FILE_CHECK_INTERVAL as LOOK_EVERY, WatchedSubject as Watched,
 };
 
 /// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.

@@ -26,7 +26,9 @@ pub(super) fn run(paths: &Paths, about: &str, workload: Option<&str>) -> Result<
 
     let settings = zeta_bft_config::load(paths).map_err(crate::commands::config_failure)?;
     let subject = NameResolver::for_subjects(Some(&settings)).resolve(about, UNKNOWN_NAME)?;
-    if workload.is_some() && !settings.pods.iter().any(|(name, pods)| name.as_str() == subject && pods.has_watch()) {
+    if workload.is_some()
+        && !settings.pods.iter().any(|(name, pods)| name.as_str() == subject && pods.watches_any_namespace())
+    {
         let failure = Failure::new(format!("{subject} has no watched workloads"));
         return Err(failure.hint("--workload needs a k3s subject with `pod_namespaces`").code(UNKNOWN_NAME));
     }

@@ -16,9 +16,9 @@ use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::probes::{dns, service};
 use zeta_bft_k3s::settings::discovery::DiscoveryError;
 use zeta_bft_k3s::settings::pods::PodSettings;
-use zeta_bft_k3s::settings::renewal::Holder;
-use zeta_bft_k3s::settings::rules::CLUSTER_DNS;
-use zeta_bft_k3s::{Credential, Role};
+use zeta_bft_k3s::settings::renewal::CredentialHolder;
+use zeta_bft_k3s::settings::rules::CLUSTER_DNS_RULE;
+use zeta_bft_k3s::{ApiCredential, NodeRole};
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::collector;
 use zeta_bft_runbooks::settings::missing_safe_entries;
@@ -180,7 +180,7 @@ fn add_extras(
         has_changed |= allow_dns_probe(found, settings, args.dry_run)?;
     }
     if let Some((name, k3s)) = settings.k3s.first_key_value()
-        && k3s.credential == Credential::Nobody
+        && k3s.credential == ApiCredential::Nobody
     {
         has_changed |= credential::configure_installed(paths, name.as_str(), args.dry_run)?;
     }
@@ -199,7 +199,7 @@ fn nixos_refusal(hint: &str) -> Failure {
 
 /// Lets the agents reach the `kubernetes` Service and its present endpoints. Returns whether that changed their unit.
 fn allow_service_probe(found: &K3sInstallation, dry_run: bool) -> Result<bool, Failure> {
-    let addresses = match block_on(async { Ok(service::addresses_for_root(&found.setup).await) })? {
+    let addresses = match block_on(async { Ok(service::look_up_addresses_as_root(&found.setup).await) })? {
         Ok(addresses) => addresses.allow_list(),
         Err(why) => {
             complain!("note: cannot look up the kubernetes Service ({why}). Run this again as root once k3s is ready.");
@@ -213,7 +213,7 @@ fn allow_service_probe(found: &K3sInstallation, dry_run: bool) -> Result<bool, F
 /// Opens the pod network to the agents, or closes it if the DNS probe is off. Returns whether that changed their unit.
 fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run: bool) -> Result<bool, Failure> {
     let path = Path::new(DNS_DROP_IN);
-    let is_probe_off = settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS);
+    let is_probe_off = settings.k3s.values().flat_map(|k3s| &k3s.ignored).any(|name| name == CLUSTER_DNS_RULE);
     if is_probe_off {
         if dry_run || !path.exists() {
             return Ok(false);
@@ -224,7 +224,7 @@ fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run
         return Ok(true);
     }
 
-    let Some(addresses) = block_on(async { Ok(dns::sandbox::allow_list(&found.setup).await) })? else {
+    let Some(addresses) = block_on(async { Ok(dns::sandbox::ip_allow_list(&found.setup).await) })? else {
         complain!("note: cannot find the pod network or its DNS address. Run this again as root once a pod runs here.");
         return Ok(false);
     };
@@ -232,7 +232,7 @@ fn allow_dns_probe(found: &K3sInstallation, settings: &config::Settings, dry_run
     if has_changed {
         say!(
             "To probe the cluster's DNS, the agents may now reach the whole pod network, on any port ({addresses}). \
-             To undo that, add \"{CLUSTER_DNS}\" to ignored_faults, and run this again."
+             To undo that, add \"{CLUSTER_DNS_RULE}\" to ignored_faults, and run this again."
         );
     }
     Ok(has_changed)
@@ -279,7 +279,7 @@ fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) 
     // Only a dry run has no subject yet.
     let settings = config::load(paths).map_err(config_failure)?;
     let subject = settings.k3s.iter().next();
-    if subject.is_some_and(|(_, k3s)| k3s.credential == Credential::Nobody) {
+    if subject.is_some_and(|(_, k3s)| k3s.credential == ApiCredential::Nobody) {
         complain!(
             "warning: the pod watch needs a credential. Issue one as {} describes, and run this again.",
             manual::page("k3s.md")
@@ -304,7 +304,7 @@ fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) 
 }
 
 fn watches_pods(settings: &config::Settings) -> bool {
-    settings.pods.values().any(PodSettings::has_watch)
+    settings.pods.values().any(PodSettings::watches_any_namespace)
 }
 
 /// Writes a new file of `conf.d` that turns on `feature`, and removes it again if it makes the configuration invalid.
@@ -344,7 +344,7 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
 
     if !watches_pods(&settings) {
-        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED, platform().watch_pods());
+        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED_TEXT, platform().watch_pods());
     }
     say!(
         "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
@@ -384,8 +384,8 @@ fn issue_credential(found: &K3sInstallation, exists: bool) -> Result<(), Failure
 
 /// On a k3s server, runs `mint-credential --renew` for each credential that exists.
 fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
-    let mut holders = vec![Holder::Agents, Holder::Personas];
-    holders.retain(|holder| holder.certificate().exists());
+    let mut holders = vec![CredentialHolder::Agents, CredentialHolder::Personas];
+    holders.retain(|holder| holder.certificate_path().exists());
     if holders.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -393,14 +393,14 @@ fn renew_credentials(paths: &Paths) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
     let configured = settings.k3s.values().next().map(|k3s| (k3s.role, k3s.data().to_owned()));
     let discovered = || guard::find_k3s(None)?.ok().map(|found| (found.setup.role(), found.setup.data_dir));
-    let Some((Role::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
+    let Some((NodeRole::Server, data)) = configured.or_else(discovered) else { return Ok(ExitCode::SUCCESS) };
 
     // Find the script relative to this program, because NixOS has no /usr/share.
     let script = std::env::current_exe()?.with_file_name("../share/zeta-bft/k3s/mint-credential");
     let mut code = ExitCode::SUCCESS;
     for holder in holders {
         let mut mint = Command::new(&script);
-        mint.args(holder.flag()).args(["--renew", "--tls"]).arg(data.join("server/tls"));
+        mint.args(holder.mint_flag()).args(["--renew", "--tls"]).arg(data.join("server/tls"));
         let status =
             mint.status().map_err(|error| Failure::new(format!("cannot run {}: {error}", script.display())))?;
         if !status.success() {

@@ -12,15 +12,15 @@ use zeta_bft::protocol::evidence::{
 };
 use zeta_bft::protocol::types::{Incarnation, InvocationId};
 use zeta_bft_k3s::advice::pods::container_log;
-use zeta_bft_k3s::decision::classify::{self, Finding, Judge, Unit};
-use zeta_bft_k3s::decision::history::History;
-use zeta_bft_k3s::log::Tally;
+use zeta_bft_k3s::decision::classify::{self, Finding, ObservedUnit, SampleClassifier};
+use zeta_bft_k3s::decision::history::SampleHistory;
+use zeta_bft_k3s::log::ErrorTally;
 use zeta_bft_k3s::log::fatal::{FATAL_MAX, Fatal, is_fatal, last_fatal};
 use zeta_bft_k3s::log::signature::signature;
-use zeta_bft_k3s::probes::dns::query::read_response;
+use zeta_bft_k3s::probes::dns::query::parse_response;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_k3s::settings::rules::Act;
-use zeta_bft_k3s::{Certificate, Mount, Probe, Role, Sample, probe_over, ready_condition};
+use zeta_bft_k3s::settings::rules::RuleAction;
+use zeta_bft_k3s::{Certificate, Mount, NodeRole, Probe, Sample, probe_over, ready_condition};
 
 /// Fuzzes the HTTP client. The input is everything that the server sends on the connection. It is also read as a
 /// DNS response.
@@ -49,30 +49,30 @@ pub(crate) fn http(data: &[u8]) {
     let _ = ready_condition(data);
 
     let id = data.first_chunk().copied().map_or(0, u16::from_be_bytes);
-    assert!(read_response(id, data).is_none() || data.len() >= 12);
-    assert_eq!(read_response(!id, data), None, "the response to another query");
+    assert!(parse_response(id, data).is_none() || data.len() >= 12);
+    assert_eq!(parse_response(!id, data), None, "the response to another query");
 }
 
 /// Reads the input as a container's log, and as the fields of the kubelet's line about a failed sandbox.
 fn pod_errors(data: &[u8]) {
     let fields = String::from_utf8_lossy(data).replace(char::is_control, " ");
-    let mut tally = Tally::default();
-    tally.push(
+    let mut tally = ErrorTally::default();
+    tally.add_line(
         &format!("E0102 03:04:05.6 1 a.go:1] \"CreatePodSandbox for pod failed\"{fields}"),
         Duration::ZERO,
         None,
     );
 
     let of_sandbox = tally.summary(Duration::ZERO).sandboxes.and_then(|failures| failures.error);
-    for line in of_sandbox.into_iter().chain(container_log::error_in(data, true)) {
+    for line in of_sandbox.into_iter().chain(container_log::quote_errors(data, true)) {
         assert!(line.chars().count() <= 300 && is_plain(&line), "{line:?}");
     }
 }
 
 /// Fuzzes the parsers of plain lines and of `journalctl` output. The first byte says whether k3s has a current invocation ID.
 pub(crate) fn journal(data: &[u8]) {
-    let mut tally = Tally::default();
-    String::from_utf8_lossy(data).split(char::is_control).for_each(|line| tally.push(line, Duration::ZERO, None));
+    let mut tally = ErrorTally::default();
+    String::from_utf8_lossy(data).split(char::is_control).for_each(|line| tally.add_line(line, Duration::ZERO, None));
     assert!(tally.summary(Duration::ZERO).errors.iter().all(|error| error.line.len() <= FATAL_MAX));
     pod_errors(data);
 
@@ -92,10 +92,11 @@ pub(crate) fn journal(data: &[u8]) {
     assert!(short.chars().count() <= 200);
 }
 
-fn judge(role: Role) -> &'static Judge {
-    static JUDGES: OnceLock<[Judge; 2]> = OnceLock::new();
-    let judges = JUDGES.get_or_init(|| [Role::Server, Role::Agent].map(|role| Judge::new(&K3sConfig::new(role))));
-    &judges[usize::from(role == Role::Agent)]
+fn judge(role: NodeRole) -> &'static SampleClassifier {
+    static JUDGES: OnceLock<[SampleClassifier; 2]> = OnceLock::new();
+    let judges = JUDGES
+        .get_or_init(|| [NodeRole::Server, NodeRole::Agent].map(|role| SampleClassifier::new(&K3sConfig::new(role))));
+    &judges[usize::from(role == NodeRole::Agent)]
 }
 
 fn probe(data: &mut Reader<'_>) -> Probe {
@@ -159,8 +160,8 @@ fn run(number: u8) -> Incarnation {
 /// Fuzzes the k3s fault rules. The input encodes up to sixteen consecutive samples of one k3s.
 pub(crate) fn sample(data: &[u8]) {
     let mut data = Reader(data);
-    let judge = judge(if data.byte() & 1 == 0 { Role::Server } else { Role::Agent });
-    let mut history = History::default();
+    let judge = judge(if data.byte() & 1 == 0 { NodeRole::Server } else { NodeRole::Agent });
+    let mut history = SampleHistory::default();
     for number in 1..=16_u64 {
         if data.0.is_empty() {
             return;
@@ -223,12 +224,12 @@ pub(crate) fn sample(data: &[u8]) {
         add_log_line(&mut sample, &mut data);
 
         let since = if data.byte() & 1 == 0 { at } else { at + Duration::from_secs(1) };
-        let unit = Unit { state: &state, since, exit_zero: ExitZero::Operator };
-        let finding = judge.finding(at, &sample, unit, &history);
-        assert_eq!(finding, judge.finding(at, &sample, unit, &history), "classification is deterministic");
+        let unit = ObservedUnit { state: &state, since, exit_zero: ExitZero::Operator };
+        let finding = judge.classify(at, &sample, unit, &history);
+        assert_eq!(finding, judge.classify(at, &sample, unit, &history), "classification is deterministic");
         check_invariants(&finding, &sample, &state, classify_unit(&state, ExitZero::Operator, at));
-        classify::record(&finding, &mut history, &sample, &state);
-        assert_eq!(judge.finding(at, &sample, unit, &history).verdict, finding.verdict, "judged again");
+        classify::record_finding(&finding, &mut history, &sample, &state);
+        assert_eq!(judge.classify(at, &sample, unit, &history).verdict, finding.verdict, "judged again");
     }
 }
 
@@ -239,9 +240,9 @@ fn add_log_line(sample: &mut Sample, data: &mut Reader<'_>) {
     let line = String::from_utf8_lossy(data.frame()).into_owned();
     let line: String = line.chars().filter(|c| !c.is_control()).take(FATAL_MAX / 4).collect();
     let run = run(flags & 3).invocation;
-    let mut tally = Tally::default();
+    let mut tally = ErrorTally::default();
     for _ in 0..flags >> 2 & 7 {
-        tally.push(&line, Duration::ZERO, None);
+        tally.add_line(&line, Duration::ZERO, None);
     }
     sample.log = Some((run, tally.summary(Duration::from_secs(u64::from(flags >> 5 & 3) * 50))));
     sample.fatal = (flags & 0x80 != 0).then_some(Fatal { line, run });
@@ -250,7 +251,9 @@ fn add_log_line(sample: &mut Sample, data: &mut Reader<'_>) {
 /// Asserts the invariants that must hold for any response or log line from k3s.
 fn check_invariants(finding: &Finding, sample: &Sample, state: &UnitState, reading: UnitReading) {
     if finding.is_votable() {
-        assert!(matches!(finding.class, Some(FaultClass::Crash | FaultClass::Broken)) && finding.act != Act::None);
+        assert!(
+            matches!(finding.class, Some(FaultClass::Crash | FaultClass::Broken)) && finding.act != RuleAction::None
+        );
         assert_eq!(sample.run, Some(state.incarnation), "a vote is for the sampled run");
         assert!(!matches!(reading, UnitReading::Operator(_)), "no vote against the operator's stop");
     }

@@ -10,7 +10,7 @@ use testkit::whole::{assert_whole, contains, read_whole};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::Ending;
 use zeta_bft_k3s::collector::report::fingerprint::Fingerprint;
-use zeta_bft_k3s::settings::discovery::Setup;
+use zeta_bft_k3s::settings::discovery::K3sSetup;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_status::problems::disk::growth::Growth;
 use zeta_bft_status::problems::warden::{Fault, LastError};
@@ -119,14 +119,14 @@ fn the_last_stable_run_of_k3s_and_its_probe_settings_are_read_whole() {
     let stable: Fingerprint = read_whole(&field("k3s-stable", "stable"));
     assert!(stable.files.unwrap()["/etc/rancher/k3s/config.yaml"].content.is_some());
 
-    let setup: Setup = read_whole(&field("k3s-setup", "setup"));
+    let setup: K3sSetup = read_whole(&field("k3s-setup", "setup"));
     assert_eq!(setup.kubelet.unwrap().to_string(), "127.0.0.1:10248");
 }
 
 #[test]
 fn the_hosts_of_an_external_datastore_are_read_whole() {
     let released = json(&V0_5.read("files/k3s-setup.json"))["setup"].to_string();
-    let setup: Setup = read_whole(&released);
+    let setup: K3sSetup = read_whole(&released);
     assert_eq!(serde_json::json!(setup)["etcd"]["external_hosts"], "127.0.0.1:5432");
 }
 

@@ -36,5 +36,8 @@ fn the_decision_does_no_io() {
     refuse(&decision, &["std::fs", "std::io", "std::env", "std::process", "std::thread", "Instant", "SystemTime"]);
     refuse(&decision, &["UdpSocket", "TcpStream", "UnixStream", "UnixDatagram", "exists", "metadata"]);
     // The readers of the earlier stages.
-    refuse(&decision, &["discovery", "CollectedFile", "Files", "Network", "Observer", "Endpoint", "flannel", "prober"]);
+    refuse(
+        &decision,
+        &["discovery", "CollectedFile", "K3sFileChecker", "HostNetwork", "Observer", "Endpoint", "flannel", "prober"],
+    );
 }

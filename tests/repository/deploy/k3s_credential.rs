@@ -201,7 +201,7 @@ fn a_renewal_keeps_the_subject_and_lifetime_and_happens_only_when_due() {
         let renewed = server.files();
         assert_ne!(renewed[2], old[2], "the key is new");
         assert_eq!(server.shows(&["-subject"]), "subject=CN=zeta-bft:old-name,O=changed\n");
-        let valid = zeta_bft_k3s::collector::certificates::validity_of(&renewed[1]).unwrap();
+        let valid = zeta_bft_k3s::collector::certificates::first_validity_period(&renewed[1]).unwrap();
         assert_eq!((valid.end - valid.start) / 86_400, days);
 
         assert!(server.renew().status.success());

@@ -3,7 +3,7 @@
 use super::finding::ReportSection;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
-use zeta_bft_k3s::collector::report::{CollectedFile, Disbelief};
+use zeta_bft_k3s::collector::report::{CollectedFile, ReportRejection};
 
 const UNIT: &str = "zeta-bft-lookout.service";
 
@@ -28,12 +28,14 @@ pub fn check(reports: &[(SubjectName, CollectedFile)], now: Timestamp, section: 
             Ok(facts) => section.skipped("lookout-unseen", subject, facts.files.unseen.join("; ")),
             // A boot ID mismatch is inconclusive, because in a container `doctor` may see a different boot ID from the
             // collector's. Agents are sandboxed like the collector, so they may still accept the collector's report.
-            Err(Disbelief::OtherBoot) => section.skipped("lookout-unread", subject, Disbelief::OtherBoot.to_string()),
+            Err(ReportRejection::OtherBoot) => {
+                section.skipped("lookout-unread", subject, ReportRejection::OtherBoot.to_string())
+            }
             Err(disbelief) => {
                 let text = format!("{disbelief}; agents cannot see k3s's error log or detect empty key files");
                 let fix = format!("check `journalctl -u {UNIT}`, then run `systemctl restart {UNIT}`");
                 match disbelief {
-                    Disbelief::NotRoots(_) | Disbelief::Writable(_) => {
+                    ReportRejection::NotRoots(_) | ReportRejection::Writable(_) => {
                         let fix = "find out what changed the file (this takes root access); ".to_owned() + &fix;
                         section.error("lookout-forged", subject, text, fix);
                     }

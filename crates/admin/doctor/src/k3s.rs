@@ -16,11 +16,11 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::ownership::{FileInfo, Node, Unread, Writer, weaknesses_to_report};
 use zeta_bft_k3s::advice::pods;
-use zeta_bft_k3s::inspect::Api;
+use zeta_bft_k3s::inspect::ApiInspector;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_k3s::settings::discovery::servers_read_by;
-use zeta_bft_k3s::settings::renewal::{self, Holder};
-use zeta_bft_k3s::{Credential, K3sSettings, ends_of};
+use zeta_bft_k3s::settings::discovery::read_server_addresses_with;
+use zeta_bft_k3s::settings::renewal::{self, CredentialHolder};
+use zeta_bft_k3s::{ApiCredential, K3sSettings, certificate_expiries};
 use zeta_bft_settings::platform::platform;
 
 /// The agents' supplementary group, which may read the client key for k3s's API server.
@@ -77,14 +77,14 @@ pub fn check(facts: &K3sCheckInputs<'_>, configured: &BTreeMap<SubjectName, K3sC
         check.check_data_dir(config);
         check.check_ca(&observer, &K3sSettings::with_data(config.role, config.data()).ca);
         match &observer.credential {
-            Credential::Nobody => check.warn_no_credential(),
-            Credential::Token { file } => {
+            ApiCredential::Nobody => check.warn_no_credential(),
+            ApiCredential::Token { file } => {
                 check.check_secret_file(file);
             }
-            Credential::Certificate { certificate, key } => check.check_client_certificate(config, certificate, key),
+            ApiCredential::Certificate { certificate, key } => check.check_client_certificate(config, certificate, key),
         }
         check.check_other_servers_allowed(&observer);
-        if config.role == zeta_bft_k3s::Role::Agent {
+        if config.role == zeta_bft_k3s::NodeRole::Agent {
             check.check_worker_servers_allowed(config.data());
         }
     }
@@ -95,11 +95,11 @@ pub fn check(facts: &K3sCheckInputs<'_>, configured: &BTreeMap<SubjectName, K3sC
 /// Adds a note for each k3s whose pods are not watched. It is no warning, because the watch is the operator's choice.
 pub(crate) fn note_unwatched_pods(settings: &Settings) -> Vec<ReportSection> {
     let mut sections = Vec::new();
-    for (name, _) in settings.pods.iter().filter(|(_, pods)| !pods.has_watch()) {
+    for (name, _) in settings.pods.iter().filter(|(_, pods)| !pods.watches_any_namespace()) {
         let fix =
             format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
         let mut section = ReportSection::new(CheckGroup::K3s);
-        section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED, Some(fix));
+        section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED_TEXT, Some(fix));
         sections.push(section);
     }
     sections
@@ -108,9 +108,9 @@ pub(crate) fn note_unwatched_pods(settings: &Settings) -> Vec<ReportSection> {
 /// Adds a note for each k3s whose Events the agents may not list. It is no warning, because that right is optional.
 pub(crate) async fn note_unreadable_events(settings: &Settings) -> Vec<ReportSection> {
     let mut sections = Vec::new();
-    for (name, pods) in settings.pods.iter().filter(|(_, pods)| pods.has_watch()) {
+    for (name, pods) in settings.pods.iter().filter(|(_, pods)| pods.watches_any_namespace()) {
         let Some(config) = settings.k3s.get(name) else { continue };
-        let Ok(api) = Api::new(config, &settings.policy.subjects[name].unit) else { continue };
+        let Ok(api) = ApiInspector::new(config, &settings.policy.subjects[name].unit) else { continue };
 
         let mut refused = Vec::new();
         for namespace in &pods.namespaces {
@@ -144,7 +144,7 @@ fn check_personas_kubeconfig(facts: &K3sCheckInputs<'_>, section: &mut ReportSec
         Err(Unread::Absent) => return,
         Err(error) => return section.skipped(ID, PERSONAS_CERTIFICATE, error.to_string()),
     };
-    let text = match ends_of(pem.as_bytes()).first().copied() {
+    let text = match certificate_expiries(pem.as_bytes()).first().copied() {
         None => "contains no certificate, so the personas' kubectl fails".to_owned(),
         Some(end) if end <= facts.now => format!("expired at {}, so the personas' kubectl fails", rfc3339_s(end)),
         Some(end) if end - facts.now < EXPIRY_WARNING => {
@@ -203,7 +203,7 @@ impl K3sChecker<'_> {
         let place = observer.ca.display().to_string();
         let Some(pinned) = self.check_and_read(path, CA_IDS) else { return };
 
-        if ends_of(pinned.as_bytes()).is_empty() {
+        if certificate_expiries(pinned.as_bytes()).is_empty() {
             let text = "contains no certificate, so agents cannot verify the API server";
             return self.section.error(
                 "k3s-ca-bad",
@@ -239,12 +239,12 @@ impl K3sChecker<'_> {
         let Some(pem) = self.check_and_read(certificate, CERTIFICATE_IDS) else { return };
 
         let place = certificate.display().to_string();
-        let fix = if certificate == Holder::Agents.certificate() {
-            Holder::Agents.mint_step(config, config.node.as_deref())
+        let fix = if certificate == CredentialHolder::Agents.certificate_path() {
+            CredentialHolder::Agents.mint_instructions(config, config.node.as_deref())
         } else {
-            renewal::replace_step(certificate)
+            renewal::replace_instructions(certificate)
         };
-        let Some(end) = ends_of(pem.as_bytes()).first().copied() else {
+        let Some(end) = certificate_expiries(pem.as_bytes()).first().copied() else {
             return self.section.error("k3s-certificate-bad", &place, "contains no certificate", fix);
         };
 
@@ -383,7 +383,7 @@ impl K3sChecker<'_> {
 
         let node = self.facts.node;
         let mut unread = None;
-        let servers = servers_read_by(data, |path| match node.read(path) {
+        let servers = read_server_addresses_with(data, |path| match node.read(path) {
             Ok(text) => Some(text.into_bytes()),
             Err(Unread::Absent) => None,
             Err(error) => {

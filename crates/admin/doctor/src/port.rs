@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use tokio::net::unix::UCred;
 use zeta_bft_host::ownership::Unread;
-use zeta_bft_k3s::holders;
+use zeta_bft_k3s::read_listener_uids;
 
 /// An agent's TCP port, and the users that listen on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,10 +28,13 @@ impl AgentPort {
             Some(pid) => pid.to_string(),
             None => "self".to_owned(),
         };
-        let holders = holders(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => Unread::Other("too many listening sockets to search".into()),
-            _ => error.into(),
-        });
+        let holders =
+            read_listener_uids(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| {
+                match error.kind() {
+                    io::ErrorKind::FileTooLarge => Unread::Other("too many listening sockets to search".into()),
+                    _ => error.into(),
+                }
+            });
         Self { address, holders, served_by: agent.map(|agent| agent.uid()) }
     }
 

@@ -100,7 +100,8 @@ impl Recommendations<'_> {
     }
 
     fn check_pod_logs(&mut self) {
-        for (name, _) in self.settings.pods.iter().filter(|(_, pods)| pods.has_watch() && !pods.quotes_logs) {
+        for (name, _) in self.settings.pods.iter().filter(|(_, pods)| pods.watches_any_namespace() && !pods.quotes_logs)
+        {
             let change = if self.platform.is_nixos() {
                 format!("add `zeta.bft.subjects.{name}.pod_logs = true;`")
             } else {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_k3s::settings::config::GRACE;
-use zeta_bft_k3s::settings::discovery::{DiscoveryError, Setup, discover, servers};
-use zeta_bft_k3s::{K3sSettings, holders};
+use zeta_bft_k3s::settings::config::DEFAULT_GRACE;
+use zeta_bft_k3s::settings::discovery::{DiscoveryError, K3sSetup, discover, read_server_addresses};
+use zeta_bft_k3s::{K3sSettings, read_listener_uids};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
@@ -21,7 +21,7 @@ pub(crate) const UNITS: [&str; 2] = ["k3s.service", "k3s-agent.service"];
 #[derive(Debug)]
 pub struct K3sInstallation {
     pub unit: String,
-    pub setup: Setup,
+    pub setup: K3sSetup,
 }
 
 /// Finds k3s in `unit`, or else in the usual units, preferring a running one. `None` if no such unit exists.
@@ -85,7 +85,7 @@ impl K3sInstallation {
     pub fn lacks_kube_proxy(&self) -> Option<bool> {
         let listens = |address: Option<_>| {
             let Some(address) = address else { return false };
-            holders(Path::new("/proc/self/net"), address).is_ok_and(|sockets| !sockets.is_empty())
+            read_listener_uids(Path::new("/proc/self/net"), address).is_ok_and(|sockets| !sockets.is_empty())
         };
         if self.setup.server || self.setup.kube_proxy.is_none() || listens(self.setup.kube_proxy) {
             return Some(false);
@@ -128,7 +128,8 @@ impl K3sInstallation {
     /// A drop-in that lets the agents on a worker node connect to the k3s servers. They need that to tell whether only
     /// k3s has lost its connection or the network is down.
     fn servers_drop_in(&self) -> Option<(PathBuf, String)> {
-        let addresses: Vec<_> = servers(&self.setup.data_dir).iter().map(|server| server.ip().to_string()).collect();
+        let addresses: Vec<_> =
+            read_server_addresses(&self.setup.data_dir).iter().map(|server| server.ip().to_string()).collect();
         if self.setup.server || addresses.is_empty() {
             return None;
         }
@@ -158,7 +159,7 @@ impl K3sInstallation {
 
 /// Whether a worker has been active for long enough to have started kube-proxy, which starts after its kubelet.
 fn has_joined(unit: &UnitStatus, now: Duration) -> bool {
-    unit.active_for(now) >= Some(GRACE)
+    unit.active_for(now) >= Some(DEFAULT_GRACE)
 }
 
 #[cfg(test)]

@@ -23,10 +23,10 @@ pub(super) struct SamplerLink {
     pub(super) metrics: AgentMetrics,
     pub(super) board: Board,
     /// The latest report on this node's pods. `None` before the first report, or if pods are not watched.
-    pub(super) pods: watch::Receiver<Option<pods::Report>>,
+    pub(super) pods: watch::Receiver<Option<pods::PodReport>>,
 }
 
-impl sampler::Agent for SamplerLink {
+impl sampler::SamplerHost for SamplerLink {
     fn unit(&self) -> Option<UnitState> {
         self.units.state(&self.subject)
     }

@@ -8,18 +8,18 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_k3s::Sample;
-use zeta_bft_k3s::advice::conditions::PROBLEMS;
-use zeta_bft_k3s::advice::pods::{Fault, Report};
+use zeta_bft_k3s::advice::conditions::PROBLEM_CONDITIONS;
+use zeta_bft_k3s::advice::pods::{PodFault, PodReport};
 use zeta_bft_k3s::probes::node;
-use zeta_bft_k3s::probes::sample::check::Check;
-use zeta_bft_k3s::settings::discovery::eviction::usage::Resource;
+use zeta_bft_k3s::probes::sample::check::HealthCheck;
+use zeta_bft_k3s::settings::discovery::eviction::usage::DiskResource;
 use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
 use zeta_bft_published::warnings::Board;
 
-/// The value of the `check` label for the containerd probe. It is not a variant of [`Check`], because adding one would
+/// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one would
 /// break the public API.
 const CONTAINERD: &str = "containerd";
 
@@ -63,7 +63,7 @@ impl AgentMetrics {
         let k3s = policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
-        let checks: Vec<_> = Check::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
+        let checks: Vec<_> = HealthCheck::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
         let k3s_probe = Closed::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
@@ -71,27 +71,33 @@ impl AgentMetrics {
             Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
-        let conditions = PROBLEMS.map(|(kind, _)| kind);
+        let conditions = PROBLEM_CONDITIONS.map(|(kind, _)| kind);
         let k3s_condition =
             Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
 
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
-        let k3s_headroom =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_eviction_headroom_ratio", help, &k3s, "resource", Resource::ALL);
+        let k3s_headroom = Closed::per_subject(
+            &mut r,
+            "zeta_bft_k3s_eviction_headroom_ratio",
+            help,
+            &k3s,
+            "resource",
+            DiskResource::ALL,
+        );
 
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
         let k3s_workloads =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", Fault::ALL);
+            Closed::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", PodFault::ALL);
         let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
         let k3s_pods: Closed<Gauge, 1> = Closed::of(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
 
         for name in k3s {
-            Fault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
+            PodFault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
             k3s_pods.set([name], -1);
             checks.iter().for_each(|check| k3s_probe.set([name, check], -1));
             PageCause::WARNINGS.iter().for_each(|cause| k3s_warnings.set([name, cause.as_str()], -1));
             conditions.iter().for_each(|kind| k3s_condition.set([name, kind], -1));
-            Resource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
+            DiskResource::ALL.iter().for_each(|resource| k3s_headroom.set_float([name, resource.as_str()], -1.0));
         }
 
         let help = "Incoming TLS handshakes, by outcome";
@@ -153,7 +159,7 @@ impl AgentMetrics {
 
     /// Records the probe results of a k3s sample.
     pub fn record_k3s_sample(&self, subject: &SubjectName, sample: &Sample) {
-        for check in Check::ALL {
+        for check in HealthCheck::ALL {
             let value = sample.passes(*check).map_or(-1, i64::from);
             self.k3s_probe.set([subject.as_str(), check.as_str()], value);
         }
@@ -161,12 +167,13 @@ impl AgentMetrics {
         let containerd = sample.runtime.as_ref().and_then(|runtime| runtime.state.passes());
         self.k3s_probe.set([subject.as_str(), CONTAINERD], containerd.map_or(-1, i64::from));
 
-        for (kind, _) in PROBLEMS {
-            let status = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, kind)?.status);
+        for (kind, _) in PROBLEM_CONDITIONS {
+            let status =
+                sample.conditions.as_deref().and_then(|conditions| node::find_condition(conditions, kind)?.status);
             self.k3s_condition.set([subject.as_str(), kind], status.map_or(-1, i64::from));
         }
 
-        for &resource in Resource::ALL {
+        for &resource in DiskResource::ALL {
             let levels = sample.levels.iter().flatten().filter(|level| level.usage.resource == resource);
             let lowest = levels.map(|level| level.usage.headroom_ratio()).reduce(f64::min);
             self.k3s_headroom.set_float([subject.as_str(), resource.as_str()], lowest.unwrap_or(-1.0));
@@ -180,10 +187,10 @@ impl AgentMetrics {
         }
     }
 
-    pub(crate) fn record_pod_report(&self, subject: &SubjectName, report: Option<&Report>) {
+    pub(crate) fn record_pod_report(&self, subject: &SubjectName, report: Option<&PodReport>) {
         let value = |count: Option<usize>| count.and_then(|count| i64::try_from(count).ok()).unwrap_or(-1);
-        for &fault in Fault::ALL {
-            let count = report.and_then(|report| report.count(fault));
+        for &fault in PodFault::ALL {
+            let count = report.and_then(|report| report.count_workloads(fault));
             self.k3s_workloads.set([subject.as_str(), fault.as_str()], value(count));
         }
         let complete = report.filter(|report| report.is_complete);

@@ -19,10 +19,10 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_k3s::SettingsError;
-use zeta_bft_k3s::advice::changes::record::Record;
+use zeta_bft_k3s::advice::changes::record::StabilityRecord;
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_k3s::decision::restart_trial;
-use zeta_bft_k3s::sampler::Sampler;
+use zeta_bft_k3s::sampler::K3sSampler;
 use zeta_bft_published::warnings::Board;
 
 /// What the observer tasks share with the rest of the agent.
@@ -69,10 +69,11 @@ impl Observers {
             let is_under_systemd = Manager::of(paths) == Manager::Systemd;
             let collector = is_under_systemd.then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = if is_under_systemd { clock::boot_id().ok() } else { None };
-            let record = boot.map(|boot| Record::open(Record::path(paths, &agent.me, subject), paths, boot));
+            let record =
+                boot.map(|boot| StabilityRecord::open(StabilityRecord::path(paths, &agent.me, subject), paths, boot));
             let wait = page_after(&settings.policy.timing);
-            let restart = restart_trial::Policy { wait, has_fleet: settings.fleet.is_some() };
-            let sampler = Sampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
+            let restart = restart_trial::TrialRestartPolicy { wait, has_fleet: settings.fleet.is_some() };
+            let sampler = K3sSampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
 
             let board = Board::new(paths, &agent.me, subject);
             self.boards.insert(subject.clone(), board.clone());

@@ -34,7 +34,7 @@ use zeta_bft_core::protocol::policy::ClassTiming;
 use zeta_bft_core::protocol::types::{Digest, Incarnation, Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
@@ -95,7 +95,7 @@ impl ProbeResults {
     }
 
     /// What has changed in each k3s subject since it was last stable.
-    pub(super) fn k3s_changes(&self) -> BTreeMap<String, Changes> {
+    pub(super) fn k3s_changes(&self) -> BTreeMap<String, ChangeSummary> {
         self.lock_latest()
             .iter()
             .filter_map(|(subject, (_, seen))| Some((subject.to_string(), seen.changes.clone()?)))

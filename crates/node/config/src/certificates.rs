@@ -9,10 +9,10 @@ use std::time::SystemTime;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
 use zeta_bft_host::{clock, files};
-use zeta_bft_k3s::collector::certificates::validity_of;
+use zeta_bft_k3s::collector::certificates::first_validity_period;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_k3s::settings::renewal::{self, Holder};
-use zeta_bft_k3s::{Credential, Role};
+use zeta_bft_k3s::settings::renewal::{self, CredentialHolder};
+use zeta_bft_k3s::{ApiCredential, NodeRole};
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
 
@@ -71,38 +71,38 @@ fn certificate_groups(settings: &Settings) -> Vec<CertificateGroup> {
 
 /// The group of the agents' client certificate for k3s, or `None` if they use no certificate.
 fn agents_k3s_group(config: &K3sConfig) -> Option<CertificateGroup> {
-    let Credential::Certificate { certificate, .. } = &config.credential else { return None };
-    let is_minted = *certificate == Holder::Agents.certificate();
+    let ApiCredential::Certificate { certificate, .. } = &config.credential else { return None };
+    let is_minted = *certificate == CredentialHolder::Agents.certificate_path();
     Some(CertificateGroup {
         name: "the agents' k3s certificate",
         places: vec![certificate.clone()],
-        is_renewed: is_minted && config.role == Role::Server,
+        is_renewed: is_minted && config.role == NodeRole::Server,
         once_expired: None,
         next_step: if is_minted {
-            k3s_renewal_step(Holder::Agents, config)
+            k3s_renewal_step(CredentialHolder::Agents, config)
         } else {
-            renewal::replace_step(certificate)
+            renewal::replace_instructions(certificate)
         },
     })
 }
 
 fn personas_k3s_group(config: Option<&K3sConfig>) -> CertificateGroup {
     // If k3s is not a subject, its role is unknown. A worker's next step works on any node.
-    let worker = K3sConfig::new(Role::Agent);
+    let worker = K3sConfig::new(NodeRole::Agent);
     let config = config.unwrap_or(&worker);
     CertificateGroup {
         name: "the personas' k3s certificate",
-        places: vec![Holder::Personas.certificate()],
-        is_renewed: config.role == Role::Server,
+        places: vec![CredentialHolder::Personas.certificate_path()],
+        is_renewed: config.role == NodeRole::Server,
         once_expired: Some(Severity::Error),
-        next_step: k3s_renewal_step(Holder::Personas, config),
+        next_step: k3s_renewal_step(CredentialHolder::Personas, config),
     }
 }
 
-fn k3s_renewal_step(holder: Holder, config: &K3sConfig) -> String {
+fn k3s_renewal_step(holder: CredentialHolder, config: &K3sConfig) -> String {
     match config.role {
-        Role::Server => renewal::RENEW_STEP.to_owned(),
-        Role::Agent => holder.mint_step(config, config.node.as_deref()),
+        NodeRole::Server => renewal::RENEW_INSTRUCTIONS.to_owned(),
+        NodeRole::Agent => holder.mint_instructions(config, config.node.as_deref()),
     }
 }
 
@@ -146,7 +146,7 @@ impl CertificateGroup {
     fn expiry_problem(&self, now: u64) -> Option<Problem> {
         let read = |file: PathBuf| {
             let pem = files::read_regular(&file, files::SMALL_FILE).ok()?;
-            Some((validity_of(&pem)?, file))
+            Some((first_validity_period(&pem)?, file))
         };
         let (validity, file) =
             self.list_files().into_iter().filter_map(read).min_by_key(|(validity, _)| validity.end)?;

@@ -206,9 +206,10 @@ fn k3s_configs(
         let keys = k3s::subject_keys(inputs, name);
         if policy.kind == SubjectKind::K3s {
             let node = inputs.last(|file| file.node.as_ref()).map(|at| at.value.as_str());
-            let config = zeta_bft_k3s::settings::keys::read(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
+            let config =
+                zeta_bft_k3s::settings::keys::parse_config(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
             all.insert(subject.clone(), config);
-        } else if let Some((option, place)) = zeta_bft_k3s::settings::keys::first_key(&keys) {
+        } else if let Some((option, place)) = zeta_bft_k3s::settings::keys::first_set_key(&keys) {
             return place.refuse(format!("`{option}` belongs to a subject with kind = \"k3s\""));
         }
     }

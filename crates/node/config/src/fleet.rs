@@ -3,12 +3,12 @@
 use crate::{ConfigError, Inputs, Settings};
 use zeta_bft_fleet::settings::{FleetNodeContext, FleetSettings, check};
 use zeta_bft_fleet::slot::SlotGroup;
-use zeta_bft_k3s::Role;
+use zeta_bft_k3s::NodeRole;
 
 /// Reads and checks `[fleet]`. `None` if the configuration has no such table.
 pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option<FleetSettings>, ConfigError> {
     let Some(header) = inputs.last(|file| file.fleet.as_ref()) else { return Ok(None) };
-    let group = |role| if role == Role::Server { SlotGroup::Server } else { SlotGroup::Worker };
+    let group = |role| if role == NodeRole::Server { SlotGroup::Server } else { SlotGroup::Worker };
     let node = FleetNodeContext {
         cluster: settings.cluster.clone(),
         name: settings.node.clone(),

@@ -4,16 +4,16 @@ use crate::{ConfigError, Inputs, Settings};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_k3s::collector::Watched;
-use zeta_bft_k3s::settings::keys::Keys;
+use zeta_bft_k3s::collector::WatchedSubject;
+use zeta_bft_k3s::settings::keys::K3sKeys;
 use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_policy::never;
 use zeta_bft_settings::merged::{At, Merged};
 
 /// Selects the k3s-only keys of `[subjects.NAME]` from every file.
-pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<Keys<'a>> {
+pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<K3sKeys<'a>> {
     macro_rules! select {
-        ($($key:ident),*) => { inputs.table(|file| file.subjects.get(name).map(|table| Keys { $($key: &table.$key),* })) };
+        ($($key:ident),*) => { inputs.table(|file| file.subjects.get(name).map(|table| K3sKeys { $($key: &table.$key),* })) };
     }
     select! {
         role, data_dir, api, ca, credential, node_name, kubelet, kube_proxy, mounts, others, grace, failed_looks, window,
@@ -26,7 +26,9 @@ pub(super) fn pod_settings<'a>(
     subjects: impl Iterator<Item = &'a SubjectName>,
 ) -> Result<BTreeMap<SubjectName, PodSettings>, ConfigError> {
     subjects
-        .map(|name| Ok((name.clone(), zeta_bft_k3s::settings::keys::pods(&subject_keys(inputs, name.as_str()))?)))
+        .map(|name| {
+            Ok((name.clone(), zeta_bft_k3s::settings::keys::parse_pod_settings(&subject_keys(inputs, name.as_str()))?))
+        })
         .collect()
 }
 
@@ -40,11 +42,11 @@ pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, C
 }
 
 /// The collector's settings for every configured k3s.
-pub fn collector_settings(settings: &Settings) -> Vec<Watched> {
+pub fn collector_settings(settings: &Settings) -> Vec<WatchedSubject> {
     let watched = settings.k3s.iter().filter_map(|(subject, k3s)| {
         let unit = settings.policy.subjects.get(subject)?.unit.clone();
         let place = settings.paths.lookout(subject);
-        Some(Watched { subject: subject.clone(), unit, settings: k3s.observer(), place })
+        Some(WatchedSubject { subject: subject.clone(), unit, settings: k3s.observer(), place })
     });
     watched.collect()
 }

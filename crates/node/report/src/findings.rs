@@ -3,7 +3,7 @@
 //! These reports hold commands for the operator to run as root, so no single vendor may choose them.
 
 use zeta_bft_core::protocol::evidence::Reason;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_k3s::advice::clock;
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_k3s::advice::with_manual_path;
@@ -48,7 +48,8 @@ pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<
 
 /// Whether a quorum reports a damaged datastore. The agents keep reporting it after k3s was stopped for that reason.
 pub(super) fn is_datastore_damaged(view: &QuorumView, samples: &[LookView]) -> bool {
-    agreed_sample(view, samples, |one, other| one.row == other.row).is_some_and(|sample| rules::is_damage(&sample.row))
+    agreed_sample(view, samples, |one, other| one.row == other.row)
+        .is_some_and(|sample| rules::is_damage_rule(&sample.row))
 }
 
 /// Whether a quorum finds that every probe of k3s passes. That can be so while k3s still counts as crash-looping, which
@@ -91,14 +92,14 @@ pub(super) fn could_undo_help(view: &QuorumView, found: Assessment, samples: &[L
 }
 
 /// What changed in k3s since it was last stable, and how to undo it.
-pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) -> Option<Changes> {
+pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) -> Option<ChangeSummary> {
     let reports: Vec<_> = observations
         .iter()
         .filter_map(|seen| Some((author_vendor(view, &seen.finding)?, seen.changes.as_ref()?)))
         .collect();
 
-    let (_, agreed) = *agreement::agreed(&reports, view.threshold as usize, Changes::eq)?.first()?;
-    Some(Changes { what: untrusted::line(&agreed.what), way_back: untrusted::line(&agreed.way_back), ..*agreed })
+    let (_, agreed) = *agreement::agreed(&reports, view.threshold as usize, ChangeSummary::eq)?.first()?;
+    Some(ChangeSummary { what: untrusted::line(&agreed.what), way_back: untrusted::line(&agreed.way_back), ..*agreed })
 }
 
 #[cfg(test)]
@@ -129,7 +130,7 @@ mod tests {
         });
         let entries = agents.map(|(persona, _, way_back)| Observation {
             finding: LookView { persona: persona.into(), ..LookView::default() },
-            changes: Some(Changes { what: String::new(), way_back: way_back.into(), has_new_binary: false }),
+            changes: Some(ChangeSummary { what: String::new(), way_back: way_back.into(), has_new_binary: false }),
             facts: Vec::new(),
         });
         let view = QuorumView { threshold: 2, personas: personas.into(), ..QuorumView::default() };

@@ -13,7 +13,7 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::permissions::shell_word;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_status::health::{self, Health};
@@ -24,7 +24,7 @@ use zeta_bft_status::site::Site;
 pub(crate) struct GatheredDetails {
     pub(crate) site: Site,
     pub(crate) details: Details,
-    pub(crate) changes: Option<Changes>,
+    pub(crate) changes: Option<ChangeSummary>,
     pub(crate) samples: Vec<LookView>,
     pub(crate) node_facts: Vec<String>,
 }
@@ -143,7 +143,7 @@ pub(crate) async fn query_sources(
         finding,
         is_k3s_well: findings::is_k3s_healthy(view, &samples),
         is_datastore_damaged: findings::is_datastore_damaged(view, &samples),
-        change: changes.clone().map(|Changes { what, way_back, .. }| Change { what, way_back }),
+        change: changes.clone().map(|ChangeSummary { what, way_back, .. }| Change { what, way_back }),
         receipts,
     };
     GatheredDetails {

@@ -2,7 +2,7 @@
 
 use crate::SubjectReport;
 use serde::{Serialize, Serializer};
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 
 #[derive(Serialize)]
 struct ReportJson<'a> {
@@ -19,7 +19,7 @@ struct ReportJson<'a> {
     tried: Option<&'a str>,
     next_step: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    changes: Option<&'a Changes>,
+    changes: Option<&'a ChangeSummary>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     node_facts: &'a [String],
 }

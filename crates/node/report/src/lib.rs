@@ -23,7 +23,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_status::problems::Problem;
 use zeta_bft_status::prospect::Prospect;
@@ -55,7 +55,7 @@ pub struct SubjectReport {
     pub node: String,
     pub response: Response,
     /// For k3s: the changes since it was last stable, and how to undo them.
-    pub changes: Option<Changes>,
+    pub changes: Option<ChangeSummary>,
     /// Each agent's latest k3s finding or unit probe result.
     pub samples: Vec<LookView>,
     /// For k3s: lines that describe the Node conditions, containerd's state and the file systems. They come from the
@@ -110,7 +110,7 @@ fn repair_prospect(listed: ListedSubject<'_>, site: &Site) -> Prospect {
 
 /// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a
 /// message that says why this cannot be determined.
-pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<Changes>, &'static str> {
+pub async fn k3s_changes(paths: &Paths, limit: Duration) -> Result<Option<ChangeSummary>, &'static str> {
     let view = client::with_timeout(limit, client::fetch_quorum(paths)).await.ok_or("the warden does not answer")?;
     let k3s = view.subjects.iter().find(|subject| subject.kind == KindName::K3s).ok_or("it guards no k3s")?;
     let observations = sources::fetch_observations(paths, k3s, limit).await;

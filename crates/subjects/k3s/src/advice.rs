@@ -21,7 +21,8 @@ pub(crate) mod tunnels;
 pub(crate) mod unreadable;
 mod warning;
 
-/// Gives the manual's page in a finding its path on this node. The rules name it briefly, to stay within their length limit.
-pub fn with_manual_path(says: &str) -> String {
-    says.replace(" docs/recovery.md", &format!(" {}", zeta_bft_settings::manual::page("recovery.md")))
+/// Replaces `docs/recovery.md` in a finding's text with that page's path on this node. The rules use the short name to
+/// stay within their length limit.
+pub fn with_manual_path(text: &str) -> String {
+    text.replace(" docs/recovery.md", &format!(" {}", zeta_bft_settings::manual::page("recovery.md")))
 }

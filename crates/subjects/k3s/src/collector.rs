@@ -4,8 +4,8 @@
 //! capabilities, and publishes a world-readable report ([`crate::collector::report`]).
 //!
 //! * It classifies nothing, takes no requests, and writes only its report.
-//! * k3s's files are checked every [`FILE_CHECK_INTERVAL`], and when k3s starts or exits. If a disk hangs, their state is
-//!   reported as unknown and the collector continues.
+//! * k3s's files are checked every [`FILE_CHECK_INTERVAL`], and when k3s starts or exits. If a disk hangs, their state
+//!   is reported as unknown and the collector continues.
 //! * systemd's journal is searched for a fatal line whenever k3s starts or exits. The first search runs at once,
 //!   because agents are about to classify the exit. Two more follow, because journald can lag. A failed query is
 //!   retried with backoff.
@@ -36,16 +36,16 @@ pub(crate) mod stamp;
 mod unit_events;
 pub(crate) mod worker;
 
-use crate::log::fatal::invocation;
+use crate::log::fatal::parse_invocation_id;
 use crate::settings::K3sSettings;
 use crate::settings::pods::PodSettings;
 use details::DetailsWatch;
 use etcd::EtcdWatch;
-use files::{FileFacts, Files};
-use journal::Journal;
+use files::{FileFacts, K3sFileChecker};
+use journal::JournalReader;
 use report::{RootFacts, SeenRun, publish, publish_details};
-use schedule::Schedule;
-use stale_mount::StaleMount;
+use schedule::CheckSchedule;
+use stale_mount::StaleMountWatch;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -53,7 +53,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 use unit_events::UnitEvents;
-use worker::Worker;
+use worker::BlockingWorker;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::Sparing;
@@ -63,34 +63,35 @@ pub const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum time between checks for whether k3s has started or exited.
 const RUN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit for one check of k3s's files, and for one query of the systemd journal.
-const LIMIT: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// While a unit runs, systemd keeps a symbolic link `invocation:UNIT` in this directory. The link's target is the
 /// unit's invocation id.
-const RUNS: &str = "/run/systemd/units";
+const INVOCATION_LINKS: &str = "/run/systemd/units";
 
 #[derive(Debug, thiserror::Error)]
 pub enum CollectorError {
     /// The boot id is unreadable. Agents need it to tell whether a report's timestamp is current.
     #[error("cannot read the boot id: {0}")]
     Boot(#[source] io::Error),
-    /// A collector task panicked.
+    /// The task that collects one subject's facts panicked.
     #[error("the collector task of a subject stopped unexpectedly")]
     Blind,
 }
 
 /// One k3s subject to collect facts about.
 #[derive(Clone, Debug)]
-pub struct Watched {
+pub struct WatchedSubject {
     pub subject: SubjectName,
     pub unit: String,
     /// Selects the files to check.
     pub settings: K3sSettings,
+    /// The file in which the report is published.
     pub place: PathBuf,
 }
 
 /// Collects and publishes reports until `shutdown` completes, or until the collector needs a new start.
 pub async fn run(
-    watched: Vec<Watched>,
+    watched: Vec<WatchedSubject>,
     mut pods: BTreeMap<SubjectName, PodSettings>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), CollectorError> {
@@ -99,13 +100,24 @@ pub async fn run(
     zeta_bft_host::service_manager::set_status(|| {
         format!("collecting files and log lines for {}", subjects.join(", "))
     });
+
     let mut watches = JoinSet::new();
     for watched in watched {
         info!(subject = %watched.subject, unit = watched.unit, place = %watched.place.display(), "collecting");
-        let mut files = Files::new(&watched.settings);
+        let mut files = K3sFileChecker::new(&watched.settings);
         let pods = pods.remove(&watched.subject).unwrap_or_default();
-        watches.spawn(Watch::new(watched, pods, boot, Box::new(move || files.look()), Journal::of_systemd()).run());
+        watches.spawn(
+            SubjectCollector::new(
+                watched,
+                pods,
+                boot,
+                Box::new(move || files.look()),
+                JournalReader::with_journalctl(),
+            )
+            .run(),
+        );
     }
+
     tokio::select! {
         () = shutdown => Ok(()),
         ended = watches.join_next() => ended.and_then(Result::ok).ok_or(CollectorError::Blind),
@@ -116,78 +128,83 @@ pub async fn run(
 type FileCheck = Box<dyn FnMut() -> FileFacts + Send>;
 
 /// Collects the facts of one subject.
-struct Watch {
-    watched: Watched,
+struct SubjectCollector {
+    watched: WatchedSubject,
     boot: BootId,
-    files: Worker<FileCheck, FileFacts>,
-    journal: Journal,
+    files: BlockingWorker<FileCheck, FileFacts>,
+    journal: JournalReader,
     details: DetailsWatch,
     etcd: EtcdWatch,
-    stale_mount: StaleMount,
+    stale_mount: StaleMountWatch,
     /// The time limit for one check of k3s's files, and for one query of the systemd journal.
     limit: Duration,
-    schedule: Schedule,
-    seen: Seen,
+    schedule: CheckSchedule,
+    seen: LatestResults,
     complaints: Sparing,
 }
 
 /// The latest results of the file check and the journal query.
 #[derive(Default)]
-struct Seen {
+struct LatestResults {
     /// When the last file check began.
     at: Timestamp,
-    /// The facts to publish, without the error of the last journal query. The method [`Self::facts`] adds that error.
+    /// The facts to publish, without the error of the last journal query. [`Self::facts_to_publish`] adds it.
     facts: RootFacts,
     /// Why the last query of systemd's journal failed, if it did.
     no_journal: Option<String>,
 }
 
-impl Seen {
-    fn facts(&self) -> RootFacts {
+impl LatestResults {
+    fn facts_to_publish(&self) -> RootFacts {
         let mut facts = self.facts.clone();
         facts.files.unseen.extend(self.no_journal.clone());
         facts
     }
 }
 
-impl Watch {
-    fn new(watched: Watched, pods: PodSettings, boot: BootId, files: FileCheck, journal: Journal) -> Self {
-        let schedule = Schedule::default();
-        let seen = Seen::default();
+impl SubjectCollector {
+    fn new(watched: WatchedSubject, pods: PodSettings, boot: BootId, files: FileCheck, journal: JournalReader) -> Self {
+        let schedule = CheckSchedule::default();
+        let seen = LatestResults::default();
         let complaints = Sparing::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
-        let stale_mount = StaleMount::new(data_dir.clone());
+        let stale_mount = StaleMountWatch::new(data_dir.clone());
         let details = DetailsWatch::new("/".into(), &watched.unit, data_dir, &watched.place, pods);
         Self {
             watched,
             boot,
-            files: Worker::new(files),
+            files: BlockingWorker::new(files),
             journal,
             details,
             etcd,
             stale_mount,
-            limit: LIMIT,
+            limit: CHECK_TIMEOUT,
             schedule,
             seen,
             complaints,
         }
     }
 
+    /// Polls and publishes in a loop. Returns only if the collector must restart to see the data directory's new disk.
     async fn run(mut self) {
         let mut last_change = None;
         let mut last_run = None;
-        let events = UnitEvents::watch(RUNS.as_ref()).ok();
+        let events = UnitEvents::watch(INVOCATION_LINKS.as_ref()).ok();
         loop {
-            let changed_at = std::fs::metadata(RUNS).and_then(|directory| directory.modified()).ok();
-            let present = present_run(&self.watched.unit);
-            if std::mem::replace(&mut last_change, changed_at) != changed_at && present.is_none() {
+            let changed_at = std::fs::metadata(INVOCATION_LINKS).and_then(|directory| directory.modified()).ok();
+            let present = current_invocation(&self.watched.unit);
+            let any_unit_changed = std::mem::replace(&mut last_change, changed_at) != changed_at;
+            if any_unit_changed && present.is_none() {
                 self.schedule.note_possible_run();
             }
-            // k3s must be stopped for an unmount.
-            if last_run.replace(present) != Some(present) && self.stale_mount.is_found() {
+
+            // Check the mount only when k3s starts or exits, because k3s must be stopped for an unmount.
+            let k3s_started_or_exited = last_run.replace(present) != Some(present);
+            if k3s_started_or_exited && self.stale_mount.has_become_stale() {
                 return info!(subject = %self.watched.subject, "the data directory's disk has changed; starting again");
             }
+
             self.poll(present).await;
             tokio::time::sleep(RUN_CHECK_INTERVAL).await;
             if let Some((events, idle)) = events.as_ref().zip(self.schedule.idle_time(clock::now(), present)) {
@@ -199,62 +216,67 @@ impl Watch {
     /// Runs the checks that are due, and publishes a report if any ran.
     async fn poll(&mut self, present: Option<InvocationId>) {
         let now = clock::now();
-        let due = self.schedule.due(now, present);
+        let due = self.schedule.take_due_checks(now, present);
         if due.journal {
             self.query_journal(present).await;
-            self.details.poll_now();
+            self.details.force_next_poll();
         }
         if due.files {
             self.seen.at = now;
-            let checked = self.files.work(self.limit, |check| check()).await;
+            let checked = self.files.run_with_timeout(self.limit, |check| check()).await;
             self.seen.facts.files = checked.unwrap_or_else(|| FileFacts::timed_out(self.limit));
         }
         if !due.files && !due.journal {
             return;
         }
+
         let journal = self.seen.facts.journal.then_some(&mut self.journal);
         let mut details = self.details.collect(present, journal, self.limit).await;
         details.etcd = if present.is_some() {
-            self.etcd.while_running()
+            self.etcd.survey_while_running()
         } else {
             let fatal = self.seen.facts.fatal.as_ref().map(|fatal| fatal.line.as_str());
             let options = details.setup.as_ref().map(|setup| setup.etcd.clone()).unwrap_or_default();
-            self.etcd.after_exit(fatal.or(details.log.last_error.as_deref()), options).await
+            self.etcd.survey_after_exit(fatal.or(details.log.last_error.as_deref()), options).await
         };
 
-        let Watched { subject, place, .. } = &self.watched;
-        let details = publish_details(place, clock::now(), details);
-        if let Err(error) = publish(place, subject, self.boot, self.seen.at, &self.seen.facts()).and(details)
+        let WatchedSubject { subject, place, .. } = &self.watched;
+        let details_result = publish_details(place, clock::now(), details);
+        let facts_result = publish(place, subject, self.boot, self.seen.at, &self.seen.facts_to_publish());
+        if let Err(error) = facts_result.and(details_result)
             && let Some(unsaid) = self.complaints.say(now)
         {
             warn!(%subject, place = %place.display(), %error, unsaid, "cannot publish the k3s sample");
         }
     }
 
+    /// Reads k3s's latest invocation id and its last fatal line from the journal.
     async fn query_journal(&mut self, present: Option<InvocationId>) {
         // Query the invocation ID first and the fatal log line second. In the other order, a k3s restart between the
         // queries could pair the new ID with the previous run's line.
         let latest = match present {
             Some(_) => present,
-            None => self.journal.last_run(&self.watched.unit, self.limit).await.ok().flatten(),
+            None => self.journal.last_invocation(&self.watched.unit, self.limit).await.ok().flatten(),
         };
         let answer = self.journal.last_fatal(&self.watched.unit, present, self.limit).await;
-        self.schedule.answered(answer.is_ok());
-        let Seen { facts, no_journal, .. } = &mut self.seen;
+        self.schedule.note_query_result(answer.is_ok());
+
+        let LatestResults { facts, no_journal, .. } = &mut self.seen;
         *no_journal = answer.as_ref().err().map(|why| format!("the journal of {}: {why}", self.watched.unit));
         facts.journal = answer.is_ok();
         // After a failed query, discard the earlier result, because it may belong to another invocation of k3s.
-        let run = latest.or(facts.run.map(|run| run.invocation)).filter(|_| answer.is_ok());
+        let earlier = facts.run.map(|run| run.invocation);
+        let run = if answer.is_ok() { latest.or(earlier) } else { None };
         facts.run = run.map(|invocation| SeenRun { invocation, goes_on: present.is_some() });
         facts.fatal = answer.ok().flatten();
-        self.details.follow(latest);
+        self.details.note_invocation(latest);
     }
 }
 
 /// The unit's current invocation id; `None` if it is not running.
-fn present_run(unit: &str) -> Option<InvocationId> {
-    let target = std::fs::read_link(format!("{RUNS}/invocation:{unit}")).ok()?;
-    invocation(target.to_str()?)
+fn current_invocation(unit: &str) -> Option<InvocationId> {
+    let target = std::fs::read_link(format!("{INVOCATION_LINKS}/invocation:{unit}")).ok()?;
+    parse_invocation_id(target.to_str()?)
 }
 
 #[cfg(test)]

@@ -1,23 +1,23 @@
 //! Adapters for the released Rust API, which `zeta_bft::k3s` re-exports. Production code never calls them.
 //!
 //! They are here instead of in `src/compat` because Rust allows inherent methods only in the crate that defines the
-//! type. [`Look`] and [`Facts`] are here because those methods use them.
+//! type. [`Look`] and [`RuleFacts`] are here because those methods use them.
 
 use crate::collector::certificates::Certificate;
 use crate::collector::files::{FileFacts, Mount};
 use crate::collector::report::{CollectedFile, RootFacts};
 use crate::decision::conditions;
-use crate::decision::history::{Cause, History, Noted};
+use crate::decision::history::{FindingSummary, RepairCause, SampleHistory};
 use crate::log::fatal::Fatal;
 use crate::probes::sample::Sample;
-use crate::probes::sample::check::Check;
-use crate::probes::{Observer, UnitRun};
-use crate::settings::rules::pattern::{LinePattern, Pattern};
-use crate::settings::rules::when::When;
-use crate::settings::rules::words::{Port, UnitWord};
+use crate::probes::sample::check::HealthCheck;
+use crate::probes::{K3sObserver, UnitRun};
+use crate::settings::rules::pattern::{LinePattern, LogRegex};
+use crate::settings::rules::when::RuleConditions;
+use crate::settings::rules::words::{EndpointWord, UnitWord};
 use crate::settings::rules::{Rule, parse};
-use crate::settings::schedule::Turn;
-use crate::settings::{K3sSettings, Role, SettingsError};
+use crate::settings::schedule::RestartTurn;
+use crate::settings::{K3sSettings, NodeRole, SettingsError};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -105,7 +105,7 @@ impl Look {
     pub const SAID_MAX: usize = Sample::SAID_MAX;
 }
 
-impl Observer {
+impl K3sObserver {
     /// An observer without a collector. It reads k3s's files itself, and cannot read systemd's journal.
     pub fn new(settings: K3sSettings) -> Result<Self, SettingsError> {
         Self::start(settings, None, None)
@@ -119,7 +119,7 @@ impl Observer {
 
     /// Takes one sample. `unit` is called before and after, to detect a restart of k3s during the sample.
     pub async fn look(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Look {
-        to_look(self.sample(unit).await)
+        to_look(self.take_sample(unit).await)
     }
 }
 
@@ -127,22 +127,23 @@ impl CollectedFile {
     /// Like [`Self::believed`], but never fails. If the collector's report is rejected, returns empty facts with the
     /// reason in `files.unseen`.
     pub fn read(&self, now: Timestamp) -> RootFacts {
-        let rejected = |error| RootFacts { files: FileFacts::unavailable(self.why(&error)), ..RootFacts::default() };
+        let rejected =
+            |error| RootFacts { files: FileFacts::unavailable(self.rejection_message(&error)), ..RootFacts::default() };
         self.believed(now).unwrap_or_else(rejected)
     }
 }
 
-impl Check {
+impl HealthCheck {
     /// Whether the check passes; `None` if unknown.
     pub fn of(self, look: &Look) -> Option<bool> {
         sample(look).passes(self)
     }
 }
 
-impl History {
+impl SampleHistory {
     /// Counts the consecutive samples, including `look`, that show fault `class` in the k3s invocation `run`.
     pub fn looks(&self, look: &Look, run: Incarnation, class: FaultClass) -> u32 {
-        self.consecutive(&sample(look), run, class)
+        self.consecutive_samples(&sample(look), run, class)
     }
 
     /// The sample's fatal line, if it applies to the sampled invocation of k3s.
@@ -161,12 +162,12 @@ impl History {
     }
 
     /// Whether the repair step for `cause` has taken effect.
-    pub fn was_tried(&self, cause: &Cause, look: &Look) -> bool {
+    pub fn was_tried(&self, cause: &RepairCause, look: &Look) -> bool {
         self.step_took_effect(cause, &sample(look))
     }
 
     /// Records a sample and its classification. Recording the same or an older sample again has no effect.
-    pub fn note(&mut self, look: &Look, noted: Noted<'_>) {
+    pub fn note(&mut self, look: &Look, noted: FindingSummary<'_>) {
         let own = look.fatal.as_ref().filter(|fatal| look.run.is_some_and(|run| run.invocation == fatal.run));
         if self.is_new(look.at) {
             self.record(&sample(look), noted, own.map(|fatal| &*fatal.line));
@@ -179,22 +180,22 @@ impl History {
 pub struct Facts<'a> {
     pub look: &'a Look,
     pub unit: UnitWord,
-    pub role: Role,
+    pub role: NodeRole,
     pub last_words: Option<&'a Fatal>,
     pub same_fatal: u32,
     pub ended_runs: u32,
     pub in_window: bool,
-    pub turn: Turn,
-    pub answered: &'a BTreeMap<Port, Incarnation>,
+    pub turn: RestartTurn,
+    pub answered: &'a BTreeMap<EndpointWord, Incarnation>,
 }
 
 impl<'a> Facts<'a> {
-    fn convert<T>(&self, then: impl FnOnce(conditions::Facts<'_>) -> T) -> T {
+    fn convert<T>(&self, then: impl FnOnce(conditions::RuleFacts<'_>) -> T) -> T {
         let Self { look, unit, role, last_words, same_fatal, ended_runs, in_window, turn, answered } = *self;
         let sample = &sample(look);
         let same_last_error = 0;
         let crashes = 0;
-        then(conditions::Facts {
+        then(conditions::RuleFacts {
             sample,
             unit,
             role,
@@ -212,31 +213,31 @@ impl<'a> Facts<'a> {
     /// Whether k3s looks healthy: its unit is active, at least one probe gets a response, and none fails. A probe that
     /// cannot verify the server behind its port also makes this false.
     pub fn is_well(&self) -> bool {
-        self.convert(|facts| facts.is_well())
+        self.convert(|facts| facts.is_healthy())
     }
 
     /// The last fatal line that k3s logged, if it can explain the unit's current state.
     pub fn fatal(&self) -> Option<&'a str> {
-        self.last_words.filter(|_| self.convert(|facts| facts.fatal().is_some())).map(|fatal| &*fatal.line)
+        self.last_words.filter(|_| self.convert(|facts| facts.fatal_line().is_some())).map(|fatal| &*fatal.line)
     }
 
     /// Whether k3s logged the fatal line before its latest start.
     pub fn is_of_before(&self) -> bool {
-        self.convert(|facts| facts.is_of_before())
+        self.convert(|facts| facts.is_fatal_from_earlier_run())
     }
 
     /// Whether there is evidence that the datastore works.
     pub fn is_datastore_well(&self) -> bool {
-        self.convert(|facts| facts.is_datastore_well())
+        self.convert(|facts| facts.is_datastore_healthy())
     }
 }
 
-impl When {
+impl RuleConditions {
     /// If all conditions hold, returns a description of the evidence for each condition.
     pub fn holds(&self, facts: &Facts<'_>) -> Option<Vec<String>> {
         facts.convert(|facts| {
-            let (why, quote) = self.matches(&facts)?;
-            Some(quote.map(|quote| conditions::quoted(quote.line())).into_iter().chain(why).collect())
+            let (why, quote) = self.evaluate(&facts)?;
+            Some(quote.map(|quote| conditions::quote_log_line(quote.line())).into_iter().chain(why).collect())
         })
     }
 }
@@ -244,59 +245,61 @@ impl When {
 impl LinePattern {
     /// Compiles a pattern for fatal lines. Fails if it is invalid or too large.
     pub fn new(text: &str) -> Result<Self, regex::Error> {
-        Ok(Self { exit: Some(Pattern::compile(text)?), log: None, even_if_healthy: false })
+        Ok(Self { exit: Some(LogRegex::compile(text)?), log: None, even_if_healthy: false })
     }
 }
 
 /// Parses a file that contains only rules. `name` identifies it in errors.
 pub fn read_rules(text: &str, name: &str) -> Result<Vec<Rule>, Complaint> {
-    Ok(parse::file(text, name)?.into_iter().map(|(rule, _)| rule).collect())
+    Ok(parse::parse_rules_file(text, name)?.into_iter().map(|(rule, _)| rule).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::decision::classify::tests::bench::{silent, unit, words};
-    use crate::decision::classify::{Judge, Unit};
+    use crate::decision::classify::{ObservedUnit, SampleClassifier};
     use crate::settings::config::K3sConfig;
-    use crate::settings::rules::Act;
+    use crate::settings::rules::RuleAction;
     use zeta_bft_core::protocol::evidence::ExitZero;
 
     #[test]
     fn the_released_api_votes_for_a_restart_after_three_failed_samples() {
-        let judge = Judge::new(&K3sConfig::new(Role::Server));
-        let mut history = History::default();
+        let judge = SampleClassifier::new(&K3sConfig::new(NodeRole::Server));
+        let mut history = SampleHistory::default();
         let state = unit(UnitWord::Active);
         let acts = [0, 5, 10].map(|seconds| {
             let look = Look { at: silent().at + Duration::from_secs(seconds), ..to_look(silent()) };
-            let unit = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-            let finding = judge.finding(look.at, &sample(&look), unit, &history);
+            let unit = ObservedUnit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
+            let finding = judge.classify(look.at, &sample(&look), unit, &history);
             history.note(&look, finding.noted());
             let recorded = history.clone();
-            history.note(&look, Noted { ended: true, ..Noted::default() });
+            history.note(&look, FindingSummary { ended: true, ..FindingSummary::default() });
             assert_eq!(history, recorded, "a repeated sample changes nothing");
             finding.act
         });
-        assert_eq!(acts, [Act::None, Act::None, Act::Restart]);
+        assert_eq!(acts, [RuleAction::None, RuleAction::None, RuleAction::Restart]);
     }
 
     #[test]
     fn released_facts_match_a_rule_by_its_fatal_line() {
         let look = Look { fatal: words(1, "panic: lost"), ..to_look(silent()) };
-        let history = History::default();
+        let history = SampleHistory::default();
         let facts = Facts {
             look: &look,
             unit: UnitWord::Failed,
-            role: Role::Server,
+            role: NodeRole::Server,
             last_words: history.last_words(&look),
             same_fatal: history.same_fatal(&look),
             ended_runs: history.ended_runs(&look),
             in_window: true,
-            turn: Turn::default(),
+            turn: RestartTurn::default(),
             answered: history.answered(),
         };
         assert_eq!((facts.fatal(), facts.is_well(), facts.is_of_before()), (Some("panic: lost"), false, false));
-        let holds = |pattern| When { fatal: LinePattern::new(pattern).ok(), ..When::default() }.holds(&facts);
+        let holds = |pattern| {
+            RuleConditions { fatal: LinePattern::new(pattern).ok(), ..RuleConditions::default() }.holds(&facts)
+        };
         assert_eq!((holds("lost"), holds("other")), (Some(vec!["log: panic: lost".to_owned()]), None));
     }
 }

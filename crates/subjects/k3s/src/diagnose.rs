@@ -1,6 +1,6 @@
 //! Runs the production rules on a saved log, for `zeta-bft diagnose k3s`.
 //!
-//! A log contains no probe results, so each [`State`] that k3s may have been in implies fixed results.
+//! A log contains no probe results, so each [`AssumedState`] that k3s may have been in implies fixed results.
 //! Disks, clock and certificates are assumed to be fine.
 
 mod changes;
@@ -11,27 +11,27 @@ mod pasted;
 mod scene;
 mod warm_up;
 
-pub use scene::Scene;
+pub use scene::DiagnosisScenario;
 
 use crate::collector::files::Mount;
-use crate::collector::report::containerd::{self, Runtime};
-use crate::decision::classify::{self, Finding, Judge, Unit};
-use crate::decision::history::{CRASH_LOOP, History};
-use crate::log::FORGET;
+use crate::collector::report::containerd::{self, ContainerdFacts};
+use crate::decision::classify::{self, Finding, ObservedUnit, SampleClassifier};
+use crate::decision::history::{CRASH_LOOP_THRESHOLD, SampleHistory};
+use crate::log::FORGET_AFTER;
 use crate::log::fatal::Fatal;
 use crate::probes::flannel::LostLink;
 use crate::probes::sample::{CutOff, Probe, Sample};
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::Table;
-use input::{Run, Runs};
+use crate::settings::rules::RuleTable;
+use input::{LoggedRun, SavedLog};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, LastExit, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
 /// The state of the k3s unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum State {
+pub enum AssumedState {
     /// It has been activating for a long time.
     Starting,
     /// It is active, passes its health checks, and its node is Ready.
@@ -48,16 +48,16 @@ pub enum State {
     Failed,
 }
 
-impl State {
+impl AssumedState {
     /// Describes the probe results that are assumed for this state, because a log contains none.
-    pub const fn assumption(self, role: Role) -> &'static str {
+    pub const fn assumption_text(self, role: NodeRole) -> &'static str {
         match (self, role) {
             (Self::Starting, _) => "k3s has been starting for an hour, with no API server or kubelet yet",
             (Self::Running, _) => "k3s passes its health checks, and the node is Ready",
-            (Self::Unready, Role::Server) => {
+            (Self::Unready, NodeRole::Server) => {
                 "/readyz fails a check other than the datastore's, and the node is not Ready"
             }
-            (Self::Unready, Role::Agent) => "the node is not Ready",
+            (Self::Unready, NodeRole::Agent) => "the node is not Ready",
             (Self::NodeNotReady, _) => "k3s passes its health checks, but the node is not Ready",
             (Self::CutOff, _) => "the kubelet runs and a server answers, but the node's Ready condition is Unknown",
             (Self::CrashLoop, _) => "five runs in a row ended like the last one in the log",
@@ -67,61 +67,79 @@ impl State {
 }
 
 /// Whether any line has one of k3s's formats or, in an excerpt without the lines' headers, an error that a rule knows.
-pub fn is_k3s_log(log: &Runs) -> bool {
-    let table = Table::built_in();
+pub fn is_k3s_log(log: &SavedLog) -> bool {
+    let table = RuleTable::built_in();
     let mut errors = log.runs.iter().flat_map(|run| &run.log.errors);
-    log.recognised || errors.any(|error| table.specific_for(&error.line, Role::Server).is_some())
+    log.recognised || errors.any(|error| table.find_specific_rule(&error.line, NodeRole::Server).is_some())
 }
 
 /// Diagnoses k3s from its `state` and its log. `runs` holds the log of each invocation, oldest first.
-pub fn diagnose(config: &K3sConfig, state: State, runs: &[Run]) -> Finding {
-    let none = Run::default();
-    let last = runs.last().unwrap_or(&none);
-    let has_ended = |run: &&Run| run.exited || run.log.last_error.is_some();
+pub fn diagnose(config: &K3sConfig, state: AssumedState, runs: &[LoggedRun]) -> Finding {
+    let empty_run = LoggedRun::default();
+    let last = runs.last().unwrap_or(&empty_run);
 
-    let replayed: Vec<&Run> = match state {
-        State::Starting | State::Running | State::Unready | State::NodeNotReady | State::CutOff => vec![last],
-        // Look for the crash in the last two invocations, because a saved log of a crash loop usually ends before the
-        // newest invocation has crashed.
-        State::CrashLoop => {
-            let exited = runs.iter().rev().take(2).find(|run| run.exited || run.fatal.is_some());
-            vec![exited.or_else(|| runs.iter().rev().take(2).find(has_ended)).unwrap_or(last); CRASH_LOOP]
-        }
-        State::Failed => {
-            let runs =
-                if last.log.errors.is_empty() && !last.exited && runs.iter().rev().nth(1).is_some_and(|run| run.exited)
-                {
-                    // The last entry follows an exit of k3s, and has no error or exit of its own. Skip it: it is not a
-                    // new run, only output from leftover container shims.
-                    &runs[..runs.len() - 1]
-                } else {
-                    runs
-                };
-            let (last, earlier) = runs.split_last().unwrap_or((&none, &[]));
-            earlier.iter().filter(|run| run.ended_ago < FORGET && run.log.last_error.is_some()).chain([last]).collect()
+    let replayed: Vec<&LoggedRun> = match state {
+        AssumedState::Starting
+        | AssumedState::Running
+        | AssumedState::Unready
+        | AssumedState::NodeNotReady
+        | AssumedState::CutOff => vec![last],
+        AssumedState::CrashLoop => vec![last_crashed_run(runs).unwrap_or(last); CRASH_LOOP_THRESHOLD],
+        AssumedState::Failed => {
+            let (last, earlier) = without_shim_output(runs).split_last().unwrap_or((&empty_run, &[]));
+            earlier
+                .iter()
+                .filter(|run| run.ended_ago < FORGET_AFTER && run.log.last_error.is_some())
+                .chain([last])
+                .collect()
         }
     };
 
-    let mut replay = Replay { judge: Judge::new(config), history: History::default(), now: Timestamp::ZERO, config };
-    let findings = (1..).zip(replayed).map(|(number, run)| replay.run(number, state, run));
+    let mut replay = LogReplay {
+        judge: SampleClassifier::new(config),
+        history: SampleHistory::default(),
+        now: Timestamp::ZERO,
+        config,
+    };
+    let findings = (1..).zip(replayed).map(|(number, run)| replay.classify_run(number, state, run));
     findings.reduce(|_, later| later).expect("at least one run is replayed")
 }
 
-struct Replay<'a> {
+/// Finds the crash in the last two runs, because a saved log of a crash loop usually ends before the newest run has
+/// crashed. A run with an exit or a fatal line is preferred to one that only ends with an error.
+fn last_crashed_run(runs: &[LoggedRun]) -> Option<&LoggedRun> {
+    let last_two = || runs.iter().rev().take(2);
+    let exited = last_two().find(|run| run.exited || run.fatal.is_some());
+    exited.or_else(|| last_two().find(|run| run.log.last_error.is_some()))
+}
+
+/// Drops the last entry of `runs` if it follows an exit of k3s, and has no error or exit of its own. That is not a new
+/// run, only output from leftover container shims.
+fn without_shim_output(runs: &[LoggedRun]) -> &[LoggedRun] {
+    match runs {
+        [.., previous, last] if previous.exited && !last.exited && last.log.errors.is_empty() => {
+            &runs[..runs.len() - 1]
+        }
+        _ => runs,
+    }
+}
+
+/// Feeds made-up samples of a saved log's runs to the production rules, on a simulated clock.
+struct LogReplay<'a> {
     config: &'a K3sConfig,
-    judge: Judge,
-    history: History,
+    judge: SampleClassifier,
+    history: SampleHistory,
     now: Timestamp,
 }
 
-impl Replay<'_> {
+impl LogReplay<'_> {
     /// Classifies one invocation of k3s. Some rules match only after several failing samples in a row (the
     /// `failed_looks` setting), so the same sample is classified that many times.
-    fn run(&mut self, number: u8, state: State, run: &Run) -> Finding {
+    fn classify_run(&mut self, number: u8, state: AssumedState, run: &LoggedRun) -> Finding {
         let incarnation = Incarnation { invocation: InvocationId([number; 16]), ..Incarnation::default() };
-        let unit = unit(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));
+        let unit = assumed_unit_state(state, incarnation, self.now, LastExit::Code(run.code.unwrap_or(1)));
 
-        let mut sample = self.probes(state);
+        let mut sample = self.assumed_sample(state);
         let mut log = run.log.clone();
         if sample.age.is_none() {
             sample.fatal = run.fatal.clone().map(|line| Fatal { line, run: incarnation.invocation });
@@ -131,13 +149,12 @@ impl Replay<'_> {
         sample.run = Some(incarnation);
         sample.log = Some((incarnation.invocation, log));
         sample.has_tombstone = run.has_tombstone;
-        sample.lost_link = run.has_lost_link.then(|| LostLink {
-            name: "flannel's link".to_owned(),
-            lasted: self.config.grace,
-            obstacle: None,
-        });
-        sample.runtime = run.containerd.clone().map(|failure| Runtime {
-            state: containerd::State::Absent,
+        if run.has_lost_link {
+            let name = "flannel's link".to_owned();
+            sample.lost_link = Some(LostLink { name, lasted: self.config.grace, obstacle: None });
+        }
+        sample.runtime = run.containerd.clone().map(|failure| ContainerdFacts {
+            state: containerd::ContainerdState::Absent,
             was_ready: false,
             failing_for: Duration::ZERO,
             failure: Some(failure),
@@ -148,9 +165,9 @@ impl Replay<'_> {
         loop {
             self.now = self.now + Duration::from_secs(1);
             sample.at = self.now;
-            let unit = Unit { state: &unit, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-            let finding = self.judge.finding(self.now, &sample, unit, &self.history);
-            classify::record(&finding, &mut self.history, &sample, unit.state);
+            let unit = ObservedUnit { state: &unit, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
+            let finding = self.judge.classify(self.now, &sample, unit, &self.history);
+            classify::record_finding(&finding, &mut self.history, &sample, unit.state);
 
             samples = samples.saturating_sub(1);
             if samples == 0 {
@@ -159,22 +176,28 @@ impl Replay<'_> {
         }
     }
 
-    fn probes(&self, state: State) -> Sample {
+    /// A sample with the probe results that `state` implies, and with healthy disks and clock.
+    fn assumed_sample(&self, state: AssumedState) -> Sample {
         let status = |code, said: &str| Probe::Status { code, said: said.to_owned() };
         let ok = status(200, "ok");
         let (ping, livez, readyz, kubelet) = match state {
-            State::Starting => {
+            AssumedState::Starting => {
                 let not_ready = status(503, "apiserver not ready");
                 (ok, not_ready.clone(), not_ready, Probe::Refused)
             }
-            State::Running | State::NodeNotReady => (ok.clone(), ok.clone(), ok.clone(), ok),
-            State::Unready | State::CutOff => (ok.clone(), ok.clone(), status(500, "[-]informer-sync failed"), ok),
-            State::CrashLoop | State::Failed => (Probe::Refused, Probe::Refused, Probe::Refused, Probe::Refused),
+            AssumedState::Running | AssumedState::NodeNotReady => (ok.clone(), ok.clone(), ok.clone(), ok),
+            AssumedState::Unready | AssumedState::CutOff => {
+                (ok.clone(), ok.clone(), status(500, "[-]informer-sync failed"), ok)
+            }
+            AssumedState::CrashLoop | AssumedState::Failed => {
+                (Probe::Refused, Probe::Refused, Probe::Refused, Probe::Refused)
+            }
         };
 
-        let is_server = self.config.role == Role::Server;
+        let is_server = self.config.role == NodeRole::Server;
         let api = |probe| if is_server { probe } else { Probe::Off };
-        let has_exited = matches!(state, State::CrashLoop | State::Failed);
+        let has_exited = matches!(state, AssumedState::CrashLoop | AssumedState::Failed);
+        let has_node_status = !has_exited && state != AssumedState::Starting;
         let plenty = 1 << 40;
         let path = self.config.data().to_owned();
 
@@ -185,7 +208,7 @@ impl Replay<'_> {
             livez: api(livez),
             readyz: api(readyz),
             kubelet,
-            node_ready: (!has_exited && state != State::Starting).then_some(state == State::Running),
+            node_ready: has_node_status.then_some(state == AssumedState::Running),
             keys_seen: true,
             mounts: vec![Mount {
                 path,
@@ -196,19 +219,22 @@ impl Replay<'_> {
                 read_only: false,
             }],
             clock_synchronised: Some(true),
-            cut_off: (state == State::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
+            cut_off: (state == AssumedState::CutOff).then_some(CutOff { server: None, lasted: self.config.grace }),
             ..Sample::default()
         }
     }
 }
 
-fn unit(state: State, incarnation: Incarnation, now: Timestamp, exit: LastExit) -> UnitState {
+/// What systemd would report about k3s's unit in `state`.
+fn assumed_unit_state(state: AssumedState, incarnation: Incarnation, now: Timestamp, exit: LastExit) -> UnitState {
     let wait = Duration::from_secs(5);
     let (activity, last_exit) = match state {
-        State::Starting => (Activity::Activating, LastExit::None),
-        State::Running | State::Unready | State::NodeNotReady | State::CutOff => (Activity::Active, LastExit::None),
-        State::CrashLoop => (Activity::AutoRestart { due: now + wait, wait }, exit),
-        State::Failed => (Activity::Failed, exit),
+        AssumedState::Starting => (Activity::Activating, LastExit::None),
+        AssumedState::Running | AssumedState::Unready | AssumedState::NodeNotReady | AssumedState::CutOff => {
+            (Activity::Active, LastExit::None)
+        }
+        AssumedState::CrashLoop => (Activity::AutoRestart { due: now + wait, wait }, exit),
+        AssumedState::Failed => (Activity::Failed, exit),
     };
     UnitState { activity, last_exit, ..UnitState::never_started(incarnation) }
 }

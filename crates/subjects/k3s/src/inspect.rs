@@ -1,13 +1,13 @@
 //! Single requests to the API server and etcd, for the evidence document and `doctor`. The caller masks the lines.
 
-pub use crate::collector::etcd_files::members;
+pub use crate::collector::etcd_files::read_member_urls;
 pub use crate::collector::report::network::local_addresses;
 
 use crate::advice::pods::{self, PodDescription};
-use crate::probes::endpoint::{Endpoint, Get, Response};
-use crate::probes::sample::shown;
-use crate::probes::tls::{Identity, Pins};
-use crate::probes::{Target, node};
+use crate::probes::endpoint::{Endpoint, GetRequest, ProbeResponse};
+use crate::probes::sample::describe_probe;
+use crate::probes::tls::{IdentityLoader, TlsIdentity};
+use crate::probes::{ApiTarget, node};
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::discover;
 use std::net::SocketAddr;
@@ -15,27 +15,28 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY: usize = 4 * 1024 * 1024;
 
-pub struct Api {
-    target: Target,
+/// Makes single requests to this node's API server, with the agents' credential.
+pub struct ApiInspector {
+    target: ApiTarget,
 }
 
-impl Api {
+impl ApiInspector {
     /// Reads the configuration of the k3s in `unit`, the CA and the credential, which may block.
     pub fn new(config: &K3sConfig, unit: &str) -> Result<Self, String> {
         let settings = match discover(Path::new("/"), unit) {
-            Ok(setup) => setup.settings(config),
+            Ok(setup) => setup.probe_settings(config),
             Err(_) => config.observer(),
         };
 
-        let identity = Ok(Pins::new(&settings).refresh()?);
-        Ok(Self { target: Target { address: settings.address, node: settings.node, identity, is_ready: true } })
+        let identity = Ok(IdentityLoader::new(&settings).refresh()?);
+        Ok(Self { target: ApiTarget { address: settings.address, node: settings.node, identity, is_ready: true } })
     }
 
     /// The status of `/readyz`, and its failed checks.
-    pub async fn readiness(&self) -> Result<Vec<String>, String> {
+    pub async fn describe_readiness(&self) -> Result<Vec<String>, String> {
         let response = self.get("/readyz?verbose").await?;
         let body = String::from_utf8_lossy(&response.body);
         let failed = body.lines().filter(|line| line.starts_with("[-]")).map(str::to_owned);
@@ -44,12 +45,13 @@ impl Api {
     }
 
     /// The Node's conditions and versions. Its annotations are left out, because they hold k3s's arguments.
-    pub async fn node(&self) -> Result<Vec<String>, String> {
+    pub async fn describe_node(&self) -> Result<Vec<String>, String> {
         let name = self.target.node.as_ref().ok_or("its name is unknown")?;
-        let body = body_of(self.get(&format!("/api/v1/nodes/{name}")).await?)?;
-        let conditions = node::status(&body).ok_or("the response is not a Node")?.conditions;
+        let body = successful_body(self.get(&format!("/api/v1/nodes/{name}")).await?)?;
+        let conditions = node::parse_status(&body).ok_or("the response is not a Node")?.conditions;
 
-        let mut lines: Vec<_> = conditions.iter().map(|it| format!("{it} {}", it.message)).collect();
+        let mut lines: Vec<_> =
+            conditions.iter().map(|condition| format!("{condition} {}", condition.message)).collect();
 
         let object: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         for key in ["kubeletVersion", "containerRuntimeVersion"] {
@@ -69,21 +71,22 @@ impl Api {
         pods::may_list_events(&self.target, namespace).await
     }
 
-    async fn get(&self, path: &str) -> Result<Response, String> {
-        get(self.target.address, Some(&self.target.identity.clone()?), path).await
+    async fn get(&self, path: &str) -> Result<ProbeResponse, String> {
+        fetch(self.target.address, Some(&self.target.identity.clone()?), path).await
     }
 }
 
 /// Fetches Prometheus metrics over plain HTTP.
-pub async fn metrics(address: SocketAddr) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(&body_of(get(address, None, "/metrics").await?)?).into_owned())
+pub async fn fetch_metrics(address: SocketAddr) -> Result<String, String> {
+    let response = fetch(address, None, "/metrics").await?;
+    Ok(String::from_utf8_lossy(&successful_body(response)?).into_owned())
 }
 
-async fn get(address: SocketAddr, identity: Option<&Arc<Identity>>, path: &str) -> Result<Response, String> {
-    let request = Get { path, keep: MAX_BODY, limit: LIMIT };
-    Endpoint::new(address, None, LIMIT).get(identity, request).await.map_err(|probe| shown(&probe))
+async fn fetch(address: SocketAddr, identity: Option<&Arc<TlsIdentity>>, path: &str) -> Result<ProbeResponse, String> {
+    let request = GetRequest { path, keep: MAX_BODY, limit: TIMEOUT };
+    Endpoint::new(address, None, TIMEOUT).get(identity, request).await.map_err(|probe| describe_probe(&probe))
 }
 
-fn body_of(response: Response) -> Result<Vec<u8>, String> {
+fn successful_body(response: ProbeResponse) -> Result<Vec<u8>, String> {
     if response.code == 200 { Ok(response.body) } else { Err(format!("HTTP {}", response.code)) }
 }

@@ -1,7 +1,8 @@
 //! Stage 2: reads the error lines of one invocation of k3s (a *run*).
 //!
-//! k3s mostly fails without a fatal line: it retries forever at info or error level, or exits after a klog `E` line. A [`Tally`]
-//! reads a run's log, oldest line first and in constant memory, and keeps each distinct error with its count and age.
+//! k3s mostly fails without a fatal line: it retries forever at info or error level, or exits after a klog `E` line.
+//! An [`ErrorTally`] reads a run's log, oldest line first and in constant memory, and keeps each distinct error with
+//! its count and age.
 //!
 //! Pods can influence this text. It may therefore explain a fault, trigger a page or prevent a restart, but it never
 //! causes a repair.
@@ -21,10 +22,10 @@ pub mod tail;
 pub mod tunnels;
 
 use crate::settings::pods::PodSettings;
-use fatal::{AFTERWORDS, ends_in_order, publishable};
-use klog::OpenRecord;
+use fatal::{MAX_RECORDS_AFTER_FATAL, is_shutdown_request, mask_and_truncate};
+use klog::OpenKlogRecord;
 use minor::MinorLines;
-use record::{Record, Severity};
+use record::{LogRecord, Severity};
 use sandboxes::{SandboxFailures, SandboxLog};
 use serde::{Deserialize, Serialize};
 use signature::signature;
@@ -35,23 +36,23 @@ use std::time::Duration;
 use tunnels::{FailingTunnel, TunnelLog};
 
 /// How long k3s must stay healthy before earlier failures are forgotten.
-pub const FORGET: Duration = Duration::from_secs(30 * 60);
+pub const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of distinct errors that are kept.
 const MAX_ERRORS: usize = 96;
 /// Maximum bytes of a line that are examined.
 pub(crate) const MAX_LINE: usize = 4096;
 /// An error counts as recurring after this many occurrences.
-const RECURRING: u32 = 3;
+const RECURRING_COUNT: u32 = 3;
 /// How long an error that is not recurring still counts as current ([`ErrorLine::is_current`]).
-const RECENT: Duration = Duration::from_secs(60);
+const RECENT_AGE: Duration = Duration::from_secs(60);
 /// How long after its last occurrence a recurring error still counts as ongoing ([`ErrorLine::is_current`]).
-const WINDOW: Duration = Duration::from_secs(300);
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(300);
 /// An error line is taken as the reason for an exit only if at most this many log records follow it, all within
 /// [`EXIT_DELAY`].
 const EXIT_RECORDS: usize = 10;
 const EXIT_DELAY: Duration = Duration::from_secs(10);
 /// A shutdown request in the log is taken as the reason for an exit only if the log ends within this time after it.
-const SHUTDOWN: Duration = Duration::from_secs(60);
+const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(60);
 
 /// One distinct error. Lines that differ only in numbers and ids are the same error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,11 +67,12 @@ pub struct ErrorLine {
 impl ErrorLine {
     /// Whether the error is recent enough to describe the present state.
     pub fn is_current(&self) -> bool {
-        self.age <= if self.is_recurring() { WINDOW } else { RECENT }
+        let max_age = if self.is_recurring() { RECURRENCE_WINDOW } else { RECENT_AGE };
+        self.age <= max_age
     }
 
     pub(crate) const fn is_recurring(&self) -> bool {
-        self.count >= RECURRING
+        self.count >= RECURRING_COUNT
     }
 
     /// Whether k3s is still repeating the error.
@@ -79,7 +81,7 @@ impl ErrorLine {
     }
 
     pub(crate) fn is_recent(&self) -> bool {
-        self.age <= RECENT
+        self.age <= RECENT_AGE
     }
 
     /// Whether k3s repeated the error and no longer does. An error that was logged only once may still hold.
@@ -102,14 +104,14 @@ pub struct RunLog {
     pub compaction: Option<ErrorLine>,
     /// A failure that a healthy k3s may also log. It is set only if no error is current, and no rule reads it.
     pub minor: Option<ErrorLine>,
-    /// These may have begun in an earlier run. No rule reads them.
+    /// The kubelet's failures to create pod sandboxes. They may have begun in an earlier run. No rule reads them.
     pub sandboxes: Option<SandboxFailures>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tunnels: Vec<FailingTunnel>,
 }
 
 impl RunLog {
-    pub(crate) fn error(&self, line: &str) -> Option<&ErrorLine> {
+    pub(crate) fn find_error(&self, line: &str) -> Option<&ErrorLine> {
         self.errors.iter().find(|error| error.line == line)
     }
 
@@ -119,8 +121,9 @@ impl RunLog {
     }
 }
 
+/// The latest occurrence of one distinct error, and how often it has occurred.
 #[derive(Clone, Debug)]
-struct Seen {
+struct TalliedError {
     line: String,
     /// A cached copy of `line` with secrets masked, computed when a summary first needs it.
     masked: OnceLock<String>,
@@ -133,7 +136,7 @@ struct Seen {
 
 /// A line that may turn out to be the reason for an exit.
 #[derive(Clone, Debug)]
-struct Candidate {
+struct ExitCandidate {
     line: String,
     at: Duration,
     pid: Option<u32>,
@@ -142,37 +145,38 @@ struct Candidate {
     last_record: Duration,
 }
 
-impl Candidate {
-    fn is_last(&self, records: usize, delay: Duration) -> bool {
-        self.records_after <= records && self.last_record.saturating_sub(self.at) <= delay
+impl ExitCandidate {
+    /// Whether the process logged at most `max_records` after this line, and all of them within `max_delay`.
+    fn is_near_end(&self, max_records: usize, max_delay: Duration) -> bool {
+        self.records_after <= max_records && self.last_record.saturating_sub(self.at) <= max_delay
     }
 }
 
 /// Counts the errors that one invocation of k3s logs.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
-    errors: BTreeMap<String, Seen>,
+pub struct ErrorTally {
+    errors: BTreeMap<String, TalliedError>,
     lines: u64,
     /// A record of several lines that is still being read, with its time and process.
-    open: Option<(OpenRecord, Duration, Option<u32>)>,
+    open: Option<(OpenKlogRecord, Duration, Option<u32>)>,
     minor: MinorLines,
     sandboxes: SandboxLog,
     tunnels: TunnelLog,
-    fatal: Option<Candidate>,
+    fatal: Option<ExitCandidate>,
     /// The first lines after `fatal`.
     stack: Vec<String>,
-    shutdown: Option<Candidate>,
+    shutdown: Option<ExitCandidate>,
     /// The number of log lines that look like a shutdown request. k3s logs a real request only once. So if there are
     /// several, they are assumed to be quotations, and none is reported as the cause of the exit.
     shutdowns: u32,
-    last_error: Option<Candidate>,
+    last_error: Option<ExitCandidate>,
     version: Option<String>,
-    compaction: Option<Seen>,
+    compaction: Option<TalliedError>,
     /// The keys of `config.yaml` that k3s does not know.
     pub(crate) skipped_keys: BTreeSet<String>,
 }
 
-impl Tally {
+impl ErrorTally {
     pub(crate) fn new(pods: PodSettings) -> Self {
         Self { sandboxes: SandboxLog::new(pods), ..Self::default() }
     }
@@ -183,35 +187,38 @@ impl Tally {
     }
 
     /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
-    pub fn push(&mut self, line: &str, at: Duration, pid: Option<u32>) {
-        let line = record::without_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
-        if let Some((open, ..)) = self.open.as_mut().filter(|(.., writer)| *writer == pid) {
+    pub fn add_line(&mut self, line: &str, at: Duration, pid: Option<u32>) {
+        let line = record::without_sql_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
+        if let Some((open, _, writer)) = &mut self.open
+            && *writer == pid
+        {
             if !klog::is_continuation(line) {
                 self.flush();
-            } else if let Some(record) = open.push(line) {
+            } else if let Some(record) = open.add_continuation(line) {
                 self.open = None;
-                return self.count(&record, at, pid);
+                return self.count_record(&record, at, pid);
             }
         }
 
-        match OpenRecord::begin(line) {
+        match OpenKlogRecord::begin(line) {
             Some(open) => {
                 self.flush();
                 self.open = Some((open, at, pid));
             }
-            None => self.count(line, at, pid),
+            None => self.count_record(line, at, pid),
         }
     }
 
-    /// Stops waiting for the end of a record.
+    /// Stops waiting for the end of a multi-line record, and counts only its first line.
     pub(crate) fn flush(&mut self) {
         if let Some((open, at, pid)) = self.open.take() {
-            self.count(&open.first_line, at, pid);
+            self.count_record(&open.first_line, at, pid);
         }
     }
 
-    fn count(&mut self, line: &str, at: Duration, pid: Option<u32>) {
-        let Some(record) = Record::parse(line) else { return };
+    /// Counts one complete record, and notes whether it may be the reason for an exit.
+    fn count_record(&mut self, line: &str, at: Duration, pid: Option<u32>) {
+        let Some(record) = LogRecord::parse(line) else { return };
         if record.starts_run() {
             // k3s reads its configuration before it logs its start.
             let skipped_keys = std::mem::take(&mut self.skipped_keys);
@@ -229,14 +236,22 @@ impl Tally {
         }
 
         self.lines += 1;
-        self.sandboxes.push(line, record.body, at);
-        self.tunnels.push(line, record.body, at);
+        self.sandboxes.add_line(line, record.body, at);
+        self.tunnels.add_line(line, record.body, at);
         let severity = record.severity;
         let position = self.lines;
-        let seen =
-            |line: &str, count| Seen { line: line.to_owned(), masked: OnceLock::new(), severity, count, at, position };
-        if let Some(succeeded) = record.compacted() {
-            self.compaction = (!succeeded).then(|| self.compaction.take().unwrap_or_else(|| seen(line, 1)));
+        let seen = |line: &str, count| TalliedError {
+            line: line.to_owned(),
+            masked: OnceLock::new(),
+            severity,
+            count,
+            at,
+            position,
+        };
+        match record.compaction_succeeded() {
+            Some(true) => self.compaction = None,
+            Some(false) if self.compaction.is_none() => self.compaction = Some(seen(line, 1)),
+            Some(false) | None => {}
         }
 
         if record.structured && record.severity != Severity::Fatal {
@@ -251,17 +266,17 @@ impl Tally {
             self.stack.push(line.to_owned());
         }
 
-        let announced = self.fatal.as_ref().and_then(|earlier| panic::announcement(line, &earlier.line));
+        let announced = self.fatal.as_ref().and_then(|earlier| panic::announcing_record(line, &earlier.line));
         let line = announced.as_deref().unwrap_or(line);
-        let candidate = || Some(Candidate { line: line.to_owned(), at, pid, records_after: 0, last_record: at });
+        let candidate = || Some(ExitCandidate { line: line.to_owned(), at, pid, records_after: 0, last_record: at });
         match record.severity {
-            Severity::Routine => return self.minor.push(line, &record, at),
+            Severity::Routine => return self.minor.add_line(line, &record, at),
             Severity::Fatal => {
                 self.fatal = candidate();
                 self.last_error = candidate();
                 self.stack.clear();
             }
-            Severity::Error if ends_in_order(line) => {
+            Severity::Error if is_shutdown_request(line) => {
                 self.shutdowns = self.shutdowns.saturating_add(1);
                 self.shutdown = candidate();
                 self.last_error = candidate();
@@ -271,21 +286,22 @@ impl Tally {
         }
 
         let key = signature(record.body);
-        let count = self.errors.remove(&key).map_or(0, |seen| {
-            let continues = at.saturating_sub(seen.at) <= WINDOW;
-            if continues { seen.count } else { 0 }
-        });
-        self.make_room(at);
+        let count = match self.errors.remove(&key) {
+            Some(earlier) if at.saturating_sub(earlier.at) <= RECURRENCE_WINDOW => earlier.count,
+            _ => 0,
+        };
+        self.evict_if_full(at);
         self.errors.insert(key, seen(line, count.saturating_add(1)));
     }
 
     /// Evicts one error if the table is full. One-off errors go first, so that a flood of distinct lines does not hide
     /// a retry loop.
-    fn make_room(&mut self, now: Duration) {
+    fn evict_if_full(&mut self, now: Duration) {
         if self.errors.len() < MAX_ERRORS {
             return;
         }
-        let worth = |seen: &Seen| (seen.count > 1 && now.saturating_sub(seen.at) <= WINDOW, seen.position);
+        let worth =
+            |seen: &TalliedError| (seen.count > 1 && now.saturating_sub(seen.at) <= RECURRENCE_WINDOW, seen.position);
         if let Some(key) = self.errors.iter().min_by_key(|(_, seen)| worth(seen)).map(|(key, _)| key.clone()) {
             self.errors.remove(&key);
         }
@@ -297,34 +313,40 @@ impl Tally {
     }
 
     /// The fatal line or shutdown request that ends the log, by the rules of [`crate::log::fatal`].
-    pub fn fatal(&self) -> Option<String> {
-        let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_last(AFTERWORDS, EXIT_DELAY));
-        let shutdown = self.shutdown.as_ref().filter(|line| self.shutdowns == 1 && line.is_last(usize::MAX, SHUTDOWN));
-        fatal.or(shutdown).map(|found| publishable(&panic::located(&found.line, &self.stack)))
+    pub fn fatal_line(&self) -> Option<String> {
+        let fatal = self.fatal.as_ref().filter(|fatal| fatal.is_near_end(MAX_RECORDS_AFTER_FATAL, EXIT_DELAY));
+        let shutdown = self
+            .shutdown
+            .as_ref()
+            .filter(|line| self.shutdowns == 1 && line.is_near_end(usize::MAX, MAX_SHUTDOWN_TIME));
+        let found = fatal.or(shutdown)?;
+        Some(mask_and_truncate(&panic::with_storage_function(&found.line, &self.stack)))
     }
 
     /// Summarises the errors, with their ages measured at `now`.
     pub fn summary(&self, now: Duration) -> RunLog {
         let mut errors: Vec<_> = self.errors.values().collect();
         errors.sort_by_key(|seen| {
-            let repeats = if seen.count >= RECURRING { seen.count } else { 0 };
+            let repeats = if seen.count >= RECURRING_COUNT { seen.count } else { 0 };
             Reverse((seen.severity > Severity::Waiting, repeats, seen.severity, seen.position))
         });
-        let shown = |seen: &Seen| ErrorLine {
-            line: seen.masked.get_or_init(|| publishable(&seen.line)).clone(),
+
+        let to_error_line = |seen: &TalliedError| ErrorLine {
+            line: seen.masked.get_or_init(|| mask_and_truncate(&seen.line)).clone(),
             count: seen.count,
             age: now.saturating_sub(seen.at),
         };
-        let last = self.last_error.as_ref().filter(|last| last.is_last(EXIT_RECORDS, EXIT_DELAY));
-        let errors: Vec<_> = errors.into_iter().map(shown).collect();
+        let last = self.last_error.as_ref().filter(|last| last.is_near_end(EXIT_RECORDS, EXIT_DELAY));
+        let errors: Vec<_> = errors.into_iter().map(to_error_line).collect();
+
         RunLog {
-            minor: if errors.iter().any(ErrorLine::is_current) { None } else { self.minor.best(now) },
+            minor: if errors.iter().any(ErrorLine::is_current) { None } else { self.minor.most_relevant(now) },
             errors,
             sandboxes: self.sandboxes.summary(now),
             tunnels: self.tunnels.summary(now),
             version: self.version.clone(),
-            compaction: self.compaction.as_ref().map(shown),
-            last_error: self.fatal().or_else(|| last.map(|last| publishable(&last.line))),
+            compaction: self.compaction.as_ref().map(to_error_line),
+            last_error: self.fatal_line().or_else(|| last.map(|last| mask_and_truncate(&last.line))),
         }
     }
 }

@@ -5,7 +5,7 @@
 //! * Files are read on a separate thread, because a disk can hang. On a timeout the sample omits the files and uses the
 //!   CA that was read last. No second thread is started while the first is stuck.
 //! * Facts that only root can read come from the collector's report, if there is a collector. If the report lags behind
-//!   a start or exit of k3s, it is read again. If it still lags, [`Observer::is_behind`] is true.
+//!   a start or exit of k3s, it is read again. If it still lags, [`K3sObserver::is_behind`] is true.
 //! * That wait ends after [`COLLECTOR_WAIT`]. The exit is then classified without its fatal line, like that of a killed
 //!   k3s. Steps that move or copy files need evidence of their own, so a missing line can only lead to a restart.
 //! * If a signal killed k3s, it logged no fatal line, so the observer does not wait for one. A last line that looks
@@ -35,33 +35,33 @@ mod supervisor;
 pub(crate) mod tests;
 pub(crate) mod tls;
 
-use crate::collector::files::{FileFacts, Files};
+use crate::collector::files::{FileFacts, K3sFileChecker};
 use crate::collector::report::fingerprint::Fingerprint;
-use crate::collector::report::network::Network;
-use crate::collector::report::{CollectedFile, Disbelief, Restartable, RootDetails, RootFacts, SeenRun};
-use crate::collector::worker::Worker;
-use crate::log::fatal::invocation;
+use crate::collector::report::network::HostNetwork;
+use crate::collector::report::{CollectedFile, ReportRejection, RestartFacts, RootDetails, RootFacts, SeenRun};
+use crate::collector::worker::BlockingWorker;
+use crate::log::fatal::parse_invocation_id;
 use crate::settings::config::K3sConfig;
-use crate::settings::discovery::Setup;
+use crate::settings::discovery::K3sSetup;
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use crate::settings::discovery::lint::Mistake;
-use crate::settings::{K3sSettings, Role, SettingsError};
-use clock_sync::ClockStatus;
+use crate::settings::discovery::lint::ConfigMistake;
+use crate::settings::{K3sSettings, NodeRole, SettingsError};
+use clock_sync::ClockSyncProber;
 use endpoint::Endpoint;
 use flannel::{LinkWatch, network_obstacle};
 use futures_util::future::join_all;
-use listener::Listeners;
+use listener::ListenerLookup;
 use node::NodeStatus;
-use pressure::Trends;
+use pressure::ResourceTrends;
 use sample::service_outage::ServiceOutage;
-use sample::{CutOff, Probe, Prospects, Sample};
+use sample::{CutOff, Probe, RestartProspects, Sample};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
-use supervisor::Supervisor;
-use tls::{Identity, Pins};
+use supervisor::SupervisorProber;
+use tls::{IdentityLoader, TlsIdentity};
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
@@ -72,7 +72,7 @@ const LIVEZ: &str = "/livez?exclude=etcd";
 
 /// Within this many seconds of a certificate's expiry, k3s may be restarted to renew it. Matches the rule in
 /// `faults.toml`.
-const RENEWAL: u64 = 30 * 24 * 3600;
+const RENEWAL_SECONDS: u64 = 30 * 24 * 3600;
 
 /// How long samples wait for the collector to report on a start or exit of k3s.
 pub(crate) const COLLECTOR_WAIT: Duration = crate::collector::report::FRESH;
@@ -89,10 +89,10 @@ pub struct UnitRun {
 
 /// The API server and credential that the health probes last used.
 #[derive(Clone)]
-pub(crate) struct Target {
+pub(crate) struct ApiTarget {
     pub(crate) address: SocketAddr,
     pub(crate) node: Option<String>,
-    pub(crate) identity: Result<Arc<Identity>, String>,
+    pub(crate) identity: Result<Arc<TlsIdentity>, String>,
     /// Whether the API server was ready. Until then it may answer 403, because it has not loaded its RBAC rules.
     pub(crate) is_ready: bool,
 }
@@ -107,8 +107,8 @@ pub(crate) struct FormerNode {
 
 /// A source of facts, which may be unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
-    /// The collector's report, which carries the other two.
+pub(crate) enum FactSource {
+    /// The collector's report, which carries the facts from k3s's log and files.
     Report,
     Log,
     Files,
@@ -117,17 +117,17 @@ pub(crate) enum Source {
 /// What an agent has learnt about this node, and must still know after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Experience {
+pub(crate) struct NodeExperience {
     /// The cluster address at which the `kubernetes` Service has answered.
     pub(crate) service: Option<IpAddr>,
-    /// Its outage, until it answers again.
+    /// The outage of that Service, until it answers again.
     pub(crate) service_outage: Option<ServiceOutage>,
     /// The Nodes as which this host has registered, and that may still exist.
     pub(crate) nodes: BTreeSet<String>,
     /// The DNS query that has passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dns: Option<ClusterDns>,
-    /// Whether its warning is raised.
+    /// Whether the warning about the cluster's DNS is raised.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_dns_down: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -140,23 +140,23 @@ pub(crate) struct Experience {
 struct DiskFacts {
     root: RootFacts,
     details: RootDetails,
-    identity: Result<Arc<Identity>, String>,
-    unreadable: BTreeMap<Source, String>,
+    identity: Result<Arc<TlsIdentity>, String>,
+    unreadable: BTreeMap<FactSource, String>,
 }
 
 /// Takes samples of this node's k3s. Dropping it closes its connections.
-pub struct Observer {
+pub struct K3sObserver {
     settings: K3sSettings,
     api: Endpoint,
     /// `None` if `api` is the supervisor's port.
-    supervisor: Option<Supervisor>,
+    supervisor: Option<SupervisorProber>,
     kubelet: Option<Endpoint>,
     kube_proxy: Option<Endpoint>,
     others: Vec<Endpoint>,
-    disk: Worker<Disk, DiskFacts>,
+    disk: BlockingWorker<SampleFileReader, DiskFacts>,
     has_collector: bool,
-    identity: Result<Arc<Identity>, String>,
-    clock: Option<ClockStatus>,
+    identity: Result<Arc<TlsIdentity>, String>,
+    clock: Option<ClockSyncProber>,
     /// Whether the last sample found the API server ready.
     is_api_ready: bool,
     pub(crate) needs_others: bool,
@@ -165,8 +165,8 @@ pub struct Observer {
     needs_servers: bool,
     cut_off_since: Option<Timestamp>,
     flannel: LinkWatch,
-    pub(crate) network: pod_network::Facts,
-    trends: Trends,
+    pub(crate) network: pod_network::PodNetworkFacts,
+    trends: ResourceTrends,
     unseen: Vec<String>,
     behind: bool,
     /// When the collector's report began to lag. A restart of k3s does not reset it, or the wait would never end in a
@@ -178,24 +178,24 @@ pub struct Observer {
     /// configuration. With `None`, the addresses never change.
     config: Option<K3sConfig>,
     /// k3s's own configuration, as the collector last reported it.
-    setup: Option<Setup>,
+    setup: Option<K3sSetup>,
     /// The invocation id of the k3s that `setup` describes.
     setup_run: Option<String>,
     /// The fingerprint of k3s's binary and configuration, as the collector reported it at the last sample.
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
-    pub(crate) mistakes: Option<Vec<Mistake>>,
-    restartable: Result<Restartable, Objection>,
+    pub(crate) mistakes: Option<Vec<ConfigMistake>>,
+    restartable: Result<RestartFacts, Objection>,
     has_lost_cni_file: bool,
     /// The sources that the last sample could not read, each with its error.
-    pub(crate) unreadable: BTreeMap<Source, String>,
+    pub(crate) unreadable: BTreeMap<FactSource, String>,
     /// The names as which this host has registered.
     pub(crate) node_names: BTreeSet<String>,
-    /// What the last sample found of those that are no longer its name.
+    /// What the API server said, at the last sample, about the names that this host no longer has.
     pub(crate) former_nodes: Vec<FormerNode>,
 }
 
-impl Observer {
+impl K3sObserver {
     /// Creates an observer. If `collector` is set, facts about files and log lines come from its report, and the
     /// observer reads files itself only while that report is unusable. Probe addresses that `config` does not set are
     /// taken from k3s's own configuration.
@@ -211,18 +211,26 @@ impl Observer {
             supervisor: None,
             kubelet,
             kube_proxy,
-            others: settings.others.iter().map(|address| Endpoint::new(*address, None, settings.patience())).collect(),
+            others: settings
+                .others
+                .iter()
+                .map(|address| Endpoint::new(*address, None, settings.shared_connection_wait()))
+                .collect(),
             has_collector: collector.is_some(),
-            disk: Worker::new(Disk { collector, files: Files::new(&settings), pins: Pins::new(&settings) }),
+            disk: BlockingWorker::new(SampleFileReader {
+                collector,
+                files: K3sFileChecker::new(&settings),
+                pins: IdentityLoader::new(&settings),
+            }),
             identity: Err("the CA file has not been read yet".to_owned()),
-            clock: settings.clock.then(ClockStatus::default),
+            clock: settings.clock.then(ClockSyncProber::default),
             is_api_ready: false,
             needs_others: false,
             needs_servers: false,
             cut_off_since: None,
             flannel: LinkWatch::default(),
-            network: pod_network::Facts::default(),
-            trends: Trends::default(),
+            network: pod_network::PodNetworkFacts::default(),
+            trends: ResourceTrends::default(),
             unseen: Vec::new(),
             behind: false,
             lags_since: None,
@@ -241,6 +249,7 @@ impl Observer {
         })
     }
 
+    /// Points the probes at the addresses in k3s's own configuration, as the collector reports it.
     fn follow_setup(&mut self, details: &RootDetails) {
         let (Some(config), Some(setup)) = (&self.config, &details.setup) else { return };
         // Take k3s's configuration from the collector only once per run of k3s. A restarted collector reads the files
@@ -248,33 +257,38 @@ impl Observer {
         if self.setup_run.is_some() && self.setup_run == details.run {
             return;
         }
+
         self.setup_run.clone_from(&details.run);
         if self.setup.as_ref() != Some(setup) {
-            self.settings = setup.settings(config);
+            self.settings = setup.probe_settings(config);
             (self.api, self.kubelet, self.kube_proxy) = own_endpoints(&self.settings);
             self.setup = Some(setup.clone());
         }
-        self.supervisor =
-            setup.supervisor(self.settings.address).map(|address| Supervisor::new(address, &self.settings));
+        self.supervisor = setup
+            .supervisor_address(self.settings.address)
+            .map(|address| SupervisorProber::new(address, &self.settings));
     }
 
     /// Fetches this node's Node object from an API server. If the node name is unknown, a worker only checks that a
     /// server is reachable, and a server does nothing.
-    async fn api_query(&self, api: &Endpoint) -> (Option<Probe>, Option<NodeStatus>) {
+    async fn query_api(&self, api: &Endpoint) -> (Option<Probe>, Option<NodeStatus>) {
         let K3sSettings { node, role, limit, .. } = &self.settings;
         match (node, role) {
             (Some(node), _) => {
-                let (probe, status) = request::node(api, &self.identity, node, *limit).await;
+                let (probe, status) = request::fetch_node(api, &self.identity, node, *limit).await;
                 (Some(probe), status)
             }
-            (None, Role::Agent) => (Some(request::https(api, &self.identity, "/version", *limit).await), None),
-            (None, Role::Server) => (None, None),
+            (None, NodeRole::Agent) => {
+                (Some(request::probe_https(api, &self.identity, "/version", *limit).await), None)
+            }
+            (None, NodeRole::Server) => (None, None),
         }
     }
 
-    async fn ask_former_nodes(&self) -> Vec<FormerNode> {
+    /// Asks a ready API server about each Node as which this host was registered under an earlier name.
+    async fn query_former_nodes(&self) -> Vec<FormerNode> {
         let ask = async |name: &String| {
-            let (answer, status) = request::node(&self.api, &self.identity, name, self.settings.limit).await;
+            let (answer, status) = request::fetch_node(&self.api, &self.identity, name, self.settings.limit).await;
             FormerNode {
                 name: name.clone(),
                 answer,
@@ -294,13 +308,15 @@ impl Observer {
 
     /// Sends the API query directly to a worker's servers, bypassing its load balancer. Returns the first server that
     /// answers, or a message for the operator. `None` unless the worker's last API query failed.
-    async fn ask_servers(&self, known: &[SocketAddr]) -> Option<Result<SocketAddr, String>> {
+    async fn query_servers_directly(&self, known: &[SocketAddr]) -> Option<Result<SocketAddr, String>> {
         if !self.needs_servers {
             return None;
         }
+
         let servers: BTreeSet<_> = known.iter().chain(&self.settings.others).copied().collect();
         let ask = async |address: SocketAddr| {
-            let (probe, _) = self.api_query(&Endpoint::new(address, None, self.settings.patience())).await;
+            let (probe, _) =
+                self.query_api(&Endpoint::new(address, None, self.settings.shared_connection_wait())).await;
             matches!(probe, Some(Probe::Status { code: 200 | 401 | 403 | 404, .. })).then_some(address)
         };
         let asking: Vec<_> = servers.iter().map(|address| Box::pin(ask(*address))).collect();
@@ -315,22 +331,28 @@ impl Observer {
 
     /// Looks for evidence that a worker's k3s has lost contact with its servers. `server` is one that has just answered
     /// a direct query, if any did.
-    fn cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
+    fn detect_cut_off(&mut self, sample: &Sample, server: Option<SocketAddr>) -> Option<CutOff> {
         // A `k3s server` with its API server disabled is probed like a worker. Do not count it as one here, because it
         // may be an etcd member.
-        let is_worker = self.settings.role == Role::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
-        self.needs_servers = is_worker && sample.failed_query().is_some();
-        let server = server.filter(|_| self.needs_servers);
-        let ready = sample.conditions.as_deref().and_then(|conditions| node::find(conditions, "Ready"));
-        let is_unheard = is_worker && sample.kubelet.is_ok() && ready.is_some_and(|ready| ready.status.is_none());
-        self.cut_off_since = (server.is_some() || is_unheard).then(|| self.cut_off_since.unwrap_or(sample.at));
+        let is_worker = self.settings.role == NodeRole::Agent && self.setup.as_ref().is_none_or(|setup| !setup.server);
+        self.needs_servers = is_worker && sample.failed_api_query().is_some();
+        let server = if self.needs_servers { server } else { None };
+
+        let ready = sample.conditions.as_deref().and_then(|conditions| node::find_condition(conditions, "Ready"));
+        let is_ready_unknown = is_worker && sample.kubelet.is_ok() && ready.is_some_and(|ready| ready.status.is_none());
+        if server.is_none() && !is_ready_unknown {
+            self.cut_off_since = None;
+            return None;
+        }
+
+        let since = *self.cut_off_since.get_or_insert(sample.at);
         // Cap the duration at `sample.age`, so that it starts from zero after a k3s restart or a suspend.
-        Some(CutOff { server, lasted: sample.at.saturating_since(self.cut_off_since?).min(sample.age?) })
+        Some(CutOff { server, lasted: sample.at.saturating_since(since).min(sample.age?) })
     }
 
     /// The API server, node name and credential of the last sample.
-    pub(crate) fn target(&self) -> Target {
-        Target {
+    pub(crate) fn api_target(&self) -> ApiTarget {
+        ApiTarget {
             address: self.settings.address,
             node: self.settings.node.clone(),
             identity: self.identity.clone(),
@@ -338,11 +360,16 @@ impl Observer {
         }
     }
 
-    /// What a restart would meet, with the files of the last sample and the network as it is now.
-    pub(crate) fn prospects(&self) -> Prospects {
+    /// Whether a restart of k3s would be safe and what it would restore, judged by the files at the last sample and by
+    /// the network as it is now.
+    pub(crate) fn restart_prospects(&self) -> RestartProspects {
         let interface = self.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
-        Prospects {
-            restartable: network_obstacle(interface).map_or(self.restartable, |_| Err(Objection::NoNetwork)),
+        RestartProspects {
+            restartable: if network_obstacle(interface).is_some() {
+                Err(Objection::NoNetwork)
+            } else {
+                self.restartable
+            },
             restores_cni_file: self.has_lost_cni_file,
             own_address: self.settings.others.iter().map(SocketAddr::ip).find_map(source_address),
         }
@@ -364,86 +391,94 @@ impl Observer {
 
     /// Takes one health sample of k3s. The `unit` callback returns the unit's current run. It is called before and
     /// after probing, to detect a restart in between.
-    pub(crate) async fn sample(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Sample {
+    pub(crate) async fn take_sample(&mut self, unit: impl Fn() -> Option<UnitRun>) -> Sample {
         let before = unit();
         let mut details = RootDetails::default();
-        let mut root = self.root_facts(&mut details).await;
+        let mut root = self.read_root_facts(&mut details).await;
         self.follow_setup(&details);
-        let clock_synchronised = self.clock.as_mut().and_then(ClockStatus::synchronised);
+        let clock_synchronised = self.clock.as_mut().and_then(ClockSyncProber::poll_synchronised);
 
         let this = &*self;
         let limit = this.settings.limit;
         let api = async |path: &str| match this.settings.role {
-            Role::Server => request::https(&this.api, &this.identity, path, limit).await,
-            Role::Agent => Probe::Off,
+            NodeRole::Server => request::probe_https(&this.api, &this.identity, path, limit).await,
+            NodeRole::Agent => Probe::Off,
         };
         let ping = async || match &this.supervisor {
             Some(supervisor) => Box::pin(supervisor.ping(&this.identity, limit)).await,
             None => api("/ping").await,
         };
         let readiness = async || match this.settings.role {
-            Role::Server => request::readiness(&this.api, &this.identity, this.settings.readyz_limit()).await,
-            Role::Agent => Probe::Off,
+            NodeRole::Server => request::probe_readyz(&this.api, &this.identity, this.settings.readyz_limit()).await,
+            NodeRole::Agent => Probe::Off,
         };
         // The API probes share one connection and use it in this order.
         let (ping, livez, readyz, (api_query, status), kubelet, kube_proxy, others, server, former_nodes) = tokio::join!(
             ping(),
             api(LIVEZ),
             readiness(),
-            this.api_query(&this.api),
-            request::http(this.kubelet.as_ref(), "/healthz", limit),
-            request::http(this.kube_proxy.as_ref(), "/livez", limit),
-            this.others(),
-            this.ask_servers(&details.servers),
-            this.ask_former_nodes(),
+            this.query_api(&this.api),
+            request::probe_http(this.kubelet.as_ref(), "/healthz", limit),
+            request::probe_http(this.kube_proxy.as_ref(), "/livez", limit),
+            this.probe_other_servers(),
+            this.query_servers_directly(&details.servers),
+            this.query_former_nodes(),
         );
         self.former_nodes = former_nodes;
 
         let after = unit();
-        let same = before.map(|before| before.run) == after.map(|after| after.run);
-        if self.lags(&root, after) {
-            root = self.root_facts(&mut details).await;
+        let is_same_run = before.map(|before| before.run) == after.map(|after| after.run);
+        if self.is_report_outdated(&root, after) {
+            root = self.read_root_facts(&mut details).await;
         }
         self.behind = self.waits_for_collector(&root, after);
-        let killed = [after, before].into_iter().flatten().find(|unit| unit.killed);
-        self.killed = killed.map(|unit| unit.run.invocation).or(self.killed);
+        if let Some(killed) = [after, before].into_iter().flatten().find(|unit| unit.killed) {
+            self.killed = Some(killed.run.invocation);
+        }
 
         let RootFacts { files, fatal, .. } = root;
         let mut certificates = files.certificates;
         if let Ok(identity) = &self.identity {
             certificates.extend(identity.authorities.iter().cloned());
         }
-        certificates.extend(self.api.leaf());
+        certificates.extend(self.api.server_certificate());
         let ca_start = self.identity.as_ref().ok().and_then(|identity| identity.ca_start);
 
         let unix = clock::unix().as_secs();
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
-        self.needs_others = fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL);
+        self.needs_others =
+            fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL_SECONDS);
 
         let (conditions, addresses) = status.map(|status| (status.conditions, status.addresses)).unzip();
         self.network.update(&details, addresses);
         self.fingerprint = details.fingerprint.take();
         self.mistakes = details.mistakes.take();
-        let logged_by = details.run.as_deref().and_then(invocation);
-        details.log.last_error.take_if(|_| logged_by == self.killed);
+        let logged_by = details.run.as_deref().and_then(parse_invocation_id);
+        if logged_by == self.killed {
+            details.log.last_error = None;
+        }
+
         self.unseen = [files.unseen, details.unseen].concat();
         self.unseen.extend(api_query.as_ref().and_then(|query| self.query_problem(query)));
         let mismatches = self.setup.as_ref().zip(self.config.as_ref()).map(|(setup, config)| setup.mismatches(config));
         self.unseen.extend(server.clone().and_then(Result::err));
 
         let at = clock::now();
-        let run = after.filter(|_| same).map(|after| after.run);
-        let created = details.flannel.filter(|_| logged_by == run.map(|run| run.invocation));
+        let sampled_run = if is_same_run { after } else { None };
+        let run = sampled_run.map(|unit| unit.run);
+        let is_report_current = logged_by == run.map(|run| run.invocation);
+
+        let created = if is_report_current { details.flannel } else { None };
         let invalid_file = self.mistakes.iter().flatten().find_map(|mistake| match mistake {
-            Mistake::Invalid { file, .. } => Some(file.as_str()),
-            Mistake::UnknownKey { .. } => None,
+            ConfigMistake::Invalid { file, .. } => Some(file.as_str()),
+            ConfigMistake::UnknownKey { .. } => None,
         });
-        let lost_link = created.and_then(|created| self.flannel.probe(at, &created, invalid_file));
+        let lost_link = created.and_then(|created| self.flannel.find_lost_link(at, &created, invalid_file));
 
         let sample = Sample {
             at,
             run,
-            age: after.filter(|_| same).and_then(|after| after.age),
+            age: sampled_run.and_then(|unit| unit.age),
             ping,
             livez,
             readyz,
@@ -468,8 +503,8 @@ impl Observer {
             empty_password: details.empty_password,
             has_tombstone: details.has_tombstone,
             conditions,
-            levels: details.disks.map(|disks| self.trends.add(at, [disks, details.memory_and_pids].concat())),
-            runtime: details.runtime.filter(|_| logged_by == run.map(|run| run.invocation)),
+            levels: details.disks.map(|disks| self.trends.add_readings(at, [disks, details.memory_and_pids].concat())),
+            runtime: if is_report_current { details.runtime } else { None },
             cut_off: None,
             lost_link,
             service_outage: None,
@@ -480,12 +515,12 @@ impl Observer {
         };
         self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
 
-        let is_reported = details.setup.is_some() && logged_by == run.map(|run| run.invocation);
+        let is_reported = details.setup.is_some() && is_report_current;
         self.restartable =
             if is_reported { details.restartable.ok_or(Objection::Edited) } else { Err(Objection::Unseen) };
         self.has_lost_cni_file = is_reported && details.has_lost_cni_file;
-        self.is_api_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
-        Sample { cut_off: self.cut_off(&sample, server.and_then(Result::ok)), ..sample }
+        self.is_api_ready = matches!(sample.readiness_probe(), Some(Probe::Status { code: 200 | 404, .. }));
+        Sample { cut_off: self.detect_cut_off(&sample, server.and_then(Result::ok)), ..sample }
     }
 
     /// A message for the operator if the API query could not be made, or if the request for the Node object got a 4xx
@@ -501,26 +536,29 @@ impl Observer {
     }
 
     /// Probes `/readyz` on the other nodes' API servers, if `needs_others` is set.
-    async fn others(&self) -> Vec<(SocketAddr, Probe)> {
+    async fn probe_other_servers(&self) -> Vec<(SocketAddr, Probe)> {
         if !self.needs_others {
             return Vec::new();
         }
         let limit = self.settings.readyz_limit();
-        let asking = self.others.iter().map(|other| request::readiness(other, &self.identity, limit));
+        let asking = self.others.iter().map(|other| request::probe_readyz(other, &self.identity, limit));
         let answers = join_all(asking).await;
         self.settings.others.iter().copied().zip(answers).collect()
     }
 
-    /// Asks this server and its `others` for their cluster. `None` without `others` or a CA.
-    pub(crate) async fn ask_peers(&self) -> Option<peers::Round> {
-        let identity = self.identity.as_ref().ok().filter(|_| !self.others.is_empty())?;
-        Some(peers::Round::ask(&self.api, &self.others, identity).await)
+    /// Asks this server and its `others` which cluster they belong to. Returns `None` without `others` or a CA.
+    pub(crate) async fn ask_peers(&self) -> Option<peers::PeerRound> {
+        if self.others.is_empty() {
+            return None;
+        }
+        let identity = self.identity.as_ref().ok()?;
+        Some(peers::PeerRound::query_servers(&self.api, &self.others, identity).await)
     }
 
     /// Whether the collector's facts lag, and have done so for less than [`COLLECTOR_WAIT`].
     fn waits_for_collector(&mut self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
         let now = clock::now();
-        if self.lags(root, unit) {
+        if self.is_report_outdated(root, unit) {
             return now.saturating_since(*self.lags_since.get_or_insert(now)) < COLLECTOR_WAIT;
         }
 
@@ -533,12 +571,12 @@ impl Observer {
     /// Whether the collector's facts (`root`) are out of date compared with systemd's view of k3s (`unit`). They are if
     /// they show another invocation or state, or if k3s has exited and they lack its log. Always false if k3s was
     /// killed, because it then logs no fatal line to wait for.
-    fn lags(&self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
+    fn is_report_outdated(&self, root: &RootFacts, unit: Option<UnitRun>) -> bool {
         let Some(unit) = unit.filter(|unit| !unit.killed) else { return false };
-        let named = SeenRun { invocation: unit.run.invocation, goes_on: unit.age.is_some() };
+        let expected = SeenRun { invocation: unit.run.invocation, goes_on: unit.age.is_some() };
         match root.run {
-            _ if self.has_collector && !root.journal => !named.goes_on,
-            Some(run) => run != named,
+            _ if self.has_collector && !root.journal => !expected.goes_on,
+            Some(run) => run != expected,
             // The collector started after k3s had exited and never saw an invocation, so there is nothing to wait for.
             None => false,
         }
@@ -546,12 +584,12 @@ impl Observer {
 
     /// Returns the facts in the collector's report. Without a usable report, reads the k3s files that this process may
     /// read. Also reloads `details` and the probes' CA and credential. On a timeout, those keep their old values.
-    async fn root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
+    async fn read_root_facts(&mut self, details: &mut RootDetails) -> RootFacts {
         // Tests wait longer, so that a slow disk does not fail them.
         let wait = if cfg!(test) { Duration::from_secs(10) } else { K3sSettings::FILES_WAIT };
-        let Some(read) = self.disk.work(wait, Disk::read).await else {
+        let Some(read) = self.disk.run_with_timeout(wait, SampleFileReader::read).await else {
             let files = FileFacts::timed_out(K3sSettings::FILES_WAIT);
-            self.unreadable.insert(Source::Files, files.unseen.concat());
+            self.unreadable.insert(FactSource::Files, files.unseen.concat());
             return RootFacts { files, ..RootFacts::default() };
         };
 
@@ -562,20 +600,20 @@ impl Observer {
     }
 }
 
-/// The inputs to a sample that are read from files, so reading them can block.
-struct Disk {
+/// Reads those inputs to a sample that come from files. This can block.
+struct SampleFileReader {
     collector: Option<CollectedFile>,
-    files: Files,
-    pins: Pins,
+    files: K3sFileChecker,
+    pins: IdentityLoader,
 }
 
-impl Disk {
+impl SampleFileReader {
     /// Reads the collector's report or, without a valid one, what this process can read itself.
     fn read(&mut self) -> DiskFacts {
         let report = self.collector.as_ref().map(|file| (file, file.believed(clock::now())));
-        let mut details = self.collector.as_ref().and_then(|file| file.details(clock::now())).unwrap_or_default();
+        let mut details = self.collector.as_ref().and_then(|file| file.read_details(clock::now())).unwrap_or_default();
         if let Some(fingerprint) = &mut details.fingerprint {
-            fingerprint.host.network = Network::read();
+            fingerprint.host.network = HostNetwork::read();
         }
 
         let (root, unreadable) = match report {
@@ -584,12 +622,16 @@ impl Disk {
                 (root, unreadable)
             }
             Some((file, Err(error))) => {
-                let why = file.why(&error);
+                let why = file.rejection_message(&error);
                 let mut files = self.files.look();
                 files.unseen.insert(0, why.clone());
                 // The warden itself reports a collector that does not run.
-                let unreadable = (!matches!(error, Disbelief::Missing)).then_some((Source::Report, why));
-                (RootFacts { files, ..RootFacts::default() }, unreadable.into_iter().collect())
+                let unreadable = if matches!(error, ReportRejection::Missing) {
+                    BTreeMap::new()
+                } else {
+                    BTreeMap::from([(FactSource::Report, why)])
+                };
+                (RootFacts { files, ..RootFacts::default() }, unreadable)
             }
             None => (RootFacts { files: self.files.look(), ..RootFacts::default() }, BTreeMap::new()),
         };
@@ -597,15 +639,20 @@ impl Disk {
     }
 }
 
-fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<Source, String> {
+/// The sources that the collector could not read, each with its error.
+fn unreadable_for_collector(root: &RootFacts, details: &RootDetails) -> BTreeMap<FactSource, String> {
     // The collector adds the journal's error last.
     let log = if root.journal { details.log_error.clone() } else { root.files.unseen.last().cloned() };
     let files = details.fingerprint.is_none().then(|| "the collector's reads timed out; check the disk".to_owned());
 
-    [(Source::Log, log), (Source::Files, files)].into_iter().filter_map(|(source, why)| Some((source, why?))).collect()
+    [(FactSource::Log, log), (FactSource::Files, files)]
+        .into_iter()
+        .filter_map(|(source, why)| Some((source, why?)))
+        .collect()
 }
 
-/// The value of [`Sample::others`]. A server that cannot be verified is in neither count.
+/// Counts the other servers that were probed, and those that fail, for [`Sample::others`]. A server that cannot be
+/// verified is in neither count.
 fn count_others(answers: &[(SocketAddr, Probe)]) -> (u32, u32) {
     let judged = answers.iter().filter(|(_, probe)| probe.answers() || probe.fails());
     judged.fold((0, 0), |(asked, failing), (_, probe)| (asked + 1, failing + u32::from(probe.fails())))
@@ -613,8 +660,8 @@ fn count_others(answers: &[(SocketAddr, Probe)]) -> (u32, u32) {
 
 /// The API server, kubelet and kube-proxy of this node.
 fn own_endpoints(settings: &K3sSettings) -> (Endpoint, Option<Endpoint>, Option<Endpoint>) {
-    let listeners = settings.listener_uid.map(Listeners::of);
-    let own = |address| Endpoint::new(address, listeners.clone(), settings.patience());
+    let listeners = settings.listener_uid.map(ListenerLookup::expecting_uid);
+    let own = |address| Endpoint::new(address, listeners.clone(), settings.shared_connection_wait());
     (own(settings.address), settings.kubelet.map(own), settings.kube_proxy.map(own))
 }
 

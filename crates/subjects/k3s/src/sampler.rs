@@ -1,7 +1,7 @@
 //! Samples k3s periodically and for each challenge, and passes each classified sample to the protocol core.
 //!
-//! * A sample is taken every [`crate::settings::K3sSettings::interval`], when the unit's state changes, and when a challenge arrives. A
-//!   challenge is answered from the sample that it triggered.
+//! * A sample is taken every [`crate::settings::K3sSettings::interval`], when the unit's state changes, and when a
+//!   challenge arrives. A challenge is answered from the sample that it triggered.
 //! * When the unit's state changes, the last sample is reclassified at once, so that no vote is based on an outdated
 //!   state.
 //! * After a suspend, earlier samples are discarded and the grace period starts again, because k3s needs time to
@@ -9,32 +9,32 @@
 //! * Facts that only root can read come from the collector. If its report lags behind systemd, the sample counts as
 //!   unknown and is repeated soon.
 
-use crate::advice::changes::Changes;
-use crate::advice::changes::record::Record;
+use crate::advice::changes::ChangeSummary;
+use crate::advice::changes::record::StabilityRecord;
 use crate::advice::clock as clock_advice;
-use crate::advice::credential::{self, Monitor};
+use crate::advice::credential::{self, CredentialMonitor};
 use crate::advice::dns::{self as dns_advice, DnsPath};
 use crate::advice::observation::Observation;
-use crate::advice::peers::Peers;
-use crate::advice::pods::{Sandboxes, Watcher};
-use crate::advice::renamed::{self, Renames};
-use crate::advice::tunnels::Tunnels;
-use crate::advice::unreadable::Unreadable;
+use crate::advice::peers::PeerMonitor;
+use crate::advice::pods::{PodWatcher, SandboxHealth};
+use crate::advice::renamed::{self, RenameMonitor};
+use crate::advice::tunnels::TunnelMonitor;
+use crate::advice::unreadable::UnreadableSources;
 use crate::advice::{conditions, eviction, spare_address};
 use crate::collector::report::CollectedFile;
-use crate::decision::classify::{Finding, Unit};
-use crate::decision::{Decider, Decision, Input, causes, restart_trial};
-use crate::probes::peers::{self, Membership};
+use crate::decision::classify::{Finding, ObservedUnit};
+use crate::decision::{Decider, Decision, DecisionInput, causes, restart_trial};
+use crate::probes::peers::{self, MembershipWatch};
 use crate::probes::sample::Sample;
-use crate::probes::server_wait::ServerWait;
-use crate::probes::service::{self, Round};
-use crate::probes::{Experience, Observer, Source, Target, UnitRun};
+use crate::probes::server_wait::ServerRestartWait;
+use crate::probes::service::{self, ServiceRound};
+use crate::probes::{ApiTarget, FactSource, K3sObserver, NodeExperience, UnitRun};
 use crate::probes::{dns, pod_network};
 use crate::settings::config::K3sConfig;
-use crate::settings::discovery::lint::Mistake;
+use crate::settings::discovery::lint::ConfigMistake;
 use crate::settings::pods::PodSettings;
-use crate::settings::rules::CLUSTER_DNS;
-use crate::settings::{Credential, Role, SettingsError};
+use crate::settings::rules::CLUSTER_DNS_RULE;
+use crate::settings::{ApiCredential, NodeRole, SettingsError};
 use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
 use std::time::Duration;
@@ -57,8 +57,8 @@ use zeta_bft_published::warnings::Board;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 const MAX_RETRIES: u32 = 8;
 
-/// What a [`Sampler`] needs from the agent that runs it.
-pub trait Agent: Clone {
+/// What a [`K3sSampler`] needs from the agent that runs it.
+pub trait SamplerHost: Clone {
     /// The latest state of k3s's unit, if systemd has reported one.
     fn unit(&self) -> Option<UnitState>;
     /// Completes when the unit's state may have changed. Cancel safe.
@@ -76,31 +76,31 @@ pub trait Agent: Clone {
 }
 
 /// Samples one k3s subject.
-pub struct Sampler {
+pub struct K3sSampler {
     subject: SubjectName,
     exit_zero: ExitZero,
-    observer: Observer,
+    observer: K3sObserver,
     decider: Decider,
-    credential: Monitor,
+    credential: CredentialMonitor,
     starvation: Starvation,
-    record: Option<Record>,
-    /// It outlasts this process only if there is a `record`.
-    experience: Experience,
-    service: service::Monitor,
-    service_rounds: watch::Sender<Option<Round>>,
-    membership: Membership,
-    peers: Peers,
-    server_wait: ServerWait,
-    tunnels: Tunnels,
-    dns: dns::Prober,
-    dns_reading: Option<dns::Reading>,
-    dns_monitor: dns_advice::Monitor,
-    pod_network: pod_network::Watch,
-    renames: Renames,
-    unreadable: Unreadable,
+    record: Option<StabilityRecord>,
+    /// What the agent has learnt about this node. It survives a restart of the agent only if there is a `record`.
+    experience: NodeExperience,
+    service: service::ServiceMonitor,
+    service_rounds: watch::Sender<Option<ServiceRound>>,
+    membership: MembershipWatch,
+    peers: PeerMonitor,
+    server_wait: ServerRestartWait,
+    tunnels: TunnelMonitor,
+    dns: dns::DnsProber,
+    dns_reading: Option<dns::DnsReading>,
+    dns_monitor: dns_advice::DnsMonitor,
+    pod_network: pod_network::PodNetworkWatch,
+    renames: RenameMonitor,
+    unreadable: UnreadableSources,
     /// Tells the pod watcher and the Service's prober where and how to connect.
-    target: watch::Sender<Option<Target>>,
-    sandboxes: watch::Sender<Sandboxes>,
+    target: watch::Sender<Option<ApiTarget>>,
+    sandboxes: watch::Sender<SandboxHealth>,
     every: Duration,
     config: K3sConfig,
     has_credential: bool,
@@ -115,7 +115,7 @@ pub struct Sampler {
     logged: Option<(String, Option<FaultClass>, bool)>,
 }
 
-impl Sampler {
+impl K3sSampler {
     /// Creates a sampler. `collector` is the collector's report file, if any. `record` tracks changes to k3s's setup,
     /// and works only with a collector.
     pub fn new(
@@ -123,8 +123,8 @@ impl Sampler {
         exit_zero: ExitZero,
         config: &K3sConfig,
         collector: Option<CollectedFile>,
-        record: Option<Record>,
-        restart: restart_trial::Policy,
+        record: Option<StabilityRecord>,
+        restart: restart_trial::TrialRestartPolicy,
     ) -> Result<Self, SettingsError> {
         let settings = config.observer();
         Ok(Self {
@@ -132,27 +132,31 @@ impl Sampler {
             exit_zero,
             every: settings.interval,
             config: config.clone(),
-            has_credential: config.credential != Credential::Nobody,
+            has_credential: config.credential != ApiCredential::Nobody,
             // Only the collector reads the log.
-            sandboxes: watch::Sender::new(if collector.is_some() { Sandboxes::Unknown } else { Sandboxes::Quiet }),
-            observer: Observer::start(settings, collector, Some(config.clone()))?,
+            sandboxes: watch::Sender::new(if collector.is_some() {
+                SandboxHealth::Unknown
+            } else {
+                SandboxHealth::Quiet
+            }),
+            observer: K3sObserver::start(settings, collector, Some(config.clone()))?,
             decider: Decider::new(config, restart),
-            credential: Monitor::new(config),
+            credential: CredentialMonitor::new(config),
             starvation: Starvation::default(),
-            experience: record.as_ref().map(Record::experience).unwrap_or_default(),
+            experience: record.as_ref().map(StabilityRecord::experience).unwrap_or_default(),
             record,
-            service: service::Monitor::new(config.grace),
+            service: service::ServiceMonitor::new(config.grace),
             service_rounds: watch::Sender::new(None),
-            membership: Membership::default(),
-            peers: Peers::new(config.role == Role::Server && !config.others.is_empty()),
-            server_wait: ServerWait::default(),
-            tunnels: Tunnels::new(config),
-            dns: dns::Prober::default(),
+            membership: MembershipWatch::default(),
+            peers: PeerMonitor::new(config.role == NodeRole::Server && !config.others.is_empty()),
+            server_wait: ServerRestartWait::default(),
+            tunnels: TunnelMonitor::new(config),
+            dns: dns::DnsProber::default(),
             dns_reading: None,
-            dns_monitor: dns_advice::Monitor::default(),
-            pod_network: pod_network::Watch::new(config),
-            renames: Renames::default(),
-            unreadable: Unreadable::new(config.grace),
+            dns_monitor: dns_advice::DnsMonitor::default(),
+            pod_network: pod_network::PodNetworkWatch::new(config),
+            renames: RenameMonitor::default(),
+            unreadable: UnreadableSources::new(config.grace),
             target: watch::Sender::new(None),
             unit: None,
             since: clock::now(),
@@ -164,12 +168,12 @@ impl Sampler {
     }
 
     /// A watcher for this node's pods. It uses the same API server and credential as the samples.
-    pub fn pod_watcher(&self, settings: PodSettings) -> Watcher {
-        Watcher::new(settings, self.config.role, self.target.subscribe(), self.sandboxes.subscribe())
+    pub fn pod_watcher(&self, settings: PodSettings) -> PodWatcher {
+        PodWatcher::new(settings, self.config.role, self.target.subscribe(), self.sandboxes.subscribe())
     }
 
     /// Samples until `challenges` is closed. Each challenge triggers a sample at once.
-    pub async fn run(mut self, mut agent: impl Agent, mut challenges: mpsc::Receiver<Nonce>) {
+    pub async fn run(mut self, mut agent: impl SamplerHost, mut challenges: mpsc::Receiver<Nonce>) {
         let mut ticks = interval(self.every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = 0;
@@ -189,7 +193,7 @@ impl Sampler {
                     None => return,
                 },
                 () = agent.unit_changed() => {
-                    if !self.note_unit(&agent) {
+                    if !self.refresh_unit(&agent) {
                         continue;
                     }
                     retries = 0;
@@ -199,10 +203,12 @@ impl Sampler {
                 _ = ticks.tick() => retries = 0,
             }
 
-            self.note_unit(&agent);
+            self.refresh_unit(&agent);
             // Box this 40 KiB future. Otherwise it would be stored inline in its callers' futures, and take up stack in
             // every agent, even on a node without k3s.
-            let Some(complete) = Box::pin(self.sample(&mut agent, &mut challenges, challenge)).await else { return };
+            let Some(complete) = Box::pin(self.sample_and_report(&mut agent, &mut challenges, challenge)).await else {
+                return;
+            };
             retries = if complete { 0 } else { retries + 1 };
         }
     }
@@ -214,94 +220,114 @@ impl Sampler {
     /// fresh sample, and there is no time to finish both. Sampling also starts again if the unit's state changes,
     /// because a sample that spans two states is unusable. Without that, a crash-looping k3s whose probes time out
     /// would never be classified.
-    async fn sample(
+    async fn sample_and_report(
         &mut self,
-        agent: &mut impl Agent,
+        agent: &mut impl SamplerHost,
         challenges: &mut mpsc::Receiver<Nonce>,
         mut challenge: Option<Nonce>,
     ) -> Option<bool> {
-        let reader = agent.clone();
+        let unit_source = agent.clone();
         self.observer.node_names.clone_from(&self.experience.nodes);
         let (mut sample, peers) = loop {
-            if self.note_unit(agent) {
+            if self.refresh_unit(agent) {
                 self.reclassify(agent).await;
             }
-            self.note_resume();
-            let begun = shape_of(self.unit);
+            self.detect_resume();
+            let initial_phase = unit_phase(self.unit);
             let resumed = self.resumed;
             let has_time = challenge.is_none();
             let sampling = pin!(async {
-                let sample = self.observer.sample(|| run_of(reader.unit()?, resumed)).await;
-                let peers =
-                    if has_time && self.membership.is_due(&sample) { self.observer.ask_peers().await } else { None };
+                let sample = self.observer.take_sample(|| to_unit_run(unit_source.unit()?, resumed)).await;
+                let peers = if has_time && self.membership.is_round_due(&sample) {
+                    self.observer.ask_peers().await
+                } else {
+                    None
+                };
                 (sample, peers)
             });
             tokio::select! {
                 biased;
                 asked = challenges.recv() => challenge = Some(asked?),
                 sample = sampling => break sample,
-                () = another_shape(agent, begun) => {}
+                () = wait_for_phase_change(agent, initial_phase) => {}
             }
         };
 
-        sample.starved = self.starved(&sample).await;
-        self.note_cluster(&mut sample, peers.as_ref());
+        sample.starved = self.detect_starvation(&sample).await;
+        self.add_cluster_state(&mut sample, peers.as_ref());
         let round = self.service_rounds.borrow().clone();
-        sample.service_outage = self.service.note(&sample, round, &mut self.experience).filter(|_| self.has_credential);
+        let outage = self.service.record_round(&sample, round, &mut self.experience);
+        sample.service_outage = if self.has_credential { outage } else { None };
         self.probe_pod_network(&mut sample);
         self.observer.needs_others |= sample.service_outage.is_some() || !sample.host_faults.is_empty();
 
-        self.note_unit(agent);
+        self.refresh_unit(agent);
         // Clearing `run` marks the sample as unusable. If the machine was suspended, part of the sample may be stale.
         // If the collector's report lags, the sample may lack k3s's fatal log line, which decides whether a restart can
         // help.
-        if self.note_resume() || self.observer.is_behind() {
+        if self.detect_resume() || self.observer.is_behind() {
             sample.run = None;
         }
 
-        let loaded = self.observer.target().identity.map(|identity| identity.expires);
-        self.credential.note(&sample, self.unit.as_ref(), loaded);
-        if let Some((finding, unit)) = self.report(agent, &sample, challenge).await.zip(self.unit) {
-            self.decider.record(&finding, &sample, &unit);
+        let loaded = self.observer.api_target().identity.map(|identity| identity.expires);
+        self.credential.note_sample(&sample, self.unit.as_ref(), loaded);
+        let finding = self.classify_and_report(agent, &sample, challenge).await;
+        if let (Some(finding), Some(unit)) = (finding, self.unit) {
+            self.decider.record_sample(&finding, &sample, &unit);
         }
 
         self.publish_warnings(agent.board(), &sample);
         if let Some(save) = self.record.as_mut().and_then(|record| record.pending_write(&self.experience)) {
             tokio::task::spawn_blocking(save);
         }
-        self.target.send_replace(Some(self.observer.target()));
+        self.target.send_replace(Some(self.observer.api_target()));
         agent.measure(&sample);
-        Some(self.last.insert(sample).run.is_some())
+
+        let is_complete = sample.run.is_some();
+        self.last = Some(sample);
+        Some(is_complete)
     }
 
     /// Adds to `sample` what this and earlier samples show of the other servers.
-    fn note_cluster(&mut self, sample: &mut Sample, round: Option<&peers::Round>) {
+    fn add_cluster_state(&mut self, sample: &mut Sample, round: Option<&peers::PeerRound>) {
         if let Some(round) = round {
-            self.membership.note(sample, round, &mut self.experience.peers);
+            self.membership.record_round(sample, round, &mut self.experience.peers);
             if self.membership.split.is_none() {
-                self.peers.note(sample.at, round, &self.experience.peers);
+                self.peers.note_round(sample.at, round, &self.experience.peers);
             }
         }
 
         sample.split = self.membership.split;
-        sample.awaits_server = self.config.role == Role::Agent && self.server_wait.note(sample, self.config.grace);
+        sample.awaits_server =
+            self.config.role == NodeRole::Agent && self.server_wait.record_sample(sample, self.config.grace);
     }
 
+    /// Polls the cluster's DNS, unless the operator ignores that rule, and adds the host's network faults to `sample`.
     fn probe_pod_network(&mut self, sample: &mut Sample) {
         let passed = &mut self.experience.dns;
         let facts = &self.observer.network;
 
-        let known = facts.dns.clone().or_else(|| passed.clone());
-        let wanted = known.filter(|_| !self.config.ignored.iter().any(|name| name == CLUSTER_DNS));
+        let is_dns_ignored = self.config.ignored.iter().any(|name| name == CLUSTER_DNS_RULE);
+        let wanted = if is_dns_ignored { None } else { facts.dns.clone().or_else(|| passed.clone()) };
         self.dns_reading = wanted.map(|dns| self.dns.poll(sample.at, dns, passed));
-        self.pod_network.probe(sample, facts, self.dns_reading.as_ref(), self.decider.table(), &mut self.experience);
+        self.pod_network.add_host_faults(
+            sample,
+            facts,
+            self.dns_reading.as_ref(),
+            self.decider.table(),
+            &mut self.experience,
+        );
     }
 
-    /// Why k3s had no chance to answer, if a probe timed out. Other samples cost no read of `/proc`.
-    async fn starved(&mut self, sample: &Sample) -> Option<Kept> {
-        let Some(main_pid) = self.unit.and_then(|unit| unit.main_pid).filter(|_| sample.has_time_out()) else {
-            self.starvation = Starvation::default();
-            return None;
+    /// If a probe timed out, finds out whether k3s was kept from running, and why. For other samples, this does not
+    /// read `/proc`.
+    async fn detect_starvation(&mut self, sample: &Sample) -> Option<Kept> {
+        let main_pid = match self.unit.and_then(|unit| unit.main_pid) {
+            Some(main_pid) if sample.has_time_out() => main_pid,
+            _ => {
+                self.starvation = Starvation::default();
+                return None;
+            }
         };
 
         match self.starvation.observe(Service::Main(main_pid)).await {
@@ -311,9 +337,10 @@ impl Sampler {
         }
     }
 
+    /// Updates every kind of warning on the board from `sample`, and writes the board in the background if that is due.
     fn publish_warnings(&mut self, board: &Board, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.config.grace);
-        let unknown = conditions::unknown(sample.conditions.as_deref().unwrap_or_default(), is_starting);
+        let unknown = conditions::inconclusive_names(sample.conditions.as_deref().unwrap_or_default(), is_starting);
         board.set_unknown(PageCause::NodeCondition, unknown);
         board.set(
             PageCause::NodeCondition,
@@ -323,15 +350,21 @@ impl Sampler {
             PageCause::EvictionNear,
             sample.levels.as_deref().and_then(|all| eviction::warnings(all, self.has_credential)),
         );
-        board.set(PageCause::Credential, self.credential.credential_warnings(self.observer.target().node.as_deref()));
+        board.set(
+            PageCause::Credential,
+            self.credential.credential_warnings(self.observer.api_target().node.as_deref()),
+        );
         board.set_checked(PageCause::K3sPeer, self.peers.checked.clone());
-        let is_log_read = !self.observer.unreadable.contains_key(&Source::Log);
-        board.set_checked(PageCause::K3sTunnel, self.tunnels.check(sample).filter(|_| is_log_read));
+
+        let is_log_read = !self.observer.unreadable.contains_key(&FactSource::Log);
+        let tunnels = self.tunnels.check(sample);
+        board.set_checked(PageCause::K3sTunnel, if is_log_read { tunnels } else { None });
+
         self.publish_failing_checks(board, sample);
-        self.publish_mistakes(board, sample);
-        self.publish_dns(board, sample);
-        if let Some((_, log)) = sample.log.as_ref().filter(|_| is_log_read) {
-            self.sandboxes.send_replace(Sandboxes::of(log, sample.age));
+        self.publish_config_warnings(board, sample);
+        self.publish_dns_warnings(board, sample);
+        if is_log_read && let Some((_, log)) = &sample.log {
+            self.sandboxes.send_replace(SandboxHealth::from_log(log, sample.age));
         }
 
         if let Some(write) = board.pending_write(sample.at) {
@@ -339,12 +372,13 @@ impl Sampler {
         }
     }
 
-    fn publish_dns(&mut self, board: &Board, sample: &Sample) {
+    fn publish_dns_warnings(&mut self, board: &Board, sample: &Sample) {
         let Some(reading) = &self.dns_reading else {
             // The probe is off. If it is turned on again, a failure must last its full time.
             self.experience.is_dns_down = false;
             return;
         };
+
         let backend = self.observer.network.flannel.as_ref().and_then(|flannel| flannel.backend.as_deref());
         let has_peers = self.pod_network.has_peers() || !self.config.others.is_empty();
         let path = if has_peers { DnsPath::BetweenNodes { backend } } else { DnsPath::Local };
@@ -354,16 +388,19 @@ impl Sampler {
         );
     }
 
+    /// Warns about the agent's own checks that cannot run, such as an unreadable log or a blocked probe.
     fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
         let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
-        let lost = self.record.as_ref().map(Record::lost_addresses).unwrap_or_default();
-        warnings.extend(self.service.notice(sample.at, self.config.data(), &lost));
+        let lost = self.record.as_ref().map(StabilityRecord::lost_addresses).unwrap_or_default();
+        warnings.extend(self.service.blind_spot_warning(sample.at, self.config.data(), &lost));
         if self.has_credential && self.service.is_undecided(sample.at) {
-            undecided.push(service::KEY.to_owned());
+            undecided.push(service::WARNING_KEY.to_owned());
         }
         if sample.age.is_some_and(|age| age >= self.config.grace) {
             let has_cilium = self.service_rounds.borrow().as_ref().is_some_and(|round| round.has_cilium);
-            warnings.extend(self.dns_reading.as_ref().and_then(|reading| dns_advice::notice(reading, has_cilium)));
+            warnings.extend(
+                self.dns_reading.as_ref().and_then(|reading| dns_advice::never_answered_notice(reading, has_cilium)),
+            );
         }
         match self.credential.probe_warnings(sample) {
             Some(failing) => warnings.extend(failing),
@@ -374,38 +411,50 @@ impl Sampler {
         board.set(PageCause::CheckFails, Some(warnings));
     }
 
-    fn publish_mistakes(&mut self, board: &Board, sample: &Sample) {
-        let registered = self.observer.target().node.filter(|_| sample.conditions.is_some());
+    /// Warns about mistakes in k3s's configuration, a renamed node, the clock and lost spare addresses.
+    fn publish_config_warnings(&mut self, board: &Board, sample: &Sample) {
+        let registered = if sample.conditions.is_some() { self.observer.api_target().node } else { None };
         let names = &mut self.experience.nodes;
         let renamed =
             registered.and_then(|name| self.renames.warnings(sample.at, names, &name, &self.observer.former_nodes));
-        let undecided = names.iter().filter(|_| renamed.is_none() && names.len() > 1).map(|name| renamed::key(name));
-        let of_clock = clock_advice::warnings(sample, self.decider.table());
-        let undecided = undecided.chain(of_clock.is_none().then(|| clock_advice::KEY.to_owned()));
-        board.set_unknown(PageCause::K3sConfig, undecided.collect());
+        let clock_warnings = clock_advice::warnings(sample, self.decider.table());
 
-        let addresses = self.pod_network.lost_spare_addresses.iter().map(spare_address::notice);
-        let of_host = renamed.into_iter().chain(of_clock).flatten().chain(addresses);
+        let mut undecided = Vec::new();
+        if renamed.is_none() && names.len() > 1 {
+            undecided.extend(names.iter().map(|name| renamed::warning_key(name)));
+        }
+        if clock_warnings.is_none() {
+            undecided.push(clock_advice::KEY.to_owned());
+        }
+        board.set_unknown(PageCause::K3sConfig, undecided);
+
+        let addresses = self.pod_network.lost_spare_addresses.iter().map(spare_address::lost_address_notice);
+        let host_warnings = renamed.into_iter().chain(clock_warnings).flatten().chain(addresses);
+
         // A start counts as accepting the files, so the warning must not end unless k3s works.
-        let mistakes = self.observer.mistakes.as_ref().filter(|_| !sample.livez.fails() && !sample.kubelet.fails());
-        let warnings = mistakes.map(|all| all.iter().map(Mistake::warning).chain(of_host).collect());
+        let is_failing = sample.livez.fails() || sample.kubelet.fails();
+        let mistakes = if is_failing { None } else { self.observer.mistakes.as_ref() };
+        let warnings = mistakes.map(|all| all.iter().map(ConfigMistake::warning).chain(host_warnings).collect());
         board.set(PageCause::K3sConfig, warnings);
     }
 
     /// Reads the unit's current state. Returns whether it changed.
-    fn note_unit(&mut self, agent: &impl Agent) -> bool {
-        let now = agent.unit();
-        if shape_of(now) != shape_of(self.unit) {
+    fn refresh_unit(&mut self, agent: &impl SamplerHost) -> bool {
+        let current = agent.unit();
+        if unit_phase(current) != unit_phase(self.unit) {
             self.since = clock::now();
         }
-        if let Some(unit) = &now {
-            self.decider.follow(unit);
+        if let Some(unit) = &current {
+            self.decider.follow_unit(unit);
         }
-        std::mem::replace(&mut self.unit, now) != now
+
+        let has_changed = self.unit != current;
+        self.unit = current;
+        has_changed
     }
 
     /// Returns whether the node was suspended since the last call, and if so invalidates earlier samples.
-    fn note_resume(&mut self) -> bool {
+    fn detect_resume(&mut self) -> bool {
         let slept = self.suspend.resumed();
         if slept {
             self.resumed = Some(clock::now());
@@ -418,42 +467,48 @@ impl Sampler {
     }
 
     /// Reclassifies the last sample with the unit's current state.
-    async fn reclassify(&mut self, agent: &impl Agent) {
-        self.note_resume();
+    async fn reclassify(&mut self, agent: &impl SamplerHost) {
+        self.detect_resume();
         if let Some(sample) = self.last.take() {
-            self.report(agent, &sample, None).await;
+            self.classify_and_report(agent, &sample, None).await;
             self.last = Some(sample);
         }
     }
 
     /// Classifies a sample and sends the result to the protocol core. `None` if the unit's state is unknown.
-    async fn report(&mut self, agent: &impl Agent, sample: &Sample, challenge: Option<Nonce>) -> Option<Finding> {
+    async fn classify_and_report(
+        &mut self,
+        agent: &impl SamplerHost,
+        sample: &Sample,
+        challenge: Option<Nonce>,
+    ) -> Option<Finding> {
         let state = self.unit?;
         let now = clock::now();
-        let unit = Unit { state: &state, since: self.since, exit_zero: self.exit_zero };
-        if let Some((record, seen)) = self.record.as_mut().zip(self.observer.fingerprint.as_ref()) {
-            record.follow(seen);
+        let unit = ObservedUnit { state: &state, since: self.since, exit_zero: self.exit_zero };
+        if let (Some(record), Some(fingerprint)) = (&mut self.record, &self.observer.fingerprint) {
+            record.note_fingerprint(fingerprint);
         }
 
         let may_fail = sample.shows_failure(&state) || sample.service_outage.is_some();
-        let input = Input {
+        let input = DecisionInput {
             sample,
             unit,
-            prospects: may_fail.then(|| self.observer.prospects()),
-            credential_fails: self.credential.fails(),
+            prospects: may_fail.then(|| self.observer.restart_prospects()),
+            credential_fails: self.credential.is_failing(),
             datastore_hosts: self.observer.datastore_hosts(),
-            has_untried_volume: self.record.as_ref().is_some_and(Record::has_untried_volume),
+            has_untried_volume: self.record.as_ref().is_some_and(StabilityRecord::has_untried_volume),
         };
         let Decision { finding, shown, forecast, reading, has_failed } = self.decider.decide(now, input);
 
-        let changes = self.changes(sample, &shown);
-        self.note_change(&shown);
+        let changes = self.track_setup_changes(sample, &shown);
+        self.log_if_changed(&shown);
 
-        let dns = self.dns_reading.as_ref().and_then(dns_advice::fact);
-        let facts = facts(sample).into_iter().chain(self.service.fact()).chain(dns).collect();
-        agent.show(sample.at, Observation { finding: view(&shown, self.observer.unseen()), changes, facts });
+        let dns = self.dns_reading.as_ref().and_then(dns_advice::describe_latest_query);
+        let facts =
+            describe_sample(sample).into_iter().chain(self.service.describe_latest_answer()).chain(dns).collect();
+        agent.show(sample.at, Observation { finding: finding_view(&shown, self.observer.unseen()), changes, facts });
 
-        let rule = Some(finding.row.as_str()).filter(|name| self.decider.table().is_built_in(name));
+        let rule = self.decider.table().is_built_in(&finding.row).then_some(finding.row.as_str());
         agent.diagnose(state.incarnation, rule, has_failed);
 
         agent.board().set_forecast(forecast);
@@ -462,7 +517,7 @@ impl Sampler {
     }
 
     /// Updates the record of k3s's last stable setup. Returns what has changed since then.
-    fn changes(&mut self, sample: &Sample, finding: &Finding) -> Option<Changes> {
+    fn track_setup_changes(&mut self, sample: &Sample, finding: &Finding) -> Option<ChangeSummary> {
         let record = self.record.as_mut()?;
         if let Some(seen) = &self.observer.fingerprint {
             let healthy = finding.class.is_none() && seen.run == sample.run.map(|run| run.invocation.to_string());
@@ -473,24 +528,28 @@ impl Sampler {
 
     /// Logs the finding if it differs from the last one in its rule, its fault class or whether it may be acted on.
     /// When k3s becomes healthy, also frees the regexes that were compiled during the fault.
-    fn note_change(&mut self, finding: &Finding) {
+    fn log_if_changed(&mut self, finding: &Finding) {
         let subject = &self.subject;
         let row = &finding.row;
-        if self.logged.replace((row.clone(), finding.class, finding.withheld.is_some())) != self.logged {
-            match finding.class {
-                None => {
-                    info!(%subject, row, "{finding}");
-                    self.decider.table().release_patterns();
-                    causes::release_patterns();
-                }
-                Some(_) => warn!(%subject, row, "{finding}"),
+        let current = Some((row.clone(), finding.class, finding.withheld.is_some()));
+        if self.logged == current {
+            return;
+        }
+        self.logged = current;
+
+        match finding.class {
+            None => {
+                info!(%subject, row, "{finding}");
+                self.decider.table().release_patterns();
+                causes::release_patterns();
             }
+            Some(_) => warn!(%subject, row, "{finding}"),
         }
     }
 }
 
 /// Describes the Node's conditions, the state of containerd and the free resources, whether or not they show a problem.
-fn facts(sample: &Sample) -> Vec<String> {
+fn describe_sample(sample: &Sample) -> Vec<String> {
     let conditions = sample.conditions.as_ref().map(|conditions| {
         format!("conditions: {}", conditions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
     });
@@ -499,7 +558,7 @@ fn facts(sample: &Sample) -> Vec<String> {
     conditions.into_iter().chain(runtime).chain(levels).collect()
 }
 
-fn view(finding: &Finding, unseen: &[String]) -> LookView {
+fn finding_view(finding: &Finding, unseen: &[String]) -> LookView {
     LookView {
         row: finding.row.clone(),
         fault_class: finding.class.map(Known),
@@ -513,29 +572,29 @@ fn view(finding: &Finding, unseen: &[String]) -> LookView {
 
 /// The parts of a unit's state that are compared to detect a change: its invocation and its kind of activity. The other
 /// fields can differ between readings even if nothing has happened.
-type Shape = (Incarnation, Discriminant<Activity>);
+type UnitPhase = (Incarnation, Discriminant<Activity>);
 
-fn shape_of(unit: Option<UnitState>) -> Option<Shape> {
+fn unit_phase(unit: Option<UnitState>) -> Option<UnitPhase> {
     unit.map(|unit| (unit.incarnation, discriminant(&unit.activity)))
 }
 
-/// Waits until the unit's invocation or activity differs from `shape`.
-async fn another_shape(agent: &mut impl Agent, shape: Option<Shape>) {
-    while shape_of(agent.unit()) == shape {
+/// Waits until the unit's invocation or activity differs from `phase`.
+async fn wait_for_phase_change(agent: &mut impl SamplerHost, phase: Option<UnitPhase>) {
+    while unit_phase(agent.unit()) == phase {
         agent.unit_changed().await;
     }
 }
 
-fn run_of(unit: UnitState, resumed: Option<Timestamp>) -> Option<UnitRun> {
-    let lives = matches!(unit.activity, Activity::Active | Activity::Activating);
-    let age = age(&unit, resumed, clock::now()).filter(|_| lives);
-    let killed = !lives && matches!(unit.last_exit, LastExit::Signal(_));
+fn to_unit_run(unit: UnitState, resumed: Option<Timestamp>) -> Option<UnitRun> {
+    let is_alive = matches!(unit.activity, Activity::Active | Activity::Activating);
+    let age = if is_alive { run_age(&unit, resumed, clock::now()) } else { None };
+    let killed = !is_alive && matches!(unit.last_exit, LastExit::Signal(_));
     Some(UnitRun { run: unit.incarnation, age, killed })
 }
 
 /// Time since k3s started, became ready or resumed from suspend, whichever is latest. The age is reset at readiness
 /// because many components of k3s start only then, however long k3s waited for its datastore.
-fn age(unit: &UnitState, resumed: Option<Timestamp>, now: Timestamp) -> Option<Duration> {
+fn run_age(unit: &UnitState, resumed: Option<Timestamp>, now: Timestamp) -> Option<Duration> {
     let began = unit.active_since.or(unit.began_at)?;
     Some(now.saturating_since(resumed.map_or(began, |resumed| resumed.max(began))))
 }
@@ -549,7 +608,7 @@ mod tests {
         let began_at = began.map(at);
         let active_since = ready.map(at);
         let unit = UnitState { began_at, active_since, ..UnitState::never_started(Incarnation::default()) };
-        age(&unit, resumed.map(at), at(now)).expect("it has begun").as_secs()
+        run_age(&unit, resumed.map(at), at(now)).expect("it has begun").as_secs()
     }
 
     #[test]

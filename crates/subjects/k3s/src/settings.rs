@@ -1,7 +1,7 @@
 //! Stage 1: what to probe, and by which [`rules`] to judge it.
 //!
-//! [`keys`] reads `node.toml` into a [`config::K3sConfig`], and [`discovery`] reads k3s's own configuration. Together they
-//! give the [`K3sSettings`]: the targets and credentials of the probes.
+//! [`keys`] reads `node.toml` into a [`config::K3sConfig`], and [`discovery`] reads k3s's own configuration. Together
+//! they give the [`K3sSettings`]: the targets and credentials of the probes.
 
 pub mod config;
 pub mod discovery;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Whether the node runs the control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum NodeRole {
     /// `k3s.service`, which runs an API server.
     Server,
     /// `k3s-agent.service`, a worker. It reaches the servers through k3s's load balancer on loopback.
@@ -27,7 +27,7 @@ pub enum Role {
 /// The credential for API requests. It needs to read only `/ping`, `/livez`, `/readyz`, this node's Node object and, if
 /// `pod_namespaces` is set, pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Credential {
+pub enum ApiCredential {
     /// No credential. Most responses are then 401, which shows only that the server responds.
     Nobody,
     /// A bearer token.
@@ -44,11 +44,11 @@ pub enum Credential {
     },
 }
 
-/// What an [`crate::probes::Observer`] probes, and the limits on its probes.
+/// What a [`crate::probes::K3sObserver`] probes, and the limits on its probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct K3sSettings {
     /// Whether this node is a k3s server or a worker, which decides the probes that run.
-    pub role: Role,
+    pub role: NodeRole,
     /// The loopback address of the Kubernetes API. On a server it is `127.0.0.1:6443`. On a worker it is
     /// `127.0.0.1:6444`, k3s's load balancer to the servers, which is used only to query the API.
     pub address: SocketAddr,
@@ -57,7 +57,7 @@ pub struct K3sSettings {
     /// can read those directories, so an unprivileged agent needs a copy.
     pub ca: PathBuf,
     /// The API credential. Its files are reloaded when they change. Default: none.
-    pub credential: Credential,
+    pub credential: ApiCredential,
     /// The Kubernetes node name. With the default, `None`, the Ready condition is not checked.
     pub node: Option<String>,
     /// The kubelet's health port, on loopback: `127.0.0.1:10248`. `None` where a server runs no kubelet.
@@ -123,27 +123,27 @@ impl K3sSettings {
     /// How long to wait for file reads while taking a sample. After that, the sample reports them as timed out.
     pub(crate) const FILES_WAIT: Duration = Duration::from_millis(100);
 
-    pub fn new(role: Role) -> Self {
+    pub fn new(role: NodeRole) -> Self {
         Self::with_data(role, Path::new(Self::DATA))
     }
 
     /// The default settings for a node with this `role` whose k3s data directory is `data`.
-    pub fn with_data(role: Role, data: &Path) -> Self {
+    pub fn with_data(role: NodeRole, data: &Path) -> Self {
         let loopback = |port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
         let tls = data.join("server/tls");
         let agent_folder = data.join("agent");
         let (port, ca, certificates) = match role {
-            Role::Server => {
+            NodeRole::Server => {
                 (6443, tls.join("server-ca.crt"), Self::OWN_CERTIFICATES.map(|name| tls.join(name)).to_vec())
             }
-            Role::Agent => (6444, agent_folder.join("server-ca.crt"), Vec::new()),
+            NodeRole::Agent => (6444, agent_folder.join("server-ca.crt"), Vec::new()),
         };
 
         Self {
             role,
             address: loopback(port),
             ca,
-            credential: Credential::Nobody,
+            credential: ApiCredential::Nobody,
             node: None,
             kubelet: Some(loopback(10248)),
             kube_proxy: Some(loopback(10256)),
@@ -160,14 +160,16 @@ impl K3sSettings {
 
     /// Parses `https://127.0.0.1:6443`. Host names are refused, because DNS could be down with the cluster.
     pub fn parse_address(text: &str) -> Result<SocketAddr, SettingsError> {
-        let rest = text.strip_prefix("https://").map(|rest| rest.strip_suffix('/').unwrap_or(rest));
-        rest.and_then(|rest| rest.parse().ok()).ok_or_else(|| SettingsError::Address(text.chars().take(80).collect()))
+        let invalid = || SettingsError::Address(text.chars().take(80).collect());
+        let rest = text.strip_prefix("https://").ok_or_else(invalid)?;
+        let address = rest.strip_suffix('/').unwrap_or(rest);
+        address.parse().map_err(|_| invalid())
     }
 
     /// The longest time that a sample can take.
     pub fn longest_look(&self) -> Duration {
         // `FILES_WAIT` counts twice, because a sample reads the files again if the collector's report lags.
-        Self::FILES_WAIT * 2 + self.patience() + self.readyz_limit()
+        Self::FILES_WAIT * 2 + self.shared_connection_wait() + self.readyz_limit()
     }
 
     /// The time limit of the `/readyz` probe.
@@ -176,21 +178,23 @@ impl K3sSettings {
     }
 
     /// How long a probe waits for the shared connection before it opens its own.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn shared_connection_wait(&self) -> Duration {
         self.limit / 10
     }
 
     /// Validates the settings and returns the first error.
     pub fn check(&self) -> Result<(), SettingsError> {
         let own = [Some(self.address), self.kubelet, self.kube_proxy];
-        if let Some(far) = own.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
-            return Err(SettingsError::NotLoopback(far));
+        if let Some(remote) = own.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
+            return Err(SettingsError::NotLoopback(remote));
         }
+
         if let Some(name) = &self.node
             && !is_node_name(name)
         {
             return Err(SettingsError::NodeName(name.chars().take(80).collect()));
         }
+
         let longest = self.longest_look();
         if self.limit.is_zero() || longest > self.interval {
             return Err(SettingsError::Limit { longest, limit: self.limit, interval: self.interval });
@@ -212,11 +216,11 @@ mod tests {
 
     #[test]
     fn the_default_probe_settings_of_servers_and_workers_are_valid() {
-        for role in [Role::Server, Role::Agent] {
+        for role in [NodeRole::Server, NodeRole::Agent] {
             K3sSettings::new(role).check().unwrap();
         }
         // A sample must finish within the 3 s that the warden gives an agent to answer a challenge.
-        assert!(K3sSettings::new(Role::Server).longest_look() < Duration::from_secs(3));
+        assert!(K3sSettings::new(NodeRole::Server).longest_look() < Duration::from_secs(3));
     }
 
     #[test]
@@ -231,7 +235,7 @@ mod tests {
     #[test]
     fn invalid_settings_are_refused() {
         let wrong = |change: fn(&mut K3sSettings)| {
-            let mut settings = K3sSettings::new(Role::Server);
+            let mut settings = K3sSettings::new(NodeRole::Server);
             change(&mut settings);
             settings.check().unwrap_err()
         };

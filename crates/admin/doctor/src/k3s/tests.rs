@@ -5,7 +5,7 @@ use crate::finding::FindingLevel;
 use crate::units;
 use proptest::prelude::*;
 use zeta_bft_host::ownership::fixture::Tree;
-use zeta_bft_k3s::Role as Kind;
+use zeta_bft_k3s::NodeRole as Kind;
 
 const CA: &str = "/etc/zeta-bft/k3s/ca.crt";
 const CERTIFICATE: &str = "/etc/zeta-bft/k3s/client.crt";
@@ -35,7 +35,7 @@ fn minted(year: i32) -> Tree {
 fn config() -> K3sConfig {
     let mut config = K3sConfig::new(Kind::Server);
     config.ca = Some(CA.into());
-    config.credential = Credential::Certificate { certificate: CERTIFICATE.into(), key: KEY.into() };
+    config.credential = ApiCredential::Certificate { certificate: CERTIFICATE.into(), key: KEY.into() };
     config
 }
 
@@ -93,10 +93,10 @@ fn each_missing_credential_file_has_its_own_finding() {
     for (file, id) in [(CA, "k3s-ca-missing"), (CERTIFICATE, "k3s-certificate-missing"), (KEY, "k3s-key-missing")] {
         assert_eq!(found(&minted(2040).gone(file)), error(id, file));
     }
-    let nobody = K3sConfig { credential: Credential::Nobody, ..config() };
+    let nobody = K3sConfig { credential: ApiCredential::Nobody, ..config() };
     let said = found_of(&minted(2040), &nobody, &shipped());
     assert_eq!(said, [("k3s-no-credential", FindingLevel::Warning, "k3s".to_owned())]);
-    let token = K3sConfig { credential: Credential::Token { file: "/etc/token".into() }, ..config() };
+    let token = K3sConfig { credential: ApiCredential::Token { file: "/etc/token".into() }, ..config() };
     assert_eq!(found_of(&minted(2040), &token, &shipped()), error("k3s-key-missing", "/etc/token"));
 }
 

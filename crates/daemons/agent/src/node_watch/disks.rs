@@ -10,8 +10,8 @@ use std::time::Duration;
 use zeta_bft_config::node_watch::mount_unit_name;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_evidence::local_disks::LocalDisk;
-use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, HISTORY, Level, Trends};
-use zeta_bft_k3s::settings::discovery::eviction::usage::{Resource, Usage};
+use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, READINGS_KEPT_FOR, ResourceLevel, ResourceTrends};
+use zeta_bft_k3s::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
 use zeta_bft_published::warnings::{Checked, Warning};
@@ -24,19 +24,19 @@ const LOW_GIB_FREE: u64 = 10;
 
 pub(super) struct LowDisks {
     started: Timestamp,
-    trends: Trends,
-    low: BTreeSet<(String, Resource)>,
+    trends: ResourceTrends,
+    low: BTreeSet<(String, DiskResource)>,
 }
 
 impl LowDisks {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { started: now, trends: Trends::default(), low: BTreeSet::new() }
+        Self { started: now, trends: ResourceTrends::default(), low: BTreeSet::new() }
     }
 
     /// Returns one warning for each pool that is low, about the fullest of its file systems.
     pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> Checked {
-        let levels = self.trends.add(now, disks.iter().flat_map(resource_usages).collect());
-        let key = |level: &Level| (level.usage.place.clone(), level.usage.resource);
+        let levels = self.trends.add_readings(now, disks.iter().flat_map(resource_usages).collect());
+        let key = |level: &ResourceLevel| (level.usage.place.clone(), level.usage.resource);
 
         let mut low: Vec<_> = levels.iter().filter(|level| is_low(level, self.low.contains(&key(level)))).collect();
         self.low = low.iter().map(|level| key(level)).collect();
@@ -53,7 +53,7 @@ impl LowDisks {
         }
 
         // An earlier agent may have made a forecast for which this one lacks the readings.
-        let is_new_agent = now.saturating_since(self.started) < HISTORY;
+        let is_new_agent = now.saturating_since(self.started) < READINGS_KEPT_FOR;
         // A fill that has only paused does not resolve its warning.
         let may_fill = levels.iter().filter(|level| level.near || (is_new_agent && may_have_forecast(level)));
         let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
@@ -63,9 +63,10 @@ impl LowDisks {
     }
 }
 
-fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = Usage> {
-    let amounts = disk.space.into_iter().flat_map(|it| [(Resource::Bytes, it.bytes), (Resource::Inodes, it.inodes)]);
-    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, Amount { free, total })| Usage {
+fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = ResourceUsage> {
+    let amounts =
+        disk.space.into_iter().flat_map(|it| [(DiskResource::Bytes, it.bytes), (DiskResource::Inodes, it.inodes)]);
+    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, Amount { free, total })| ResourceUsage {
         place: disk.path.clone(),
         resource,
         free,
@@ -75,24 +76,24 @@ fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = Usage> {
     })
 }
 
-fn permille_free(usage: &Usage) -> u64 {
+fn permille_free(usage: &ResourceUsage) -> u64 {
     (usage.headroom_ratio() * 1000.0) as u64
 }
 
-fn has_less_free_than(usage: &Usage, percent_free: u64) -> bool {
+fn has_less_free_than(usage: &ResourceUsage, percent_free: u64) -> bool {
     permille_free(usage) < percent_free * 10
 }
 
 /// Whether an agent with more readings than this one might forecast that the disk fills up.
-fn may_have_forecast(Level { usage, rate, .. }: &Level) -> bool {
+fn may_have_forecast(ResourceLevel { usage, rate, .. }: &ResourceLevel) -> bool {
     let Some(rate) = rate else { return true };
-    let is_fast = usage.lasts(rate.per_hour).is_some_and(|left| left < FAST_HORIZON);
+    let is_fast = usage.time_until_eviction(rate.per_hour).is_some_and(|left| left < FAST_HORIZON);
     is_fast || has_less_free_than(usage, FILLING_PERCENT_FREE)
 }
 
-fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
+fn is_low(ResourceLevel { usage, near, ends_in, .. }: &ResourceLevel, was_low: bool) -> bool {
     let slack = u64::from(was_low);
-    let is_little = usage.resource == Resource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
+    let is_little = usage.resource == DiskResource::Inodes || usage.free < (LOW_GIB_FREE + slack) << 30;
 
     ends_in.is_some()
         || (*near && has_less_free_than(usage, FILLING_PERCENT_FREE + slack))
@@ -100,24 +101,24 @@ fn is_low(Level { usage, near, ends_in, .. }: &Level, was_low: bool) -> bool {
 }
 
 /// The forecast for fast filling or, if the disk is nearly full, the one from the average rate. `None` if it is full.
-fn time_until_full(level: &Level) -> Option<Duration> {
+fn time_until_full(level: &ResourceLevel) -> Option<Duration> {
     if level.usage.free == 0 {
         return None;
     }
 
     match (level.ends_in, level.rate) {
         (Some(left), _) => Some(left),
-        (None, Some(rate)) if level.near => level.usage.lasts(rate.per_hour),
+        (None, Some(rate)) if level.near => level.usage.time_until_eviction(rate.per_hour),
         (None, _) => None,
     }
 }
 
-fn low_disk_warning(level: &Level, disk: &LocalDisk) -> Warning {
+fn low_disk_warning(level: &ResourceLevel, disk: &LocalDisk) -> Warning {
     let LocalDisk { path, other_paths, .. } = disk;
     let usage = &level.usage;
     let used = Figure::Permille(1000 - permille_free(usage));
 
-    let (state, step) = if usage.resource == Resource::Inodes {
+    let (state, step) = if usage.resource == DiskResource::Inodes {
         let state = sentence!["has used ", used, " of its inodes (", Figure::Count(usage.free), " free)"];
         (state, free_inodes_step(Path::new(path)))
     } else {

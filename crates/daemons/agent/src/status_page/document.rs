@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
 use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_posts::{diagnoses, layout};
@@ -144,7 +144,7 @@ fn with_wrapper_details(facts: &StatusPageData, site: &Site, listed: &Problem, n
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
-fn k3s_changes_json(by_subject: &BTreeMap<String, Changes>, problem: &Problem) -> Option<Value> {
+fn k3s_changes_json(by_subject: &BTreeMap<String, ChangeSummary>, problem: &Problem) -> Option<Value> {
     let is_about_health = matches!(problem.kind, Kind::Failing | Kind::Blocked | Kind::Stopped | Kind::Unknown);
     if !is_about_health {
         return None;
@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn what_changed_is_shown_with_a_fault_of_k3s_but_not_with_a_warning() {
-        let upgrade = Changes { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true };
+        let upgrade = ChangeSummary { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true };
         let all = BTreeMap::from([("k3s".to_owned(), upgrade)]);
         let shown =
             |kind, subject: &str| k3s_changes_json(&all, &Problem::new(kind, Severity::Error, "", "").about(subject));

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::advice::changes::Changes;
+use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
@@ -41,7 +41,7 @@ pub(super) struct StatusPageData {
     pub(super) repairs: Option<Vec<HistoryEntry>>,
     pub(super) ticks: BTreeMap<SubjectName, TickHistory>,
     /// For each k3s subject, what this agent has seen change since it was last stable.
-    pub(super) changes: BTreeMap<String, Changes>,
+    pub(super) changes: BTreeMap<String, ChangeSummary>,
     /// The fleet's status as JSON, fetched from the fleet process. `None` if this node is not in a fleet.
     pub(super) fleet: Option<Result<Vec<u8>, String>>,
 }

@@ -61,7 +61,7 @@ pub fn read(paths: &FleetPaths, settings: &FleetSettings) -> Vec<CertificateExpi
 /// Reads when the certificates in a PEM file expire, in Unix seconds.
 fn read_expiry_time(file: &Path) -> Result<u64, String> {
     let pem = files::read_regular(file, MAX_BYTES).map_err(|error| error.to_string())?;
-    let ends = zeta_bft_k3s::collector::certificates::ends_of(&pem).into_iter();
+    let ends = zeta_bft_k3s::collector::certificates::certificate_expiries(&pem).into_iter();
 
     // For a CA file, use the latest expiry, because the file may still list a retired CA. For a certificate chain, use
     // the earliest, because every certificate in the chain must be valid.

@@ -147,11 +147,11 @@ impl SubjectBuilder<'_> {
 
         let mut default = default_unit_policy();
         if *kind.value == KindWord::K3s {
-            let role = zeta_bft_k3s::settings::keys::role(&k3s::subject_keys(self.inputs, name));
+            let role = zeta_bft_k3s::settings::keys::configured_role(&k3s::subject_keys(self.inputs, name));
             let data = k3s::data_dir(self.inputs, name)?;
             let grounds = self.grounds(data.as_deref());
-            let ladder = zeta_bft_k3s::settings::keys::ladder(role, &grounds.agent(), &grounds.datastore());
-            let unit = zeta_bft_k3s::settings::keys::unit(role).to_owned();
+            let ladder = zeta_bft_k3s::settings::keys::default_ladder(role, &grounds.agent(), &grounds.datastore());
+            let unit = zeta_bft_k3s::settings::keys::default_unit(role).to_owned();
             default = SubjectPolicy { kind: SubjectKind::K3s, unit, ladder, budget: Policy::K3S_BUDGET, ..default };
         }
         self.apply_subject_table(subject, place, default)
@@ -248,7 +248,7 @@ impl SubjectBuilder<'_> {
 
     /// The directories in which steps may move or copy files aside. `data` is the configured k3s data directory.
     fn grounds<'b>(&'b self, data: Option<&'b Path>) -> Grounds<'b> {
-        Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data(data) }
+        Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data_dir_or_default(data) }
     }
 
     fn read_ladder(

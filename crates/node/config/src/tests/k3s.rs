@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_k3s::settings::config::{GRACE, K3sConfig};
-use zeta_bft_k3s::settings::rules::Act;
-use zeta_bft_k3s::settings::schedule::{Turn, Window};
-use zeta_bft_k3s::{Credential, K3sSettings, Role};
+use zeta_bft_k3s::settings::config::{DEFAULT_GRACE, K3sConfig};
+use zeta_bft_k3s::settings::rules::RuleAction;
+use zeta_bft_k3s::settings::schedule::{MaintenanceWindow, RestartTurn};
+use zeta_bft_k3s::{ApiCredential, K3sSettings, NodeRole};
 
 fn k3s(lines: &str) -> String {
     with(&format!("[subjects.k3s]\nkind = \"k3s\"\n{lines}\n"))
@@ -35,9 +35,12 @@ fn unset_k3s_keys_take_the_defaults_of_the_role() {
     let settings = parse(&k3s("role = \"agent\""), "node.toml", &paths()).unwrap();
     let name = SubjectName::new("k3s").unwrap();
     assert_eq!(settings.policy.subjects[&name].unit, "k3s-agent.service");
-    assert_eq!(settings.k3s[&name].observer(), K3sSettings::new(Role::Agent));
+    assert_eq!(settings.k3s[&name].observer(), K3sSettings::new(NodeRole::Agent));
     let server = config("");
-    assert_eq!((server.observer(), server.grace, server.failed_looks), (K3sSettings::new(Role::Server), GRACE, 3));
+    assert_eq!(
+        (server.observer(), server.grace, server.failed_looks),
+        (K3sSettings::new(NodeRole::Server), DEFAULT_GRACE, 3)
+    );
     assert!(parse(GOOD, "node.toml", &paths()).unwrap().k3s.is_empty());
 }
 
@@ -52,18 +55,21 @@ fn configured_k3s_keys_appear_in_the_settings() {
     assert_eq!((observer.address.port(), observer.kube_proxy, observer.node.as_deref()), (7443, None, Some("n1")));
     assert_eq!(observer.kubelet, None);
     assert_eq!((observer.ca.to_str(), observer.mounts.len()), (Some("/x/ca.crt"), 0));
-    assert_eq!(observer.credential, Credential::Certificate { certificate: "/x/c".into(), key: "/x/k".into() });
+    assert_eq!(observer.credential, ApiCredential::Certificate { certificate: "/x/c".into(), key: "/x/k".into() });
     assert_eq!(observer.others, ["10.0.0.2:6443".parse().unwrap()]);
     assert_eq!((config.grace, config.failed_looks), (Duration::from_secs(300), 7));
-    assert_eq!(config.turn, Turn::of("n1", Role::Server));
-    assert_eq!((config.window, config.ignored), (Window::parse("23:00-01:00"), vec!["ping-fails".to_owned()]));
+    assert_eq!(config.turn, RestartTurn::of("n1", NodeRole::Server));
+    assert_eq!(
+        (config.window, config.ignored),
+        (MaintenanceWindow::parse("23:00-01:00"), vec!["ping-fails".to_owned()])
+    );
 }
 
 #[test]
 fn data_dir_changes_the_paths_that_are_probed_and_that_repairs_may_move() {
     let lines = "data_dir = \"/mnt/ssd/k3s\"\n[[subjects.k3s.ladder]]\naction = \"move-aside\"\npath = ";
     let observer = config(&format!("{lines}\"/mnt/ssd/k3s/agent/client-kubelet.key\"")).observer();
-    assert_eq!(observer, K3sSettings::with_data(Role::Server, "/mnt/ssd/k3s".as_ref()));
+    assert_eq!(observer, K3sSettings::with_data(NodeRole::Server, "/mnt/ssd/k3s".as_ref()));
     assert!(observer.ca.starts_with("/mnt/ssd/k3s") && observer.agent_folder.starts_with("/mnt/ssd/k3s"));
     assert!(observer.certificates.iter().chain(&observer.mounts[..1]).all(|path| path.starts_with("/mnt/ssd/k3s")));
     let outside = complaint(&k3s(&format!("{lines}\"/var/lib/rancher/k3s/agent/client-kubelet.key\"")));
@@ -84,23 +90,25 @@ fn health_ports_use_the_same_loopback_address_as_the_api_server() {
 
 #[test]
 fn a_window_with_an_overflowing_hour_is_rejected() {
-    assert_eq!(Window::parse("9223372036854775807:00-05:00"), None);
+    assert_eq!(MaintenanceWindow::parse("9223372036854775807:00-05:00"), None);
 }
 
 #[test]
 fn a_maintenance_window_is_a_daily_time_range_that_may_span_midnight() {
-    let holds =
-        |text: &str, minute: u64| Window::parse(text).unwrap().contains(1_790_035_200 + minute * 60, Turn::default());
+    let holds = |text: &str, minute: u64| {
+        MaintenanceWindow::parse(text).unwrap().contains(1_790_035_200 + minute * 60, RestartTurn::default())
+    };
     assert!(holds("02:00-05:30", 120) && holds("02:00-05:30", 329));
     assert!(!holds("02:00-05:30", 119) && !holds("02:00-05:30", 330));
     assert!(holds("23:00-01:00", 23 * 60) && holds("23:00-01:00", 59));
     assert!(!holds("23:00-01:00", 60) && !holds("23:00-01:00", 23 * 60 - 1));
-    let late = Turn::of("server-1", Role::Server);
-    let opens = (0..180).find(|minute| Window::parse("02:00-05:00").unwrap().contains((120 + minute) * 60, late));
+    let late = RestartTurn::of("server-1", NodeRole::Server);
+    let opens =
+        (0..180).find(|minute| MaintenanceWindow::parse("02:00-05:00").unwrap().contains((120 + minute) * 60, late));
     assert!(opens.is_some_and(|minute| (1..=90).contains(&minute)), "half of it at most is left to others: {opens:?}");
     for wrong in ["", "02:00", "02:00-02:00", "2:00-03:00", "24:00-01:00", "02:60-03:00", "+2:00-03:00", "02:00-03:00-"]
     {
-        assert_eq!(Window::parse(wrong), None, "{wrong}");
+        assert_eq!(MaintenanceWindow::parse(wrong), None, "{wrong}");
     }
 }
 
@@ -232,7 +240,7 @@ fn configured_fault_rules_keep_their_order() {
     let settings = parse(&text, "node.toml", &paths()).unwrap();
     let faults = &settings.k3s[&SubjectName::new("k3s").unwrap()].faults;
     let found: Vec<_> = faults.iter().map(|rule| (rule.name.as_str(), rule.act)).collect();
-    assert_eq!(found, [("ours", Act::None), ("a-second", Act::Restart)]);
+    assert_eq!(found, [("ours", RuleAction::None), ("a-second", RuleAction::Restart)]);
 }
 
 #[test]
@@ -245,6 +253,6 @@ fn only_configured_k3s_subjects_are_watched() {
     let found = of("[subjects.k3s]\nkind = \"k3s\"\nrole = \"agent\"\nmounts = [\"/srv\"]\n");
     let [one] = &found[..] else { panic!("{found:?}") };
     assert_eq!((one.subject.as_str(), one.unit.as_str()), ("k3s", "k3s-agent.service"));
-    assert_eq!((one.settings.role, &one.settings.mounts[..]), (Role::Agent, &["/srv".into()][..]));
+    assert_eq!((one.settings.role, &one.settings.mounts[..]), (NodeRole::Agent, &["/srv".into()][..]));
     assert_eq!(one.place, Path::new("/tmp/x/run/lookout/k3s.json"));
 }

@@ -4,7 +4,7 @@ use super::{complaint, paths, with};
 use crate::parse;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_k3s::settings::rules::Table;
+use zeta_bft_k3s::settings::rules::RuleTable;
 use zeta_bft_runbooks::catalogue::ENTRIES;
 use zeta_bft_runbooks::hints::{hint_for_crash_loop, hint_for_fault, hint_for_warning};
 use zeta_bft_runbooks::settings::RunbookSettings;
@@ -38,7 +38,7 @@ fn each_catalogue_entry_matches_its_script_and_the_fault_table() {
         let script = std::fs::read_to_string(file).unwrap();
         assert_eq!(script.contains("\nundo()"), !settings.runbook.undo.is_empty(), "{name}");
         assert_eq!(script.contains("\nremember()"), !settings.remember.is_empty(), "{name}");
-        assert!(entry.fixable_rules().all(|rule| Table::built_in().row(rule).is_some()), "{name}");
+        assert!(entry.fixable_rules().all(|rule| RuleTable::built_in().row(rule).is_some()), "{name}");
     }
 }
 

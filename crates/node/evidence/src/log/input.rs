@@ -37,14 +37,14 @@ pub(crate) struct LogEntry {
 impl LogEntry {
     pub(super) fn parse_json(line: &str) -> Option<Self> {
         let fields: Value = serde_json::from_str(line).ok()?;
-        let message = fatal::text(&fields["MESSAGE"])?.into_owned();
+        let message = fatal::decode_text_field(&fields["MESSAGE"])?.into_owned();
 
         let origin = match (fields["_PID"].as_str(), fields.get("EXIT_STATUS")) {
             (Some("1"), Some(_)) => EntryOrigin::Exit,
             (Some("1"), None) => EntryOrigin::Systemd,
             _ => EntryOrigin::Program,
         };
-        let unix_ms = fatal::number::<u64>(&fields["__REALTIME_TIMESTAMP"]).map(|micros| micros / 1000);
+        let unix_ms = fatal::parse_number_field::<u64>(&fields["__REALTIME_TIMESTAMP"]).map(|micros| micros / 1000);
         Some(Self { time: unix_ms.map(|ms| rfc3339_s(ms / 1000)).unwrap_or_default(), unix_ms, origin, message })
     }
 
@@ -64,6 +64,6 @@ pub(crate) fn parse_entries(log: &[u8]) -> Vec<LogEntry> {
 
 /// The last whole lines of a file.
 pub(crate) fn read_tail(path: &Path) -> Result<Vec<u8>, String> {
-    let lines = zeta_bft_host::files::open_plain(path).and_then(|file| tail::whole_lines(&file, FILE_TAIL));
+    let lines = zeta_bft_host::files::open_plain(path).and_then(|file| tail::read_last_lines(&file, FILE_TAIL));
     lines.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -2,7 +2,7 @@
 
 use super::files;
 use std::path::{Path, PathBuf};
-use zeta_bft_k3s::settings::discovery::effective::{self, Setting};
+use zeta_bft_k3s::settings::discovery::effective::{self, ServiceSetting};
 use zeta_bft_untrusted::mask::Secrets;
 
 const HIDDEN: &str = "[not shown]";
@@ -17,13 +17,13 @@ pub(crate) struct UnitConfiguration {
     /// The program and the files that configure it.
     pub(crate) files: Vec<PathBuf>,
     pub(crate) secrets: Secrets,
-    pub(crate) settings: Vec<Setting>,
+    pub(crate) settings: Vec<ServiceSetting>,
 }
 
 impl UnitConfiguration {
     /// Reads the configuration of `unit`. `k3s_data` is the data directory if the unit runs k3s.
     pub(crate) fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Self {
-        let found = effective::read(root, unit, k3s_data);
+        let found = effective::read_effective_settings(root, unit, k3s_data);
         let mut secrets = Secrets::default();
         for setting in found.settings.iter().chain(&found.environment).chain(&found.raw_pairs) {
             for value in &setting.values {
@@ -59,7 +59,7 @@ pub(crate) fn read_tokens(paths: &[PathBuf]) -> Vec<String> {
     paths.iter().filter_map(|path| files::read_trimmed(path).ok()).collect()
 }
 
-fn describe_setting(setting: &Setting) -> String {
+fn describe_setting(setting: &ServiceSetting) -> String {
     // A typo such as `token:abc: x` or `-pPASSWORD` makes a secret part of a key.
     if !is_valid_key(&setting.name) {
         return format!("a key that is not a valid name: {HIDDEN}");

@@ -37,7 +37,7 @@ pub(super) async fn read(data_dir: &Path, snapshots: Option<PathBuf>) -> SourceL
 }
 
 async fn describe_members(data_dir: PathBuf) -> String {
-    let search = move || zeta_bft_k3s::inspect::members(&data_dir).map_err(|error| error.to_string());
+    let search = move || zeta_bft_k3s::inspect::read_member_urls(&data_dir).map_err(|error| error.to_string());
     match limit::read_on_thread("etcd's members", search).await {
         Ok(urls) if urls.is_empty() => "members: not found in the database".to_owned(),
         Ok(urls) => format!("members, perhaps with removed ones: {}", urls.join(", ")),
@@ -48,7 +48,7 @@ async fn describe_members(data_dir: PathBuf) -> String {
 async fn read_metrics(address: Option<SocketAddr>) -> Vec<String> {
     let Some(address) = address else { return Vec::new() };
     let is_wanted = |line: &&str| METRICS.iter().any(|name| line.starts_with(name));
-    match limit::with_timeout(zeta_bft_k3s::inspect::metrics(address)).await {
+    match limit::with_timeout(zeta_bft_k3s::inspect::fetch_metrics(address)).await {
         Ok(text) => text.lines().filter(is_wanted).map(str::to_owned).collect(),
         Err(why) => vec![format!("etcd's metrics at {address} cannot be read: {why}")],
     }

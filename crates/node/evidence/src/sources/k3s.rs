@@ -7,7 +7,7 @@ use crate::limit;
 use crate::log::{ParsedLog, input};
 use futures_util::future::join_all;
 use std::path::PathBuf;
-use zeta_bft_k3s::inspect::Api;
+use zeta_bft_k3s::inspect::ApiInspector;
 use zeta_bft_k3s::settings::config::K3sConfig;
 
 const CONTAINERD_LOG: &str = "agent/containerd/containerd.log";
@@ -56,19 +56,20 @@ impl K3sEvidence {
     }
 }
 
-async fn open_api(config: K3sConfig, unit: String) -> Result<Api, String> {
-    limit::read_on_thread("the agents' credential", move || Api::new(&config, &unit)).await
+async fn open_api(config: K3sConfig, unit: String) -> Result<ApiInspector, String> {
+    limit::read_on_thread("the agents' credential", move || ApiInspector::new(&config, &unit)).await
 }
 
-async fn describe_node(api: &Api) -> Vec<String> {
-    let (readiness, node) = tokio::join!(limit::with_timeout(api.readiness()), limit::with_timeout(api.node()));
+async fn describe_node(api: &ApiInspector) -> Vec<String> {
+    let (readiness, node) =
+        tokio::join!(limit::with_timeout(api.describe_readiness()), limit::with_timeout(api.describe_node()));
     let mut lines = readiness.unwrap_or_else(|why| vec![format!("/readyz cannot be read: {why}")]);
     lines.extend(node.unwrap_or_else(|why| vec![format!("the Node cannot be read: {why}")]));
     lines
 }
 
 /// Describes the failing pods in `namespaces`, with those of `workload` first.
-async fn read_failing_pods(api: &Api, namespaces: &[String], workload: Option<&str>) -> FailingPods {
+async fn read_failing_pods(api: &ApiInspector, namespaces: &[String], workload: Option<&str>) -> FailingPods {
     if namespaces.is_empty() {
         return FailingPods { lines: Ok(vec!["not watched (`pod_namespaces` is not set)".to_owned()]), symptom: None };
     }

@@ -1,8 +1,8 @@
 //! Finds what changed since k3s was last stable, and tells the operator how to undo the changes.
 //!
-//! The collector publishes a [`Fingerprint`] of k3s's binary, configuration and host. Each agent keeps the last stable one in
-//! its state directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are compared
-//! instead (`diagnose::changes`).
+//! The collector publishes a [`Fingerprint`] of k3s's binary, configuration and host. Each agent keeps the last stable
+//! one in its state directory ([`record`]) and compares the two. For a saved log, the k3s runs within that log are
+//! compared instead (`diagnose::changes`).
 //!
 //! Changes are only shown to the operator: no diagnosis rule reads them. A value that is unknown on either side is not
 //! a change.
@@ -11,21 +11,21 @@ mod host;
 pub mod record;
 mod suspects;
 
-use crate::collector::report::fingerprint::{Fingerprint, Host};
+use crate::collector::report::fingerprint::{Fingerprint, HostFacts};
 use crate::decision::classify::NO_RULE;
 use crate::settings::discovery::drop_ins::is_drop_in;
 use std::collections::BTreeSet;
 use std::fmt;
 
 /// Maximum number of changed files that a message names. Further files are only counted.
-const FILES_NAMED: usize = 3;
+const MAX_FILES_NAMED: usize = 3;
 
 /// Text in an error, or in the name of its rule, that points at k3s's program.
 const BINARY_CLUES: [&str; 7] = ["panic: ", "fatal error: ", "SIGSEGV", "SIGILL", "binary-", "binaries-", "downgrade"];
 
 /// The differences between two invocations of k3s and how to undo them, as sentences for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Changes {
+pub struct ChangeSummary {
     pub what: String,
     pub way_back: String,
     #[serde(skip)]
@@ -33,21 +33,21 @@ pub struct Changes {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ChangeKind {
     /// The file system that holds k3s's data.
     Volume,
     Binary,
     Kernel,
     /// A file that k3s loads, or the NixOS generation.
     Setting,
-    /// Its name, its network or an unclean shutdown.
+    /// The host's name, its network or an unclean shutdown.
     Host,
 }
 
-/// One difference.
+/// One difference between two fingerprints, and how to undo it.
 #[derive(Debug)]
-struct Change {
-    kind: Kind,
+struct Difference {
+    kind: ChangeKind,
     what: String,
     /// The steps that undo it.
     way_back: Vec<String>,
@@ -55,8 +55,8 @@ struct Change {
     clues: Vec<String>,
 }
 
-impl Change {
-    fn new(kind: Kind, what: String, way_back: String, clues: &[&str]) -> Self {
+impl Difference {
+    fn new(kind: ChangeKind, what: String, way_back: String, clues: &[&str]) -> Self {
         let clues = clues.iter().map(|clue| (*clue).to_owned()).collect();
         Self { kind, what, way_back: vec![way_back], clues }
     }
@@ -66,56 +66,70 @@ impl Change {
     }
 }
 
-impl Changes {
+impl ChangeSummary {
     /// Compares two fingerprints. Returns `None` if nothing is known to differ. Set `unclean` if the node went down
     /// without a clean shutdown between the two.
     pub(crate) fn between(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Option<Self> {
-        Self::of(&differences(before, now, unclean), NO_RULE, |_| true)
+        Self::summarise(&differences(before, now, unclean), NO_RULE, |_| true)
     }
 
-    /// Lists `all`, and gives a way back from the suspects among them that can cause the fault of `rule`.
-    fn of(all: &[Change], rule: &str, is_suspect: impl Fn(&Change) -> bool) -> Option<Self> {
+    /// Describes `all` differences, and says how to undo those that pass `is_suspect` and can cause the fault of
+    /// `rule`. Returns `None` if `all` is empty.
+    fn summarise(all: &[Difference], rule: &str, is_suspect: impl Fn(&Difference) -> bool) -> Option<Self> {
+        if all.is_empty() {
+            return None;
+        }
+
+        let descriptions: Vec<_> = all.iter().map(|change| change.what.as_str()).collect();
         let suspects: Vec<_> = all.iter().filter(|change| change.kind.may_cause(rule) && is_suspect(change)).collect();
+
         let mut seen = BTreeSet::new();
         let steps = suspects.iter().flat_map(|change| &change.way_back).filter(|step| seen.insert(*step));
         let way_back = steps.cloned().reduce(|steps, next| format!("{steps} {next}"));
 
         Some(Self {
-            what: all.iter().map(|change| change.what.clone()).reduce(|all, next| format!("{all}; {next}"))? + ".",
-            way_back: way_back.unwrap_or_else(|| suspects::no_way_back(rule).to_owned()),
-            has_new_binary: suspects.iter().any(|change| change.kind == Kind::Binary),
+            what: descriptions.join("; ") + ".",
+            way_back: way_back.unwrap_or_else(|| suspects::nothing_to_undo_text(rule).to_owned()),
+            has_new_binary: suspects.iter().any(|change| change.kind == ChangeKind::Binary),
         })
     }
 
-    /// Withdraws the way back from the upgrades that a saved log shows, if none can cause the fault of `rule`.
+    /// Removes the advice to undo the upgrades that a saved log shows, unless an upgrade can cause the fault of `rule`.
     #[must_use]
-    pub fn weigh_upgrades(self, rule: &str) -> Self {
-        if Kind::Binary.may_cause(rule) {
+    pub fn discount_unrelated_upgrades(self, rule: &str) -> Self {
+        if ChangeKind::Binary.may_cause(rule) {
             return self;
         }
-        Self { way_back: suspects::no_way_back(rule).to_owned(), has_new_binary: false, ..self }
+        Self { way_back: suspects::nothing_to_undo_text(rule).to_owned(), has_new_binary: false, ..self }
     }
 
-    pub(crate) fn since(self, when: &str) -> Self {
+    pub(crate) fn prefixed_with_since(self, when: &str) -> Self {
         Self { what: format!("Since {when}, {}", self.what), ..self }
     }
 }
 
-fn differences(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Vec<Change> {
-    let mut all = Host::differences(before.host_for(now), &now.host);
-    all.extend(software(before, now));
-    all.extend(unclean.then(|| {
+/// Every known difference between two fingerprints. An `unclean` shutdown between them counts as one more.
+fn differences(before: &Fingerprint, now: &Fingerprint, unclean: bool) -> Vec<Difference> {
+    let mut all = HostFacts::differences(before.baseline_host_for(now), &now.host);
+    all.extend(software_differences(before, now));
+
+    if unclean {
         let check = "Check the disk, and k3s's data directory for empty or damaged files.";
-        Change::new(Kind::Host, "the node went down without a clean shutdown".into(), check.into(), &[])
-    }));
+        all.push(Difference::new(
+            ChangeKind::Host,
+            "the node went down without a clean shutdown".into(),
+            check.into(),
+            &[],
+        ));
+    }
     all
 }
 
 /// The differences in what is installed. On NixOS, one command undoes them all.
-fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
-    let kernel = differing(before.kernel.as_ref(), now.kernel.as_ref());
-    let generation =
-        differing(before.generation.as_ref(), now.generation.as_ref()).filter(|(old, new)| old.system != new.system);
+fn software_differences(before: &Fingerprint, now: &Fingerprint) -> Vec<Difference> {
+    let kernel = known_and_different(before.kernel.as_ref(), now.kernel.as_ref());
+    let generation = known_and_different(before.generation.as_ref(), now.generation.as_ref())
+        .filter(|(old, new)| old.system != new.system);
     let switch = generation.map(|(old, _)| {
         let reboot = if kernel.is_some() { " and reboot" } else { "" };
         format!("Run `{}`{reboot}.", old.switch_command())
@@ -126,27 +140,28 @@ fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
     if let Some(((old, new), switch)) = generation.zip(switch.clone()) {
         let numbers = old.number.zip(new.number).map(|(old, new)| format!(" from {old} to {new}"));
         let what = format!("the NixOS generation changed{}", numbers.unwrap_or_default());
-        all.push(Change::new(Kind::Setting, what, switch, &[]));
+        all.push(Difference::new(ChangeKind::Setting, what, switch, &[]));
     }
 
     let reinstall = format!("Reinstall k3s {}.", before.version.as_deref().unwrap_or("in its previous version"));
-    if let Some(change) = binary(before, now, undo(reinstall)) {
-        // The copy must come before the switch.
+    if let Some(change) = binary_difference(before, now, undo(reinstall)) {
+        // Use the binary's steps for the generation too, so that the operator copies the datastore before switching.
         if let Some(generation) = all.first_mut() {
             generation.way_back.clone_from(&change.way_back);
         }
         all.push(change);
     }
 
-    all.extend(kernel.map(|(old, new)| {
+    if let Some((old, new)) = kernel {
         let what = format!("the kernel changed from {old} to {new}");
-        Change::new(Kind::Kernel, what, undo(format!("Boot kernel {old}.")), &["kernel", "module"])
-    }));
+        all.push(Difference::new(ChangeKind::Kernel, what, undo(format!("Boot kernel {old}.")), &["kernel", "module"]));
+    }
 
     let files = changed_files(before, now);
-    let edit =
-        |what, clues: &[&str]| Change::new(Kind::Setting, what, undo("Undo the edit and restart k3s.".into()), clues);
-    let (named, counted) = files.split_at(files.len().min(FILES_NAMED));
+    let edit = |what, clues: &[&str]| {
+        Difference::new(ChangeKind::Setting, what, undo("Undo the edit and restart k3s.".into()), clues)
+    };
+    let (named, counted) = files.split_at(files.len().min(MAX_FILES_NAMED));
     all.extend(named.iter().map(|(path, verb)| edit(format!("{path} {verb}"), &[file_name(path)])));
     if !counted.is_empty() {
         let names: Vec<_> = counted.iter().map(|(path, _)| file_name(path)).collect();
@@ -155,14 +170,17 @@ fn software(before: &Fingerprint, now: &Fingerprint) -> Vec<Change> {
     all
 }
 
-fn binary(before: &Fingerprint, now: &Fingerprint, way_back: String) -> Option<Change> {
-    let Some((old, new)) = differing(before.version.as_ref(), now.version.as_ref()) else {
-        differing(before.binary.as_ref(), now.binary.as_ref())?;
-        return Some(Change::new(Kind::Binary, "the k3s binary changed".into(), way_back, &BINARY_CLUES));
+/// How k3s's version, or else its binary, differs. After an upgrade to a new minor version, `way_back` gets steps that
+/// protect the datastore.
+fn binary_difference(before: &Fingerprint, now: &Fingerprint, way_back: String) -> Option<Difference> {
+    let Some((old, new)) = known_and_different(before.version.as_ref(), now.version.as_ref()) else {
+        known_and_different(before.binary.as_ref(), now.binary.as_ref())?;
+        return Some(Difference::new(ChangeKind::Binary, "the k3s binary changed".into(), way_back, &BINARY_CLUES));
     };
 
-    let mut change = Change::new(Kind::Binary, format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
-    if minor(old) < minor(new) {
+    let mut change =
+        Difference::new(ChangeKind::Binary, format!("k3s changed from {old} to {new}"), way_back, &BINARY_CLUES);
+    if major_and_minor(old) < major_and_minor(new) {
         change.way_back.insert(0, "On a server, copy server/db first.".into());
         change.way_back.push("A server may also need a datastore backup from before the upgrade.".into());
     }
@@ -173,18 +191,19 @@ fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-impl fmt::Display for Changes {
+impl fmt::Display for ChangeSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} Way back: {}", self.what, self.way_back)
     }
 }
 
-fn differing<'a, T: PartialEq>(before: Option<&'a T>, now: Option<&'a T>) -> Option<(&'a T, &'a T)> {
+/// Returns both values if both are known and they differ.
+fn known_and_different<'a, T: PartialEq>(before: Option<&'a T>, now: Option<&'a T>) -> Option<(&'a T, &'a T)> {
     before.zip(now).filter(|(before, now)| before != now)
 }
 
 /// The major and minor numbers of a version such as `v1.34.1+k3s1`.
-fn minor(version: &str) -> Vec<u32> {
+fn major_and_minor(version: &str) -> Vec<u32> {
     version.trim_start_matches('v').split('.').take(2).filter_map(|number| number.parse().ok()).collect()
 }
 
@@ -192,19 +211,28 @@ fn minor(version: &str) -> Vec<u32> {
 fn changed_files(before: &Fingerprint, now: &Fingerprint) -> Vec<(String, &'static str)> {
     let Some((old, new)) = before.files.as_ref().zip(now.files.as_ref()) else { return Vec::new() };
     let same_key = before.key.is_some() && before.key == now.key;
-    let change = |path: &String| {
+    let paths: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+
+    let mut changed = Vec::new();
+    for path in paths {
         let verb = match (old.get(path), new.get(path)) {
-            (Some(old), Some(new)) => match old.content.as_ref().zip(new.content.as_ref()).filter(|_| same_key) {
-                Some((old, new)) => (old != new).then_some("changed")?,
-                None => (old.stamp != new.stamp).then_some("was written to")?,
-            },
-            _ if before.covers_drop_ins != now.covers_drop_ins && is_drop_in(path) => return None,
+            (Some(old), Some(new)) => {
+                let can_compare_content = same_key && old.content.is_some() && new.content.is_some();
+                if can_compare_content && old.content != new.content {
+                    "changed"
+                } else if !can_compare_content && old.stamp != new.stamp {
+                    "was written to"
+                } else {
+                    continue;
+                }
+            }
+            _ if before.covers_drop_ins != now.covers_drop_ins && is_drop_in(path) => continue,
             (None, _) => "was added",
             (_, None) => "was removed",
         };
-        Some((path.clone(), verb))
-    };
-    old.keys().chain(new.keys()).collect::<BTreeSet<_>>().into_iter().filter_map(change).collect()
+        changed.push((path.clone(), verb));
+    }
+    changed
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! Warns about a clock that is not synchronised. k3s works without that, but planned restarts and servers' turns do not.
+//! Warns about a clock that is not synchronised. k3s works without that, but planned restarts and servers' turns do
+//! not.
 
 use super::warning;
 use crate::probes::sample::Sample;
-use crate::settings::rules::Table;
+use crate::settings::rules::RuleTable;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
@@ -11,19 +12,25 @@ use zeta_bft_settings::platform::platform;
 pub(crate) const KEY: &str = "clock";
 /// An operator who ignores this rule gets no warning.
 pub const RULE: &str = "clock-unsynchronised-but-well";
-/// The agents' first query after a boot may come before NTP's first answer. This time covers their second.
-const AFTER_BOOT: Duration = Duration::from_mins(7);
+/// How long after boot the warning waits. The agents' first query may come before NTP's first answer, so this is long
+/// enough for their second query.
+const BOOT_GRACE: Duration = Duration::from_mins(7);
 
-/// `None` if the clock's state is not known yet.
-pub(crate) fn warnings(sample: &Sample, table: &Table) -> Option<Vec<Warning>> {
+/// Warns if the clock is not synchronised. Returns `None` if its state is unknown, or it is too soon after boot to
+/// tell.
+pub(crate) fn warnings(sample: &Sample, table: &RuleTable) -> Option<Vec<Warning>> {
     if table.row(RULE).is_none() || sample.clock_synchronised? {
         return Some(Vec::new());
+    }
+
+    if sample.at < Timestamp::ZERO + BOOT_GRACE {
+        return None;
     }
 
     let text = "the clock is not synchronised, so k3s is not restarted to renew its certificates, and servers cannot \
                 take turns to restart";
     let next_step = format!("To synchronise it, {}, or install chrony.", platform().synchronise_clock());
-    (sample.at >= Timestamp::ZERO + AFTER_BOOT).then(|| vec![warning::page(KEY, text, next_step)])
+    Some(vec![warning::page(KEY, text, next_step)])
 }
 
 #[cfg(test)]
@@ -42,7 +49,7 @@ mod tests {
             let at = Timestamp::ZERO + Duration::from_mins(minutes);
             let sample = Sample { at, clock_synchronised, ..Sample::default() };
 
-            let found = warnings(&sample, &Table::new(Vec::new(), &ignored));
+            let found = warnings(&sample, &RuleTable::new(Vec::new(), &ignored));
             assert_eq!(found.map(|all| all.len()), expected, "{case}");
         }
     }

@@ -1,17 +1,17 @@
 //! Warns about the conditions of this node's Kubernetes Node object.
 
 use super::warning;
-use crate::probes::node::{Condition, find};
+use crate::probes::node::{NodeCondition, find_condition};
 use zeta_bft_published::warnings::Warning;
 
 const DISK_PRESSURE: &str = "DiskPressure";
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
-const DETECTOR: &str = "node-problem-detector reports this. See `kubectl describe node` and `dmesg`.";
+const DETECTOR_ADVICE: &str = "node-problem-detector reports this. See `kubectl describe node` and `dmesg`.";
 
 /// The Node conditions that indicate a problem when true, each with advice for the operator. All but the first four
 /// come from node-problem-detector. Unlisted conditions are shown but never warn, because true may mean healthy, as
 /// with k3s's `EtcdIsVoter`.
-pub const PROBLEMS: [(&str, &str); 9] = [
+pub const PROBLEM_CONDITIONS: [(&str, &str); 9] = [
     (
         DISK_PRESSURE,
         "The kubelet evicts pods and admits no new ones. Free space (see `df -h` and `df -i`). A restart will not help.",
@@ -25,39 +25,43 @@ pub const PROBLEMS: [(&str, &str); 9] = [
         "The kubelet evicts pods. Find the process with the most threads: `ps -eo nlwp,pid,comm --sort -nlwp`. A restart will not help.",
     ),
     (NETWORK_UNAVAILABLE, "Check the CNI plugin's pod on this node, and the node's routes."),
-    ("KernelDeadlock", DETECTOR),
-    ("ReadonlyFilesystem", DETECTOR),
-    ("FrequentKubeletRestart", DETECTOR),
-    ("FrequentContainerdRestart", DETECTOR),
-    ("ContainerRuntimeUnhealthy", DETECTOR),
+    ("KernelDeadlock", DETECTOR_ADVICE),
+    ("ReadonlyFilesystem", DETECTOR_ADVICE),
+    ("FrequentKubeletRestart", DETECTOR_ADVICE),
+    ("FrequentContainerdRestart", DETECTOR_ADVICE),
+    ("ContainerRuntimeUnhealthy", DETECTOR_ADVICE),
 ];
 
 /// The names of the conditions whose status is inconclusive. Their warnings are neither raised nor cleared.
-pub(crate) fn unknown(conditions: &[Condition], is_starting: bool) -> Vec<String> {
-    let is_unknown = |condition: &&Condition| match condition.status {
+pub(crate) fn inconclusive_names(conditions: &[NodeCondition], is_starting: bool) -> Vec<String> {
+    let is_unknown = |condition: &&NodeCondition| match condition.status {
         None => true,
         // Treat `NetworkUnavailable` as inconclusive while k3s is starting, because the CNI plugin starts after the
         // kubelet.
         Some(is_true) => is_true && is_starting && condition.kind == NETWORK_UNAVAILABLE,
     };
-    let listed = PROBLEMS.into_iter().filter_map(|(kind, _)| find(conditions, kind));
+    let listed = PROBLEM_CONDITIONS.into_iter().filter_map(|(kind, _)| find_condition(conditions, kind));
     listed.filter(is_unknown).map(|condition| condition.kind.clone()).collect()
 }
 
 /// One warning for each condition that reports a problem. `None` if no condition has a known status.
-pub(crate) fn warnings(conditions: &[Condition], is_starting: bool) -> Option<Vec<Warning>> {
+pub(crate) fn warnings(conditions: &[NodeCondition], is_starting: bool) -> Option<Vec<Warning>> {
+    if conditions.iter().all(|condition| condition.status.is_none()) {
+        return None;
+    }
+
     let mut warnings = Vec::new();
-    let unknown = unknown(conditions, is_starting);
-    for (kind, next_step) in PROBLEMS {
-        let Some(condition) = find(conditions, kind) else { continue };
-        if condition.status != Some(true) || unknown.contains(&condition.kind) {
+    let inconclusive = inconclusive_names(conditions, is_starting);
+    for (kind, next_step) in PROBLEM_CONDITIONS {
+        let Some(condition) = find_condition(conditions, kind) else { continue };
+        if condition.status != Some(true) || inconclusive.contains(&condition.kind) {
             continue;
         }
         let text = format!("the Node has the condition {kind}");
         let error = Some(condition.message.clone()).filter(|message| !message.is_empty());
         warnings.push(Warning { error, ..warning::page(kind, text, next_step) });
     }
-    conditions.iter().any(|condition| condition.status.is_some()).then_some(warnings)
+    Some(warnings)
 }
 
 #[cfg(test)]
@@ -69,7 +73,7 @@ mod tests {
         let condition = |(kind, status): &(&str, &str)| serde_json::json!({ "type": kind, "status": status, "message": "a\u{1b}[2Jb" });
         let object =
             serde_json::json!({ "status": { "conditions": listed.iter().map(condition).collect::<Vec<_>>() } });
-        let found = warnings(&node::status(object.to_string().as_bytes()).unwrap().conditions, is_starting)?;
+        let found = warnings(&node::parse_status(object.to_string().as_bytes()).unwrap().conditions, is_starting)?;
         Some(found.into_iter().map(|warning| format!("{} {}", warning.key, warning.error.unwrap())).collect())
     }
 
@@ -90,7 +94,7 @@ mod tests {
     #[test]
     fn a_real_kubelets_disk_pressure_warns_while_the_node_is_ready() {
         let object = include_bytes!("../../../../../tests/fixtures/k3s/node-disk-pressure.json");
-        let found = node::status(object).unwrap().conditions;
+        let found = node::parse_status(object).unwrap().conditions;
         let keys: Vec<_> = warnings(&found, false).unwrap().into_iter().map(|warning| warning.key).collect();
         assert_eq!((is_ready(&found), keys), (Some(true), vec![DISK_PRESSURE.to_owned()]));
     }
@@ -104,7 +108,7 @@ mod tests {
     fn an_unknown_condition_hides_no_other() {
         let listed = [("KernelDeadlock", "Unknown"), ("DiskPressure", "True")];
         assert_eq!(warned(&listed, false).unwrap(), ["DiskPressure ab"]);
-        let deadlock = Condition { kind: "KernelDeadlock".into(), status: None, message: String::new() };
-        assert_eq!(unknown(&[deadlock], false), ["KernelDeadlock"]);
+        let deadlock = NodeCondition { kind: "KernelDeadlock".into(), status: None, message: String::new() };
+        assert_eq!(inconclusive_names(&[deadlock], false), ["KernelDeadlock"]);
     }
 }

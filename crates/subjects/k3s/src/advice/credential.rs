@@ -10,9 +10,9 @@ mod tests;
 use super::warning;
 use crate::probes::sample::{Probe, ProbeError, Sample};
 use crate::settings::config::K3sConfig;
-use crate::settings::renewal::{self, Holder};
-use crate::settings::rules::words::Port;
-use crate::settings::{Credential, Role};
+use crate::settings::renewal::{self, CredentialHolder};
+use crate::settings::rules::words::EndpointWord;
+use crate::settings::{ApiCredential, NodeRole};
 use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::dates::rfc3339_s;
@@ -22,7 +22,7 @@ use zeta_bft_published::warnings::Warning;
 pub(crate) const PROBES_KEY: &str = "probes";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Failure {
+enum CredentialFailure {
     /// The credential or the CA cannot be loaded, for this reason.
     Unreadable(String),
     /// The certificate expired at this Unix time, in seconds.
@@ -34,9 +34,9 @@ enum Failure {
 }
 
 /// Follows the credential and the probes from sample to sample.
-pub(crate) struct Monitor {
+pub(crate) struct CredentialMonitor {
     config: K3sConfig,
-    failure: Option<Failure>,
+    failure: Option<CredentialFailure>,
     /// Whether `failure` has lasted long enough to be reported.
     is_confirmed: bool,
     /// Since when every sample has been answered with HTTP 403, not counting the time while k3s starts.
@@ -48,9 +48,9 @@ pub(crate) struct Monitor {
     unable_samples: u32,
 }
 
-impl Monitor {
+impl CredentialMonitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
-        let awaits_installation = config.role == Role::Agent;
+        let awaits_installation = config.role == NodeRole::Agent;
         Self {
             config: config.clone(),
             failure: None,
@@ -62,57 +62,66 @@ impl Monitor {
     }
 
     /// Records a sample. `loaded` is the client certificate's expiry, if any, or why the files cannot be loaded.
-    pub(crate) fn note(&mut self, sample: &Sample, unit: Option<&UnitState>, loaded: Result<Option<u64>, String>) {
+    pub(crate) fn note_sample(
+        &mut self,
+        sample: &Sample,
+        unit: Option<&UnitState>,
+        loaded: Result<Option<u64>, String>,
+    ) {
         self.awaits_installation = self.awaits_installation && loaded.is_err() && self.lacks_directory();
 
         let failure = match loaded {
-            _ if self.config.credential == Credential::Nobody || self.awaits_installation => None,
-            Err(why) => Some(Failure::Unreadable(why)),
-            Ok(Some(end)) if end < sample.unix => Some(Failure::Expired(end)),
+            _ if self.config.credential == ApiCredential::Nobody || self.awaits_installation => None,
+            Err(why) => Some(CredentialFailure::Unreadable(why)),
+            Ok(Some(end)) if end < sample.unix => Some(CredentialFailure::Expired(end)),
             Ok(_) => self.refusal(sample),
         };
 
         // An API server answers 403 until it has loaded its RBAC rules, however long after the start of k3s that is. A
         // worker also sees this when its server starts.
         let is_starting = unit.is_none_or(|unit| unit.activity == Activity::Activating);
-        let is_forbidden = matches!(sample.readiness(), Some(Probe::Status { code: 403, .. })) && !is_starting;
-        self.forbidden_since = is_forbidden.then(|| self.forbidden_since.unwrap_or(sample.at));
+        let is_forbidden = matches!(sample.readiness_probe(), Some(Probe::Status { code: 403, .. })) && !is_starting;
+        self.forbidden_since = if is_forbidden { self.forbidden_since.or(Some(sample.at)) } else { None };
         let has_lasted =
             self.forbidden_since.is_some_and(|since| sample.at.saturating_since(since) >= self.config.grace);
 
-        // One sample can catch a renewal between two files.
+        // Most failures need two samples, because one sample can catch a renewal that has replaced only one of two
+        // files.
         let has_started = sample.age.is_some_and(|age| age >= self.config.grace);
         self.is_confirmed = match failure {
             None => false,
-            Some(Failure::Expired(_)) => true,
-            Some(Failure::Forbidden) => self.is_confirmed || has_lasted,
+            Some(CredentialFailure::Expired(_)) => true,
+            Some(CredentialFailure::Forbidden) => self.is_confirmed || has_lasted,
             Some(_) => self.is_confirmed || (self.failure.is_some() && has_started),
         };
         self.failure = failure;
 
-        let is_unable = self.failure.is_none() && unable_probe(sample).is_some();
+        let is_unable = self.failure.is_none() && first_unable_probe(sample).is_some();
         self.unable_samples = if is_unable { self.unable_samples.saturating_add(1) } else { 0 };
     }
 
     /// Whether the certificate is expected from `mint-credential`, and not even its directory exists.
     fn lacks_directory(&self) -> bool {
-        let Credential::Certificate { certificate, .. } = &self.config.credential else { return false };
-        *certificate == Holder::Agents.certificate()
+        let ApiCredential::Certificate { certificate, .. } = &self.config.credential else { return false };
+        *certificate == CredentialHolder::Agents.certificate_path()
             && certificate.parent().is_some_and(|directory| !directory.exists())
     }
 
     /// How the API server refuses the credential. Without an answer, its last refusal stands.
-    fn refusal(&self, sample: &Sample) -> Option<Failure> {
-        match sample.readiness()? {
-            Probe::Status { code: 401, .. } => Some(Failure::Rejected),
-            Probe::Status { code: 403, .. } => Some(Failure::Forbidden),
+    fn refusal(&self, sample: &Sample) -> Option<CredentialFailure> {
+        match sample.readiness_probe()? {
+            Probe::Status { code: 401, .. } => Some(CredentialFailure::Rejected),
+            Probe::Status { code: 403, .. } => Some(CredentialFailure::Forbidden),
             Probe::Status { .. } => None,
-            Probe::Unable(ProbeError::CertificateRejected(_)) => Some(Failure::Rejected),
-            _ => self.failure.clone().filter(|last| matches!(last, Failure::Rejected | Failure::Forbidden)),
+            Probe::Unable(ProbeError::CertificateRejected(_)) => Some(CredentialFailure::Rejected),
+            _ => self
+                .failure
+                .clone()
+                .filter(|last| matches!(last, CredentialFailure::Rejected | CredentialFailure::Forbidden)),
         }
     }
 
-    pub(crate) const fn fails(&self) -> bool {
+    pub(crate) const fn is_failing(&self) -> bool {
         self.failure.is_some()
     }
 
@@ -122,7 +131,7 @@ impl Monitor {
             return Some(vec![Warning {
                 key: "agents".to_owned(),
                 text: "this worker has no k3s credential yet, so its Ready condition is not checked".into(),
-                next_step: Holder::Agents.mint_step(&self.config, node),
+                next_step: CredentialHolder::Agents.mint_instructions(&self.config, node),
                 page: false,
                 ..Warning::default()
             }]);
@@ -134,46 +143,55 @@ impl Monitor {
         }
 
         let (what, error) = match failure {
-            Failure::Unreadable(why) => ("cannot be loaded".to_owned(), Some(why.clone())),
-            Failure::Expired(end) => (format!("expired at {}", rfc3339_s(*end)), None),
-            Failure::Rejected => ("is rejected by the API server".to_owned(), None),
-            Failure::Forbidden => ("lacks its rights (HTTP 403)".to_owned(), None),
+            CredentialFailure::Unreadable(why) => ("cannot be loaded".to_owned(), Some(why.clone())),
+            CredentialFailure::Expired(end) => (format!("expired at {}", rfc3339_s(*end)), None),
+            CredentialFailure::Rejected => ("is rejected by the API server".to_owned(), None),
+            CredentialFailure::Forbidden => ("lacks its rights (HTTP 403)".to_owned(), None),
         };
         let text = format!("the agents' k3s credential {what}, so they cannot tell whether k3s is ready");
         Some(vec![Warning { error, ..warning::page("agents", text, self.next_step(failure, node)) }])
     }
 
-    fn next_step(&self, failure: &Failure, node: Option<&str>) -> String {
+    /// Tells the operator how to fix `failure` for the configured kind of credential.
+    fn next_step(&self, failure: &CredentialFailure, node: Option<&str>) -> String {
         let config = &self.config;
         match (failure, &config.credential) {
-            (Failure::Forbidden, _) => renewal::grant_step(),
-            (_, Credential::Token { file }) => {
+            (CredentialFailure::Forbidden, _) => renewal::grant_instructions(),
+            (_, ApiCredential::Token { file }) => {
                 format!("Put a valid token into {}, and check that the agents can read it and `ca`.", file.display())
             }
-            (_, Credential::Certificate { certificate, .. }) if *certificate != Holder::Agents.certificate() => {
-                renewal::replace_step(certificate)
+            (_, ApiCredential::Certificate { certificate, .. })
+                if *certificate != CredentialHolder::Agents.certificate_path() =>
+            {
+                renewal::replace_instructions(certificate)
             }
-            (Failure::Expired(_), _) if config.role == Role::Server => renewal::RENEW_STEP.to_owned(),
-            _ => Holder::Agents.mint_step(config, node),
+            (CredentialFailure::Expired(_), _) if config.role == NodeRole::Server => {
+                renewal::RENEW_INSTRUCTIONS.to_owned()
+            }
+            _ => CredentialHolder::Agents.mint_instructions(config, node),
         }
     }
 
     /// The warning about a probe that cannot run for another reason than the credential. `None` until it has lasted.
     pub(crate) fn probe_warnings(&self, sample: &Sample) -> Option<Vec<Warning>> {
-        let Some((port, why)) = unable_probe(sample).filter(|_| self.unable_samples > 0) else {
+        if self.unable_samples == 0 {
             return Some(Vec::new());
-        };
+        }
+        let Some((port, why)) = first_unable_probe(sample) else { return Some(Vec::new()) };
+        if self.unable_samples < self.config.failed_looks {
+            return None;
+        }
+
         let text = format!("the agents cannot run the {port} probe of k3s, so a hang would not be repaired");
         let next_step = "Fix what the error names. The agents must be able to read the `ca` file that the \
                          configuration gives for k3s, and to connect to loopback.";
-        let warning = Warning { error: Some(why.to_string()), ..warning::page(PROBES_KEY, text, next_step) };
-        (self.unable_samples >= self.config.failed_looks).then(|| vec![warning])
+        Some(vec![Warning { error: Some(why.to_string()), ..warning::page(PROBES_KEY, text, next_step) }])
     }
 }
 
 /// The first probe that could not run, and why.
-fn unable_probe(sample: &Sample) -> Option<(Port, &ProbeError)> {
-    Port::probes(sample).find_map(|(port, probe)| match probe {
+fn first_unable_probe(sample: &Sample) -> Option<(EndpointWord, &ProbeError)> {
+    EndpointWord::all_results(sample).find_map(|(port, probe)| match probe {
         Probe::Unable(why) => Some((port, why)),
         _ => None,
     })

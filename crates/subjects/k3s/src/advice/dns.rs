@@ -1,19 +1,19 @@
 //! Warns when the cluster's DNS fails. That alone restarts nothing: all nodes share it, and pods can influence it.
 
 use super::warning;
-use crate::probes::dns::Reading;
-use crate::probes::dns::query::Failure;
+use crate::probes::dns::DnsReading;
+use crate::probes::dns::query::DnsFailure;
 use crate::probes::sample::Sample;
-use crate::settings::rules::CLUSTER_DNS;
+use crate::settings::rules::CLUSTER_DNS_RULE;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
 
 const KEY: &str = "dns";
-const WAIT: Duration = Duration::from_mins(5);
+const WARN_AFTER: Duration = Duration::from_mins(5);
 /// Failures add up until the query has passed for this long.
-const RECOVERY: Duration = Duration::from_secs(45);
+const RECOVERY_TIME: Duration = Duration::from_secs(45);
 
 /// What a query may cross on its way to CoreDNS.
 #[derive(Clone, Copy, Debug)]
@@ -24,33 +24,36 @@ pub(crate) enum DnsPath<'a> {
     BetweenNodes { backend: Option<&'a str> },
 }
 
+/// Tracks for how long the DNS query has failed or passed, to decide when to warn.
 #[derive(Debug, Default)]
-pub(crate) struct Monitor {
+pub(crate) struct DnsMonitor {
     sampled_at: Option<Timestamp>,
     /// For how long the query has failed in this run of k3s.
     failed: Duration,
     passed: Duration,
 }
 
-impl Monitor {
-    /// Returns the warnings, or `None` if it is too early to say. `is_down` is stored, so that no restart hides a warning.
+impl DnsMonitor {
+    /// Records a sample's DNS query and returns the warnings, or `None` if it is too early to say. The caller stores
+    /// `is_down` on disk, so that a restart does not hide a warning.
     pub(crate) fn warnings(
         &mut self,
         sample: &Sample,
-        reading: &Reading,
+        reading: &DnsReading,
         path: DnsPath<'_>,
         is_down: &mut bool,
     ) -> Option<Vec<Warning>> {
-        let elapsed = sample.at.saturating_since(self.sampled_at.replace(sample.at).unwrap_or(sample.at));
+        let previous_at = self.sampled_at.replace(sample.at).unwrap_or(sample.at);
+        let elapsed = sample.at.saturating_since(previous_at);
         let age = sample.age?;
 
         let Err(failure) = reading.result? else {
             self.passed += elapsed;
-            if self.passed >= RECOVERY {
+            if self.passed >= RECOVERY_TIME {
                 self.failed = Duration::ZERO;
                 *is_down = false;
             }
-            return (!*is_down).then(Vec::new);
+            return if *is_down { None } else { Some(Vec::new()) };
         };
 
         self.passed = Duration::ZERO;
@@ -58,12 +61,12 @@ impl Monitor {
             return Some(Vec::new());
         }
         self.failed = (self.failed + elapsed).min(age);
-        *is_down |= self.failed >= WAIT;
-        is_down.then(|| vec![outage(reading, failure, path)])
+        *is_down |= self.failed >= WARN_AFTER;
+        if *is_down { Some(vec![outage_warning(reading, failure, path)]) } else { None }
     }
 }
 
-fn outage(reading: &Reading, failure: Failure, path: DnsPath<'_>) -> Warning {
+fn outage_warning(reading: &DnsReading, failure: DnsFailure, path: DnsPath<'_>) -> Warning {
     let traffic = match path {
         DnsPath::Local => "traffic between this host and its pods",
         DnsPath::BetweenNodes { backend: Some("vxlan") } => "UDP 8472 between nodes",
@@ -72,9 +75,9 @@ fn outage(reading: &Reading, failure: Failure, path: DnsPath<'_>) -> Warning {
     };
     let coredns = "CoreDNS (`kubectl -n kube-system get deploy coredns`)";
     let checks = match failure {
-        Failure::Refused => format!("that {coredns} has a ready pod"),
-        Failure::NoAddress { .. } => coredns.to_owned(),
-        Failure::TimedOut | Failure::Blocked | Failure::Other(_) => {
+        DnsFailure::Refused => format!("that {coredns} has a ready pod"),
+        DnsFailure::NoAddress { .. } => coredns.to_owned(),
+        DnsFailure::TimedOut | DnsFailure::Blocked | DnsFailure::Other(_) => {
             format!("that firewalls allow {traffic}, then {coredns}")
         }
     };
@@ -86,9 +89,14 @@ fn outage(reading: &Reading, failure: Failure, path: DnsPath<'_>) -> Warning {
     warning::page(KEY, text, next_step)
 }
 
-/// Says that the probe does not count yet. This does not page, because nothing is known to be broken.
-pub(crate) fn notice(reading: &Reading, has_cilium: bool) -> Option<Warning> {
-    let failure = reading.result?.err().filter(|_| !reading.has_ever_passed)?;
+/// Says that DNS is not watched, if the query fails and has never passed. This does not page, because nothing is known
+/// to be broken.
+pub(crate) fn never_answered_notice(reading: &DnsReading, has_cilium: bool) -> Option<Warning> {
+    if reading.has_ever_passed {
+        return None;
+    }
+
+    let failure = reading.result?.err()?;
     let address = reading.dns.address;
     let allow = |by_hand: &str| platform().allow_addresses(by_hand.to_owned(), "k3s.dnsAllow");
 
@@ -110,11 +118,11 @@ pub(crate) fn notice(reading: &Reading, has_cilium: bool) -> Option<Warning> {
 }
 
 fn how_to_turn_off() -> String {
-    format!("To turn this check off, add \"{CLUSTER_DNS}\" to ignored_faults.")
+    format!("To turn this check off, add \"{CLUSTER_DNS_RULE}\" to ignored_faults.")
 }
 
 /// The latest result, for `explain`.
-pub(crate) fn fact(reading: &Reading) -> Option<String> {
+pub(crate) fn describe_latest_query(reading: &DnsReading) -> Option<String> {
     let address = reading.dns.address;
     Some(match reading.result? {
         Ok(()) => format!("the cluster's DNS at {address} answers the host"),
@@ -127,14 +135,14 @@ mod tests {
     use super::*;
     use crate::settings::discovery::cluster_dns::ClusterDns;
 
-    fn reading(fails: bool) -> Reading {
+    fn reading(fails: bool) -> DnsReading {
         let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
-        Reading { dns, result: Some(if fails { Err(Failure::TimedOut) } else { Ok(()) }), has_ever_passed: true }
+        DnsReading { dns, result: Some(if fails { Err(DnsFailure::TimedOut) } else { Ok(()) }), has_ever_passed: true }
     }
 
     /// The seconds at which the warning begins or ends, in an hour of constructed samples.
-    fn changes(reading_at: impl Fn(u64) -> Reading, age_at: fn(u64) -> Option<u64>) -> Vec<u64> {
-        let mut monitor = Monitor::default();
+    fn changes(reading_at: impl Fn(u64) -> DnsReading, age_at: fn(u64) -> Option<u64>) -> Vec<u64> {
+        let mut monitor = DnsMonitor::default();
         let mut is_down = false;
         let mut count = 0;
 
@@ -162,13 +170,13 @@ mod tests {
 
     #[test]
     fn a_query_that_never_passed_is_only_a_notice() {
-        let blind = Reading { has_ever_passed: false, ..reading(true) };
+        let blind = DnsReading { has_ever_passed: false, ..reading(true) };
 
         assert!(changes(|_| blind.clone(), Some).is_empty());
-        assert!(!notice(&blind, false).unwrap().page);
-        assert_eq!(notice(&reading(true), false), None);
+        assert!(!never_answered_notice(&blind, false).unwrap().page);
+        assert_eq!(never_answered_notice(&reading(true), false), None);
 
-        let for_cilium = notice(&blind, true).unwrap().next_step;
+        let for_cilium = never_answered_notice(&blind, true).unwrap().next_step;
         assert!(for_cilium.contains("IPAddressAllow=") && for_cilium.contains("LAN"), "{for_cilium}");
         assert_eq!(zeta_bft_untrusted::line(&for_cilium), for_cilium);
     }
@@ -178,12 +186,12 @@ mod tests {
         let between_nodes = |backend| DnsPath::BetweenNodes { backend: Some(backend) };
 
         for (failure, path, start) in [
-            (Failure::TimedOut, between_nodes("vxlan"), "Check that firewalls allow UDP 8472"),
-            (Failure::TimedOut, between_nodes("wireguard"), "Check that firewalls allow UDP 51820"),
-            (Failure::TimedOut, DnsPath::Local, "Check that firewalls allow traffic between this host and its pods"),
-            (Failure::Refused, between_nodes("vxlan"), "Check that CoreDNS"),
+            (DnsFailure::TimedOut, between_nodes("vxlan"), "Check that firewalls allow UDP 8472"),
+            (DnsFailure::TimedOut, between_nodes("wireguard"), "Check that firewalls allow UDP 51820"),
+            (DnsFailure::TimedOut, DnsPath::Local, "Check that firewalls allow traffic between this host and its pods"),
+            (DnsFailure::Refused, between_nodes("vxlan"), "Check that CoreDNS"),
         ] {
-            let advice = outage(&reading(true), failure, path).next_step;
+            let advice = outage_warning(&reading(true), failure, path).next_step;
             assert!(advice.starts_with(start), "{advice}");
             assert_eq!(advice.contains("UDP"), start.contains("UDP"), "{advice}");
             assert_eq!(zeta_bft_untrusted::line(&advice), advice);

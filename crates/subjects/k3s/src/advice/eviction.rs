@@ -3,16 +3,16 @@
 //! k3s sets no threshold for memory or process ids, so the warning then comes before the kernel runs out.
 
 use super::warning;
-use crate::probes::pressure::{Level, Rate};
-use crate::settings::discovery::eviction::usage::{Resource, Usage};
+use crate::probes::pressure::{FillRate, ResourceLevel};
+use crate::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::Warning;
 
-impl Resource {
-    fn amount(self, amount: u64) -> Sentence {
+impl DiskResource {
+    fn format_amount(self, amount: u64) -> Sentence {
         match self {
             Self::Inodes => sentence![Figure::Count(amount), " inodes"],
             Self::Pids => sentence![Figure::Count(amount), " PIDs"],
@@ -21,52 +21,63 @@ impl Resource {
     }
 }
 
-impl Level {
+impl ResourceLevel {
     /// One line with the free space, the threshold and the trend.
     pub(crate) fn describe(&self) -> Sentence {
-        let Usage { place, resource, free, capacity, threshold, setting } = &self.usage;
+        let ResourceUsage { place, resource, free, capacity, threshold, setting } = &self.usage;
         let span = |duration: Duration| Figure::Seconds(duration.as_secs());
         let trend = match self.rate {
             None => Sentence::default(),
-            Some(Rate { per_hour: 0, over }) => sentence!["; it has not filled in the last ", span(over)],
-            Some(Rate { per_hour, over }) => {
-                let left = self.usage.lasts(per_hour).filter(|_| free > threshold);
-                let left =
-                    left.map(|left| sentence![" and at that rate gets there in ", span(left)]).unwrap_or_default();
-                sentence!["; it fills at ", resource.amount(per_hour), " per hour (last ", span(over), ")", left]
+            Some(FillRate { per_hour: 0, over }) => sentence!["; it has not filled in the last ", span(over)],
+            Some(FillRate { per_hour, over }) => {
+                let left = match self.usage.time_until_eviction(per_hour) {
+                    Some(left) if free > threshold => sentence![" and at that rate gets there in ", span(left)],
+                    _ => Sentence::default(),
+                };
+                sentence!["; it fills at ", resource.format_amount(per_hour), " per hour (last ", span(over), ")", left]
             }
         };
 
         let limit = match resource {
             _ if !setting.is_empty() => {
-                sentence!["the kubelet evicts pods below ", resource.amount(*threshold), format!(" ({setting})")]
+                sentence!["the kubelet evicts pods below ", resource.format_amount(*threshold), format!(" ({setting})")]
             }
-            Resource::Pids => "no process can start at zero".into(),
+            DiskResource::Pids => "no process can start at zero".into(),
             _ => "the kernel swaps or kills processes at zero".into(),
         };
 
         let kind = if resource.is_disk() { "file system " } else { "" };
         let share = Figure::Permille((*free as f64 * 1000.0 / (*capacity).max(1) as f64).round_ties_even() as u64);
-        sentence![format!("{kind}{place} has "), resource.amount(*free), " free (", share, "), and ", limit, trend]
+        sentence![
+            format!("{kind}{place} has "),
+            resource.format_amount(*free),
+            " free (",
+            share,
+            "), and ",
+            limit,
+            trend
+        ]
     }
 
+    /// The warning that this resource is running low. `stage` ends its key, so that each stage gets its own page.
     fn warning(&self, stage: &str) -> Warning {
-        let Usage { place, resource, .. } = &self.usage;
+        let ResourceUsage { place, resource, .. } = &self.usage;
         let next_step = match resource {
-            Resource::Bytes => "Find what grows with `du -xh -d 3`, and free space or enlarge the file system.",
-            Resource::Inodes => {
+            DiskResource::Bytes => "Find what grows with `du -xh -d 3`, and free space or enlarge the file system.",
+            DiskResource::Inodes => {
                 "Find the directory with many files with `du -x --inodes -d 3`, and move unneeded ones to another disk."
             }
-            Resource::Memory => {
+            DiskResource::Memory => {
                 "Find the largest users with `systemd-cgtop -m` or `kubectl top pods -A`, and limit or move them."
             }
-            Resource::Pids => {
+            DiskResource::Pids => {
                 "Find the process with the most threads or zombie children with `ps -eo nlwp,pid,ppid,stat,comm`. \
                 The kubelet's pod-max-pids limits each pod."
             }
         };
-        let (place, more) =
-            if resource.is_disk() { (place.as_str(), " A restart will not help.") } else { ("node", "") };
+
+        let place = if resource.is_disk() { place.as_str() } else { "node" };
+        let more = if resource.is_disk() { " A restart will not help." } else { "" };
         let key = format!("{place} {} {stage}", resource.as_str());
         warning::page(key, self.describe(), format!("{next_step}{more}"))
     }
@@ -75,16 +86,21 @@ impl Level {
 /// Warns about the resources in `levels` that are running low. Returns `None` until it is known how fast each one is
 /// filling, because the page must state that. `sees_conditions` says whether the agent can read the Kubernetes Node's
 /// pressure conditions. If it cannot, crossing the eviction threshold adds a second warning.
-pub(crate) fn warnings(levels: &[Level], sees_conditions: bool) -> Option<Vec<Warning>> {
+pub(crate) fn warnings(levels: &[ResourceLevel], sees_conditions: bool) -> Option<Vec<Warning>> {
     let mut warnings = Vec::new();
     for level in levels {
         level.rate?;
-        warnings.extend(level.near.then(|| level.warning("low")));
-        if level.near && level.usage.free < level.usage.threshold && !sees_conditions {
+        if !level.near {
+            continue;
+        }
+
+        warnings.push(level.warning("low"));
+        if level.usage.free < level.usage.threshold && !sees_conditions {
             let text = sentence!["the eviction threshold is crossed: ", level.describe()];
             warnings.push(Warning { text, ..level.warning("evicting") });
         }
     }
+
     // Keep one warning per key. Memory is measured in several ways, but a shortage must page only once.
     let mut keys = BTreeSet::new();
     warnings.retain(|warning| keys.insert(warning.key.clone()));

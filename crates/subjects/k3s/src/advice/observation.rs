@@ -3,29 +3,31 @@
 //! The released reply has only a list of findings, so changes and facts travel as entries with reserved rule names.
 //! Only this module knows them.
 
-use super::changes::Changes;
+use super::changes::ChangeSummary;
 use zeta_bft_core::wire::v1::LookView;
 
 const CHANGES_RULE: &str = "(changes)";
 const FACT_RULE: &str = "node-fact";
 
-/// [`Changes::has_new_binary`], in the entry's `held_back` field. Older clients ignore it.
+/// [`ChangeSummary::has_new_binary`], in the entry's `held_back` field. Older clients ignore it.
 const NEW_BINARY: &str = "new-binary";
 const SAME_BINARY: &str = "same-binary";
 /// How older agents, which leave that field empty, describe a new binary. Do not reword these with the messages.
 const RELEASED_NEW_BINARY: [&str; 2] = ["k3s changed from ", "the k3s binary changed"];
 
+/// One agent's latest finding about a subject, with the changes and facts that `explain` shows beside it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observation {
     /// The matching k3s rule or the probe's result. It also carries the observation's author and age.
     pub finding: LookView,
     /// What has changed since k3s was last stable.
-    pub changes: Option<Changes>,
+    pub changes: Option<ChangeSummary>,
     /// Lines about the Node's conditions, containerd and the free resources.
     pub facts: Vec<String>,
 }
 
 impl Observation {
+    /// Encodes the observation as the entries of an `explain` reply.
     pub fn encode(self) -> Vec<LookView> {
         let entry = |rule: &str, says| LookView {
             persona: self.finding.persona.clone(),
@@ -36,7 +38,7 @@ impl Observation {
         };
 
         let mut entries = Vec::new();
-        if let Some(Changes { what, way_back, has_new_binary }) = self.changes {
+        if let Some(ChangeSummary { what, way_back, has_new_binary }) = self.changes {
             let binary = if has_new_binary { NEW_BINARY } else { SAME_BINARY };
             entries.push(LookView { seen: way_back, held_back: Some(binary.to_owned()), ..entry(CHANGES_RULE, what) });
         }
@@ -47,7 +49,7 @@ impl Observation {
         entries
     }
 
-    /// `None` if the agent has no finding. All text is untrusted.
+    /// Decodes the entries of an `explain` reply. Returns `None` if the agent has no finding. All text is untrusted.
     pub fn decode(mut entries: Vec<LookView>) -> Option<Self> {
         let finding = entries.pop()?;
         let changes = entries.iter().find(|entry| entry.row == CHANGES_RULE).map(decode_changes);
@@ -56,12 +58,12 @@ impl Observation {
     }
 }
 
-fn decode_changes(entry: &LookView) -> Changes {
+fn decode_changes(entry: &LookView) -> ChangeSummary {
     let has_new_binary = match &entry.held_back {
         Some(binary) => binary == NEW_BINARY,
         None => RELEASED_NEW_BINARY.iter().any(|words| entry.says.contains(words)),
     };
-    Changes { what: entry.says.clone(), way_back: entry.seen.clone(), has_new_binary }
+    ChangeSummary { what: entry.says.clone(), way_back: entry.seen.clone(), has_new_binary }
 }
 
 #[cfg(test)]
@@ -71,7 +73,7 @@ mod tests {
     fn observation(what: &str, has_new_binary: bool) -> Observation {
         Observation {
             finding: LookView { row: "crash-loop".into(), ..LookView::default() },
-            changes: Some(Changes { what: what.into(), way_back: "undo".into(), has_new_binary }),
+            changes: Some(ChangeSummary { what: what.into(), way_back: "undo".into(), has_new_binary }),
             facts: vec!["containerd answers".into()],
         }
     }

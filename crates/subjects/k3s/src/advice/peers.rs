@@ -1,7 +1,7 @@
 //! Warns about another server, which may be unable to page for itself.
 
-use crate::probes::peers::{Cluster, INTERVAL, KnownPeers, Round};
-use crate::probes::sample::{Probe, shown};
+use crate::probes::peers::{ClusterIdentity, INTERVAL, KnownPeers, PeerRound};
+use crate::probes::sample::{Probe, describe_probe};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,22 +9,24 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::{Checked, Warning};
 use zeta_bft_settings::platform::platform;
 
-/// Longer than a reboot or an upgrade takes.
-const WAIT: Duration = Duration::from_mins(10);
+/// How long another server must fail before a warning. This is longer than a reboot or an upgrade takes.
+const WARN_AFTER: Duration = Duration::from_mins(10);
 /// The most that one round adds to a wait. In a longer gap, this server was itself down or cut off.
 const MAX_GAP: Duration = INTERVAL.saturating_mul(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Trouble {
+enum PeerTrouble {
     Fails(Probe),
     Unverified(Probe),
     OtherCluster,
 }
 
-impl Trouble {
-    fn of(answer: &Result<Cluster, Probe>, own: Option<&Cluster>) -> Option<Self> {
+impl PeerTrouble {
+    /// What is wrong with a server that gave `answer`, if anything. `own` is this server's cluster, if it is known.
+    fn from_answer(answer: &Result<ClusterIdentity, Probe>, own: Option<&ClusterIdentity>) -> Option<Self> {
         match answer {
-            Ok(other) => (other.uid != own?.uid).then_some(Self::OtherCluster),
+            Ok(other) if own.is_some_and(|own| own.uid != other.uid) => Some(Self::OtherCluster),
+            Ok(_) => None,
             Err(probe) if probe.fails() => Some(Self::Fails(probe.clone())),
             // Without a credential, every server denies the request.
             Err(probe) if probe.answers() && own.is_none() => None,
@@ -32,11 +34,13 @@ impl Trouble {
         }
     }
 
-    /// A server that comes back in another cluster is news, and so has another key.
-    fn key(address: SocketAddr, is_other_cluster: bool) -> String {
+    /// The key of the warning about `address`. A server that comes back in another cluster gets a new key, so that it
+    /// pages again.
+    fn warning_key(address: SocketAddr, is_other_cluster: bool) -> String {
         if is_other_cluster { format!("{address} in another cluster") } else { address.to_string() }
     }
 
+    /// The warning about the server at `address`. It pages only if that server has ever answered.
     fn warning(&self, address: SocketAddr, has_answered: bool) -> Warning {
         let (what, next_step) = match self {
             Self::Fails(_) if has_answered => (
@@ -64,12 +68,12 @@ impl Trouble {
             ),
         };
         let error = match self {
-            Self::Fails(probe) | Self::Unverified(probe) => Some(format!("the query {}", shown(probe))),
+            Self::Fails(probe) | Self::Unverified(probe) => Some(format!("the query {}", describe_probe(probe))),
             Self::OtherCluster => None,
         };
 
         Warning {
-            key: Self::key(address, *self == Self::OtherCluster),
+            key: Self::warning_key(address, *self == Self::OtherCluster),
             text: format!("the k3s server {address} {what}").into(),
             next_step,
             error,
@@ -79,42 +83,48 @@ impl Trouble {
     }
 }
 
-/// Follows the rounds in which this server is in its own cluster.
+/// Tracks for how long each other server has been in trouble, over the rounds in which this one is in its own cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Peers {
+pub(crate) struct PeerMonitor {
     /// For how long each trouble has lasted, by its key.
     lasted: BTreeMap<String, Duration>,
     asked_at: Option<Timestamp>,
-    /// `None` before the first round.
+    /// The warnings of the last round. `None` before the first round.
     pub(crate) checked: Option<Checked>,
 }
 
-impl Peers {
+impl PeerMonitor {
     pub(crate) fn new(has_peers: bool) -> Self {
         Self { checked: (!has_peers).then(Checked::default), ..Self::default() }
     }
 
-    pub(crate) fn note(&mut self, at: Timestamp, round: &Round, known: &KnownPeers) {
+    /// Updates `checked` from one round of queries to all servers. Ignores a round in which this server itself failed.
+    pub(crate) fn note_round(&mut self, at: Timestamp, round: &PeerRound, known: &KnownPeers) {
         if round.own.as_ref().is_err_and(|own| own.fails() || !own.answers()) {
             return;
         }
 
-        let passed = at.saturating_since(self.asked_at.replace(at).unwrap_or(at)).min(MAX_GAP);
+        let previous_at = self.asked_at.replace(at).unwrap_or(at);
+        let elapsed = at.saturating_since(previous_at).min(MAX_GAP);
         let earlier = std::mem::take(&mut self.lasted);
         let checked = self.checked.insert(Checked::default());
 
         for (address, answer) in &round.others {
-            let Some(trouble) = Trouble::of(answer, round.own.as_ref().ok()) else { continue };
+            let Some(trouble) = PeerTrouble::from_answer(answer, round.own.as_ref().ok()) else { continue };
             // Only a good answer ends a page about this server.
-            checked.undecided.extend([Trouble::key(*address, false), Trouble::key(*address, true)]);
+            checked
+                .undecided
+                .extend([PeerTrouble::warning_key(*address, false), PeerTrouble::warning_key(*address, true)]);
 
             let warning = trouble.warning(*address, known.answered.contains(address));
-            let lasted = earlier.get(&warning.key).map_or(Duration::ZERO, |lasted| *lasted + passed);
+            let lasted = earlier.get(&warning.key).map_or(Duration::ZERO, |lasted| *lasted + elapsed);
             self.lasted.insert(warning.key.clone(), lasted);
 
             // The Service may have been recreated between two requests of one round.
-            let wait = if trouble == Trouble::OtherCluster { INTERVAL } else { WAIT };
-            checked.warnings.extend((lasted >= wait).then_some(warning));
+            let wait = if trouble == PeerTrouble::OtherCluster { INTERVAL } else { WARN_AFTER };
+            if lasted >= wait {
+                checked.warnings.push(warning);
+            }
         }
     }
 }

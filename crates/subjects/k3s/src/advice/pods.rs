@@ -1,11 +1,12 @@
 //! Watches this node's pods, and reports the failing ones by the workload that owns them.
 //!
-//! * The result is reported as warnings. It is not part of a [`crate::probes::sample::Sample`], so it cannot cause a repair of k3s.
-//!   Only a preventive runbook can act on it.
+//! * The result is reported as warnings. It is not part of a [`crate::probes::sample::Sample`], so it cannot cause a
+//!   repair of k3s. Only a preventive runbook can act on it.
 //! * Each namespace is listed once and then watched, so a quiet node costs the API server almost nothing.
 //! * Unscheduled pods belong to no node. Only k3s servers watch them, so that one such pod does not make every worker
 //!   page.
-//! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a time.
+//! * A pod's specification can hold secrets. It is skipped while parsing, and only one pod is in memory as JSON at a
+//!   time.
 //! * A namespace that cannot be read is reported as such, and its last known failures stay listed.
 //! * Kubernetes's [`events`] add the cause, and the controllers that cannot create a pod at all.
 //! * Failed [`sandboxes`] are known from the kubelet's log, so they are reported even if no namespace is watched.
@@ -20,34 +21,34 @@ mod status;
 mod warnings;
 
 pub(crate) use client::{describe_failing, may_list_events};
-pub(crate) use sandboxes::Sandboxes;
+pub(crate) use sandboxes::SandboxHealth;
 pub(crate) use status::describe::PodDescription;
 pub use warnings::BURST_KEY;
 
-use crate::probes::Target;
-use crate::settings::Role;
+use crate::probes::ApiTarget;
+use crate::settings::NodeRole;
 use crate::settings::pods::{PodSettings, Workload};
 use events::EventWatch;
 use futures_util::future::join_all;
-use namespace::Namespace;
+use namespace::NamespaceCache;
 use std::time::Duration;
 use tokio::sync::watch;
-use warnings::Pages;
+use warnings::WorkloadPager;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::sentence::Sentence;
 use zeta_bft_published::warnings::{Board, ContainerRun};
 
-/// What goes unseen without the watch.
-pub const UNWATCHED: &str =
+/// Tells the operator which faults go unnoticed if pods are not watched.
+pub const UNWATCHED_TEXT: &str =
     "pods are not watched, so a Ready node on which pods crash or stay Pending counts as healthy";
 /// How often the report of failing pods is rebuilt and published.
-const INTERVAL: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 closed_set!(
     /// Why a pod is failing.
-    Fault {
+    PodFault {
         /// A container keeps exiting soon after it starts.
         CrashLoop = "crash_loop",
         ImagePull = "image_pull",
@@ -71,7 +72,7 @@ pub struct FailingPod {
     uid: String,
     /// The Unix time from which an Event belongs to this fault. `None` if no Event can add to it.
     events_since: Option<u64>,
-    pub fault: Fault,
+    pub fault: PodFault,
     pub container: Option<String>,
     /// The run whose log may give the reason.
     pub run: Option<ContainerRun>,
@@ -83,14 +84,14 @@ pub struct FailingPod {
 }
 
 impl FailingPod {
-    const fn new(name: String, fault: Fault, detail: Sentence) -> Self {
+    const fn new(name: String, fault: PodFault, detail: Sentence) -> Self {
         Self { name, uid: String::new(), events_since: None, fault, container: None, run: None, detail, message: None }
     }
 }
 
 /// A workload with at least one failing pod that is on this node or not yet scheduled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failing {
+pub struct FailingWorkload {
     pub workload: Workload,
     /// Sorted by fault, then by name.
     pub pods: Vec<FailingPod>,
@@ -98,7 +99,7 @@ pub struct Failing {
 
 /// Why pods cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
+pub enum PodReadError {
     #[error("the agents' credential has no right to list and watch them (HTTP 403)")]
     Forbidden,
     /// The CA or the credential cannot be loaded, or the API server rejects the credential.
@@ -116,22 +117,22 @@ pub enum ReadError {
 
 /// A namespace whose pods cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct UnreadableNamespace {
     pub namespace: String,
-    pub error: ReadError,
+    pub error: PodReadError,
     /// How long this kind of error has lasted.
     pub lasted: Duration,
 }
 
 /// One agent's view of this node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct PodReport {
     /// The failing workloads, sorted by workload. For a namespace that cannot be read now, the last known failures are
     /// kept.
-    pub failing: Vec<Failing>,
+    pub failing: Vec<FailingWorkload>,
     /// The workloads whose controllers fail, but are not known to have done so for long enough.
     pub undecided: Vec<Workload>,
-    pub unreadable: Vec<Unreadable>,
+    pub unreadable: Vec<UnreadableNamespace>,
     /// Whether every Kubernetes API watch is running.
     pub is_complete: bool,
     /// Whether a pod will count as failing if it stays as it is.
@@ -140,11 +141,11 @@ pub struct Report {
     pub watched: usize,
 }
 
-impl Report {
+impl PodReport {
     /// The number of workloads with this fault. `None` if none was found but some pods cannot be read.
-    pub fn count(&self, fault: Fault) -> Option<usize> {
+    pub fn count_workloads(&self, fault: PodFault) -> Option<usize> {
         let count = self.failing.iter().filter(|failing| failing.pods.iter().any(|pod| pod.fault == fault)).count();
-        (count > 0 || self.is_complete).then_some(count)
+        if count == 0 && !self.is_complete { None } else { Some(count) }
     }
 
     fn remove_ignored(&mut self, settings: &PodSettings) {
@@ -152,10 +153,11 @@ impl Report {
         self.undecided.retain(|workload| !settings.ignores(workload));
     }
 
-    fn add(&mut self, workload: &Workload, pod: FailingPod) {
+    /// Adds `pod` under its workload, and keeps both lists sorted.
+    fn add_failing_pod(&mut self, workload: &Workload, pod: FailingPod) {
         let index = self.failing.partition_point(|failing| failing.workload < *workload);
         if self.failing.get(index).is_none_or(|failing| failing.workload != *workload) {
-            self.failing.insert(index, Failing { workload: workload.clone(), pods: Vec::new() });
+            self.failing.insert(index, FailingWorkload { workload: workload.clone(), pods: Vec::new() });
         }
 
         let pods = &mut self.failing[index].pods;
@@ -164,49 +166,50 @@ impl Report {
     }
 
     /// Builds a report from the known pods of `namespaces`. `now` is Unix time in seconds.
-    fn of(namespaces: &[Namespace], now: u64) -> Self {
+    fn from_namespaces(namespaces: &[NamespaceCache], now: u64) -> Self {
         let mut report = Self::default();
         for namespace in namespaces {
             namespace.add_to(&mut report, now);
         }
-        report.is_complete = namespaces.iter().all(Namespace::is_watched);
+        report.is_complete = namespaces.iter().all(NamespaceCache::is_watched);
         report
     }
 }
 
 /// Watches the pods of one k3s subject. [`crate::sampler::Sampler::pod_watcher`] creates it.
-pub struct Watcher {
-    namespaces: Vec<Namespace>,
+pub struct PodWatcher {
+    namespaces: Vec<NamespaceCache>,
     events: EventWatch,
     settings: PodSettings,
-    target: watch::Receiver<Option<Target>>,
-    sandboxes: watch::Receiver<Sandboxes>,
+    target: watch::Receiver<Option<ApiTarget>>,
+    sandboxes: watch::Receiver<SandboxHealth>,
 }
 
-impl Watcher {
+impl PodWatcher {
     pub(crate) fn new(
         settings: PodSettings,
-        role: Role,
-        target: watch::Receiver<Option<Target>>,
-        sandboxes: watch::Receiver<Sandboxes>,
+        role: NodeRole,
+        target: watch::Receiver<Option<ApiTarget>>,
+        sandboxes: watch::Receiver<SandboxHealth>,
     ) -> Self {
         let names = || settings.namespaces.iter().cloned();
-        let on_servers = || names().filter(|_| role == Role::Server);
-        let namespaces = names().map(Namespace::new).chain(on_servers().map(Namespace::unscheduled)).collect();
+        let on_servers = || names().filter(|_| role == NodeRole::Server);
+        let namespaces =
+            names().map(NamespaceCache::new).chain(on_servers().map(NamespaceCache::for_unscheduled_pods)).collect();
         let events = EventWatch::new(on_servers());
         Self { namespaces, events, settings, target, sandboxes }
     }
 
     /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and,
     /// if any namespace is watched, passes a new report to `publish`.
-    pub async fn run(mut self, board: Board, publish: impl Fn(Report)) {
+    pub async fn run(mut self, board: Board, publish: impl Fn(PodReport)) {
         board.set(PageCause::Workload, None);
-        board.set(PageCause::PodsUnreadable, (!self.settings.has_watch()).then(Vec::new));
+        board.set(PageCause::PodsUnreadable, (!self.settings.watches_any_namespace()).then(Vec::new));
         let reporting = async {
-            let mut pages = Pages::new(clock::now());
+            let mut pages = WorkloadPager::new(clock::now());
             loop {
-                tokio::time::sleep(INTERVAL).await;
-                let mut report = Report::of(&self.namespaces, clock::unix().as_secs());
+                tokio::time::sleep(REPORT_INTERVAL).await;
+                let mut report = PodReport::from_namespaces(&self.namespaces, clock::unix().as_secs());
                 report.remove_ignored(&self.settings);
 
                 let target = self.target.borrow().clone();
@@ -216,18 +219,22 @@ impl Watcher {
                 self.events.add_to(&mut report, clock::unix().as_secs());
                 report.remove_ignored(&self.settings);
 
-                let sandboxes =
-                    if self.settings.warns_of_sandboxes { self.sandboxes.borrow().clone() } else { Sandboxes::Quiet };
+                let sandboxes = if self.settings.warns_of_sandboxes {
+                    self.sandboxes.borrow().clone()
+                } else {
+                    SandboxHealth::Quiet
+                };
 
-                board.set_unknown(PageCause::Workload, warnings::undecided(&report, &sandboxes));
-                board.set(PageCause::Workload, pages.of_workloads(&report, &sandboxes, clock::now()));
-                board.set(PageCause::PodsUnreadable, warnings::of_unreadable(&report));
-                if self.settings.has_watch() {
+                board.set_unknown(PageCause::Workload, warnings::undecided_keys(&report, &sandboxes));
+                board.set(PageCause::Workload, pages.workload_warnings(&report, &sandboxes, clock::now()));
+                board.set(PageCause::PodsUnreadable, warnings::unreadable_warnings(&report));
+                if self.settings.watches_any_namespace() {
                     publish(report);
                 }
             }
         };
-        let following = join_all(self.namespaces.iter().map(|namespace| client::follow(namespace, &self.target)));
+        let following =
+            join_all(self.namespaces.iter().map(|namespace| client::keep_pods_current(namespace, &self.target)));
         tokio::join!(reporting, following);
     }
 }

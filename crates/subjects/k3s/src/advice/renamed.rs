@@ -9,18 +9,20 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
 
 /// A Node that stays Ready for this long belongs to another host, for example the one from which this one was cloned.
-const TAKEN_OVER: Duration = Duration::from_mins(10);
+const TAKEN_OVER_AFTER: Duration = Duration::from_mins(10);
 /// Maximum number of names that are remembered.
 const MAX_NAMES: usize = 4;
 
 #[derive(Debug, Default)]
-pub(crate) struct Renames {
+pub(crate) struct RenameMonitor {
     ready_since: BTreeMap<String, Timestamp>,
 }
 
-impl Renames {
-    /// Updates `names`, as which this host has registered. It is now registered as `current`. Returns `None` if the state
-    /// of a former Node is unknown.
+impl RenameMonitor {
+    /// Warns about each `former` Node of this host that is not Ready. Returns `None` if the state of one is unknown.
+    ///
+    /// `names` holds the names under which this host has registered. This adds `current`, and removes the name of a
+    /// Node that was deleted or belongs to another host.
     pub(crate) fn warnings(
         &mut self,
         now: Timestamp,
@@ -36,10 +38,11 @@ impl Renames {
             let is_gone = match (answer, is_ready) {
                 (Probe::Status { code: 404, .. }, _) => true,
                 (_, Some(true)) => {
-                    now.saturating_since(*self.ready_since.entry(name.clone()).or_insert(now)) >= TAKEN_OVER
+                    let ready_since = *self.ready_since.entry(name.clone()).or_insert(now);
+                    now.saturating_since(ready_since) >= TAKEN_OVER_AFTER
                 }
                 (_, Some(false)) => {
-                    warnings.push(left_behind(name, current));
+                    warnings.push(former_node_warning(name, current));
                     false
                 }
                 (_, None) => {
@@ -60,27 +63,27 @@ impl Renames {
 }
 
 /// The key of the warning about the Node `name`.
-pub(crate) fn key(name: &str) -> String {
+pub(crate) fn warning_key(name: &str) -> String {
     format!("renamed:{name}")
 }
 
-fn left_behind(name: &str, current: &str) -> Warning {
+fn former_node_warning(name: &str, current: &str) -> Warning {
     let text = format!("this host now registers as {current}, and its former Node {name} is not Ready");
     let next_step = format!(
         "To go back, set node-name to {name} and restart k3s. To keep the new name, first move any local volumes, \
          which are bound to the old one, and then run `kubectl delete node {name}`."
     );
-    warning::page(key(name), text, next_step)
+    warning::page(warning_key(name), text, next_step)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Gives a host that was `old` and is now `new` these answers about `old`, each a minute later. Returns the number of
-    /// warnings after the last, and whether `old` is still remembered.
+    /// Gives a host that was `old` and is now `new` these answers about `old`, each a minute later. Returns the number
+    /// of warnings after the last, and whether `old` is still remembered.
     fn after(answers: &[(u16, Option<bool>)]) -> (Option<usize>, bool) {
-        let mut renames = Renames::default();
+        let mut renames = RenameMonitor::default();
         let mut names = BTreeSet::new();
         let mut warnings = renames.warnings(Timestamp::ZERO, &mut names, "old", &[]);
 

@@ -1,11 +1,12 @@
 //! Warns that a worker's tunnel to a running server fails, which no probe shows.
 //!
-//! A server that is down leaves the `kubernetes` Service's endpoints, and k3s then stops its tunnel. That takes a working
-//! API, so only the time during which the API answers counts. Asking the server itself would not tell a block from an outage.
+//! A server that is down leaves the `kubernetes` Service's endpoints, and k3s then stops its tunnel. That takes a
+//! working API, so only the time during which the API answers counts. Asking the server itself would not tell a block
+//! from an outage.
 
-use crate::log::tunnels::{FailingTunnel, QUIET};
+use crate::log::tunnels::{FailingTunnel, QUIET_PERIOD};
 use crate::probes::sample::Sample;
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,11 +14,11 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::{Checked, Warning};
 
-const WAIT: Duration = Duration::from_mins(5);
+const WARN_AFTER: Duration = Duration::from_mins(5);
 /// Ignoring this rule also turns the warning off.
 const RULE: &str = "tunnel-broken";
 
-pub(crate) struct Tunnels {
+pub(crate) struct TunnelMonitor {
     is_on: bool,
     /// For how long each tunnel has failed while the API answered.
     failed_for: BTreeMap<SocketAddr, Duration>,
@@ -25,13 +26,14 @@ pub(crate) struct Tunnels {
     answered_at: Option<Timestamp>,
 }
 
-impl Tunnels {
+impl TunnelMonitor {
     pub(crate) fn new(config: &K3sConfig) -> Self {
-        let is_on = config.role == Role::Agent && config.ignored.iter().all(|name| name != RULE);
+        let is_on = config.role == NodeRole::Agent && config.ignored.iter().all(|name| name != RULE);
         Self { is_on, failed_for: BTreeMap::new(), answered_at: None }
     }
 
-    /// Takes the next sample. `None` if its log cannot tell, as when a new run's first attempts may still be under way.
+    /// Records the next sample, and warns about each tunnel that has failed for long enough. Returns `None` if the log
+    /// cannot tell, as when k3s has just started and its first attempts may still be under way.
     pub(crate) fn check(&mut self, sample: &Sample) -> Option<Checked> {
         let mut checked = Checked::default();
         if !self.is_on {
@@ -39,26 +41,30 @@ impl Tunnels {
         }
 
         let answers = sample.api_query.as_ref().is_some_and(|query| query.answers() && !query.fails());
-        let before = std::mem::replace(&mut self.answered_at, answers.then_some(sample.at));
-        let passed = before.filter(|_| answers).map(|at| sample.at.saturating_since(at)).unwrap_or_default();
+        let elapsed = match self.answered_at {
+            Some(previous_at) if answers => sample.at.saturating_since(previous_at),
+            _ => Duration::ZERO,
+        };
+        self.answered_at = answers.then_some(sample.at);
 
         let failing = &sample.run_log()?.tunnels;
         let earlier = std::mem::take(&mut self.failed_for);
         for tunnel in failing {
-            let time = earlier.get(&tunnel.server).map_or(Duration::ZERO, |time| *time + passed);
+            let time = earlier.get(&tunnel.server).map_or(Duration::ZERO, |time| *time + elapsed);
             self.failed_for.insert(tunnel.server, time);
 
-            if time.min(tunnel.lasted) >= WAIT {
-                checked.warnings.push(warning(tunnel));
+            if time.min(tunnel.lasted) >= WARN_AFTER {
+                checked.warnings.push(tunnel_warning(tunnel));
             } else {
                 checked.undecided.push(tunnel.server.to_string());
             }
         }
-        (sample.age? >= QUIET).then_some(checked)
+
+        if sample.age? >= QUIET_PERIOD { Some(checked) } else { None }
     }
 }
 
-fn warning(FailingTunnel { server, error, .. }: &FailingTunnel) -> Warning {
+fn tunnel_warning(FailingTunnel { server, error, .. }: &FailingTunnel) -> Warning {
     Warning {
         key: server.to_string(),
         text: format!("the tunnel to the k3s server {server} has failed for over 5 min, so `kubectl logs` and `exec` through it cannot reach this node's pods").into(),

@@ -1,16 +1,17 @@
-//! Warns about a source of facts that cannot be read. The rules that depend on it match nothing, which looks like health.
+//! Warns about a source of facts that cannot be read. The rules that depend on it match nothing, which looks like
+//! health.
 
 use super::warning;
-use crate::probes::Source;
+use crate::probes::FactSource;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::warnings::Warning;
 
 /// How long a source must fail before it is listed. Its page waits longer.
-const WAIT: Duration = Duration::from_secs(60);
+const WARN_AFTER: Duration = Duration::from_secs(60);
 
-impl Source {
+impl FactSource {
     const fn name(self) -> &'static str {
         match self {
             Self::Report => "the collector's report",
@@ -20,22 +21,24 @@ impl Source {
     }
 }
 
+/// Tracks since when each source has been unreadable.
 #[derive(Debug)]
-pub(crate) struct Unreadable {
+pub(crate) struct UnreadableSources {
     wait: Duration,
-    since: BTreeMap<Source, Timestamp>,
+    since: BTreeMap<FactSource, Timestamp>,
 }
 
-impl Unreadable {
+impl UnreadableSources {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { wait: grace.min(WAIT), since: BTreeMap::new() }
+        Self { wait: grace.min(WARN_AFTER), since: BTreeMap::new() }
     }
 
-    /// `errors` has the sources that fail now. Returns the warnings, and the keys of those that cannot be judged yet.
+    /// Records the sources that fail now, in `errors`. Returns a warning for each that has failed for long enough, and
+    /// the keys of the others.
     pub(crate) fn warnings(
         &mut self,
         now: Timestamp,
-        errors: &BTreeMap<Source, String>,
+        errors: &BTreeMap<FactSource, String>,
     ) -> (Vec<Warning>, Vec<String>) {
         self.since.retain(|source, _| errors.contains_key(source));
         let mut warnings = Vec::new();
@@ -43,10 +46,12 @@ impl Unreadable {
 
         for (source, error) in errors {
             let key = source.name().to_owned();
-            if now.saturating_since(*self.since.entry(*source).or_insert(now)) < self.wait {
+            let failing_since = *self.since.entry(*source).or_insert(now);
+            if now.saturating_since(failing_since) < self.wait {
                 undecided.push(key);
                 continue;
             }
+
             let text = format!("{key} cannot be read, so some faults of k3s would go unnoticed");
             let next_step = "Fix what the error names. After a time-out, look for load on the CPU or the disk with \
                              `top` and `/proc/pressure`.";
@@ -62,9 +67,9 @@ mod tests {
 
     #[test]
     fn a_source_warns_after_a_minute_without_one_successful_read() {
-        let mut unreadable = Unreadable::new(Duration::from_secs(120));
+        let mut unreadable = UnreadableSources::new(Duration::from_secs(120));
         let mut counts = |second, fails: bool| {
-            let errors = fails.then(|| (Source::Log, "journalctl timed out".to_owned())).into_iter().collect();
+            let errors = fails.then(|| (FactSource::Log, "journalctl timed out".to_owned())).into_iter().collect();
             let (warnings, undecided) = unreadable.warnings(Timestamp::ZERO + Duration::from_secs(second), &errors);
             (warnings.len(), undecided.len())
         };

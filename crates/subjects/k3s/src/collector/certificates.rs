@@ -12,7 +12,7 @@ use zeta_bft_host::files;
 /// Maximum certificates read from one file.
 const MAX_CERTIFICATES: usize = 32;
 /// Certificates that k3s needs to start, relative to its data directory.
-const NEEDED: [&str; 5] = [
+const NEEDED_AT_START: [&str; 5] = [
     "server/tls/serving-kube-apiserver.crt",
     "agent/server-ca.crt",
     "agent/client-ca.crt",
@@ -31,7 +31,8 @@ pub struct Certificate {
     pub not_after: u64,
 }
 
-pub(crate) fn read(der: &[u8], place: &str) -> Option<Certificate> {
+/// Parses one DER certificate. `place` names the file or port that it came from.
+pub(crate) fn parse_der(der: &[u8], place: &str) -> Option<Certificate> {
     let certificate = x509_cert::Certificate::from_der(der).ok()?;
     let signed = certificate.tbs_certificate();
     let constraints = signed.get_extension::<BasicConstraints>().ok()?;
@@ -43,18 +44,18 @@ pub(crate) fn read(der: &[u8], place: &str) -> Option<Certificate> {
 }
 
 /// Parses the certificates of a PEM file and skips its other sections.
-pub(crate) fn read_pem(pem: &[u8], place: &str) -> Vec<Certificate> {
+pub(crate) fn parse_pem(pem: &[u8], place: &str) -> Vec<Certificate> {
     let sections = CertificateDer::pem_slice_iter(pem).take(MAX_CERTIFICATES);
-    sections.filter_map(|der| read(der.ok()?.as_ref(), place)).collect()
+    sections.filter_map(|der| parse_der(der.ok()?.as_ref(), place)).collect()
 }
 
 /// The expiry of each certificate in a PEM file, in seconds of Unix time and in file order.
-pub fn ends_of(pem: &[u8]) -> Vec<u64> {
-    read_pem(pem, "").iter().map(|certificate| certificate.not_after).collect()
+pub fn certificate_expiries(pem: &[u8]) -> Vec<u64> {
+    parse_pem(pem, "").iter().map(|certificate| certificate.not_after).collect()
 }
 
 /// When the first certificate of a PEM file is valid, in seconds of Unix time.
-pub fn validity_of(pem: &[u8]) -> Option<Range<u64>> {
+pub fn first_validity_period(pem: &[u8]) -> Option<Range<u64>> {
     let der = CertificateDer::from_pem_slice(pem).ok()?;
     let certificate = x509_cert::Certificate::from_der(der.as_ref()).ok()?;
     let validity = certificate.tbs_certificate().validity();
@@ -63,19 +64,20 @@ pub fn validity_of(pem: &[u8]) -> Option<Range<u64>> {
 
 /// Finds when the newest of k3s's certificates becomes valid. It reads them again only if they have changed.
 #[derive(Default)]
-pub(super) struct StartWatch {
+pub(super) struct NotBeforeWatch {
     stamp: Option<u64>,
     start: Option<u64>,
 }
 
-impl StartWatch {
-    pub(super) fn read(&mut self, data_dir: &Path) -> Option<u64> {
-        let paths = NEEDED.map(|name| data_dir.join(name));
+impl NotBeforeWatch {
+    /// The Unix time from which all of [`NEEDED_AT_START`] are valid. `None` if none can be read.
+    pub(super) fn latest_not_before(&mut self, data_dir: &Path) -> Option<u64> {
+        let paths = NEEDED_AT_START.map(|name| data_dir.join(name));
         let stamp = files::stamp(paths.clone());
 
         if self.stamp.replace(stamp) != Some(stamp) {
             let texts = paths.iter().filter_map(|path| files::read_regular(path, files::SMALL_FILE).ok());
-            self.start = texts.filter_map(|pem| Some(validity_of(&pem)?.start)).max();
+            self.start = texts.filter_map(|pem| Some(first_validity_period(&pem)?.start)).max();
         }
         self.start
     }
@@ -92,7 +94,7 @@ mod tests {
         let authority = Authority::new();
         let leaf = authority.leaf(&["127.0.0.1"]);
         let pem = format!("{}some words\n{}", leaf.pem, authority.pem);
-        let read = read_pem(pem.as_bytes(), "here");
+        let read = parse_pem(pem.as_bytes(), "here");
         assert_eq!(read.iter().map(|certificate| certificate.is_ca).collect::<Vec<_>>(), [false, true]);
         assert!(read.iter().all(|certificate| certificate.not_after == END && certificate.place == "here"));
     }
@@ -101,22 +103,22 @@ mod tests {
     fn the_certificates_start_with_the_newest() {
         let data = tempfile::tempdir().unwrap();
         std::fs::create_dir(data.path().join("agent")).unwrap();
-        let mut watch = StartWatch::default();
-        assert_eq!(watch.read(data.path()), None);
+        let mut watch = NotBeforeWatch::default();
+        assert_eq!(watch.latest_not_before(data.path()), None);
 
         for (name, year, start) in [("server-ca", 2020, 1_577_836_800), ("client-kubelet", 2030, 1_893_456_000)] {
             let pem = Authority::fixed().leaf_of(&[], (year, 2090)).pem;
             std::fs::write(data.path().join(format!("agent/{name}.crt")), pem).unwrap();
-            assert_eq!(watch.read(data.path()), Some(start), "{name}");
+            assert_eq!(watch.latest_not_before(data.path()), Some(start), "{name}");
         }
     }
 
     proptest! {
         #[test]
         fn random_bytes_are_rejected_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
-            prop_assert!(read(&bytes, "").is_none());
+            prop_assert!(parse_der(&bytes, "").is_none());
             let pem = [b"-----BEGIN CERTIFICATE-----\n".as_slice(), &bytes, b"\n-----END CERTIFICATE-----\n"].concat();
-            prop_assert!(read_pem(&pem, "").is_empty());
+            prop_assert!(parse_pem(&pem, "").is_empty());
         }
 
         #[test]
@@ -124,7 +126,7 @@ mod tests {
             let mut der = Authority::fixed().der.clone();
             let at = at % der.len();
             der[at] = byte;
-            let _ = read(&der, "");
+            let _ = parse_der(&der, "");
         }
     }
 }

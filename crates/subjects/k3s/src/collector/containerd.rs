@@ -1,10 +1,12 @@
 //! Probes the containerd that k3s starts. Only root may connect to its socket.
 //!
 //! The probe is the CRI's `Version`, on a connection that stays open. containerd's log is read only while that request
-//! fails. After each start of k3s, the [`snapshots`] are checked too. So is the [`pause_image`], at every probe.
+//! fails. The [`snapshots`] are checked after each start of k3s, and the [`pause_image`] at every probe.
 
-use super::report::containerd::{Failure, Fault, Runtime, Scanner, State};
-use super::worker::Worker;
+use super::report::containerd::{
+    ContainerdFacts, ContainerdFailure, ContainerdFault, ContainerdLogScanner, ContainerdState,
+};
+use super::worker::BlockingWorker;
 use super::{grpc, pause_image, snapshots};
 use crate::log::tail;
 use std::error::Error as _;
@@ -22,7 +24,7 @@ const SOCKET: &str = "run/k3s/containerd/containerd.sock";
 /// The path of containerd's log, relative to k3s's data directory.
 const LOG: &str = "agent/containerd/containerd.log";
 /// How much of the log's end is read, in bytes.
-const LOG_TAIL: u64 = 256 * 1024;
+const LOG_TAIL_BYTES: u64 = 256 * 1024;
 /// The interval between keep-alive pings. It is long because containerd closes a connection that pings more often than
 /// every five minutes.
 const KEEP_ALIVE: Duration = Duration::from_hours(1);
@@ -33,11 +35,11 @@ pub(super) struct ContainerdWatch {
     channel: Option<Channel>,
     was_ready: bool,
     failing_since: Option<Timestamp>,
-    host: Worker<Host, Option<Evidence>>,
-    data_dir: Worker<PathBuf, Vec<String>>,
+    log_reader: BlockingWorker<ContainerdLogReader, Option<LogScan>>,
+    data_dir: BlockingWorker<PathBuf, Vec<String>>,
     /// The image layers to ask for: `None` until they are read, and empty once the check has passed.
     layers: Option<Vec<String>>,
-    config: Worker<PathBuf, Option<String>>,
+    config: BlockingWorker<PathBuf, Option<String>>,
     /// The name of the pause image: `None` until containerd's configuration is read.
     pause_image: Option<Option<String>>,
 }
@@ -46,71 +48,79 @@ impl ContainerdWatch {
     /// Watches the containerd of the k3s in `unit`. `root` is the root of the file system: `/`, except in tests.
     pub(super) fn new(root: &Path, unit: &str, data_dir: &Path) -> Self {
         let run_link = root.join(format!("run/systemd/units/invocation:{unit}"));
-        let host = Host { log: data_dir.join(LOG), run_link, run_began: None, read: None };
+        let log_reader = ContainerdLogReader { log: data_dir.join(LOG), run_link, run_began: None, read: None };
         Self {
             socket: root.join(SOCKET),
             channel: None,
             was_ready: false,
             failing_since: None,
-            host: Worker::new(host),
-            data_dir: Worker::new(data_dir.to_owned()),
+            log_reader: BlockingWorker::new(log_reader),
+            data_dir: BlockingWorker::new(data_dir.to_owned()),
             layers: None,
-            config: Worker::new(data_dir.to_owned()),
+            config: BlockingWorker::new(data_dir.to_owned()),
             pause_image: None,
         }
     }
 
     /// Probes containerd and returns its state. `None` if k3s has never started containerd on this node.
-    pub(super) async fn collect(&mut self, limit: Duration) -> Option<Runtime> {
+    pub(super) async fn collect(&mut self, limit: Duration) -> Option<ContainerdFacts> {
         let probed = tokio::time::timeout(limit, Box::pin(self.probe())).await;
-        let state = probed.unwrap_or(State::TimedOut);
+        let state = probed.unwrap_or(ContainerdState::TimedOut);
         let now = clock::now();
-        if state == State::Ready
+        if state == ContainerdState::Ready
             && let Some(line) = self.snapshot_damage(limit).await
         {
-            return Some(Runtime {
-                state: State::NotReady(line.clone()),
+            return Some(ContainerdFacts {
+                state: ContainerdState::NotReady(line.clone()),
                 was_ready: false,
                 failing_for: now.saturating_since(*self.failing_since.get_or_insert(now)),
-                failure: Some(Failure { fault: Fault::SnapshotsDamaged, line }),
+                failure: Some(ContainerdFailure { fault: ContainerdFault::SnapshotsDamaged, line }),
                 missing_pause_image: None,
             });
         }
 
-        self.failing_since = (state.passes() == Some(false)).then(|| self.failing_since.unwrap_or(now));
-        self.was_ready |= state == State::Ready;
+        let is_failing = state.passes() == Some(false);
+        self.failing_since = if is_failing { self.failing_since.or(Some(now)) } else { None };
+        self.was_ready |= state == ContainerdState::Ready;
         let failing_for = self.failing_since.map_or(Duration::ZERO, |since| now.saturating_since(since));
+
         let mut runtime =
-            Runtime { state, was_ready: self.was_ready, failing_for, failure: None, missing_pause_image: None };
-        if runtime.state == State::Ready {
+            ContainerdFacts { state, was_ready: self.was_ready, failing_for, failure: None, missing_pause_image: None };
+        if runtime.state == ContainerdState::Ready {
             runtime.missing_pause_image = self.missing_pause_image(limit).await;
         } else {
-            match self.host.work(limit, Host::evidence).await.flatten() {
+            match self.log_reader.run_with_timeout(limit, ContainerdLogReader::scan_log).await.flatten() {
                 Some(evidence) => runtime.failure = evidence.failure,
-                None if runtime.state == State::Absent && !self.was_ready => return None,
+                None if runtime.state == ContainerdState::Absent && !self.was_ready => return None,
                 None => {}
             }
         }
         Some(runtime)
     }
 
+    /// The name of the pause image, if containerd answers that it does not have it.
     async fn missing_pause_image(&mut self, limit: Duration) -> Option<String> {
         if self.pause_image.is_none() {
-            self.pause_image = self.config.work(limit, |data_dir| pause_image::name(data_dir)).await;
+            self.pause_image =
+                self.config.run_with_timeout(limit, |data_dir| pause_image::read_image_name(data_dir)).await;
         }
         let name = self.pause_image.as_ref()?.as_ref()?;
 
         let asking = Box::pin(pause_image::is_missing(self.channel.as_ref()?, name));
-        tokio::time::timeout(limit, asking).await.ok()?.then(|| untrusted::line(name))
+        let is_missing = tokio::time::timeout(limit, asking).await.ok()?;
+        is_missing.then(|| untrusted::line(name))
     }
 
+    /// Describes the damage if containerd's snapshotter has lost the image layers. Once this check has passed, it has
+    /// no layers left to ask for.
     async fn snapshot_damage(&mut self, limit: Duration) -> Option<String> {
         if self.layers.is_none() {
-            self.layers = self.data_dir.work(limit, |data_dir| snapshots::oldest_layers(data_dir)).await;
+            self.layers =
+                self.data_dir.run_with_timeout(limit, |data_dir| snapshots::read_oldest_layers(data_dir)).await;
         }
         let layers = self.layers.as_mut()?;
 
-        let asking = Box::pin(snapshots::damage(self.channel.as_ref()?, layers));
+        let asking = Box::pin(snapshots::find_damage(self.channel.as_ref()?, layers));
         let Some(error) = tokio::time::timeout(limit, asking).await.ok()? else {
             layers.clear();
             return None;
@@ -118,37 +128,39 @@ impl ContainerdWatch {
         Some(untrusted::line(&format!("the snapshotter's metadata.db has lost the image layers: {error}")))
     }
 
-    async fn probe(&mut self) -> State {
+    /// Asks containerd for its version, on the open connection if that still works, and otherwise on a new one.
+    async fn probe(&mut self) -> ContainerdState {
         if let Some(channel) = self.channel.take()
-            && version(&channel).await.is_ok()
+            && request_version(&channel).await.is_ok()
         {
             self.channel = Some(channel);
-            return State::Ready;
+            return ContainerdState::Ready;
         }
+
         let channel = match connect_with(&self.socket, KEEP_ALIVE).await {
             Ok(connection) => connection.channel,
-            Err(ConnectError::Absent { .. } | ConnectError::Handshake { .. }) => return State::Absent,
-            Err(ConnectError::TimedOut { .. }) => return State::TimedOut,
-            Err(ConnectError::Refused { source, .. }) => return State::Unknown(source.to_string()),
-            Err(error @ ConnectError::PathTooLong { .. }) => return State::Unknown(error.to_string()),
+            Err(ConnectError::Absent { .. } | ConnectError::Handshake { .. }) => return ContainerdState::Absent,
+            Err(ConnectError::TimedOut { .. }) => return ContainerdState::TimedOut,
+            Err(ConnectError::Refused { source, .. }) => return ContainerdState::Unknown(source.to_string()),
+            Err(error @ ConnectError::PathTooLong { .. }) => return ContainerdState::Unknown(error.to_string()),
         };
-        match version(&channel).await {
+        match request_version(&channel).await {
             Ok(()) => {
                 self.channel = Some(channel);
-                State::Ready
+                ContainerdState::Ready
             }
             // A status with a `source()` is a transport error, so the connection broke. Errors sent by containerd have
             // no source.
-            Err(status) if status.source().is_some() => State::Absent,
-            Err(status) => State::NotReady(untrusted::line(status.message())),
+            Err(status) if status.source().is_some() => ContainerdState::Absent,
+            Err(status) => ContainerdState::NotReady(untrusted::line(status.message())),
         }
     }
 }
 
 /// Calls the CRI's `Version` method. The request and response are treated as empty messages, so the CRI's protobuf
 /// definitions are not needed.
-async fn version(channel: &Channel) -> Result<(), Status> {
-    let call = |path| grpc::call(channel, path, Request::new(()));
+async fn request_version(channel: &Channel) -> Result<(), Status> {
+    let call = |path| grpc::call_unary(channel, path, Request::new(()));
     match call("/runtime.v1.RuntimeService/Version").await {
         // Fall back to the `v1alpha2` API, because containerd before 1.6 lacks `v1`.
         Err(status) if status.code() == Code::Unimplemented => {
@@ -158,40 +170,50 @@ async fn version(channel: &Channel) -> Result<(), Status> {
     }
 }
 
-struct Evidence {
-    failure: Option<Failure>,
+/// The result of reading containerd's log.
+struct LogScan {
+    failure: Option<ContainerdFailure>,
 }
 
-/// Reads containerd's log. That may block, so it runs in a [`Worker`].
-struct Host {
+/// Reads containerd's log. That may block, so it runs in a [`BlockingWorker`].
+struct ContainerdLogReader {
     log: PathBuf,
     /// The path of the link that systemd creates when k3s starts and removes when it exits. The link's modification
     /// time gives k3s's start time.
     run_link: PathBuf,
     run_began: Option<SystemTime>,
     /// A cache of the last log scan: the log's inode and size, and the failure found, if any.
-    read: Option<((u64, u64), Option<Failure>)>,
+    read: Option<((u64, u64), Option<ContainerdFailure>)>,
 }
 
-impl Host {
+impl ContainerdLogReader {
     /// Looks for a failure in containerd's log. `None` if the log is missing or unreadable.
-    fn evidence(&mut self) -> Option<Evidence> {
-        let began = || std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
-        self.run_began = self.run_began.or_else(began);
+    fn scan_log(&mut self) -> Option<LogScan> {
+        if self.run_began.is_none() {
+            self.run_began = std::fs::symlink_metadata(&self.run_link).and_then(|link| link.modified()).ok();
+        }
+
         let file = files::open_plain(&self.log).ok()?;
         let metadata = file.metadata().ok()?;
         let position = (metadata.ino(), metadata.len());
         if self.read.as_ref().is_none_or(|(read, _)| *read != position) {
-            let bytes = tail::whole_lines(&file, LOG_TAIL).ok()?;
-            let mut scanner = Scanner::default();
-            String::from_utf8_lossy(&bytes).lines().for_each(|line| scanner.push(line));
+            let bytes = tail::read_last_lines(&file, LOG_TAIL_BYTES).ok()?;
+            let mut scanner = ContainerdLogScanner::default();
+            String::from_utf8_lossy(&bytes).lines().for_each(|line| scanner.scan_line(line));
             self.read = Some((position, scanner.failure));
         }
+
         // Ignore the failure if the log was last written before k3s started, because its cause may have been fixed
         // since.
-        let is_current = self.run_began.is_none_or(|began| metadata.modified().is_ok_and(|written| written >= began));
-        let failure = self.read.as_ref().and_then(|(_, failure)| failure.clone()).filter(|_| is_current);
-        Some(Evidence { failure })
+        let is_current = match self.run_began {
+            Some(began) => metadata.modified().is_ok_and(|written| written >= began),
+            None => true,
+        };
+        let failure = match &self.read {
+            Some((_, failure)) if is_current => failure.clone(),
+            _ => None,
+        };
+        Some(LogScan { failure })
     }
 }
 
@@ -212,8 +234,8 @@ mod tests {
         }
         std::os::unix::fs::symlink("0", root.join("run/systemd/units/invocation:k3s.service")).unwrap();
         std::fs::write(&log, include_str!("../../../../../tests/fixtures/k3s/containerd/truncated.log")).unwrap();
-        let Runtime { state, failure, .. } = collect().await.unwrap();
-        assert_eq!((state, failure.unwrap().fault), (State::Absent, Fault::MetadataDamaged));
+        let ContainerdFacts { state, failure, .. } = collect().await.unwrap();
+        assert_eq!((state, failure.unwrap().fault), (ContainerdState::Absent, ContainerdFault::MetadataDamaged));
 
         std::fs::File::open(&log).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
         assert_eq!(collect().await.unwrap().failure, None);

@@ -1,23 +1,23 @@
 //! Collects the facts for the collector's `.details` file, such as k3s's configuration, its error lines and the state
 //! of containerd.
 
-use super::certificates::StartWatch;
+use super::certificates::NotBeforeWatch;
 use super::containerd::ContainerdWatch;
-use super::flannel::{Created, has_lost_cni_file};
-use super::journal::Journal;
-use super::log_file::LogFile;
-use super::pause_image::PullWatch;
+use super::flannel::{FlannelSetup, has_lost_cni_file};
+use super::journal::JournalReader;
+use super::log_file::LogFileFollower;
+use super::pause_image::PausePullWatch;
 use super::report::fingerprint::Fingerprint;
 use super::report::{NODE_PASSWORD, RootDetails, TOMBSTONE};
 use super::restartable::RestartWatch;
-use super::setup::KeptSetup;
-use super::stamp::Stamp;
-use super::worker::Worker;
-use crate::log::{FORGET, RunLog, Tally};
+use super::setup::SetupCache;
+use super::stamp::FileStamp;
+use super::worker::BlockingWorker;
+use crate::log::{ErrorTally, FORGET_AFTER, RunLog};
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use crate::settings::discovery::eviction::usage::Usage;
-use crate::settings::discovery::eviction::{self, KubeletArguments, Threshold};
-use crate::settings::discovery::{lint, servers};
+use crate::settings::discovery::eviction::usage::ResourceUsage;
+use crate::settings::discovery::eviction::{self, EvictionThreshold, KubeletArguments};
+use crate::settings::discovery::{lint, read_server_addresses};
 use crate::settings::pods::PodSettings;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -26,44 +26,45 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
 use zeta_bft_host::clock;
 
-/// How often the kubelet's settings are read. One read is not enough, because k3s writes them some time after it starts.
-const KUBELET_EVERY: Duration = Duration::from_secs(60);
+/// How often the kubelet's settings are read. One read is not enough, because k3s writes them some time after it
+/// starts.
+const KUBELET_READ_INTERVAL: Duration = Duration::from_secs(60);
 /// Time between two reads of systemd's journal, unless k3s starts or exits.
-const POLL_EVERY: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// Time between two reads of systemd's journal while its files appear unchanged.
-const QUIET_POLL_EVERY: Duration = Duration::from_secs(60);
+const QUIET_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Reads k3s's configuration, log file and disk usage. These reads may block, so they run on a background thread (see
-/// [`Worker`]).
-struct Disk {
+/// [`BlockingWorker`]).
+struct DetailsReader {
     root: PathBuf,
     unit: String,
     /// k3s's data directory, as configured in `node.toml`.
     data_dir: PathBuf,
     /// The invocation of k3s at the last read.
     run: Option<InvocationId>,
-    setup: KeptSetup,
-    log_file: Option<LogFile>,
+    setup: SetupCache,
+    log_file: Option<LogFileFollower>,
     pods: PodSettings,
     /// flannel's links, cached per invocation.
-    flannel: Option<Created>,
+    flannel: Option<FlannelSetup>,
     restart: RestartWatch,
-    certificates: StartWatch,
+    certificates: NotBeforeWatch,
     password_was_empty: bool,
     fingerprint: Fingerprint,
     /// The kubelet's eviction thresholds, and when they were read.
-    thresholds: Option<(Timestamp, Result<Vec<Threshold>, String>)>,
+    thresholds: Option<(Timestamp, Result<Vec<EvictionThreshold>, String>)>,
     /// The cluster's DNS, and when it was found.
     dns: Option<(Timestamp, ClusterDns)>,
 }
 
-impl Disk {
+impl DetailsReader {
     /// Returns a fingerprint of k3s's binary, configuration and host, for detecting changes. The files are hashed once
     /// per invocation of k3s, and on every call while k3s is not running.
     fn fingerprint(&mut self, present: Option<InvocationId>) -> Fingerprint {
         let run = present.map(|run| run.to_string());
         if run.is_none() || run != self.fingerprint.run {
-            self.fingerprint = Fingerprint::of_unit(&self.root, &self.unit, &self.data_dir, run);
+            self.fingerprint = Fingerprint::read_for_unit(&self.root, &self.unit, &self.data_dir, run);
         }
         self.fingerprint.read_host(&self.root, &self.data_dir);
         self.fingerprint.clone()
@@ -71,27 +72,31 @@ impl Disk {
 
     /// Measures disk usage against the kubelet's eviction thresholds. Assumes k3s's defaults if its configuration is
     /// unknown.
-    fn disks(&mut self) -> Result<Vec<Usage>, String> {
+    fn measure_disks(&mut self) -> Result<Vec<ResourceUsage>, String> {
         let now = clock::now();
         let unknown = KubeletArguments::default();
-        self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= KUBELET_EVERY);
+        self.thresholds.take_if(|(at, _)| now.saturating_since(*at) >= KUBELET_READ_INTERVAL);
+
         let arguments = self.setup.setup().map_or(&unknown, |setup| &setup.kubelet_arguments);
-        let read = || eviction::thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
+        let read =
+            || eviction::read_thresholds(&self.root, &self.data_dir, arguments).map_err(|error| error.to_string());
         let (_, thresholds) = self.thresholds.get_or_insert_with(|| (now, read()));
-        eviction::measure(thresholds.as_ref().map_err(String::clone)?)
+        eviction::measure_disks(thresholds.as_ref().map_err(String::clone)?)
     }
 
-    fn dns(&mut self) -> Option<ClusterDns> {
+    /// The cluster's DNS according to the kubelet's settings. A result is cached for [`KUBELET_READ_INTERVAL`].
+    fn cluster_dns(&mut self) -> Option<ClusterDns> {
         let now = clock::now();
-        if self.dns.as_ref().is_none_or(|(at, _)| now.saturating_since(*at) >= KUBELET_EVERY) {
+        if self.dns.as_ref().is_none_or(|(at, _)| now.saturating_since(*at) >= KUBELET_READ_INTERVAL) {
             let arguments = &self.setup.setup()?.kubelet_arguments;
             self.dns = ClusterDns::discover(&self.root, &self.data_dir, arguments).map(|dns| (now, dns));
         }
         self.dns.clone().map(|(_, dns)| dns)
     }
 
-    /// The details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`.
-    fn read(
+    /// Reads the details that files show, and the errors in k3s's log file if k3s runs with `--log FILE`. `run` is
+    /// k3s's current or last invocation, and `present` is the current one, if k3s is running.
+    fn read_details(
         &mut self,
         run: Option<InvocationId>,
         present: Option<InvocationId>,
@@ -101,7 +106,9 @@ impl Disk {
         if std::mem::replace(&mut self.run, run) != run {
             self.flannel = None;
             self.restart = RestartWatch::default();
-            self.log_file.iter_mut().for_each(LogFile::begin_run);
+            if let Some(log_file) = &mut self.log_file {
+                log_file.begin_run();
+            }
         }
 
         let refreshed = self.setup.refresh(&self.root, &self.unit, run);
@@ -111,24 +118,28 @@ impl Disk {
             Err(error) => facts.unseen.push(format!("k3s's own configuration: {error}")),
         }
         facts.setup = self.setup.setup().cloned();
-        if let Some(setup) = facts.setup.as_mut().filter(|setup| is_same_directory(&setup.data_dir, &self.data_dir)) {
+        if let Some(setup) = &mut facts.setup
+            && is_same_directory(&setup.data_dir, &self.data_dir)
+        {
             setup.data_dir.clone_from(&self.data_dir);
         }
-        if let Some(setup) = facts.setup.as_ref().filter(|_| refreshed.is_ok()) {
+        if refreshed.is_ok()
+            && let Some(setup) = &facts.setup
+        {
             facts.restartable = self.restart.read(&self.root, &self.unit, setup, clock::now());
         }
-        facts.certificates_start = self.certificates.read(&self.data_dir);
-        facts.mistakes = lint::mistakes(&self.root, &self.unit, skipped_keys);
+        facts.certificates_start = self.certificates.latest_not_before(&self.data_dir);
+        facts.mistakes = lint::find_mistakes(&self.root, &self.unit, skipped_keys);
 
         if self.flannel.is_none() {
             let parent = facts.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
-            self.flannel = Created::read(&self.root, &self.unit, &self.data_dir, parent);
+            self.flannel = FlannelSetup::read(&self.root, &self.unit, &self.data_dir, parent);
         }
-        facts.dns = self.dns();
+        facts.dns = self.cluster_dns();
         facts.flannel.clone_from(&self.flannel);
         facts.has_lost_cni_file = self.flannel.is_some() && has_lost_cni_file(&self.data_dir);
 
-        match self.disks() {
+        match self.measure_disks() {
             Ok(disks) => facts.disks = Some(disks),
             Err(why) => facts.unseen.push(format!("the kubelet's eviction thresholds: {why}")),
         }
@@ -136,17 +147,18 @@ impl Disk {
             facts.memory_and_pids = eviction::measure_host(&self.root, thresholds);
         }
         if facts.setup.as_ref().is_none_or(|setup| !setup.server) {
-            facts.servers = servers(&self.data_dir);
+            facts.servers = read_server_addresses(&self.data_dir);
         }
 
-        // k3s neither reads nor removes the file once its etcd is turned off.
+        // k3s neither reads nor removes the tombstone file once its etcd is turned off.
         let may_run_etcd = facts.setup.as_ref().is_none_or(|setup| !setup.etcd.is_disabled);
         facts.has_tombstone = may_run_etcd && self.data_dir.join(TOMBSTONE).exists();
 
         let mut file_log = None;
         if let Some(path) = facts.setup.as_ref().and_then(|setup| setup.log_file.as_ref()) {
             self.log_file.take_if(|file| file.path() != path);
-            match self.log_file.get_or_insert_with(|| LogFile::new(path.clone(), self.pods.clone())).read(uptime()) {
+            let log_file = self.log_file.get_or_insert_with(|| LogFileFollower::new(path.clone(), self.pods.clone()));
+            match log_file.read_new_lines(uptime()) {
                 Ok(log) => file_log = Some(log),
                 Err(error) => facts.log_error = Some(format!("k3s's log file {}: {error}", path.display())),
             }
@@ -155,7 +167,9 @@ impl Disk {
         // Report the password file as empty only after two checks in a row, because a single check may catch k3s while
         // it writes the file.
         let is_empty = std::fs::metadata(self.root.join(&NODE_PASSWORD[1..])).is_ok_and(|file| file.len() == 0);
-        facts.empty_password = std::mem::replace(&mut self.password_was_empty, is_empty) && is_empty;
+        facts.empty_password = self.password_was_empty && is_empty;
+        self.password_was_empty = is_empty;
+
         (facts, file_log)
     }
 }
@@ -167,10 +181,10 @@ fn is_same_directory(one: &Path, other: &Path) -> bool {
 }
 
 /// The metadata of journald's `system.journal` files, used to detect new entries.
-fn journal_stamps(root: &Path) -> Vec<Stamp> {
+fn journal_stamps(root: &Path) -> Vec<FileStamp> {
     let places = ["run/log/journal", "var/log/journal"].map(|place| std::fs::read_dir(root.join(place)));
     let machines = places.into_iter().flatten().flatten().flatten();
-    machines.filter_map(|machine| Stamp::of(&machine.path().join("system.journal")).ok()).collect()
+    machines.filter_map(|machine| FileStamp::read(&machine.path().join("system.journal")).ok()).collect()
 }
 
 fn uptime() -> Duration {
@@ -181,20 +195,21 @@ fn uptime() -> Duration {
 pub(super) struct DetailsWatch {
     root: PathBuf,
     unit: String,
-    disk: Worker<Disk, (RootDetails, Option<RunLog>)>,
+    disk: BlockingWorker<DetailsReader, (RootDetails, Option<RunLog>)>,
     /// The containerd probe. It is recreated whenever k3s restarts.
     containerd: Option<ContainerdWatch>,
-    pause_pull: PullWatch,
-    /// The last reading, so that a slow disk does not lift the veto.
+    pause_pull: PausePullWatch,
+    /// Whether etcd's tombstone file existed at the last read. It is kept so that a read that times out does not allow
+    /// a restart that the tombstone forbids.
     has_tombstone: bool,
     /// The current invocation of k3s or, if k3s is not running, the last one.
     run: Option<InvocationId>,
-    tally: Tally,
+    tally: ErrorTally,
     cursor: Option<String>,
     polled: Option<Timestamp>,
-    journal_files: Worker<PathBuf, Vec<Stamp>>,
+    journal_files: BlockingWorker<PathBuf, Vec<FileStamp>>,
     /// The metadata of the journal's files just before the last read, used to detect new entries.
-    journal_stamps: Vec<Stamp>,
+    journal_stamps: Vec<FileStamp>,
     journal_error: Option<String>,
     /// The uptime at which the journal was last known to be readable.
     readable_at: Duration,
@@ -204,36 +219,36 @@ impl DetailsWatch {
     /// Watches the k3s in `unit`. `root` is the root of the file system: `/`, except in tests. `report` is the
     /// path of the collector's report.
     pub(super) fn new(root: PathBuf, unit: &str, data_dir: PathBuf, report: &Path, pods: PodSettings) -> Self {
-        let disk = Disk {
+        let disk = DetailsReader {
             root: root.clone(),
             unit: unit.to_owned(),
             data_dir,
             run: None,
-            setup: KeptSetup::beside(report),
+            setup: SetupCache::load_for_report(report),
             log_file: None,
             pods: pods.clone(),
             flannel: None,
             restart: RestartWatch::default(),
-            certificates: StartWatch::default(),
+            certificates: NotBeforeWatch::default(),
             password_was_empty: false,
             fingerprint: Fingerprint::default(),
             thresholds: None,
             dns: None,
         };
         let unit = unit.to_owned();
-        let disk = Worker::new(disk);
+        let disk = BlockingWorker::new(disk);
 
         Self {
-            journal_files: Worker::new(root.clone()),
+            journal_files: BlockingWorker::new(root.clone()),
             journal_stamps: Vec::new(),
             root,
             unit,
             disk,
             containerd: None,
-            pause_pull: PullWatch::default(),
+            pause_pull: PausePullWatch::default(),
             has_tombstone: false,
             run: None,
-            tally: Tally::new(pods),
+            tally: ErrorTally::new(pods),
             cursor: None,
             polled: None,
             journal_error: None,
@@ -242,12 +257,12 @@ impl DetailsWatch {
     }
 
     /// Makes the next [`Self::collect`] read the journal.
-    pub(super) const fn poll_now(&mut self) {
+    pub(super) const fn force_next_poll(&mut self) {
         self.polled = None;
     }
 
     /// Discards the collected error lines and containerd state if `run` is a new invocation of k3s.
-    pub(super) fn follow(&mut self, run: Option<InvocationId>) {
+    pub(super) fn note_invocation(&mut self, run: Option<InvocationId>) {
         if run.is_some() && run != self.run {
             self.run = run;
             self.tally.begin_run();
@@ -262,23 +277,25 @@ impl DetailsWatch {
     pub(super) async fn collect(
         &mut self,
         present: Option<InvocationId>,
-        journal: Option<&mut Journal>,
+        journal: Option<&mut JournalReader>,
         limit: Duration,
     ) -> RootDetails {
-        self.follow(present);
+        self.note_invocation(present);
         let now = clock::now();
         let has_journal = journal.is_some();
         if let Some(journal) = journal
             && self.is_poll_due(now, limit).await
         {
             self.polled = Some(now);
-            self.journal_error = self.poll(journal, limit).await.err();
+            self.journal_error = self.poll_journal(journal, limit).await.err();
         }
 
         let run = self.run;
         let skipped_keys = self.tally.skipped_keys.clone();
-        let read = self.disk.work(limit, move |disk| disk.read(run, present, &skipped_keys)).await;
-        self.has_tombstone = read.as_ref().map_or(self.has_tombstone, |(details, _)| details.has_tombstone);
+        let read = self.disk.run_with_timeout(limit, move |disk| disk.read_details(run, present, &skipped_keys)).await;
+        if let Some((details, _)) = &read {
+            self.has_tombstone = details.has_tombstone;
+        }
         let (mut details, file_log) = read.unwrap_or_default();
         details.has_tombstone = self.has_tombstone;
 
@@ -291,17 +308,17 @@ impl DetailsWatch {
             self.readable_at = uptime();
         }
         details.log = file_log.unwrap_or_else(|| self.tally.summary(self.readable_at));
-        details.log.errors.retain(|error| error.age < FORGET);
+        details.log.errors.retain(|error| error.age < FORGET_AFTER);
         if let Some(fingerprint) = &mut details.fingerprint {
             fingerprint.version.clone_from(&details.log.version);
         }
 
         if let Some(setup) = details.setup.as_ref().filter(|setup| setup.starts_containerd) {
-            let new = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
-            details.runtime = self.containerd.get_or_insert_with(new).collect(limit).await;
+            let new_watch = || ContainerdWatch::new(&self.root, &self.unit, &setup.data_dir);
+            details.runtime = self.containerd.get_or_insert_with(new_watch).collect(limit).await;
         }
         if let Some(runtime) = &mut details.runtime {
-            self.pause_pull.qualify(runtime, &details.log);
+            self.pause_pull.clear_unless_pull_failed(runtime, &details.log);
         }
 
         RootDetails { run: run.map(|run| run.to_string()), ..details }
@@ -311,25 +328,28 @@ impl DetailsWatch {
     /// running journalctl is the collector's largest cost.
     async fn is_poll_due(&mut self, now: Timestamp, limit: Duration) -> bool {
         let waited = self.polled.map_or(Duration::MAX, |at| now.saturating_since(at));
-        if waited < POLL_EVERY {
+        if waited < POLL_INTERVAL {
             return false;
         }
-        let stamps = self.journal_files.work(limit, |root| journal_stamps(root)).await.unwrap_or_default();
+
+        let stamps = self.journal_files.run_with_timeout(limit, |root| journal_stamps(root)).await.unwrap_or_default();
         let is_quiet = !stamps.is_empty() && stamps == self.journal_stamps && self.journal_error.is_none();
         self.journal_stamps = stamps;
-        !is_quiet || waited >= QUIET_POLL_EVERY
+        !is_quiet || waited >= QUIET_POLL_INTERVAL
     }
 
-    async fn poll(&mut self, journal: &mut Journal, limit: Duration) -> Result<(), String> {
+    /// Reads the journal's new entries, and counts those of k3s's current or last invocation in the tally.
+    async fn poll_journal(&mut self, journal: &mut JournalReader, limit: Duration) -> Result<(), String> {
         let new = journal.entries_after(&self.unit, self.cursor.clone(), limit).await?;
         self.cursor = new.cursor;
         // If the collector started after k3s had exited, take the invocation id from the newest journal entry.
         self.run = self.run.or_else(|| new.entries.iter().rev().find_map(|entry| entry.run));
+
         let now = uptime();
         let unix = clock::unix();
         for entry in new.entries.iter().filter(|entry| entry.run.is_some() && entry.run == self.run) {
             let age = entry.time.map_or(Duration::ZERO, |time| unix.saturating_sub(time));
-            self.tally.push(&entry.line, now.saturating_sub(age), entry.pid);
+            self.tally.add_line(&entry.line, now.saturating_sub(age), entry.pid);
         }
         Ok(())
     }

@@ -14,33 +14,34 @@ use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
 use zeta_bft_host::permissions::shell_word;
 
-/// Only this shows that etcd has run. k3s writes `server/db/etcd/name` whatever its datastore is.
-const MEMBER: &str = "server/db/etcd/member";
+/// Only this directory shows that etcd has run. k3s writes `server/db/etcd/name` whatever its datastore is.
+const MEMBER_DIRECTORY: &str = "server/db/etcd/member";
 const DATABASE: &str = "server/db/etcd/member/snap/db";
 /// Bytes that are searched at once.
-const CHUNK: u64 = 256 * 1024;
+const CHUNK_BYTES: u64 = 256 * 1024;
 /// Bytes that are searched again with the next chunk. A match is shorter than this.
-const OVERLAP: usize = 512;
-/// How much of the database [`members`] searches. A running etcd needs the same disk.
+const OVERLAP_BYTES: usize = 512;
+/// How much of the database [`read_member_urls`] searches. The limit spares the disk, which a running etcd needs too.
 const MAX_LISTED_BYTES: u64 = 256 * 1024 * 1024;
 /// A member's first address, as JSON. In a `.snap` file that JSON is inside a string.
-const PEER_URL: &str = r#"peerURLs\\?":\[\\?"(https?://[0-9A-Za-z.:\[\]_-]{1,260})\\?""#;
+const PEER_URL_PATTERN: &str = r#"peerURLs\\?":\[\\?"(https?://[0-9A-Za-z.:\[\]_-]{1,260})\\?""#;
 /// Where the advice unpacks a compressed snapshot. Only root can read that directory.
-const UNZIPPED: &str = "/root/etcd-snapshot.db";
+const UNZIPPED_SNAPSHOT: &str = "/root/etcd-snapshot.db";
 
+/// Whether this server is the only member of its etcd cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Membership {
+pub(crate) enum EtcdMembership {
     Sole,
     /// The files name several members. Some may have been removed since.
     Shared,
     Unknown,
 }
 
-impl Membership {
-    /// Searches the bytes of the database, the write-ahead log and raft's snapshots. The database names every member, and
-    /// so do the other two together, so one damaged file hides none.
+impl EtcdMembership {
+    /// Counts the members that the database, the write-ahead log and raft's snapshots name. The database names every
+    /// member, and so do the other two together, so one damaged file hides none.
     pub(crate) fn read(data_dir: &Path) -> Self {
-        match peer_urls(&data_dir.join(MEMBER)).map(|urls| urls.len()) {
+        match read_first_peer_urls(&data_dir.join(MEMBER_DIRECTORY)).map(|urls| urls.len()) {
             Ok(0) | Err(_) => Self::Unknown,
             Ok(1) => Self::Sole,
             Ok(_) => Self::Shared,
@@ -49,10 +50,10 @@ impl Membership {
 }
 
 /// The peer URLs in etcd's database, whether or not etcd runs. Free pages can still name a removed member.
-pub fn members(data_dir: &Path) -> io::Result<Vec<String>> {
+pub fn read_member_urls(data_dir: &Path) -> io::Result<Vec<String>> {
     let database = files::open_plain(&data_dir.join(DATABASE))?;
     let mut urls = BTreeSet::new();
-    search(database.take(MAX_LISTED_BYTES), &mut urls, usize::MAX)?;
+    collect_peer_urls(database.take(MAX_LISTED_BYTES), &mut urls, usize::MAX)?;
     Ok(urls.into_iter().collect())
 }
 
@@ -64,14 +65,16 @@ pub(crate) fn is_sole_server(data_dir: &Path, options: &EtcdOptions) -> Option<b
 
     match data_dir.join(DATABASE).metadata() {
         Ok(database) if database.size() > MAX_LISTED_BYTES => Some(false),
-        Ok(_) => Some(members(data_dir).is_ok_and(|members| members.len() == 1)),
-        Err(_) if data_dir.join(MEMBER).exists() => None,
-        Err(_) => data_dir.join("server/db/state.db").exists().then_some(true),
+        Ok(_) => Some(read_member_urls(data_dir).is_ok_and(|members| members.len() == 1)),
+        Err(_) if data_dir.join(MEMBER_DIRECTORY).exists() => None,
+        // A server that uses SQLite is always alone.
+        Err(_) if data_dir.join("server/db/state.db").exists() => Some(true),
+        Err(_) => None,
     }
 }
 
-/// Stops once it has found two addresses.
-fn peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
+/// Finds the peer URLs in the `snap` and `wal` files of etcd's `member` directory. It stops once it has found two.
+fn read_first_peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
     let mut urls = BTreeSet::new();
 
     for entry in member.join("snap").read_dir()?.chain(member.join("wal").read_dir()?) {
@@ -81,18 +84,18 @@ fn peer_urls(member: &Path) -> io::Result<BTreeSet<String>> {
             continue;
         }
 
-        search(files::open_plain(&path)?, &mut urls, 2)?;
+        collect_peer_urls(files::open_plain(&path)?, &mut urls, 2)?;
     }
     Ok(urls)
 }
 
 /// Adds the peer URLs in `file` to `urls`, until there are `enough`.
-fn search(mut file: impl Read, urls: &mut BTreeSet<String>, enough: usize) -> io::Result<()> {
-    let pattern = Regex::new(PEER_URL).expect("a fixed, valid pattern");
+fn collect_peer_urls(mut file: impl Read, urls: &mut BTreeSet<String>, enough: usize) -> io::Result<()> {
+    let pattern = Regex::new(PEER_URL_PATTERN).expect("a fixed, valid pattern");
     let mut bytes = Vec::new();
-    while urls.len() < enough && file.by_ref().take(CHUNK).read_to_end(&mut bytes)? > 0 {
+    while urls.len() < enough && file.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
         urls.extend(pattern.captures_iter(&bytes).map(|found| String::from_utf8_lossy(&found[1]).into_owned()));
-        bytes.drain(..bytes.len().saturating_sub(OVERLAP));
+        bytes.drain(..bytes.len().saturating_sub(OVERLAP_BYTES));
     }
     Ok(())
 }
@@ -100,37 +103,38 @@ fn search(mut file: impl Read, urls: &mut BTreeSet<String>, enough: usize) -> io
 /// What the recovery of a damaged etcd can start from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Survey {
-    Sole { directory: String, snapshot: Option<Snapshot> },
+pub enum EtcdSurvey {
+    Sole { directory: String, snapshot: Option<EtcdSnapshot> },
     Shared,
     Unknown,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Snapshot {
+pub struct EtcdSnapshot {
     /// Seconds of Unix time.
     pub(crate) taken: u64,
     pub(crate) restore_command: String,
 }
 
-impl Snapshot {
+impl EtcdSnapshot {
     pub(crate) fn date(&self) -> String {
         zeta_bft_host::dates::rfc3339_s(self.taken)
     }
 }
 
-impl Survey {
-    pub(crate) fn new(data_dir: &Path, options: &EtcdOptions, membership: Membership) -> Self {
-        if options.joins || membership == Membership::Shared {
+impl EtcdSurvey {
+    /// Decides what a recovery can start from. For a sole member, this searches the disk for the newest snapshot.
+    pub(crate) fn new(data_dir: &Path, options: &EtcdOptions, membership: EtcdMembership) -> Self {
+        if options.joins || membership == EtcdMembership::Shared {
             return Self::Shared;
         }
-        if membership == Membership::Unknown {
+        if membership == EtcdMembership::Unknown {
             return Self::Unknown;
         }
 
         let directory = options.snapshot_dir.clone().unwrap_or_else(|| data_dir.join("server/db/snapshots"));
         let snapshot = newest_snapshot(&directory)
-            .map(|(taken, path)| Snapshot { taken, restore_command: restore_command(&path, data_dir, options) });
+            .map(|(taken, path)| EtcdSnapshot { taken, restore_command: restore_command(&path, data_dir, options) });
         Self::Sole { directory: directory.display().to_string(), snapshot }
     }
 }
@@ -139,7 +143,11 @@ impl Survey {
 /// The time in the name is used, because copying a file changes its modification time.
 fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
     let dated = |entry: std::fs::DirEntry| {
-        entry.metadata().ok().filter(|file| file.is_file() && file.size() > 0)?;
+        let metadata = entry.metadata().ok()?;
+        if !metadata.is_file() || metadata.size() == 0 {
+            return None;
+        }
+
         let name = entry.file_name().into_string().ok()?;
         let (_, time) = name.trim_end_matches(".zip").rsplit_once('-')?;
         Some((time.parse::<u32>().ok()?.into(), entry.path()))
@@ -147,13 +155,14 @@ fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
     directory.read_dir().ok()?.flatten().filter_map(dated).max()
 }
 
+/// The shell command that resets the cluster to `snapshot`.
 fn restore_command(snapshot: &Path, data_dir: &Path, options: &EtcdOptions) -> String {
     let mut words = Vec::new();
     let mut file = shell_word(snapshot);
     // Current versions fail to restore a compressed snapshot (k3s issue 14526).
     if snapshot.extension().is_some_and(|extension| extension == "zip") {
-        words.push(format!("unzip -p {file} >{UNZIPPED} &&"));
-        file = UNZIPPED.into();
+        words.push(format!("unzip -p {file} >{UNZIPPED_SNAPSHOT} &&"));
+        file = UNZIPPED_SNAPSHOT.into();
     }
 
     words.push(format!("k3s server --cluster-reset --cluster-reset-restore-path={file}"));

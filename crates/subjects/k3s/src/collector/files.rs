@@ -6,7 +6,7 @@
 pub use zeta_bft_host::files::is_key_or_certificate;
 
 use super::certificates::{self, Certificate};
-use super::stamp::Stamp;
+use super::stamp::FileStamp;
 use crate::settings::K3sSettings;
 use procfs_core::process::MountInfo;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
@@ -20,12 +20,12 @@ use std::time::Duration;
 use zeta_bft_host::files::{is_blank, open_plain, read_regular};
 
 /// Maximum entries read from k3s's `agent` directory.
-const ENTRIES: usize = 1024;
+const MAX_ENTRIES: usize = 1024;
 /// Maximum size of a certificate file, in bytes.
-const CERTIFICATE_MAX: u64 = 256 * 1024;
-const MOUNTS: &str = "/proc/self/mountinfo";
+const MAX_CERTIFICATE_BYTES: u64 = 256 * 1024;
+const MOUNTINFO: &str = "/proc/self/mountinfo";
 /// Maximum number of certificate files that are read.
-const CERTIFICATE_FILES: usize = 128;
+const MAX_CERTIFICATE_FILES: usize = 128;
 
 /// A file system that k3s needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,14 +74,14 @@ impl FileFacts {
 }
 
 /// Checks k3s's files, and caches certificates whose files have not changed.
-pub struct Files {
+pub struct K3sFileChecker {
     settings: K3sSettings,
-    read: BTreeMap<PathBuf, (Stamp, Vec<Certificate>)>,
+    read: BTreeMap<PathBuf, (FileStamp, Vec<Certificate>)>,
     /// The files that were empty in the previous check; `None` if that check could not read the directory.
     empty_before: Option<BTreeSet<PathBuf>>,
 }
 
-impl Files {
+impl K3sFileChecker {
     pub fn new(settings: &K3sSettings) -> Self {
         Self { settings: settings.clone(), read: BTreeMap::new(), empty_before: None }
     }
@@ -89,11 +89,11 @@ impl Files {
     /// Checks k3s's file systems, keys and certificates once. This does blocking I/O.
     pub fn look(&mut self) -> FileFacts {
         let mut facts = FileFacts::default();
-        self.mounts(&mut facts);
+        self.measure_mounts(&mut facts);
 
         let mut files: BTreeSet<PathBuf> = self.settings.certificates.iter().cloned().collect();
         let before = self.empty_before.take();
-        match keys_and_certificates(&self.settings.agent_folder) {
+        match list_keys_and_certificates(&self.settings.agent_folder) {
             Ok(found) => {
                 let mut empty = BTreeSet::new();
                 for (path, size) in found {
@@ -110,42 +110,45 @@ impl Files {
                 facts.keys_seen = before.is_some();
                 self.empty_before = Some(empty);
             }
-            Err(error) => facts.unseen.push(unseen(&self.settings.agent_folder, &error)),
+            Err(error) => facts.unseen.push(unreadable_message(&self.settings.agent_folder, &error)),
         }
 
         self.read_certificates(files, &mut facts);
         facts
     }
 
-    fn mounts(&self, facts: &mut FileFacts) {
+    /// Adds to `facts` the free space of each file system that k3s needs.
+    fn measure_mounts(&self, facts: &mut FileFacts) {
         let mut devices = BTreeSet::new();
         // A mount point's name need not be UTF-8.
-        let read_only = read_only(&String::from_utf8_lossy(&std::fs::read(MOUNTS).unwrap_or_default()));
+        let read_only_ids =
+            read_only_mount_ids(&String::from_utf8_lossy(&std::fs::read(MOUNTINFO).unwrap_or_default()));
         for path in &self.settings.mounts {
-            let looked = std::fs::metadata(path).and_then(|m| Ok((m.dev(), rustix::fs::statvfs(path)?)));
-            match looked {
+            let measured = std::fs::metadata(path).and_then(|m| Ok((m.dev(), rustix::fs::statvfs(path)?)));
+            match measured {
                 Ok((device, fs)) if devices.insert(device) => facts.mounts.push(Mount {
                     path: path.clone(),
                     free_bytes: fs.f_bavail.saturating_mul(fs.f_frsize),
                     bytes: fs.f_blocks.saturating_mul(fs.f_frsize),
                     free_inodes: fs.f_favail,
                     inodes: fs.f_files,
-                    read_only: mount_of(path).is_some_and(|mount| read_only.contains(&mount)),
+                    read_only: mount_id(path).is_some_and(|mount| read_only_ids.contains(&mount)),
                 }),
                 Ok(_) => {}
-                Err(error) => facts.unseen.push(unseen(path, &error)),
+                Err(error) => facts.unseen.push(unreadable_message(path, &error)),
             }
         }
     }
 
+    /// Adds the certificates in `files` to `facts`. A file is parsed again only if it has changed.
     fn read_certificates(&mut self, files: BTreeSet<PathBuf>, facts: &mut FileFacts) {
         let mut kept = BTreeMap::new();
-        for path in files.into_iter().take(CERTIFICATE_FILES) {
-            let read = Stamp::of(&path).and_then(|stamp| match self.read.remove(&path) {
+        for path in files.into_iter().take(MAX_CERTIFICATE_FILES) {
+            let read = FileStamp::read(&path).and_then(|stamp| match self.read.remove(&path) {
                 Some((before, certificates)) if before == stamp => Ok((stamp, certificates)),
                 _ => {
-                    let pem = read_regular(&path, CERTIFICATE_MAX)?;
-                    Ok((stamp, certificates::read_pem(&pem, &path.display().to_string())))
+                    let pem = read_regular(&path, MAX_CERTIFICATE_BYTES)?;
+                    Ok((stamp, certificates::parse_pem(&pem, &path.display().to_string())))
                 }
             });
             match read {
@@ -155,7 +158,7 @@ impl Files {
                 }
                 // A missing certificate file is not an error, because it has no expiry to report.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => facts.unseen.push(unseen(&path, &error)),
+                Err(error) => facts.unseen.push(unreadable_message(&path, &error)),
             }
         }
         self.read = kept;
@@ -166,27 +169,28 @@ impl Files {
 ///
 /// This reads the superblock options (the last field), not the per-mount options, because the unit's sandbox makes
 /// every mount read-only for this process. Since Linux 6.15, ext4 shows `emergency_ro` after an error.
-fn read_only(mounts: &str) -> BTreeSet<u64> {
+fn read_only_mount_ids(mounts: &str) -> BTreeSet<u64> {
     let is_read_only =
-        |mount: &MountInfo| ["ro", "emergency_ro"].iter().any(|it| mount.super_options.contains_key(*it));
+        |mount: &MountInfo| ["ro", "emergency_ro"].iter().any(|option| mount.super_options.contains_key(*option));
     let mounts = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok());
     mounts.filter(is_read_only).filter_map(|mount| mount.mnt_id.try_into().ok()).collect()
 }
 
 /// The id of the mount that contains `path`; `None` before Linux 5.8.
-pub(crate) fn mount_of(path: &Path) -> Option<u64> {
+pub(crate) fn mount_id(path: &Path) -> Option<u64> {
     let seen = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
-    (seen.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(seen.stx_mnt_id)
+    let has_mount_id = seen.stx_mask & StatxFlags::MNT_ID.bits() != 0;
+    has_mount_id.then_some(seen.stx_mnt_id)
 }
 
-fn unseen(path: &Path, error: &io::Error) -> String {
+fn unreadable_message(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
 /// The key and certificate files directly in `directory`, with their sizes. Symbolic links are not followed.
-fn keys_and_certificates(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+fn list_keys_and_certificates(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory)?.take(ENTRIES) {
+    for entry in std::fs::read_dir(directory)?.take(MAX_ENTRIES) {
         let entry = entry?;
         let path = entry.path();
         if !is_key_or_certificate(&path) {
@@ -200,6 +204,7 @@ fn keys_and_certificates(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
             Err(error) => return Err(error),
         }
     }
+
     // Also check the embedded registry's key (k3s `pkg/spegel/spegel.go`). The rest of `containerd/` is skipped,
     // because it holds container data.
     let peer_key = directory.join("containerd/peer.key");
@@ -213,13 +218,13 @@ fn keys_and_certificates(directory: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
 mod tests {
     use super::*;
     use crate::probes::tests::authority::{Authority, END};
-    use crate::settings::{K3sSettings, Role};
+    use crate::settings::{K3sSettings, NodeRole};
 
-    fn looking_at(directory: &Path) -> Files {
-        let mut settings = K3sSettings::new(Role::Server);
+    fn looking_at(directory: &Path) -> K3sFileChecker {
+        let mut settings = K3sSettings::new(NodeRole::Server);
         settings.agent_folder = directory.into();
         settings.mounts = vec![directory.into(), "/proc".into(), directory.into(), "/nowhere/at/all".into()];
-        Files::new(&settings)
+        K3sFileChecker::new(&settings)
     }
 
     #[test]
@@ -243,10 +248,10 @@ mod tests {
             line(23, "rw", "rw,emergency_ro"),
             line(24, "rw", "rw"),
         ];
-        assert_eq!(read_only(&mounts.concat()), [22, 23].into());
-        let here = std::fs::read_to_string(MOUNTS).unwrap();
+        assert_eq!(read_only_mount_ids(&mounts.concat()), [22, 23].into());
+        let here = std::fs::read_to_string(MOUNTINFO).unwrap();
         let proc = here.lines().find(|line| line.split(' ').nth(4) == Some("/proc")).unwrap();
-        assert_eq!(mount_of("/proc".as_ref()), proc.split(' ').next().unwrap().parse().ok());
+        assert_eq!(mount_id("/proc".as_ref()), proc.split(' ').next().unwrap().parse().ok());
     }
 
     #[test]
@@ -318,12 +323,12 @@ mod tests {
             std::fs::write(tls.join(name), &leaf).unwrap();
         }
         let seen = |role| {
-            let facts = Files::new(&K3sSettings::with_data(role, dir.path())).look();
+            let facts = K3sFileChecker::new(&K3sSettings::with_data(role, dir.path())).look();
             facts.certificates.into_iter().map(|c| (PathBuf::from(c.place), c.not_after)).collect::<Vec<_>>()
         };
         let own = ["client-controller.crt", "client-scheduler.crt"].map(|name| (tls.join(name), END));
-        assert_eq!(seen(Role::Server), own, "what an older k3s left there is never renewed");
-        assert_eq!(seen(Role::Agent), []);
+        assert_eq!(seen(NodeRole::Server), own, "what an older k3s left there is never renewed");
+        assert_eq!(seen(NodeRole::Agent), []);
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use zeta_bft_host::files;
 
-/// k3s writes this file, in its data directory, at each start with flannel (`createFlannelConf` in `pkg/agent/flannel`).
+/// k3s writes this file, in its data directory, at each start with flannel (`createFlannelConf` in
+/// `pkg/agent/flannel`).
 pub(crate) const NET_CONF: &str = "agent/etc/flannel/net-conf.json";
 /// flannel writes this file after it has created its links.
 pub(crate) const SUBNET_FILE: &str = "run/flannel/subnet.env";
@@ -25,11 +26,11 @@ struct NetConf {
     #[serde(rename = "EnableIPv6", default)]
     ipv6: bool,
     #[serde(rename = "Backend")]
-    backend: Backend,
+    backend: FlannelBackend,
 }
 
 #[derive(Deserialize)]
-struct Backend {
+struct FlannelBackend {
     #[serde(rename = "Type")]
     kind: String,
     #[serde(rename = "VNI")]
@@ -38,7 +39,7 @@ struct Backend {
 
 /// What flannel has set up in one run of k3s.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Created {
+pub(crate) struct FlannelSetup {
     /// Its VXLAN links.
     pub(crate) links: Vec<String>,
     /// k3s's `flannel-iface`. Without it, flannel uses the interface of the default route.
@@ -51,8 +52,9 @@ pub(crate) struct Created {
     pub(crate) has_ipv6_network: bool,
 }
 
-impl Created {
-    /// `None` unless k3s's own flannel has finished starting in the current run of `unit`.
+impl FlannelSetup {
+    /// Reads what flannel has set up from its configuration. Returns `None` unless k3s's own flannel has finished
+    /// starting in the current run of `unit`.
     pub(crate) fn read(root: &Path, unit: &str, data_dir: &Path, parent: Option<&str>) -> Option<Self> {
         let written = |path: &Path| path.symlink_metadata().ok()?.modified().ok();
         let path = data_dir.join(NET_CONF);
@@ -67,9 +69,14 @@ impl Created {
         let mut links = Vec::new();
         if conf.backend.kind == "vxlan" {
             let vni = conf.backend.vni.unwrap_or(DEFAULT_VNI);
-            links.extend(conf.ipv4.unwrap_or(true).then(|| format!("flannel.{vni}")));
-            links.extend(conf.ipv6.then(|| format!("flannel-v6.{vni}")));
+            if conf.ipv4.unwrap_or(true) {
+                links.push(format!("flannel.{vni}"));
+            }
+            if conf.ipv6 {
+                links.push(format!("flannel-v6.{vni}"));
+            }
         }
+
         Some(Self {
             links,
             parent: parent.map(str::to_owned),

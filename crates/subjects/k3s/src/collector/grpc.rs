@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 /// Calls a unary method. With `()` as the answer's type, its fields are skipped.
-pub(super) async fn call<Q, A>(channel: &Channel, path: &'static str, request: Request<Q>) -> Result<A, Status>
+pub(super) async fn call_unary<Q, A>(channel: &Channel, path: &'static str, request: Request<Q>) -> Result<A, Status>
 where
     Q: Message + 'static,
     A: Message + Default + 'static,

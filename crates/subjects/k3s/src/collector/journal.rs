@@ -4,7 +4,7 @@
 //! an exit within milliseconds, and would match the wrong rule if the fatal line were missing.
 
 use crate::log::fatal::{self, Fatal};
-use crate::log::journal::{NewEntries, read_back_to};
+use crate::log::journal::{NewEntries, read_back_to_cursor};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::ffi::OsStr;
@@ -20,21 +20,22 @@ use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_host::tools::{self, journalctl};
 
 /// The time limit for `journalctl --sync`.
-const SYNC_LIMIT: Duration = Duration::from_secs(1);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `journalctl` queries one at a time. If a query hangs, further queries fail until its process has exited.
-pub(super) struct Journal {
+pub(super) struct JournalReader {
     program: PathBuf,
     /// A query that timed out, kept until its process and its reader have exited.
     stuck: Option<(Child, AbortHandle)>,
 }
 
-impl Journal {
-    pub(super) fn of_systemd() -> Self {
-        Self::of(journalctl::PROGRAM.into())
+impl JournalReader {
+    pub(super) fn with_journalctl() -> Self {
+        Self::with_program(journalctl::PROGRAM.into())
     }
 
-    pub(super) fn of(program: PathBuf) -> Self {
+    /// Runs `program` in place of `journalctl`.
+    pub(super) fn with_program(program: PathBuf) -> Self {
         Self { program, stuck: None }
     }
 
@@ -53,16 +54,21 @@ impl Journal {
     ) -> Result<Option<Fatal>, String> {
         self.check_not_stuck()?;
         // Ask journald to write out pending entries first. A failure is harmless, because the query is repeated later.
-        let _ =
-            tokio::time::timeout(limit.min(SYNC_LIMIT), self.command(["--sync"]).stdout(Stdio::null()).status()).await;
+        let _ = tokio::time::timeout(limit.min(SYNC_TIMEOUT), self.command(["--sync"]).stdout(Stdio::null()).status())
+            .await;
+
         let name = unit.to_owned();
         let parse = move |output: BufReader<File>| fatal::last_fatal(output, &name, present);
-        self.read(fatal::arguments(unit), limit, parse, Option::is_none).await
+        self.run_query(fatal::journalctl_arguments(unit), limit, parse, Option::is_none).await
     }
 
     /// The unit's latest invocation id, taken from systemd's own log messages. This works even if k3s itself logged
     /// nothing.
-    pub(super) async fn last_run(&mut self, unit: &str, limit: Duration) -> Result<Option<InvocationId>, String> {
+    pub(super) async fn last_invocation(
+        &mut self,
+        unit: &str,
+        limit: Duration,
+    ) -> Result<Option<InvocationId>, String> {
         self.check_not_stuck()?;
         let fixed =
             ["--reverse", "--quiet", "--no-pager", "--output=json", "--output-fields=INVOCATION_ID", "--lines=8"];
@@ -72,9 +78,9 @@ impl Journal {
         let parse = |output: BufReader<File>| {
             let entries = serde_json::Deserializer::from_reader(output).into_iter::<Value>();
             let mut entries = entries.take(8).map_while(Result::ok);
-            Ok(entries.find_map(|entry| fatal::invocation(entry["INVOCATION_ID"].as_str()?)))
+            Ok(entries.find_map(|entry| fatal::parse_invocation_id(entry["INVOCATION_ID"].as_str()?)))
         };
-        self.read(arguments.collect(), limit, parse, Option::is_none).await
+        self.run_query(arguments.collect(), limit, parse, Option::is_none).await
     }
 
     /// The unit's entries since `cursor`.
@@ -86,18 +92,20 @@ impl Journal {
     ) -> Result<NewEntries, String> {
         self.check_not_stuck()?;
         let is_first = cursor.is_none();
-        self.read(
-            fatal::arguments(unit),
+        self.run_query(
+            fatal::journalctl_arguments(unit),
             limit,
-            |output| read_back_to(output, cursor),
+            |output| read_back_to_cursor(output, cursor),
             |new| is_first && new.entries.is_empty(),
         )
         .await
     }
 
+    /// Fails if a query that timed out has still not exited.
     fn check_not_stuck(&mut self) -> Result<(), String> {
         if let Some((child, reading)) = &mut self.stuck {
-            if !(reading.is_finished() && matches!(child.try_wait(), Ok(Some(_)))) {
+            let has_exited = reading.is_finished() && matches!(child.try_wait(), Ok(Some(_)));
+            if !has_exited {
                 return Err("journalctl was killed but has not exited; check the disk".to_owned());
             }
             self.stuck = None;
@@ -108,7 +116,7 @@ impl Journal {
     /// Runs journalctl with `arguments` and passes its output to `parse`. Once `parse` has found something, journalctl
     /// is killed and its exit status is ignored. If `found_nothing` is true for the result, a failed journalctl is an
     /// error.
-    async fn read<T: Send + 'static>(
+    async fn run_query<T: Send + 'static>(
         &mut self,
         arguments: Vec<String>,
         limit: Duration,
@@ -125,14 +133,14 @@ impl Journal {
         let answered = tokio::time::timeout(limit, async {
             let read = (&mut reading).await;
             // Kill journalctl if the parser found a result or failed, because the remaining output is not needed.
-            let whole = matches!(&read, Ok(Ok(found)) if found_nothing(found));
-            if !whole {
+            let is_empty = matches!(&read, Ok(Ok(found)) if found_nothing(found));
+            if !is_empty {
                 let _ = child.start_kill();
             }
-            (read, child.wait().await, whole)
+            (read, child.wait().await, is_empty)
         });
 
-        let Ok((read, ended, whole)) = answered.await else {
+        let Ok((read, ended, is_empty)) = answered.await else {
             let _ = child.start_kill();
             self.stuck = Some((child, reading.abort_handle()));
             return Err(format!("journalctl timed out after {limit:?}"));
@@ -141,7 +149,7 @@ impl Journal {
         let found = read.map_err(|_| "the journal reader panicked".to_owned())?.map_err(failed)?;
         match ended {
             // SIGPIPE is not a failure: the parser closes the pipe once it has read the last two invocations of k3s.
-            Ok(status) if whole && !status.success() && status.signal() != Some(Signal::PIPE.as_raw()) => {
+            Ok(status) if is_empty && !status.success() && status.signal() != Some(Signal::PIPE.as_raw()) => {
                 Err(format!("journalctl failed with {status}"))
             }
             Err(error) => Err(failed(error)),

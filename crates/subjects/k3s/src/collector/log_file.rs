@@ -1,7 +1,7 @@
 //! Follows k3s's log file. With `--log FILE`, k3s logs there instead of to the journal.
 
-use crate::log::fatal::next_line;
-use crate::log::{RunLog, Tally};
+use crate::log::fatal::read_bounded_line;
+use crate::log::{ErrorTally, RunLog};
 use crate::settings::pods::PodSettings;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,33 +11,34 @@ use zeta_bft_host::{clock, files};
 use zeta_bft_untrusted::plain;
 
 /// Maximum bytes of existing content that are read when the collector starts.
-const BACKLOG: u64 = 256 * 1024;
+const BACKLOG_BYTES: u64 = 256 * 1024;
 /// Maximum bytes of one read: enough for the goroutine stacks after a panic.
 const MAX_READ: u64 = 8 * 1024 * 1024;
 
-pub(super) struct LogFile {
+pub(super) struct LogFileFollower {
     path: PathBuf,
     /// The inode and the offset of the first unread byte.
     position: Option<(u64, u64)>,
-    tally: Tally,
+    tally: ErrorTally,
 }
 
-impl LogFile {
+impl LogFileFollower {
     pub(super) fn new(path: PathBuf, pods: PodSettings) -> Self {
-        Self { path, position: None, tally: Tally::new(pods) }
+        Self { path, position: None, tally: ErrorTally::new(pods) }
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
+    /// Starts a new tally, because k3s has been started again.
     pub(super) fn begin_run(&mut self) {
         self.tally.begin_run();
     }
 
     /// Reads the new lines, and dates them by the file's modification time. Refuses a symbolic link, because error
     /// lines from the link's target would end up in the world-readable report.
-    pub(super) fn read(&mut self, now: Duration) -> io::Result<RunLog> {
+    pub(super) fn read_new_lines(&mut self, now: Duration) -> io::Result<RunLog> {
         let mut file = files::open_plain(&self.path)?;
         let metadata = file.metadata()?;
         let inode = metadata.ino();
@@ -47,7 +48,7 @@ impl LogFile {
             Some((known, offset)) if known == inode && offset <= size => offset,
             // The file was rotated or truncated, so read it from the start.
             Some(_) => 0,
-            None => size.saturating_sub(BACKLOG),
+            None => size.saturating_sub(BACKLOG_BYTES),
         };
         let start = unread.max(size.saturating_sub(MAX_READ));
         let mut is_fragment = start > 0 && self.position != Some((inode, start));
@@ -58,13 +59,16 @@ impl LogFile {
         let mut reader = BufReader::new(file.take(size - start));
         let mut line = Vec::new();
         let mut end = size;
-        while let Some(whole) = next_line(&mut reader, &mut line)? {
+        while let Some(whole) = read_bounded_line(&mut reader, &mut line)? {
             if whole && !line.ends_with(b"\n") {
                 // k3s is still writing this line, so leave it for the next read.
                 end -= line.len() as u64;
-            } else if !std::mem::take(&mut is_fragment) {
+            } else if is_fragment {
+                // Skip the first line, because the read may have begun in its middle.
+                is_fragment = false;
+            } else {
                 let text = plain(&String::from_utf8_lossy(&line));
-                self.tally.push(text.split(['\n', '\r']).next().unwrap_or_default(), at, None);
+                self.tally.add_line(text.split(['\n', '\r']).next().unwrap_or_default(), at, None);
             }
         }
 

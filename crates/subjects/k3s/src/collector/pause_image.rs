@@ -1,7 +1,7 @@
 //! Asks containerd whether it has the pause image, which every pod needs to start.
 
 use super::grpc;
-use super::report::containerd::{Runtime, State};
+use super::report::containerd::{ContainerdFacts, ContainerdState};
 use crate::log::RunLog;
 use std::path::Path;
 use tonic::Request;
@@ -33,46 +33,50 @@ struct ImageStatusResponse {
 
 /// Remembers that the missing image could not be pulled. A restart of k3s empties the log, but does not end the fault.
 #[derive(Default)]
-pub(super) struct PullWatch {
+pub(super) struct PausePullWatch {
     has_failed: bool,
 }
 
-impl PullWatch {
-    /// Leaves a missing image in `runtime` only if it could not be pulled. A new node lacks it until the first pod starts.
-    pub(super) fn qualify(&mut self, runtime: &mut Runtime, log: &RunLog) {
-        if runtime.state == State::Ready {
+impl PausePullWatch {
+    /// Clears the missing pause image in `runtime` unless a pull of it has failed. A new node lacks the image until its
+    /// first pod starts.
+    pub(super) fn clear_unless_pull_failed(&mut self, runtime: &mut ContainerdFacts, log: &RunLog) {
+        if runtime.state == ContainerdState::Ready {
             self.has_failed =
                 runtime.missing_pause_image.is_some() && (self.has_failed || log.pause_pull_error().is_some());
         }
-        runtime.missing_pause_image.take_if(|_| !self.has_failed);
+        if !self.has_failed {
+            runtime.missing_pause_image = None;
+        }
     }
 }
 
 /// The name of the pause image in containerd's configuration.
-pub(super) fn name(data_dir: &Path) -> Option<String> {
-    name_in(&files::read_text(&data_dir.join(CONFIG), MAX_CONFIG).ok()?)
+pub(super) fn read_image_name(data_dir: &Path) -> Option<String> {
+    parse_image_name(&files::read_text(&data_dir.join(CONFIG), MAX_CONFIG).ok()?)
 }
 
-fn name_in(config: &str) -> Option<String> {
+fn parse_image_name(config: &str) -> Option<String> {
     let config: toml::Table = config.parse().ok()?;
     let plugins = config.get("plugins")?;
     let since_version_3 = || plugins.get("io.containerd.cri.v1.images")?.get("pinned_images")?.get("sandbox");
-    let before = || ["io.containerd.grpc.v1.cri", "cri"].iter().find_map(|cri| plugins.get(cri)?.get("sandbox_image"));
+    let before_version_3 =
+        || ["io.containerd.grpc.v1.cri", "cri"].iter().find_map(|cri| plugins.get(cri)?.get("sandbox_image"));
 
-    since_version_3().or_else(before)?.as_str().map(str::to_owned)
+    since_version_3().or_else(before_version_3)?.as_str().map(str::to_owned)
 }
 
 /// Whether the CRI answers that it does not have the image.
 pub(super) async fn is_missing(channel: &Channel, image: &str) -> bool {
     let ask = async |path: &'static str| {
         let request = Request::new(ImageStatusRequest { image: Some(ImageSpec { image: image.to_owned() }) });
-        let response: ImageStatusResponse = grpc::call(channel, path, request).await.ok()?;
+        let response: ImageStatusResponse = grpc::call_unary(channel, path, request).await.ok()?;
         Some(response.image.is_none())
     };
 
     match ask("/runtime.v1.ImageService/ImageStatus").await {
         Some(is_missing) => is_missing,
-        // containerd before 1.6.
+        // containerd before 1.6 has only the `v1alpha2` API.
         None => ask("/runtime.v1alpha2.ImageService/ImageStatus").await == Some(true),
     }
 }
@@ -84,23 +88,24 @@ mod tests {
     #[test]
     fn a_missing_image_is_reported_from_a_failed_pull_until_it_is_back() {
         let line = r#"E0102 03:04:05.678901 1 log.go:32] "RunPodSandbox from runtime service failed" err="failed to get sandbox image""#;
-        let failed = crate::diagnose::input::read(line.as_bytes()).unwrap().runs.remove(0).log;
+        let failed = crate::diagnose::input::read_saved_log(line.as_bytes()).unwrap().runs.remove(0).log;
         let quiet = RunLog::default();
-        let mut watch = PullWatch::default();
+        let mut watch = PausePullWatch::default();
 
         for (step, state, is_missing, log, is_reported) in [
-            ("no pod needs it yet", State::Ready, true, &quiet, false),
-            ("the pull fails", State::Ready, true, &failed, true),
-            ("k3s restarts", State::Absent, false, &quiet, false),
-            ("it has restarted", State::Ready, true, &quiet, true),
-            ("it is imported", State::Ready, false, &failed, false),
-            ("it is deleted again", State::Ready, true, &quiet, false),
+            ("no pod needs it yet", ContainerdState::Ready, true, &quiet, false),
+            ("the pull fails", ContainerdState::Ready, true, &failed, true),
+            ("k3s restarts", ContainerdState::Absent, false, &quiet, false),
+            ("it has restarted", ContainerdState::Ready, true, &quiet, true),
+            ("it is imported", ContainerdState::Ready, false, &failed, false),
+            ("it is deleted again", ContainerdState::Ready, true, &quiet, false),
         ] {
             let missing_pause_image = is_missing.then(|| "pause:1".to_owned());
             let failing_for = std::time::Duration::ZERO;
-            let mut runtime = Runtime { state, was_ready: true, failing_for, failure: None, missing_pause_image };
+            let mut runtime =
+                ContainerdFacts { state, was_ready: true, failing_for, failure: None, missing_pause_image };
 
-            watch.qualify(&mut runtime, log);
+            watch.clear_unless_pull_failed(&mut runtime, log);
             assert_eq!(runtime.missing_pause_image.is_some(), is_reported, "{step}");
         }
     }
@@ -112,8 +117,8 @@ mod tests {
             "version = 2\n[plugins.\"io.containerd.grpc.v1.cri\"]\nsandbox_image = 'pause:1'",
             "version = 3\n[plugins.'io.containerd.cri.v1.images'.pinned_images]\nsandbox = 'pause:1'",
         ] {
-            assert_eq!(name_in(config).as_deref(), Some("pause:1"), "{config}");
+            assert_eq!(parse_image_name(config).as_deref(), Some("pause:1"), "{config}");
         }
-        assert_eq!(name_in("version = 2"), None);
+        assert_eq!(parse_image_name("version = 2"), None);
     }
 }

@@ -11,16 +11,16 @@ pub mod containerd;
 pub mod fingerprint;
 pub(crate) mod network;
 
-use super::etcd_files::Survey;
+use super::etcd_files::EtcdSurvey;
 use super::files::FileFacts;
-use super::flannel::Created;
+use super::flannel::FlannelSetup;
 use crate::log::RunLog;
-use crate::log::fatal::{FATAL_MAX, Fatal, invocation};
-use crate::settings::discovery::Setup;
+use crate::log::fatal::{FATAL_MAX, Fatal, parse_invocation_id};
+use crate::settings::discovery::K3sSetup;
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use crate::settings::discovery::eviction::usage::Usage;
-use crate::settings::discovery::lint::Mistake;
-use containerd::Runtime;
+use crate::settings::discovery::eviction::usage::ResourceUsage;
+use crate::settings::discovery::lint::ConfigMistake;
+use containerd::ContainerdFacts;
 use fingerprint::Fingerprint;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -35,7 +35,7 @@ const VERSION: u32 = 1;
 /// Maximum age of the collector's report: four of its sampling intervals.
 pub const FRESH: Duration = Duration::from_secs(20);
 /// Maximum size of a report, in bytes.
-const TEXT_MAX: u64 = 256 * 1024;
+const MAX_REPORT_BYTES: u64 = 256 * 1024;
 
 /// An invocation of the k3s unit, as systemd records it in `/run/systemd/units`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,30 +73,30 @@ pub(crate) struct RootDetails {
     /// The invocation id of the k3s that wrote `log`, in hexadecimal.
     pub(crate) run: Option<String>,
     pub(crate) log: RunLog,
-    pub(crate) setup: Option<Setup>,
+    pub(crate) setup: Option<K3sSetup>,
     pub(crate) empty_password: bool,
     /// When the newest of k3s's certificates becomes valid, in seconds of Unix time.
     pub(crate) certificates_start: Option<u64>,
     pub(crate) has_tombstone: bool,
     pub(crate) fingerprint: Option<Fingerprint>,
-    pub(crate) runtime: Option<Runtime>,
+    pub(crate) runtime: Option<ContainerdFacts>,
     /// The file systems that have an eviction threshold; `None` if unknown.
-    pub(crate) disks: Option<Vec<Usage>>,
+    pub(crate) disks: Option<Vec<ResourceUsage>>,
     /// Usage of memory and process IDs. This is a separate field because older agents reject unknown resource kinds in
     /// `disks`.
-    pub(crate) memory_and_pids: Vec<Usage>,
+    pub(crate) memory_and_pids: Vec<ResourceUsage>,
     /// The servers that a worker's load balancer knows.
     pub(crate) servers: Vec<SocketAddr>,
     /// The mistakes in k3s's configuration files; `None` if unknown.
-    pub(crate) mistakes: Option<Vec<Mistake>>,
-    pub(crate) flannel: Option<Created>,
+    pub(crate) mistakes: Option<Vec<ConfigMistake>>,
+    pub(crate) flannel: Option<FlannelSetup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dns: Option<ClusterDns>,
     /// Whether k3s runs its own flannel, whose CNI configuration is gone.
     pub(crate) has_lost_cni_file: bool,
-    pub(crate) etcd: Option<Survey>,
+    pub(crate) etcd: Option<EtcdSurvey>,
     /// `None` unless k3s runs with a configuration that parses, and neither that nor its binary has changed.
-    pub(crate) restartable: Option<Restartable>,
+    pub(crate) restartable: Option<RestartFacts>,
     /// Why the latest read of k3s's error lines failed.
     pub(crate) log_error: Option<String>,
     /// One message for each item that could not be read.
@@ -105,7 +105,7 @@ pub(crate) struct RootDetails {
 
 /// The facts about a k3s that would start again with the files that it has now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Restartable {
+pub(crate) struct RestartFacts {
     /// Whether the cluster may have other servers that count on this one. False for a worker and a sole server.
     pub(crate) has_peers: bool,
     pub(crate) is_server: bool,
@@ -113,7 +113,7 @@ pub(crate) struct Restartable {
 
 /// Why a report from the collector is rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Disbelief {
+pub enum ReportRejection {
     #[error("the collector has published nothing; see `systemctl status zeta-bft-lookout`")]
     Missing,
     #[error("cannot read the collector's file: {0}")]
@@ -124,7 +124,7 @@ pub enum Disbelief {
     /// The file has this mode, which lets other users write it.
     #[error("the collector's file has mode {0:04o}, which lets other users write it")]
     Writable(u32),
-    #[error("the collector's file is larger than {TEXT_MAX} bytes")]
+    #[error("the collector's file is larger than {MAX_REPORT_BYTES} bytes")]
     TooLong,
     #[error("the collector's file is malformed: {0}")]
     Malformed(String),
@@ -141,30 +141,30 @@ pub enum Disbelief {
     Ahead { ahead: Duration },
 }
 
-fn disbelief(rejected: Rejected) -> Disbelief {
+fn to_report_rejection(rejected: Rejected) -> ReportRejection {
     match rejected {
-        Rejected::Missing => Disbelief::Missing,
-        Rejected::Unreadable(error) => Disbelief::Unreadable(error),
-        Rejected::WrongOwner { uid } => Disbelief::NotRoots(uid),
-        Rejected::WritableByOthers { mode } => Disbelief::Writable(mode),
-        Rejected::TooLarge => Disbelief::TooLong,
-        Rejected::Malformed(error) => Disbelief::Malformed(error.to_string()),
-        Rejected::Stale { age } => Disbelief::Stale { age },
-        Rejected::InFuture { ahead } => Disbelief::Ahead { ahead },
+        Rejected::Missing => ReportRejection::Missing,
+        Rejected::Unreadable(error) => ReportRejection::Unreadable(error),
+        Rejected::WrongOwner { uid } => ReportRejection::NotRoots(uid),
+        Rejected::WritableByOthers { mode } => ReportRejection::Writable(mode),
+        Rejected::TooLarge => ReportRejection::TooLong,
+        Rejected::Malformed(error) => ReportRejection::Malformed(error.to_string()),
+        Rejected::Stale { age } => ReportRejection::Stale { age },
+        Rejected::InFuture { ahead } => ReportRejection::Ahead { ahead },
     }
 }
 
-/// Checks the age of a file that was read after `now`, and so may also have been written a little after it.
-fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), Disbelief> {
+/// Rejects `content` if it is too old. It may be dated a little after `now`, because its file was read after `now`.
+fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), ReportRejection> {
     match content.check_age(now) {
         Err(Rejected::InFuture { ahead }) if ahead <= FRESH => Ok(()),
-        checked => checked.map_err(disbelief),
+        checked => checked.map_err(to_report_rejection),
     }
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Published {
+struct PublishedReport {
     version: u32,
     subject: String,
     /// The kernel's boot id, in hexadecimal.
@@ -177,7 +177,7 @@ struct Published {
     fatal: Option<PublishedFatal>,
 }
 
-impl Dated for Published {
+impl Dated for PublishedReport {
     const MAX_AGE: Duration = FRESH;
 
     fn date(&self) -> Timestamp {
@@ -207,7 +207,7 @@ pub fn publish(
     taken_at: Timestamp,
     facts: &RootFacts,
 ) -> io::Result<()> {
-    let mut published = Published {
+    let mut published = PublishedReport {
         version: VERSION,
         subject: subject.to_string(),
         boot: boot.to_string(),
@@ -220,21 +220,22 @@ pub fn publish(
             .as_ref()
             .map(|fatal| PublishedFatal { line: fatal.line.clone(), run: fatal.run.to_string() }),
     };
+
     let listed = &mut published.files;
     // Report paths that are not UTF-8 as unreadable, because JSON cannot hold them. k3s itself creates no such files.
     let not_utf8 = listed.empty_files.extract_if(.., |path| path.to_str().is_none());
     listed.unseen.extend(not_utf8.map(|path| format!("{}: the file name is not UTF-8", path.display())));
 
     let size = serde_json::to_vec(&published)?.len();
-    if size as u64 > TEXT_MAX {
-        let why = format!("the file report is too large: {size} bytes, limit {TEXT_MAX}");
+    if size as u64 > MAX_REPORT_BYTES {
+        let why = format!("the file report is too large: {size} bytes, limit {MAX_REPORT_BYTES}");
         published.files = FileFacts::unavailable(why);
     }
     report_file(path).write(&published)
 }
 
-fn report_file(path: &Path) -> PolledFile<Published> {
-    PolledFile::new(path, TEXT_MAX)
+fn report_file(path: &Path) -> PolledFile<PublishedReport> {
+    PolledFile::new(path, MAX_REPORT_BYTES)
 }
 
 /// The content of the `.details` file beside the report. It is a separate file because older agents, which may run with
@@ -255,7 +256,7 @@ impl Dated for PublishedDetails {
 }
 
 fn details_file(report: &Path) -> PolledFile<PublishedDetails> {
-    PolledFile::new(report.with_added_extension("details"), TEXT_MAX)
+    PolledFile::new(report.with_added_extension("details"), MAX_REPORT_BYTES)
 }
 
 /// Writes the details file beside the report at `path`. Call before [`publish`], so the details are never older than
@@ -282,58 +283,63 @@ impl CollectedFile {
 
     /// Reads and validates the collector's report. Pass a fresh [`clock::now`] as `now`, because the report's age is
     /// checked against it.
-    pub fn believed(&self, now: Timestamp) -> Result<RootFacts, Disbelief> {
-        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(disbelief)?;
-        self.understood(&text, || clock::boot_id().map_err(Disbelief::Unreadable), now)
+    pub fn believed(&self, now: Timestamp) -> Result<RootFacts, ReportRejection> {
+        let text = report_file(&self.path).owned_by(self.owner).read_bytes().map_err(to_report_rejection)?;
+        self.understood(&text, || clock::boot_id().map_err(ReportRejection::Unreadable), now)
     }
 
     /// Parses and validates the text of a report. The caller has checked the file's owner and mode.
     pub fn understood(
         &self,
         text: &[u8],
-        boot: impl FnOnce() -> Result<BootId, Disbelief>,
+        boot: impl FnOnce() -> Result<BootId, ReportRejection>,
         now: Timestamp,
-    ) -> Result<RootFacts, Disbelief> {
-        let published: Published =
-            serde_json::from_slice(text).map_err(|error| Disbelief::Malformed(error.to_string()))?;
+    ) -> Result<RootFacts, ReportRejection> {
+        let published: PublishedReport =
+            serde_json::from_slice(text).map_err(|error| ReportRejection::Malformed(error.to_string()))?;
         if published.version != VERSION {
-            return Err(Disbelief::Malformed(format!("version {}, not {VERSION}", published.version)));
+            return Err(ReportRejection::Malformed(format!("version {}, not {VERSION}", published.version)));
         }
         if published.subject != self.subject.as_str() {
-            return Err(Disbelief::OtherSubject(published.subject.chars().take(80).collect()));
+            return Err(ReportRejection::OtherSubject(published.subject.chars().take(80).collect()));
         }
         if published.boot != boot()?.to_string() {
-            return Err(Disbelief::OtherBoot);
+            return Err(ReportRejection::OtherBoot);
         }
         check_age(&published, now)?;
 
-        let known = |text: String| {
-            invocation(&text)
-                .ok_or_else(|| Disbelief::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
+        let parse_id = |text: String| {
+            parse_invocation_id(&text)
+                .ok_or_else(|| ReportRejection::Malformed("an invocation id must be 32 hexadecimal digits".to_owned()))
         };
-        let run = published
-            .run
-            .map(|run| Ok(SeenRun { invocation: known(run.invocation)?, goes_on: run.goes_on }))
-            .transpose()?;
-        let fatal = published
-            .fatal
-            .map(|fatal| match fatal.line.len() {
-                0..=FATAL_MAX => Ok(Fatal { line: fatal.line, run: known(fatal.run)? }),
-                more => Err(Disbelief::Malformed(format!("the fatal line has {more} bytes, limit {FATAL_MAX}"))),
-            })
-            .transpose()?;
+        let run = match published.run {
+            Some(run) => Some(SeenRun { invocation: parse_id(run.invocation)?, goes_on: run.goes_on }),
+            None => None,
+        };
+        let fatal = match published.fatal {
+            Some(fatal) if fatal.line.len() > FATAL_MAX => {
+                let length = fatal.line.len();
+                return Err(ReportRejection::Malformed(format!(
+                    "the fatal line has {length} bytes, limit {FATAL_MAX}"
+                )));
+            }
+            Some(fatal) => Some(Fatal { line: fatal.line, run: parse_id(fatal.run)? }),
+            None => None,
+        };
+
         Ok(RootFacts { files: published.files, fatal, run, journal: published.journal })
     }
 
     /// Reads the details file. Returns `None` if it is missing, malformed, older than [`FRESH`] or writable by a user
     /// other than root.
-    pub(crate) fn details(&self, now: Timestamp) -> Option<RootDetails> {
+    pub(crate) fn read_details(&self, now: Timestamp) -> Option<RootDetails> {
         let published = details_file(&self.path).owned_by(self.owner).read().ok()?;
         check_age(&published, now).ok()?;
         Some(published.details)
     }
 
-    pub(crate) fn why(&self, disbelief: &Disbelief) -> String {
+    /// Says why the report was rejected, after the report's path.
+    pub(crate) fn rejection_message(&self, disbelief: &ReportRejection) -> String {
         format!("{}: {disbelief}", self.path.display())
     }
 }

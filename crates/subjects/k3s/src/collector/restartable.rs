@@ -1,53 +1,63 @@
 //! Finds out whether a restart would start the same k3s again, and whether other servers may count on this one.
 
 use super::etcd_files::is_sole_server;
-use super::report::Restartable;
-use super::stamp::Stamp;
+use super::report::RestartFacts;
+use super::stamp::FileStamp;
 use crate::settings::discovery::drop_ins::is_generated;
-use crate::settings::discovery::inputs::inputs;
-use crate::settings::discovery::{Root, Setup};
+use crate::settings::discovery::inputs::list_start_inputs;
+use crate::settings::discovery::{FileSystemRoot, K3sSetup};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 
 /// How long a search of etcd's database for its members stays valid.
-const MEMBERS_VALID: Duration = Duration::from_mins(5);
+const MEMBERS_LIFETIME: Duration = Duration::from_mins(5);
 
-/// Follows one run of k3s.
+/// Watches, during one run of k3s, for changes to the binary and the configuration that a restart would pick up.
 #[derive(Default)]
 pub(super) struct RestartWatch {
     /// The binary and the configuration files when they were first seen. This shows a deleted file or a changed link.
-    first_seen: Option<Vec<(PathBuf, Stamp)>>,
+    first_seen: Option<Vec<(PathBuf, FileStamp)>>,
     /// Whether the server is alone, and when that was read.
     is_sole: Option<(Timestamp, bool)>,
 }
 
 impl RestartWatch {
-    /// `None` if k3s is not running, or its binary or configuration has changed since it started.
-    pub(super) fn read(&mut self, root: &Path, unit: &str, setup: &Setup, now: Timestamp) -> Option<Restartable> {
+    /// Reads the facts that a planned restart depends on. Returns `None` if k3s is not running, or its binary or
+    /// configuration has changed since it started.
+    pub(super) fn read(&mut self, root: &Path, unit: &str, setup: &K3sSetup, now: Timestamp) -> Option<RestartFacts> {
         let start = root.join(format!("run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
-        let inputs = inputs(root, unit, &setup.data_dir)?;
-        let mut of_kubelet = setup.kubelet_arguments.files(root);
-        of_kubelet.retain(|file| !is_generated(file, &setup.data_dir));
+        let inputs = list_start_inputs(root, unit, &setup.data_dir)?;
+        let mut kubelet_files = setup.kubelet_arguments.config_files(root);
+        kubelet_files.retain(|file| !is_generated(file, &setup.data_dir));
 
-        let paths = inputs.programs.iter().chain(&inputs.files).chain(&of_kubelet).map(|path| Root(root).join(path));
-        let stamps: Vec<_> = paths.filter_map(|path| Stamp::of(&path).ok().map(|stamp| (path, stamp))).collect();
+        let paths = inputs
+            .programs
+            .iter()
+            .chain(&inputs.files)
+            .chain(&kubelet_files)
+            .map(|path| FileSystemRoot(root).join(path));
+        let stamps: Vec<_> = paths.filter_map(|path| FileStamp::read(&path).ok().map(|stamp| (path, stamp))).collect();
 
         let is_newer =
             |found: std::fs::Metadata| (found.ctime(), found.ctime_nsec()) > (start.mtime(), start.mtime_nsec());
         let is_edited = stamps.iter().any(|(path, _)| path.metadata().is_ok_and(is_newer));
-        if *self.first_seen.get_or_insert_with(|| stamps.clone()) != stamps || is_edited {
+        let first_seen = self.first_seen.get_or_insert_with(|| stamps.clone());
+        if is_edited || *first_seen != stamps {
             return None;
         }
 
-        Some(Restartable { is_server: setup.server, has_peers: setup.server && !self.is_sole(setup, now) })
+        Some(RestartFacts { is_server: setup.server, has_peers: setup.server && !self.is_sole(setup, now) })
     }
 
-    fn is_sole(&mut self, setup: &Setup, now: Timestamp) -> bool {
-        self.is_sole.take_if(|(at, _)| now.saturating_since(*at) >= MEMBERS_VALID);
-        // A new server has no datastore yet.
-        self.is_sole = self.is_sole.or_else(|| Some((now, is_sole_server(&setup.data_dir, &setup.etcd)?)));
+    /// Whether this server is known to be the only one of its cluster. The answer is cached for [`MEMBERS_LIFETIME`].
+    fn is_sole(&mut self, setup: &K3sSetup, now: Timestamp) -> bool {
+        self.is_sole.take_if(|(at, _)| now.saturating_since(*at) >= MEMBERS_LIFETIME);
+        if self.is_sole.is_none() {
+            // Nothing is cached for a new server that has no datastore yet.
+            self.is_sole = is_sole_server(&setup.data_dir, &setup.etcd).map(|is_sole| (now, is_sole));
+        }
         self.is_sole.is_some_and(|(_, is_sole)| is_sole)
     }
 }
@@ -78,7 +88,7 @@ mod tests {
         root
     }
 
-    fn read(watch: &mut RestartWatch, root: &Path) -> Option<Restartable> {
+    fn read(watch: &mut RestartWatch, root: &Path) -> Option<RestartFacts> {
         watch.read(root, "k3s.service", &discover(root, "k3s.service").unwrap(), Timestamp::ZERO)
     }
 

@@ -14,14 +14,14 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The checks that are due now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Due {
+pub(super) struct DueChecks {
     pub(super) files: bool,
     pub(super) journal: bool,
 }
 
 /// When each check last ran.
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct CheckSchedule {
     checked: Option<Timestamp>,
     asked: Option<Timestamp>,
     /// The unit's invocation id when systemd's journal was last queried.
@@ -34,32 +34,37 @@ pub(super) struct Schedule {
     may_have_run: bool,
 }
 
-impl Schedule {
+impl CheckSchedule {
     /// Returns the checks that are due and records them as done.
-    pub(super) fn due(&mut self, now: Timestamp, present: Option<InvocationId>) -> Due {
-        let passed = |since: Option<Timestamp>, time| since.is_none_or(|since| now.saturating_since(since) >= time);
-        let changed = self.asked.is_none() || present != self.run || self.may_have_run;
-        let late = self
-            .changed
-            .is_some_and(|(at, again)| REPEAT_AFTER.get(again).is_some_and(|after| now.saturating_since(at) >= *after));
-        let journal = (changed || late || self.wait().is_some_and(|wait| passed(self.asked, wait)))
-            && passed(self.asked, MIN_QUERY_GAP);
+    pub(super) fn take_due_checks(&mut self, now: Timestamp, present: Option<InvocationId>) -> DueChecks {
+        let has_passed = |since: Option<Timestamp>, time| since.is_none_or(|since| now.saturating_since(since) >= time);
+        let run_changed = self.asked.is_none() || present != self.run || self.may_have_run;
+        let is_repeat_due = self.is_repeat_due(now);
+        let is_retry_due = self.retry_delay().is_some_and(|delay| has_passed(self.asked, delay));
+
+        let journal = (run_changed || is_repeat_due || is_retry_due) && has_passed(self.asked, MIN_QUERY_GAP);
         if journal {
             self.asked = Some(now);
             self.run = present;
             self.may_have_run = false;
             self.changed = match self.changed {
-                Some((at, again)) if !changed => Some((at, if late { again + 1 } else { again })),
+                Some((at, repeats)) if !run_changed => Some((at, if is_repeat_due { repeats + 1 } else { repeats })),
                 _ => Some((now, 0)),
             };
         }
 
         // The report names the run that the query found, so its files must be equally new.
-        let files = journal || passed(self.checked, FILE_CHECK_INTERVAL);
+        let files = journal || has_passed(self.checked, FILE_CHECK_INTERVAL);
         if files {
             self.checked = Some(now);
         }
-        Due { files, journal }
+        DueChecks { files, journal }
+    }
+
+    /// Whether the next of the [`REPEAT_AFTER`] delays has passed since k3s last started or exited.
+    fn is_repeat_due(&self, now: Timestamp) -> bool {
+        let Some((changed_at, repeats)) = self.changed else { return false };
+        REPEAT_AFTER.get(repeats).is_some_and(|delay| now.saturating_since(changed_at) >= *delay)
     }
 
     /// How long the collector may sleep before its next check of k3s's files. `None` if it is not idle, because a query
@@ -67,7 +72,12 @@ impl Schedule {
     pub(super) fn idle_time(&self, now: Timestamp, present: Option<InvocationId>) -> Option<Duration> {
         let has_repeated = self.changed.is_some_and(|(_, repeats)| repeats >= REPEAT_AFTER.len());
         let is_idle = has_repeated && present == self.run && !self.may_have_run && self.failures == 0;
-        is_idle.then_some(FILE_CHECK_INTERVAL.saturating_sub(now.saturating_since(self.checked?)))
+        if !is_idle {
+            return None;
+        }
+
+        let since_last_check = now.saturating_since(self.checked?);
+        Some(FILE_CHECK_INTERVAL.saturating_sub(since_last_check))
     }
 
     /// Schedules a read of systemd's journal, because k3s may have started and exited between two checks.
@@ -76,12 +86,12 @@ impl Schedule {
     }
 
     /// Records whether the last query succeeded. A failed one is retried.
-    pub(super) fn answered(&mut self, answered: bool) {
-        self.failures = if answered { 0 } else { self.failures.saturating_add(1) };
+    pub(super) fn note_query_result(&mut self, succeeded: bool) {
+        self.failures = if succeeded { 0 } else { self.failures.saturating_add(1) };
     }
 
     /// The delay before retrying, if the last query failed.
-    fn wait(&self) -> Option<Duration> {
+    fn retry_delay(&self) -> Option<Duration> {
         Some(doubled(FILE_CHECK_INTERVAL, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
     }
 }
@@ -96,14 +106,14 @@ mod tests {
     /// Polls the schedule every 100 ms, with `run` supplying the invocation id. Returns the times (ms) of file checks
     /// and journal queries.
     fn times(
-        schedule: &mut Schedule,
+        schedule: &mut CheckSchedule,
         from: u64,
         until: u64,
         run: impl Fn(u64) -> Option<InvocationId>,
     ) -> [Vec<u64>; 2] {
         let mut due = [Vec::new(), Vec::new()];
         for ms in (from..until).step_by(100) {
-            let now = schedule.due(Timestamp::from_nanos(ms * 1_000_000), run(ms));
+            let now = schedule.take_due_checks(Timestamp::from_nanos(ms * 1_000_000), run(ms));
             if now.files {
                 due[0].push(ms);
             }
@@ -116,14 +126,14 @@ mod tests {
 
     #[test]
     fn a_stable_unit_gets_file_checks_every_5_seconds_but_no_more_journal_queries() {
-        let [files, journal] = times(&mut Schedule::default(), 0, 60_000, |_| ONE);
+        let [files, journal] = times(&mut CheckSchedule::default(), 0, 60_000, |_| ONE);
         assert_eq!(files, [0, 1000].into_iter().chain((5000..60_000).step_by(5000)).collect::<Vec<_>>());
         assert_eq!(journal, [0, 1000, 5000]);
     }
 
     #[test]
     fn the_collector_may_sleep_until_the_next_file_check_unless_a_query_is_outstanding() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
         times(&mut schedule, 0, 2000, |_| ONE);
         assert_eq!(schedule.idle_time(at(2), ONE), None);
@@ -133,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_change_of_run_triggers_an_immediate_journal_query_and_two_repeats() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 20_000, |_| ONE);
         let [_, journal] = times(&mut schedule, 20_000, 60_000, |ms| match ms {
             0..30_000 => ONE,
@@ -145,21 +155,21 @@ mod tests {
 
     #[test]
     fn an_exit_gets_the_two_file_checks_that_confirm_an_empty_key_within_a_second() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 21_000, |_| ONE);
         assert_eq!(times(&mut schedule, 21_000, 32_000, |_| None)[0], [21_000, 22_000, 26_000, 31_000]);
     }
 
     #[test]
     fn a_new_run_is_never_reported_with_the_files_of_the_last_one() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 21_000, |_| ONE);
         assert_eq!(times(&mut schedule, 21_000, 32_000, |_| TWO)[0], [21_000, 22_000, 26_000, 31_000]);
     }
 
     #[test]
     fn a_run_that_was_never_seen_triggers_the_same_queries() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 20_000, |_| None);
         schedule.note_possible_run();
         assert_eq!(times(&mut schedule, 20_000, 60_000, |_| None)[1], [20_000, 21_000, 25_000]);
@@ -167,25 +177,25 @@ mod tests {
 
     #[test]
     fn a_crash_loop_causes_at_most_two_queries_a_second() {
-        let [_, journal] = times(&mut Schedule::default(), 0, 10_000, |ms| if ms % 200 == 0 { ONE } else { TWO });
+        let [_, journal] = times(&mut CheckSchedule::default(), 0, 10_000, |ms| if ms % 200 == 0 { ONE } else { TWO });
         assert!((10..=20).contains(&journal.len()), "{journal:?}");
         assert!(journal.windows(2).all(|pair| pair[1] - pair[0] >= 500), "{journal:?}");
     }
 
     #[test]
     fn a_failed_query_is_retried_with_backoff_until_it_succeeds() {
-        let mut schedule = Schedule::default();
+        let mut schedule = CheckSchedule::default();
         times(&mut schedule, 0, 20_000, |_| ONE);
-        schedule.answered(false);
+        schedule.note_query_result(false);
         let mut asked = Vec::new();
         for ms in (20_000..300_000).step_by(100) {
             let journal = times(&mut schedule, ms, ms + 100, |_| ONE)[1].len();
-            asked.extend((journal > 0).then(|| schedule.answered(false)).map(|()| ms / 1000));
+            asked.extend((journal > 0).then(|| schedule.note_query_result(false)).map(|()| ms / 1000));
         }
         assert_eq!(asked, [20, 30, 50, 90, 150, 210, 270]);
-        schedule.answered(true);
+        schedule.note_query_result(true);
         assert!(times(&mut schedule, 300_000, 400_000, |_| ONE)[1].is_empty());
-        schedule.answered(false);
+        schedule.note_query_result(false);
         assert_eq!(times(&mut schedule, 400_000, 400_100, |_| TWO)[1], [400_000], "another run is asked about at once");
     }
 }

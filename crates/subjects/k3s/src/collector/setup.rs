@@ -2,7 +2,7 @@
 //!
 //! A copy in the runtime directory outlasts a restart of the collector.
 
-use crate::settings::discovery::{DiscoveryError, Setup, discover};
+use crate::settings::discovery::{DiscoveryError, K3sSetup, discover};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use tracing::warn;
@@ -13,31 +13,31 @@ use zeta_bft_host::polled::PolledFile;
 const MAX_BYTES: u64 = 64 * 1024;
 
 #[derive(Serialize, Deserialize)]
-struct Discovered {
+struct DiscoveredSetup {
     /// The invocation of k3s during which the files were read, in hexadecimal.
     run: Option<String>,
-    setup: Setup,
+    setup: K3sSetup,
 }
 
-pub(super) struct KeptSetup {
-    copy: PolledFile<Discovered>,
-    latest: Option<Discovered>,
+pub(super) struct SetupCache {
+    copy: PolledFile<DiscoveredSetup>,
+    latest: Option<DiscoveredSetup>,
 }
 
-impl KeptSetup {
-    /// `report` is the path of the collector's report.
-    pub(super) fn beside(report: &Path) -> Self {
-        let copy = PolledFile::<Discovered>::new(report.with_added_extension("setup"), MAX_BYTES);
+impl SetupCache {
+    /// Loads the copy that an earlier collector left beside the report at the path `report`, if there is one.
+    pub(super) fn load_for_report(report: &Path) -> Self {
+        let copy = PolledFile::<DiscoveredSetup>::new(report.with_added_extension("setup"), MAX_BYTES);
         let latest = copy.read().ok().filter(|kept| kept.run.is_some());
         Self { copy, latest }
     }
 
-    pub(super) fn setup(&self) -> Option<&Setup> {
+    pub(super) fn setup(&self) -> Option<&K3sSetup> {
         self.latest.as_ref().map(|latest| &latest.setup)
     }
 
-    /// Reads the files, unless they were read during `run`. Returns whether it did. If one does not parse, the last
-    /// configuration is kept.
+    /// Reads k3s's configuration files, unless they were already read during `run`. Returns whether it read them. If
+    /// one does not parse, the last configuration is kept.
     pub(super) fn refresh(
         &mut self,
         root: &Path,
@@ -51,7 +51,8 @@ impl KeptSetup {
 
         match discover(root, unit) {
             Ok(setup) => {
-                if let Err(error) = self.copy.write(self.latest.insert(Discovered { run, setup })) {
+                let latest = self.latest.insert(DiscoveredSetup { run, setup });
+                if let Err(error) = self.copy.write(latest) {
                     warn!(%error, "cannot keep a copy of k3s's probe settings");
                 }
                 Ok(true)
@@ -88,7 +89,7 @@ mod tests {
             (3, "https-listen-port: 8443", 8443),
         ] {
             std::fs::write(root.join("k3s.yaml"), config).unwrap();
-            let mut restarted = KeptSetup::beside(&root.join("k3s.json"));
+            let mut restarted = SetupCache::load_for_report(&root.join("k3s.json"));
             let _ = restarted.refresh(root, "k3s.service", Some(InvocationId([run; 16])));
 
             let setup = restarted.setup().unwrap();

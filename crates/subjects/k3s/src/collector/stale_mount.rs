@@ -6,26 +6,28 @@
 use procfs_core::process::MountInfo;
 use std::path::{Path, PathBuf};
 
-pub(super) struct StaleMount {
+pub(super) struct StaleMountWatch {
     data_dir: PathBuf,
-    /// A sandbox that has never shown the host's disk would not do so after a restart either.
+    /// Whether the sandbox has ever had the same disk as the host. If not, a restart would not help either.
     was_current: bool,
 }
 
-impl StaleMount {
+impl StaleMountWatch {
     pub(super) const fn new(data_dir: PathBuf) -> Self {
         Self { data_dir, was_current: false }
     }
 
     /// Whether the collector and the host no longer have the same disk on the data directory.
-    pub(super) fn is_found(&mut self) -> bool {
+    pub(super) fn has_become_stale(&mut self) -> bool {
         let table = |process| std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
-        self.compare(&String::from_utf8_lossy(&table("self")), &String::from_utf8_lossy(&table("1")))
+        self.differs_after_matching(&String::from_utf8_lossy(&table("self")), &String::from_utf8_lossy(&table("1")))
     }
 
-    fn compare(&mut self, own: &str, hosts: &str) -> bool {
+    /// Compares the collector's `own` mount table with the host's. Returns true if they once had the same disk on the
+    /// data directory, and no longer do.
+    fn differs_after_matching(&mut self, own: &str, hosts: &str) -> bool {
         let path = self.data_dir.canonicalize().unwrap_or_else(|_| self.data_dir.clone());
-        let Some((own, hosts)) = device(own, &path).zip(device(hosts, &path)) else { return false };
+        let Some((own, hosts)) = device_holding(own, &path).zip(device_holding(hosts, &path)) else { return false };
 
         self.was_current |= own == hosts;
         self.was_current && own != hosts
@@ -33,7 +35,7 @@ impl StaleMount {
 }
 
 /// The device of the innermost mount that holds `path`.
-fn device(table: &str, path: &Path) -> Option<String> {
+fn device_holding(table: &str, path: &Path) -> Option<String> {
     let mounts = table.lines().filter_map(|line| MountInfo::from_line(line).ok());
     let holding = mounts.filter(|mount| path.starts_with(&mount.mount_point));
     Some(holding.max_by_key(|mount| mount.mount_point.as_os_str().len())?.majmin)
@@ -49,12 +51,12 @@ mod tests {
         let root = "21 1 8:1 / / rw - ext4 /dev/sda1 rw\n";
         let with_disk = format!("{root}22 21 8:16 / /nowhere/k3s rw - ext4 /dev/sdb rw\n");
         let with_bind = format!("{root}23 21 8:1 /nowhere/k3s /nowhere/k3s ro - ext4 /dev/sda1 rw\n");
-        let mut stale = StaleMount::new("/nowhere/k3s".into());
+        let mut stale = StaleMountWatch::new("/nowhere/k3s".into());
 
-        assert!(!stale.compare(&with_disk, root), "it has differed from the start");
-        assert!(!stale.compare(&with_disk, &with_disk));
-        assert!(!stale.compare(&with_bind, root), "the sandbox's own mount is of the same disk");
-        assert!(!stale.compare(&with_disk, ""), "the host's mounts are unknown");
-        assert!(stale.compare(&with_disk, root));
+        assert!(!stale.differs_after_matching(&with_disk, root), "it has differed from the start");
+        assert!(!stale.differs_after_matching(&with_disk, &with_disk));
+        assert!(!stale.differs_after_matching(&with_bind, root), "the sandbox's own mount is of the same disk");
+        assert!(!stale.differs_after_matching(&with_disk, ""), "the host's mounts are unknown");
+        assert!(stale.differs_after_matching(&with_disk, root));
     }
 }

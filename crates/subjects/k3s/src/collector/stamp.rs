@@ -6,11 +6,11 @@ use std::path::Path;
 
 /// A file's timestamps, identity and size. It changes when the file is written or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp([i64; 4], [u64; 3]);
+pub(crate) struct FileStamp([i64; 4], [u64; 3]);
 
-impl Stamp {
+impl FileStamp {
     /// Reads a file's stamp, following symbolic links.
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+    pub(crate) fn read(path: &Path) -> io::Result<Self> {
         let m = std::fs::metadata(path)?;
         Ok(Self([m.mtime(), m.mtime_nsec(), m.ctime(), m.ctime_nsec()], [m.dev(), m.ino(), m.size()]))
     }
@@ -28,12 +28,12 @@ mod tests {
         let link = dir.path().join("link");
         std::fs::write(&file, "one").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        let before = Stamp::of(&link).unwrap();
-        assert_eq!(before, Stamp::of(&file).unwrap());
+        let before = FileStamp::read(&link).unwrap();
+        assert_eq!(before, FileStamp::read(&file).unwrap());
         let other = dir.path().join("other");
         std::fs::write(&other, "two").unwrap();
         std::fs::rename(&other, &file).unwrap();
-        assert_ne!(before, Stamp::of(&link).unwrap());
+        assert_ne!(before, FileStamp::read(&link).unwrap());
         assert_eq!(read_regular(&link, 3).unwrap(), b"two");
     }
 

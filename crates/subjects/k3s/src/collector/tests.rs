@@ -2,7 +2,7 @@
 
 use super::report::{CollectedFile, owned_by};
 use super::*;
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::mpsc;
@@ -18,34 +18,34 @@ fn me() -> u32 {
 
 struct Fixture {
     dir: tempfile::TempDir,
-    watched: Watched,
+    watched: WatchedSubject,
 }
 
 impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut settings = K3sSettings::new(Role::Server);
+        let mut settings = K3sSettings::new(NodeRole::Server);
         settings.agent_folder = dir.path().join("agent");
         settings.mounts = vec![dir.path().to_owned()];
         std::fs::create_dir(&settings.agent_folder).unwrap();
         let place = dir.path().join("k3s.json");
         let subject = SubjectName::new("k3s").unwrap();
-        Self { dir, watched: Watched { subject, unit: "k3s.service".to_owned(), settings, place } }
+        Self { dir, watched: WatchedSubject { subject, unit: "k3s.service".to_owned(), settings, place } }
     }
 
-    fn watch(&self, files: FileCheck, journal: PathBuf, limit: Duration) -> Watch {
-        let watch = Watch::new(
+    fn watch(&self, files: FileCheck, journal: PathBuf, limit: Duration) -> SubjectCollector {
+        let watch = SubjectCollector::new(
             self.watched.clone(),
             PodSettings::default(),
             clock::boot_id().unwrap(),
             files,
-            Journal::of(journal),
+            JournalReader::with_program(journal),
         );
-        Watch { limit, ..watch }
+        SubjectCollector { limit, ..watch }
     }
 
     fn files(&self) -> FileCheck {
-        let mut files = Files::new(&self.watched.settings);
+        let mut files = K3sFileChecker::new(&self.watched.settings);
         Box::new(move || files.look())
     }
 
@@ -108,7 +108,7 @@ async fn the_report_is_published_with_secrets_masked() {
 
     // An empty file is reported only on the second check, so reset the schedule to make that check due now. Poll as if
     // k3s had exited.
-    watch.schedule = Schedule::default();
+    watch.schedule = CheckSchedule::default();
     watch.poll(None).await;
     let second = fixture.read();
     assert_eq!(second.files.empty_files, [key]);
@@ -124,7 +124,7 @@ async fn a_run_that_ended_between_two_checks_is_reported_with_its_fatal_line() {
     let journal = fixture.journalctl(&format!("case \"$*\" in *_PID=1*) echo '{systemd}';; *) echo '{k3s}';; esac"));
     let mut watch = fixture.watch(fixture.files(), journal, PATIENT);
     watch.poll(Some(InvocationId([9; 16]))).await;
-    watch.schedule = Schedule::default();
+    watch.schedule = CheckSchedule::default();
     watch.poll(None).await;
     let read = fixture.read();
     assert_eq!(read.run, Some(SeenRun { invocation: RUN, goes_on: false }));
@@ -140,7 +140,7 @@ async fn a_hung_disk_is_reported_and_blocks_neither_the_journal_nor_the_next_che
     let mut watch = fixture.watch(hanging(ended), fixture.said("panic: no"), PATIENT);
     watch.limit = SHORT;
     for _ in 0..2 {
-        watch.schedule = Schedule::default();
+        watch.schedule = CheckSchedule::default();
         watch.poll(Some(RUN)).await;
         let read = fixture.read();
         assert!(read.files.unseen[0].starts_with("reading files timed out"), "{:?}", read.files.unseen);
@@ -148,7 +148,7 @@ async fn a_hung_disk_is_reported_and_blocks_neither_the_journal_nor_the_next_che
     }
     drop(end);
     watch.limit = PATIENT;
-    watch.schedule = Schedule::default();
+    watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
     assert_eq!(fixture.read().files.empty_files, [Path::new("late.key")]);
     assert_eq!(fixture.read().fatal.map(|fatal| fatal.line).as_deref(), Some("panic: no"));
@@ -170,16 +170,16 @@ async fn a_broken_journalctl_is_reported_and_files_are_still_checked() {
     unseen("the journal of k3s.service: journalctl timed out after 100ms");
 
     watch.limit = PATIENT;
-    watch.journal = Journal::of(fixture.journalctl(fails));
-    watch.schedule = Schedule::default();
+    watch.journal = JournalReader::with_program(fixture.journalctl(fails));
+    watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
     unseen("journalctl failed with exit status: 3");
-    watch.journal = Journal::of("/nowhere/at/all".into());
-    watch.schedule = Schedule::default();
+    watch.journal = JournalReader::with_program("/nowhere/at/all".into());
+    watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
     unseen("journalctl: No such file");
-    watch.journal = Journal::of(fixture.said("panic: no"));
-    watch.schedule = Schedule::default();
+    watch.journal = JournalReader::with_program(fixture.said("panic: no"));
+    watch.schedule = CheckSchedule::default();
     watch.poll(Some(RUN)).await;
     let read = fixture.read();
     assert!(read.fatal.is_some() && read.journal && read.files.unseen.is_empty());
@@ -191,7 +191,7 @@ async fn the_journal_is_synced_before_it_is_queried() {
     let taken = fixture.dir.path().join("taken-in").display().to_string();
     let said = std::fs::read_to_string(fixture.said("panic: no")).unwrap();
     let late = format!("[ \"$1\" = --sync ] && exec touch {taken}\ntest -e {taken} || exit 0\n{said}");
-    let mut journal = Journal::of(fixture.journalctl(&late));
+    let mut journal = JournalReader::with_program(fixture.journalctl(&late));
     let found = journal.last_fatal("k3s.service", Some(RUN), PATIENT).await.unwrap();
     assert_eq!(found.map(|fatal| fatal.line).as_deref(), Some("panic: no"));
 }
@@ -205,14 +205,14 @@ async fn closing_journalctl_early_after_two_runs_is_not_an_error() {
         })
     };
     let runs = format!("cat <<'END'\n{}\n{}\n{}\nEND\nexec yes", entry(3), entry(2), entry(1));
-    let mut journal = Journal::of(fixture.journalctl(&format!("[ \"$1\" = --sync ] && exit\n{runs}")));
+    let mut journal = JournalReader::with_program(fixture.journalctl(&format!("[ \"$1\" = --sync ] && exit\n{runs}")));
     assert_eq!(journal.last_fatal("k3s.service", Some(InvocationId([3; 16])), PATIENT).await, Ok(None));
 }
 
 #[tokio::test]
 async fn a_new_query_waits_until_the_killed_one_has_exited() {
     let fixture = Fixture::new();
-    let mut journal = Journal::of(fixture.journalctl("exec sleep 1000"));
+    let mut journal = JournalReader::with_program(fixture.journalctl("exec sleep 1000"));
     journal.last_fatal("k3s.service", None, SHORT).await.unwrap_err();
     fixture.said("panic: no");
     // The hung `journalctl` was killed at the timeout. New queries are refused until it has exited, so retry.
@@ -230,7 +230,8 @@ async fn a_new_query_waits_until_the_killed_one_has_exited() {
 #[tokio::test]
 async fn an_endless_journal_is_read_only_up_to_its_fatal_line() {
     let fixture = Fixture::new();
-    let mut journal = Journal::of(fixture.journalctl(&format!("while :; do echo '{}'; done", entry("panic: no"))));
+    let mut journal =
+        JournalReader::with_program(fixture.journalctl(&format!("while :; do echo '{}'; done", entry("panic: no"))));
     assert!(journal.last_fatal("k3s.service", None, PATIENT).await.unwrap().is_some());
 }
 
@@ -261,13 +262,13 @@ async fn each_journal_entry_is_counted_once_and_only_for_its_run() {
         format!("cat <<'END'\n{}END", (0..count).rev().map(numbered).collect::<String>())
     };
     for count in [2, 2, 5] {
-        let mut journal = Journal::of(fixture.journalctl(&newest_first(count)));
-        watch.poll_now();
+        let mut journal = JournalReader::with_program(fixture.journalctl(&newest_first(count)));
+        watch.force_next_poll();
         let details = watch.collect(Some(RUN), Some(&mut journal), PATIENT).await;
         assert_eq!(details.log.errors.iter().map(|error| error.count).collect::<Vec<_>>(), [count]);
         assert!(!serde_json::to_string(&details).unwrap().contains("hunter2"), "{details:?}");
     }
-    let mut journal = Journal::of(fixture.journalctl(&newest_first(5)));
+    let mut journal = JournalReader::with_program(fixture.journalctl(&newest_first(5)));
     let next_run = watch.collect(Some(InvocationId([2; 16])), Some(&mut journal), PATIENT).await;
     assert_eq!(next_run.log.errors, []);
 }
@@ -332,5 +333,5 @@ async fn a_tombstone_counts_unless_etcd_is_turned_off() {
 
 #[test]
 fn an_unknown_unit_has_no_run() {
-    assert_eq!(present_run("no-such-unit-as-this.service"), None);
+    assert_eq!(current_invocation("no-such-unit-as-this.service"), None);
 }

@@ -11,13 +11,14 @@ use zeta_bft_core::protocol::evidence::{Activity, UnitState, Verdict};
 const TIME_TO_VOTE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(crate) struct Blame {
+pub(crate) struct BlameTracker {
     /// The value of systemd's restart counter after the latest restart that left no time to vote.
     quick_restart: Option<u32>,
 }
 
-impl Blame {
-    pub(crate) fn note(&mut self, unit: &UnitState) {
+impl BlameTracker {
+    /// If systemd is about to restart k3s, records whether its delay leaves the agents time to vote.
+    pub(crate) fn track_restart(&mut self, unit: &UnitState) {
         if let Activity::AutoRestart { wait, .. } = unit.activity {
             self.quick_restart = (wait < TIME_TO_VOTE).then(|| unit.restarts.saturating_add(1));
         }
@@ -25,7 +26,7 @@ impl Blame {
 
     /// Whether `finding` counts against the current run. An earlier run's exit counts only if systemd started this run
     /// before a vote was possible.
-    pub(crate) fn has_failed(&self, finding: &Finding, unit: &UnitState) -> bool {
+    pub(crate) fn has_current_run_failed(&self, finding: &Finding, unit: &UnitState) -> bool {
         let is_fault = finding.verdict == Verdict::Down || (finding.verdict == Verdict::Unknown && finding.page);
         is_fault && (!finding.is_inherited || self.quick_restart == Some(unit.restarts))
     }

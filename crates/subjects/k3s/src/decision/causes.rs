@@ -6,18 +6,18 @@
 //! 2. An entry's `log` pattern matches any other current error.
 //! 3. A fallback entry matches the innermost error of a line from step 1, such as an errno or a DNS failure.
 
-use super::conditions::Facts;
+use super::conditions::RuleFacts;
 use crate::log::ErrorLine;
-use crate::settings::Role;
-use crate::settings::rules::pattern::Pattern;
+use crate::settings::NodeRole;
+use crate::settings::rules::pattern::LogRegex;
 use crate::settings::rules::words::UnitWord;
-use crate::settings::rules::{Rule, Table};
+use crate::settings::rules::{Rule, RuleTable};
 use serde::{Deserialize, Deserializer};
 use std::sync::OnceLock;
 
 /// Names of diagnosis rules that recognise only a symptom. When one of them matches, or a rule marked `general`, k3s's
 /// log is searched for the cause.
-const SYMPTOMS: [&str; 22] = [
+const SYMPTOM_RULES: [&str; 22] = [
     "api-not-alive",
     "api-not-alive-unexplained",
     "api-not-ready",
@@ -43,7 +43,7 @@ const SYMPTOMS: [&str; 22] = [
 ];
 
 /// Phrases that mark a logged error as blocking: k3s either exits or retries forever.
-const BLOCKED_BY: [&str; 11] = [
+const BLOCKING_PHRASES: [&str; 11] = [
     "Shutdown request received",
     " exited: ",
     "Waiting to retrieve agent configuration",
@@ -58,7 +58,7 @@ const BLOCKED_BY: [&str; 11] = [
 ];
 
 /// Phrases that mark a fatal log line as the effect of an earlier error, so the cause must be sought in other lines.
-const AFTER_EFFECTS: [&str; 7] = [
+const AFTER_EFFECT_PHRASES: [&str; 7] = [
     "election lost",
     "lost lease",
     "finished without leader elect",
@@ -69,60 +69,64 @@ const AFTER_EFFECTS: [&str; 7] = [
 ];
 
 /// The contents of `causes.toml`, parsed when the first fault needs them.
-static CAUSES: OnceLock<File> = OnceLock::new();
+static CAUSES: OnceLock<CausesFile> = OnceLock::new();
 
 #[derive(Deserialize)]
-struct File {
-    cause: Vec<Entry>,
+struct CausesFile {
+    cause: Vec<KnownCause>,
 }
 
+/// One entry of `causes.toml`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Entry {
-    #[serde(deserialize_with = "pattern")]
-    fatal: Option<Pattern>,
-    #[serde(deserialize_with = "pattern")]
-    log: Option<Pattern>,
+struct KnownCause {
+    #[serde(deserialize_with = "lazy_pattern")]
+    fatal: Option<LogRegex>,
+    #[serde(deserialize_with = "lazy_pattern")]
+    log: Option<LogRegex>,
     only_for: Vec<String>,
     fallback: bool,
     says: String,
 }
 
-impl Entry {
-    fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+impl KnownCause {
+    fn patterns(&self) -> impl Iterator<Item = &LogRegex> {
         self.fatal.iter().chain(&self.log)
     }
 }
 
-fn pattern<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Pattern>, D::Error> {
-    Ok(Some(Pattern::lazy(&String::deserialize(deserializer)?)))
+/// Deserializes a pattern that is compiled at its first use.
+fn lazy_pattern<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LogRegex>, D::Error> {
+    Ok(Some(LogRegex::lazy(&String::deserialize(deserializer)?)))
 }
 
-fn entries() -> &'static [Entry] {
+fn known_causes() -> &'static [KnownCause] {
     &CAUSES.get_or_init(|| toml::from_str(include_str!("causes.toml")).expect("a test reads the causes")).cause
 }
 
 /// Frees the regexes that were compiled on demand to explain a fault.
 pub(crate) fn release_patterns() {
-    for pattern in CAUSES.get().into_iter().flat_map(|file| &file.cause).flat_map(Entry::patterns) {
+    for pattern in CAUSES.get().into_iter().flat_map(|file| &file.cause).flat_map(KnownCause::patterns) {
         pattern.release();
     }
 }
 
-pub(crate) fn is_symptom(table: &Table, rule: &Rule) -> bool {
-    table.is_general(rule) || SYMPTOMS.contains(&rule.name.as_str())
+/// Whether `rule` recognises only a symptom, so that the cause must be sought in the log.
+pub(crate) fn is_symptom(table: &RuleTable, rule: &Rule) -> bool {
+    table.is_general(rule) || SYMPTOM_RULES.contains(&rule.name.as_str())
 }
 
 /// Whether an error line shows a known cause, which a healthy k3s does not log.
-pub(crate) fn names_cause(table: &Table, line: &str) -> bool {
+pub(crate) fn names_cause(table: &RuleTable, line: &str) -> bool {
     let specific = table.rows().iter().filter(|rule| table.is_specific(rule));
-    let mut of_rules = specific.filter_map(|rule| rule.when.fatal.as_ref()?.log.as_ref());
-    let mut of_entries = entries().iter().filter(|entry| entry.only_for.is_empty()).flat_map(|entry| &entry.log);
+    let mut rule_patterns = specific.filter_map(|rule| rule.when.fatal.as_ref()?.log.as_ref());
+    let mut cause_patterns =
+        known_causes().iter().filter(|entry| entry.only_for.is_empty()).flat_map(|entry| &entry.log);
 
-    of_rules.any(|pattern| pattern.is_match(line)) || of_entries.any(|pattern| pattern.is_match(line))
+    rule_patterns.any(|pattern| pattern.is_match(line)) || cause_patterns.any(|pattern| pattern.is_match(line))
 }
 
-pub(crate) struct Explanation<'a> {
+pub(crate) struct CauseExplanation<'a> {
     /// The first sentence of the rule's text, followed by the cause and its fix.
     pub(crate) says: String,
     /// The line that shows the cause.
@@ -131,72 +135,83 @@ pub(crate) struct Explanation<'a> {
 
 /// Searches k3s's log for the root cause when the matched `rule` describes only a symptom. `line` is the log line that
 /// the rule matched, or the error with which k3s exited.
-pub(crate) fn explain<'a>(
-    table: &Table,
+pub(crate) fn explain_symptom<'a>(
+    table: &RuleTable,
     rule: &Rule,
     line: Option<&'a str>,
-    facts: &Facts<'a>,
-) -> Option<Explanation<'a>> {
+    facts: &RuleFacts<'a>,
+) -> Option<CauseExplanation<'a>> {
     if !is_symptom(table, rule) {
         return None;
     }
+
     // Search the other logged errors only if there is no fatal line, or if it merely reports the effect of an earlier
     // error. Otherwise they would distract from the cause that the fatal line states.
-    let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECTS);
-    let errors = if rule.class.is_some() && facts.fatal().is_none_or(is_effect) { facts.errors() } else { &[] };
+    let is_effect = |fatal: &str| contains_any(fatal, &AFTER_EFFECT_PHRASES);
+    let errors = if rule.class.is_some() && facts.fatal_line().is_none_or(is_effect) { facts.errors() } else { &[] };
+
     let has_current = facts.current_errors().next().is_some();
-    let may_hold = |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
-    let errors = errors.iter().filter(|error| error.is_current() || may_hold(error));
+    let may_block_start =
+        |error: &ErrorLine| facts.unit == UnitWord::Activating && !(error.has_stopped() && has_current);
+    let errors = errors.iter().filter(|error| error.is_current() || may_block_start(error));
     // A good start logs errors too, but does not keep repeating them.
     let errors = errors.filter(|error| rule.page || rule.moves() || error.is_repeating());
     let errors: Vec<_> = errors.map(|error| error.line.as_str()).collect();
 
-    search(table, rule, facts.role, symptom(&rule.says), line, &errors)
+    find_cause(table, rule, facts.role, first_sentence(&rule.says), line, &errors)
 }
 
 /// Explains the errors that k3s logs now, after it got past the one that `rule` matched.
-pub(crate) fn explain_newer<'a>(table: &Table, rule: &Rule, facts: &Facts<'a>) -> Option<Explanation<'a>> {
+pub(crate) fn explain_newer_errors<'a>(
+    table: &RuleTable,
+    rule: &Rule,
+    facts: &RuleFacts<'a>,
+) -> Option<CauseExplanation<'a>> {
     const SYMPTOM: &str = "k3s still fails, but now logs another error";
     let errors: Vec<_> = facts.current_errors().collect();
-    let unknown = Explanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
-    search(table, rule, facts.role, SYMPTOM, None, &errors).or(Some(unknown))
+    let unknown =
+        CauseExplanation { says: format!("{SYMPTOM}. Start from the log line."), line: errors.first().copied()? };
+    find_cause(table, rule, facts.role, SYMPTOM, None, &errors).or(Some(unknown))
 }
 
 /// The first sentence of a rule's text, without its full stop.
-pub(crate) fn symptom(says: &str) -> &str {
+pub(crate) fn first_sentence(says: &str) -> &str {
     says.split(". ").next().unwrap_or_default().trim_end_matches('.')
 }
 
-fn search<'a>(
-    table: &Table,
+/// Finds the cause in `line` or `errors`, in the order that the module's documentation gives, and appends it to
+/// `symptom`.
+fn find_cause<'a>(
+    table: &RuleTable,
     rule: &Rule,
-    role: Role,
+    role: NodeRole,
     symptom: &str,
     line: Option<&'a str>,
     errors: &[&'a str],
-) -> Option<Explanation<'a>> {
+) -> Option<CauseExplanation<'a>> {
     let blocking: Vec<_> =
-        line.into_iter().chain(errors.iter().copied().filter(|line| contains_any(line, &BLOCKED_BY))).collect();
+        line.into_iter().chain(errors.iter().copied().filter(|line| contains_any(line, &BLOCKING_PHRASES))).collect();
 
     let applicable =
-        || entries().iter().filter(|entry| entry.only_for.is_empty() || entry.only_for.contains(&rule.name));
+        || known_causes().iter().filter(|entry| entry.only_for.is_empty() || entry.only_for.contains(&rule.name));
     let by_entry = |line: &'a str, fallback: bool| {
         let mut entries = applicable().filter(|entry| entry.fallback == fallback);
         entries
             .find(|entry| entry.patterns().any(|pattern| pattern.is_match(line)))
             .map(|entry| (entry.says.as_str(), line))
     };
-    let by_rule = |line: &'a str| table.specific_for(line, role).map(|rule| (table.as_cause(rule), line));
-    let by_any_error = |entry: &'static Entry| {
+    let by_rule = |line: &'a str| table.find_specific_rule(line, role).map(|rule| (table.cause_text(rule), line));
+    let by_any_error = |entry: &'static KnownCause| {
         let pattern = entry.log.as_ref()?;
         errors.iter().find(|line| pattern.is_match(line)).map(|line| (entry.says.as_str(), *line))
     };
+
     let (cause, line) = blocking
         .iter()
         .find_map(|line| by_rule(line).or_else(|| by_entry(line, false)))
         .or_else(|| applicable().find_map(by_any_error))
         .or_else(|| blocking.iter().find_map(|line| by_entry(line, true)))?;
-    Some(Explanation { says: format!("{symptom}. {cause}"), line })
+    Some(CauseExplanation { says: format!("{symptom}. {cause}"), line })
 }
 
 fn contains_any(line: &str, phrases: &[&str]) -> bool {

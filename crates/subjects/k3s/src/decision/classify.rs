@@ -15,8 +15,8 @@
 //!    * A page about the key files of a healthy k3s waits until they were read after its start.
 //!
 //!    A withheld finding is UNKNOWN and does not page.
-//! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause may
-//!    have been fixed.
+//! 5. The fatal line of an earlier run counts only within its crash loop, and never causes a vote, because its cause
+//!    may have been fixed.
 //! 6. If a fault returns after its repair step was tried, the fault class is unchanged, but the finding pages instead
 //!    of acting. If a fatal line merely repeats, restarts are no longer requested, but other steps are.
 //! 7. If a restart did not renew a certificate but k3s has no other fault, k3s counts as healthy. The finding pages,
@@ -31,17 +31,17 @@ pub(crate) mod readiness;
 mod recency;
 pub(crate) mod steady;
 
-use super::conditions::Facts;
-use super::history::{Cause, History, Noted};
+use super::conditions::RuleFacts;
+use super::history::{FindingSummary, RepairCause, SampleHistory};
 use crate::collector::report::FRESH;
 use crate::log::signature::signature;
 use crate::probes::sample::{Probe, Sample};
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::pattern::Quote;
-use crate::settings::rules::words::{Detected, Port, UnitWord};
-use crate::settings::rules::{Act, Rule, Table};
-use choice::{Match, Matches};
-use description::Description;
+use crate::settings::rules::pattern::MatchedLine;
+use crate::settings::rules::words::{DetectedCondition, EndpointWord, UnitWord};
+use crate::settings::rules::{Rule, RuleAction, RuleTable};
+use choice::{RuleMatch, RuleMatcher};
+use description::FindingText;
 use std::fmt;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{
@@ -124,8 +124,8 @@ pub struct Finding {
     /// `Hard` if systemd reported the fault, `Soft` if probes found it.
     pub evidence: Evidence,
     pub reason: Reason,
-    /// The requested repair. With [`Act::None`] the agent does not vote, even if the fault class allows a vote.
-    pub act: Act,
+    /// The requested repair. With [`RuleAction::None`] the agent does not vote, even if the fault class allows a vote.
+    pub act: RuleAction,
     pub page: bool,
     /// Whether the host itself is unreliable (for example, its clock is unsynchronised). If so, failed probes must not
     /// cause a repair.
@@ -140,14 +140,14 @@ pub struct Finding {
     pub(crate) fault_name: Option<String>,
     /// The signature of a crash loop's fatal line that only one run has logged. A rule may match once it repeats.
     new_fatal: Option<String>,
-    /// The run of a crash loop that has ended without a fatal line, which the journal may have lost.
+    /// The run of a crash loop that has exited without a fatal line. The journal may have lost that line.
     silent_run: Option<Incarnation>,
     /// Whether the rule names the cause, or finds it outside k3s.
     pub(crate) is_explained: bool,
     /// Whether `says` has a cause from the log in place of the rule's own advice.
     has_hint: bool,
     /// The cause that the repair step should remove, if known.
-    lasting: Option<Cause>,
+    lasting: Option<RepairCause>,
     /// Whether systemd reports that k3s exited.
     ended: bool,
     /// Whether the rule matched only because of how earlier runs ended.
@@ -172,7 +172,7 @@ impl Finding {
             verdict: Verdict::Unknown,
             evidence: Evidence::Soft,
             reason: Reason::CannotSee,
-            act: Act::None,
+            act: RuleAction::None,
             page: false,
             frozen: false,
             says: "The state of k3s is unknown.".into(),
@@ -195,15 +195,17 @@ impl Finding {
 
     /// Whether an agent may vote for a repair based on this finding.
     pub fn is_votable(&self) -> bool {
-        self.verdict == Verdict::Down && self.act != Act::None && self.class.is_some_and(FaultClass::is_votable)
+        self.verdict == Verdict::Down && self.act != RuleAction::None && self.class.is_some_and(FaultClass::is_votable)
     }
 
-    /// The part of the finding that [`History`] keeps.
-    pub fn noted(&self) -> Noted<'_> {
-        let about_to_ask = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
-        let asked = self.lasting.as_ref().filter(|_| self.act != Act::None || about_to_ask);
-        let in_vain = self.lasting.as_ref().filter(|_| self.class.is_none());
-        Noted { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
+    /// The part of the finding that [`SampleHistory`] keeps.
+    pub fn noted(&self) -> FindingSummary<'_> {
+        let requests_repair = self.act != RuleAction::None;
+        let is_about_to_request = matches!(self.withheld, Some(Withheld::FewLooks { .. }));
+        let asked = if requests_repair || is_about_to_request { self.lasting.as_ref() } else { None };
+        let in_vain = if self.class.is_none() { self.lasting.as_ref() } else { None };
+
+        FindingSummary { well: self.verdict == Verdict::Up, unwell: self.counts, ended: self.ended, asked, in_vain }
     }
 }
 
@@ -213,7 +215,7 @@ pub fn log_line(finding: &Finding) -> Option<&str> {
 }
 
 /// Adds a finding and its sample to `history`.
-pub fn record(finding: &Finding, history: &mut History, sample: &Sample, unit: &UnitState) {
+pub fn record_finding(finding: &Finding, history: &mut SampleHistory, sample: &Sample, unit: &UnitState) {
     history.count_restarts(unit, sample.at);
     history.record(sample, finding.noted(), finding.exit_line.as_deref());
 }
@@ -227,13 +229,16 @@ impl fmt::Display for Finding {
         if !self.detail.is_empty() {
             write!(f, " [{}]", self.detail)?;
         }
-        self.withheld.as_ref().map_or(Ok(()), |why| write!(f, "; held back: {why}"))
+        if let Some(why) = &self.withheld {
+            write!(f, "; held back: {why}")?;
+        }
+        Ok(())
     }
 }
 
 /// The unit as systemd reports it.
 #[derive(Clone, Copy, Debug)]
-pub struct Unit<'a> {
+pub struct ObservedUnit<'a> {
     pub state: &'a UnitState,
     /// When the unit entered its current activity state, such as active or failed.
     pub since: Timestamp,
@@ -243,13 +248,13 @@ pub struct Unit<'a> {
 
 /// Classifies the samples of one k3s subject.
 #[derive(Clone, Debug)]
-pub struct Judge {
-    table: Table,
+pub struct SampleClassifier {
+    table: RuleTable,
     config: K3sConfig,
 }
 
 /// The finding of the chosen rule. It may still be withheld if later checks find the evidence incomplete.
-struct Draft {
+struct DraftFinding {
     /// Whether the rule applies only after the grace period and several consecutive failed samples.
     soft: bool,
     /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
@@ -259,79 +264,85 @@ struct Draft {
     finding: Finding,
 }
 
-impl Draft {
-    fn of<'f>(chosen: &Match<'_, 'f>, matches: &Matches<'_, 'f>) -> Self {
-        let Matches { table, facts, .. } = matches;
-        let Match { rule, quote, .. } = *chosen;
-        let Description { says, has_hint, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
-            Description::of(chosen, matches);
+impl DraftFinding {
+    fn new<'f>(chosen: &RuleMatch<'_, 'f>, matches: &RuleMatcher<'_, 'f>) -> Self {
+        let RuleMatcher { table, facts, .. } = matches;
+        let RuleMatch { rule, quote, .. } = *chosen;
+        let FindingText { says, has_hint, detail, log_line, exit_line, is_of_earlier_run, is_outdated } =
+            FindingText::new(chosen, matches);
 
         let lasting = match rule.act {
-            Act::PlannedRestart => rule.when.lasting_cause(facts),
-            Act::MoveAside => Some(Cause::Empty(facts.sample.empty_files.clone())),
-            Act::None | Act::Restart | Act::CopyAside => None,
+            RuleAction::PlannedRestart => rule.when.lasting_cause(facts),
+            RuleAction::MoveAside => Some(RepairCause::Empty(facts.sample.empty_files.clone())),
+            RuleAction::None | RuleAction::Restart | RuleAction::CopyAside => None,
         };
         let fault_name = if is_outdated {
             Some(NO_RULE.to_owned())
         } else {
-            cause::name(matches, chosen, exit_line, lasting.as_ref())
+            cause::name_fault(matches, chosen, exit_line, lasting.as_ref())
         };
 
-        let detected = table.detected(rule);
+        let detected = table.detected_condition(rule);
         let ended = facts.unit.has_exited();
-        let on_error_line = matches!(quote, Some(Quote::Error(_)));
+        let on_error_line = matches!(quote, Some(MatchedLine::Error(_)));
         let is_unknown = rule.class == Some(FaultClass::Unknown);
         let may_repeat = facts.same_fatal == 1 && facts.unit != UnitWord::Failed;
-        let is_bare_loop = is_unknown && cause::is_any_exit(table, rule);
-        let is_silent_exit = facts.unit == UnitWord::AutoRestart && facts.fatal().is_none();
-        let is_about_earlier_runs = detected == Some(Detected::CrashLoop) || rule.when.ended_runs.is_some();
+        let is_unexplained_loop = is_unknown && cause::matches_any_exit(table, rule);
+        let is_silent_exit = facts.unit == UnitWord::AutoRestart && facts.fatal_line().is_none();
+        let is_about_earlier_runs = detected == Some(DetectedCondition::CrashLoop) || rule.when.ended_runs.is_some();
 
         let finding = Finding {
             row: if is_outdated { NO_RULE.to_owned() } else { rule.name.clone() },
-            act: if on_error_line { Act::None } else { rule.act },
+            act: if on_error_line { RuleAction::None } else { rule.act },
             frozen: rule.frozen,
             says,
             detail,
             fault_name,
-            new_fatal: facts.fatal().filter(|_| is_bare_loop && may_repeat).map(signature),
-            silent_run: facts.sample.run.filter(|_| is_bare_loop && is_silent_exit),
+            new_fatal: if is_unexplained_loop && may_repeat { facts.fatal_line().map(signature) } else { None },
+            silent_run: if is_unexplained_loop && is_silent_exit { facts.sample.run } else { None },
             is_explained: rule.class == Some(FaultClass::Environment) || table.is_specific(rule),
             has_hint,
             lasting,
             ended,
             is_inherited: !ended && (is_of_earlier_run || is_about_earlier_runs),
-            is_vetoed: is_unknown && matches.veto().is_some(),
+            is_vetoed: is_unknown && matches.first_veto().is_some(),
             log_line: log_line.map(str::to_owned),
             exit_line: matches.exit_line().map(str::to_owned),
             ..Finding::unknown()
         };
-        let soft = rule.when.is_soft() || detected.is_some_and(Detected::is_soft) || on_error_line && !ended;
+        let soft = rule.when.is_soft() || detected.is_some_and(DetectedCondition::is_soft) || (on_error_line && !ended);
         Self { soft, is_outdated, finding }
     }
 }
 
-impl Judge {
+impl SampleClassifier {
     pub fn new(config: &K3sConfig) -> Self {
-        Self { table: Table::new(config.faults.clone(), &config.ignored), config: config.clone() }
+        Self { table: RuleTable::new(config.faults.clone(), &config.ignored), config: config.clone() }
     }
 
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &RuleTable {
         &self.table
     }
 
     /// Classifies a sample. The same sample may be classified again when the unit's state changes.
-    pub fn finding(&self, now: Timestamp, sample: &Sample, unit: Unit<'_>, history: &History) -> Finding {
+    pub fn classify(
+        &self,
+        now: Timestamp,
+        sample: &Sample,
+        unit: ObservedUnit<'_>,
+        history: &SampleHistory,
+    ) -> Finding {
         let reading = classify_unit(unit.state, unit.exit_zero, now);
         let run = unit.state.incarnation;
         if sample.run != Some(run) {
-            return unusable(reading, Withheld::OtherRun);
+            return unusable_sample_finding(reading, Withheld::OtherRun);
         }
 
-        let word = UnitWord::of(unit.state, reading);
+        let unit_word = UnitWord::of(unit.state, reading);
         let last_error = sample.run_log().and_then(|log| log.last_error.as_deref());
-        let facts = Facts {
+        let facts = RuleFacts {
             sample,
-            unit: word,
+            unit: unit_word,
             role: self.config.role,
             last_words: history.applicable_fatal(sample),
             same_fatal: history.fatal_repeats(sample),
@@ -339,89 +350,92 @@ impl Judge {
             in_window: self.config.window.is_none_or(|window| window.contains(sample.unix, self.config.turn)),
             turn: self.config.turn,
             answered: history.answered(),
-            same_last_error: last_error.map_or(0, |line| history.same_exit(sample, line)),
-            crashes: history.crashes(sample, word.has_exited()).0.try_into().unwrap_or(u32::MAX),
+            same_last_error: last_error.map_or(0, |line| history.same_exit_count(sample, line)),
+            crashes: history.recent_crashes(sample, unit_word.has_exited()).0.try_into().unwrap_or(u32::MAX),
         };
         let exit = unit.state.last_exit;
-        let matches = Matches { table: &self.table, facts, history, reading, exit, grace: self.config.grace };
-        let Some(chosen) = matches.choose() else {
-            return unusable(reading, Withheld::Doubt("no rule matches".into()));
+        let matches = RuleMatcher { table: &self.table, facts, history, reading, exit, grace: self.config.grace };
+        let Some(chosen) = matches.choose_rule() else {
+            return unusable_sample_finding(reading, Withheld::Doubt("no rule matches".into()));
         };
         let rule = chosen.rule;
-        let Draft { soft, is_outdated, finding } = Draft::of(&chosen, &matches);
+        let DraftFinding { soft, is_outdated, finding } = DraftFinding::new(&chosen, &matches);
 
         let tried = finding.lasting.as_ref().filter(|cause| {
             history.step_took_effect(cause, sample)
-                || history.has_found(run) && began_when_due(rule, &facts, unit.state)
+                || (history.has_found(run) && was_renewal_due_at_start(rule, &facts, unit.state))
         });
-        let in_vain = tried.is_some() && rule.act == Act::PlannedRestart && facts.is_well();
-        let class = rule.class.filter(|_| !in_vain);
+        let renewal_has_failed = tried.is_some() && rule.act == RuleAction::PlannedRestart && facts.is_healthy();
+        let class = if renewal_has_failed { None } else { rule.class };
         let counts = class.filter(|class| soft || *class == FaultClass::Broken);
-        let samples = counts.map_or(0, |class| history.consecutive(sample, run, class));
+        let samples = counts.map_or(0, |class| history.consecutive_samples(sample, run, class));
 
-        let of_before = rule.when.asks_last_words() && facts.is_of_before();
+        let quotes_earlier_run = rule.when.asks_last_words() && facts.is_fatal_from_earlier_run();
         let ended = matches!(reading, UnitReading::Crashed(_));
         // The fatal line may yet name the cause of a fault that is paged as unknown.
         let is_unexplained = class == Some(FaultClass::Unknown) && rule.page;
-        let asks_end = class == Some(FaultClass::Crash) || rule.when.asks_last_words() || is_unexplained;
+        let needs_fatal_line = class == Some(FaultClass::Crash) || rule.when.asks_last_words() || is_unexplained;
         let withheld = match class {
-            _ if ended && asks_end && sample.at < unit.since => Some(Withheld::TooOld),
+            _ if ended && needs_fatal_line && sample.at < unit.since => Some(Withheld::TooOld),
             Some(FaultClass::Crash) => (!ended).then_some(Withheld::NotEnded),
-            Some(FaultClass::Broken) if of_before => {
+            Some(FaultClass::Broken) if quotes_earlier_run => {
                 Some(Withheld::Doubt("the fatal line is from the previous run".into()))
             }
-            Some(FaultClass::Broken) if rule.act == Act::MoveAside && sample.has_empty_own_key() => self
-                .incomplete(sample, unit.state, reading)
-                .or_else(|| self.too_soon_for_key(history.empty_key_time(sample), samples)),
-            Some(FaultClass::Broken) => {
-                self.incomplete(sample, unit.state, reading).or_else(|| self.too_soon(sample, samples))
-            }
+            Some(FaultClass::Broken) if rule.act == RuleAction::MoveAside && sample.has_empty_own_key() => self
+                .withhold_if_incomplete(sample, unit.state, reading)
+                .or_else(|| self.withhold_for_empty_key(history.empty_key_duration(sample), samples)),
+            Some(FaultClass::Broken) => self
+                .withhold_if_incomplete(sample, unit.state, reading)
+                .or_else(|| self.withhold_if_too_soon(sample, samples)),
             _ if matches.is_stray_symptom(&chosen) && self.config.grace < SLOW_START => {
                 sample.age.filter(|age| *age < SLOW_START).map(|age| Withheld::Grace { age, grace: SLOW_START })
             }
-            // This class pages at once. But etcd's election fails a sample or two, and the first has not asked the `others`.
+            // This class normally pages at once. But an etcd election fails a sample or two, and the first failed
+            // sample has not yet probed the `others`.
             Some(FaultClass::Environment)
                 if soft && sample.readyz.fails() && sample.age.is_some() && !self.config.others.is_empty() =>
             {
-                self.too_soon(sample, samples)
+                self.withhold_if_too_soon(sample, samples)
             }
-            _ if counts.is_some() => sample.age.and_then(|age| self.grace(age)),
+            _ if counts.is_some() => sample.age.and_then(|age| self.withhold_during_grace(age)),
             // k3s rewrites these files as it starts, and the collector may have read them before that.
-            None if rule.class.is_none() && rule.page && rule.when.asks_key_files() => {
+            None if rule.class.is_none() && rule.page && rule.when.depends_on_key_files() => {
                 sample.age.filter(|age| *age < FRESH).map(|age| Withheld::Grace { age, grace: FRESH })
             }
             _ => None,
         };
         if let Some(withheld) = withheld {
-            return held_back(finding, reading, withheld, counts);
+            return withheld_finding(finding, reading, withheld, counts);
         }
 
         // A finding that asks for no repair is shown at once, but it may page only after enough consecutive samples
         // agree.
-        let is_brief = self.table.detected(rule).is_some_and(|detected| detected.is_brief(&rule.name, sample))
-            || sample.awaits_server && SERVER_SYMPTOMS.contains(&rule.name.as_str());
+        let is_brief =
+            self.table.detected_condition(rule).is_some_and(|detected| detected.is_brief(&rule.name, sample))
+                || (sample.awaits_server && SERVER_SYMPTOMS.contains(&rule.name.as_str()));
         let confirmed = !is_brief && (counts.is_none() || samples >= self.config.failed_looks);
 
         // If k3s dies with the same fatal line again, restarting does not help, so stop requesting restarts. Keep
         // requesting steps that deal with an empty key or a damaged datastore. Their fatal line repeats until the step
         // has run, and only the warden knows whether it has.
-        let restarts = matches!(rule.act, Act::Restart | Act::PlannedRestart);
-        let again = facts.fatal().filter(|_| facts.same_fatal >= 2 && restarts).map(signature);
-        let came_back = tried.map(Cause::to_string).or(again).filter(|_| rule.moves());
+        let restarts = matches!(rule.act, RuleAction::Restart | RuleAction::PlannedRestart);
+        let repeated_fatal = if restarts && facts.same_fatal >= 2 { facts.fatal_line().map(signature) } else { None };
+        let came_back = if rule.moves() { tried.map(RepairCause::to_string).or(repeated_fatal) } else { None };
 
         // A fault that returns after its repair normally pages, but not during the start-up grace period. Just after a
         // restart to renew k3s's certificates, the sample may still show the old ones.
-        let young = sample.age.is_some_and(|age| self.grace(age).is_some());
+        let is_in_grace = sample.age.is_some_and(|age| self.withhold_during_grace(age).is_some());
+        let rule_reason = if is_outdated { None } else { rule.reason };
         Finding {
             class,
-            verdict: verdict(class),
+            verdict: verdict_for_class(class),
             evidence: match (class, reading) {
                 (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => Evidence::Hard,
                 _ => Evidence::Soft,
             },
-            reason: rule.reason.filter(|_| !is_outdated).unwrap_or_else(|| default_reason(class, reading)),
-            act: if came_back.is_some() { Act::None } else { finding.act },
-            page: (rule.page && confirmed) || (came_back.is_some() && !young),
+            reason: rule_reason.unwrap_or_else(|| default_reason(class, reading)),
+            act: if came_back.is_some() { RuleAction::None } else { finding.act },
+            page: (rule.page && confirmed) || (came_back.is_some() && !is_in_grace),
             withheld: came_back.map(|cause| Withheld::CameBack { cause }),
             counts,
             ..finding
@@ -429,7 +443,7 @@ impl Judge {
     }
 
     /// The reason, if any, why the sample cannot prove that k3s itself is at fault.
-    fn incomplete(&self, sample: &Sample, state: &UnitState, reading: UnitReading) -> Option<Withheld> {
+    fn withhold_if_incomplete(&self, sample: &Sample, state: &UnitState, reading: UnitReading) -> Option<Withheld> {
         let runs = reading == UnitReading::Running || state.activity == Activity::Activating;
         if !runs || matches!(reading, UnitReading::Operator(_)) {
             return Some(Withheld::NotRunning);
@@ -437,32 +451,43 @@ impl Judge {
         if state.job_pending && state.is_running() {
             return Some(Withheld::JobPending);
         }
-        let fails = Port::probes(sample).any(|(_, probe)| probe.fails());
-        for (port, probe) in Port::probes(sample) {
+
+        let fails = EndpointWord::all_results(sample).any(|(_, probe)| probe.fails());
+        for (port, probe) in EndpointWord::all_results(sample) {
             match probe {
                 // If another probe fails, ignore a listener on the kubelet or kube-proxy port that cannot be verified
                 // as k3s. Any process can bind those ports while k3s is down, and that must not block the repair.
-                Probe::Stranger if fails && matches!(port, Port::Kubelet | Port::KubeProxy) => {}
+                Probe::Stranger if fails && matches!(port, EndpointWord::Kubelet | EndpointWord::KubeProxy) => {}
                 Probe::Stranger => return Some(Withheld::Doubt(format!("an unverified process answers for {port}"))),
                 Probe::Unable(why) => return Some(Withheld::Doubt(format!("{port} cannot be probed: {why}"))),
                 Probe::Off | Probe::Status { .. } | Probe::Refused | Probe::TimedOut => {}
             }
         }
+
         let needs_mounts = self.config.mounts.as_ref().is_none_or(|mounts| !mounts.is_empty());
         if needs_mounts && sample.mounts.is_empty() {
             return Some(Withheld::Doubt("free disk space is unknown".into()));
         }
-        sample.age.is_none().then(|| Withheld::Doubt("the start time is unknown".into()))
+        if sample.age.is_none() {
+            return Some(Withheld::Doubt("the start time is unknown".into()));
+        }
+        None
     }
 
-    fn too_soon(&self, sample: &Sample, samples: u32) -> Option<Withheld> {
+    /// Withholds a finding until the grace period is over and enough consecutive `samples` have failed.
+    fn withhold_if_too_soon(&self, sample: &Sample, samples: u32) -> Option<Withheld> {
+        if let Some(in_grace) = self.withhold_during_grace(sample.age.unwrap_or_default()) {
+            return Some(in_grace);
+        }
+
         let wanted = self.config.failed_looks;
-        let few = (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted });
-        self.grace(sample.age.unwrap_or_default()).or(few)
+        (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted })
     }
 
-    /// k3s does not get past an empty key, so there is no grace period. The samples count during the wait.
-    fn too_soon_for_key(&self, empty_for: Duration, samples: u32) -> Option<Withheld> {
+    /// Withholds the repair of an empty key until it has been empty for [`EMPTY_KEY_WAIT`] and enough consecutive
+    /// `samples` have failed, including those taken during the wait. k3s cannot start with an empty key, so the whole
+    /// grace period need not pass.
+    fn withhold_for_empty_key(&self, empty_for: Duration, samples: u32) -> Option<Withheld> {
         let mut wanted = self.config.failed_looks;
         if empty_for < EMPTY_KEY_WAIT.min(self.config.grace) {
             wanted = wanted.max(samples + 1);
@@ -470,20 +495,20 @@ impl Judge {
         (samples < wanted).then_some(Withheld::FewLooks { seen: samples, wanted })
     }
 
-    fn grace(&self, age: Duration) -> Option<Withheld> {
+    fn withhold_during_grace(&self, age: Duration) -> Option<Withheld> {
         (age < self.config.grace).then_some(Withheld::Grace { age, grace: self.config.grace })
     }
 }
 
-/// Whether the rule `rule` plans a restart to renew certificates, and that restart was already due when k3s last
+/// Whether `rule` plans a restart to renew certificates, and that restart was already due when k3s last
 /// started. k3s renews certificates at every start, so the renewal has then been tried, even if this agent did not see
 /// it.
-fn began_when_due(rule: &Rule, facts: &Facts<'_>, state: &UnitState) -> bool {
+fn was_renewal_due_at_start(rule: &Rule, facts: &RuleFacts<'_>, state: &UnitState) -> bool {
     let age = state.began_at.map(|began| facts.sample.at.saturating_since(began));
-    rule.act == Act::PlannedRestart && age.is_some_and(|age| rule.when.was_due(facts, age))
+    rule.act == RuleAction::PlannedRestart && age.is_some_and(|age| rule.when.was_renewal_due(facts, age))
 }
 
-const fn verdict(class: Option<FaultClass>) -> Verdict {
+const fn verdict_for_class(class: Option<FaultClass>) -> Verdict {
     match class {
         None => Verdict::Up,
         Some(FaultClass::Operator | FaultClass::Unknown) => Verdict::Unknown,
@@ -492,7 +517,7 @@ const fn verdict(class: Option<FaultClass>) -> Verdict {
 }
 
 /// The reason code that systemd's unit state implies, without any probe results. `None` if the unit is running.
-const fn hard_reason(reading: UnitReading) -> Option<Reason> {
+const fn unit_reason(reading: UnitReading) -> Option<Reason> {
     match reading {
         UnitReading::Running => None,
         UnitReading::Crashed(reason) | UnitReading::Operator(reason) | UnitReading::Unknown(reason) => Some(reason),
@@ -504,34 +529,38 @@ fn default_reason(class: Option<FaultClass>, reading: UnitReading) -> Reason {
         None => Reason::Running,
         Some(FaultClass::Broken | FaultClass::Hang | FaultClass::Environment) => Reason::ProbeFailed,
         Some(FaultClass::Crash | FaultClass::Operator | FaultClass::Unknown) => {
-            hard_reason(reading).unwrap_or(Reason::CannotSee)
+            unit_reason(reading).unwrap_or(Reason::CannotSee)
         }
     }
 }
 
 /// The finding for an unusable sample: unknown, unless the operator stopped the unit.
-fn unusable(reading: UnitReading, withheld: Withheld) -> Finding {
+fn unusable_sample_finding(reading: UnitReading, withheld: Withheld) -> Finding {
     let unknown = Finding { withheld: Some(withheld), ..Finding::unknown() };
     let UnitReading::Operator(reason) = reading else { return unknown };
     let says = "An operator stopped or disabled k3s.".into();
     Finding { class: Some(FaultClass::Operator), evidence: Evidence::Hard, reason, says, ..unknown }
 }
 
-fn held_back(matched: Finding, reading: UnitReading, withheld: Withheld, counts: Option<FaultClass>) -> Finding {
+/// Turns the finding `matched` into one that requests no repair, for the reason `withheld`.
+fn withheld_finding(matched: Finding, reading: UnitReading, withheld: Withheld, counts: Option<FaultClass>) -> Finding {
     let reason = match &withheld {
         Withheld::Grace { .. } => Reason::Grace,
         Withheld::FewLooks { .. } => Reason::ProbeFailed,
         Withheld::JobPending => Reason::JobPending,
-        _ => hard_reason(reading).filter(|_| !matches!(reading, UnitReading::Crashed(_))).unwrap_or(Reason::CannotSee),
+        _ if matches!(reading, UnitReading::Crashed(_)) => Reason::CannotSee,
+        _ => unit_reason(reading).unwrap_or(Reason::CannotSee),
     };
+
     // This sample extends the run of consecutive failures only if the repair is withheld because that run is still too
     // short (`FewLooks`). An incomplete sample, or one within the grace period, does not.
-    let counts = counts.filter(|_| matches!(withheld, Withheld::FewLooks { .. }));
+    let counts = if matches!(withheld, Withheld::FewLooks { .. }) { counts } else { None };
+
     // This agent needs more samples before it reports the fault, but other agents may be a sample ahead and approve a
     // restart. If that restart is to renew a certificate, this agent must record it as tried, so keep that cause in the
     // finding.
-    let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, Cause::Ends { .. }));
-    Finding { reason, act: Act::None, withheld: Some(withheld), lasting, counts, ..matched }
+    let lasting = matched.lasting.filter(|cause| counts.is_some() && matches!(cause, RepairCause::Ends { .. }));
+    Finding { reason, act: RuleAction::None, withheld: Some(withheld), lasting, counts, ..matched }
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 //! Restoring a snapshot removes every other etcd member and loses all later changes. It is therefore advised only if
 //! this server is known to be the only member.
 
-use super::causes::symptom;
+use super::causes::first_sentence;
 use super::classify::Finding;
-use super::conditions::quoted;
-use crate::collector::etcd_files::Survey;
+use super::conditions::quote_log_line;
+use crate::collector::etcd_files::EtcdSurvey;
 use crate::probes::sample::Sample;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::{ETCD_DAMAGED, Table, damage_rule, is_damage};
+use crate::settings::rules::{ETCD_DAMAGED_RULE, RuleTable, find_damage_rule, is_damage_rule};
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState};
 
 /// The rules that blame the datastore, or whose symptom a slow one often causes.
@@ -24,7 +24,7 @@ const SUSPECTING_RULES: [&str; 8] = [
     "leader-election-lost",
 ];
 
-const REJOIN: &str = "etcd's data files are damaged, and the cluster has had other servers. Stop k3s and copy server/db. \
+const REJOIN_ADVICE: &str = "etcd's data files are damaged, and the cluster has had other servers. Stop k3s and copy server/db. \
     If `kubectl get nodes` works on another server, they have quorum: set `server` and rejoin this one, which loses no \
     data. If not, bring them back first. Follow docs/recovery.md.";
 
@@ -35,16 +35,17 @@ fn pages_for_fault(finding: &Finding) -> bool {
     finding.page && finding.class.is_some_and(|class| class != FaultClass::Operator)
 }
 
-/// Replaces advice that would treat the wrong data.
-pub(crate) fn suspect_volume(finding: &mut Finding) {
-    if pages_for_fault(finding) || is_damage(&finding.row) {
-        finding.says = format!("{}. {WRONG_VOLUME}", symptom(&finding.says));
+/// Replaces the advice of a fault's page with a warning that k3s's data is on another file system than before.
+/// Following the usual advice would repair or delete the wrong data.
+pub(crate) fn warn_of_wrong_volume(finding: &mut Finding) {
+    if pages_for_fault(finding) || is_damage_rule(&finding.row) {
+        finding.says = format!("{}. {WRONG_VOLUME}", first_sentence(&finding.says));
     }
 }
 
 /// Names the external datastore at `hosts` if the API server fails and no rule knows another cause. Without its
 /// datastore, k3s may log no more than a time-out.
-pub(super) fn suspect_external(finding: &mut Finding, sample: &Sample, hosts: &str) {
+pub(super) fn suspect_external_datastore(finding: &mut Finding, sample: &Sample, hosts: &str) {
     let is_unexplained = pages_for_fault(finding) && !finding.is_explained && sample.readyz.fails();
 
     if is_unexplained || SUSPECTING_RULES.contains(&finding.row.as_str()) {
@@ -55,16 +56,18 @@ pub(super) fn suspect_external(finding: &mut Finding, sample: &Sample, hosts: &s
     }
 }
 
-pub(crate) fn advise(finding: &mut Finding, survey: &Survey) {
+/// Replaces the text of `finding` with the way to recover: rejoin the other servers, or restore a snapshot if there are
+/// none. Changes nothing if `survey` does not know the members.
+pub(crate) fn advise_on_damaged_etcd(finding: &mut Finding, survey: &EtcdSurvey) {
     const SOLE: &str = "etcd's data files are damaged, and they name no other server. Stop k3s and copy server/db.";
 
     finding.says = match survey {
-        Survey::Unknown => return,
-        Survey::Shared => REJOIN.to_owned(),
-        Survey::Sole { snapshot: None, directory } => format!(
+        EtcdSurvey::Unknown => return,
+        EtcdSurvey::Shared => REJOIN_ADVICE.to_owned(),
+        EtcdSurvey::Sole { snapshot: None, directory } => format!(
             "{SOLE} No snapshot was found in {directory}. Look for one in your backups or in S3, and follow docs/recovery.md."
         ),
-        Survey::Sole { snapshot: Some(snapshot), .. } => format!(
+        EtcdSurvey::Sole { snapshot: Some(snapshot), .. } => format!(
             "{SOLE} Restoring the newest local snapshot loses every change to the cluster since {}. \
              To restore it, run `{}`. Add the unit's other options, and afterwards start k3s; see docs/recovery.md.",
             snapshot.date(),
@@ -75,47 +78,54 @@ pub(crate) fn advise(finding: &mut Finding, survey: &Survey) {
 
 /// Gives an agent's findings the advice for a damaged datastore, also after k3s was stopped because of it.
 #[derive(Debug)]
-pub(crate) struct Adviser {
+pub(crate) struct DamageAdviser {
     /// Whether `node.toml` lists other servers.
     has_others: bool,
     /// The rule and evidence of the last damage, until k3s gets past it.
     damage: Option<(String, String)>,
 }
 
-impl Adviser {
+impl DamageAdviser {
     pub(crate) fn new(config: &K3sConfig) -> Self {
         Self { has_others: !config.observer().others.is_empty(), damage: None }
     }
 
-    /// Changes only the rule's name and the text of `finding`, never the response.
-    pub(crate) fn complete(&mut self, finding: &mut Finding, sample: &Sample, unit: &UnitState) {
+    /// Adds the recovery advice to a finding about a damaged datastore, or about a k3s that was stopped after one.
+    /// This changes only the rule's name and the text of `finding`, never the response.
+    pub(crate) fn add_advice(&mut self, finding: &mut Finding, sample: &Sample, unit: &UnitState) {
         let is_stopped = unit.activity == Activity::Deactivating
-            || finding.class == Some(FaultClass::Operator) && sample.age.is_none() && !finding.page;
+            || (finding.class == Some(FaultClass::Operator) && sample.age.is_none() && !finding.page);
 
-        if is_damage(&finding.row) {
+        if is_damage_rule(&finding.row) {
             self.damage = Some((finding.row.clone(), finding.detail.clone()));
         } else if is_stopped {
-            self.recall(finding, sample);
+            self.recall_damage(finding, sample);
         } else if sample.livez.answers() || finding.class.is_none() || finding.page {
             self.damage = None;
         }
 
-        let survey = if self.has_others { Some(&Survey::Shared) } else { sample.etcd.as_ref() };
-        if let Some(survey) = survey.filter(|_| finding.row == ETCD_DAMAGED) {
-            advise(finding, survey);
+        let survey = if self.has_others { Some(&EtcdSurvey::Shared) } else { sample.etcd.as_ref() };
+        if finding.row == ETCD_DAMAGED_RULE
+            && let Some(survey) = survey
+        {
+            advise_on_damaged_etcd(finding, survey);
         }
     }
 
-    fn recall(&self, finding: &mut Finding, sample: &Sample) {
+    /// Rewords the finding of a stopped k3s as the damage that was seen before the stop, if there was any.
+    fn recall_damage(&self, finding: &mut Finding, sample: &Sample) {
         // An agent that started after the stop has only the fatal line.
         let logged = || {
-            let fatal =
-                sample.fatal.as_ref().filter(|fatal| sample.log.as_ref().is_some_and(|(run, _)| *run == fatal.run))?;
-            Some((damage_rule(&fatal.line)?.to_owned(), quoted(&fatal.line)))
+            let fatal = sample.fatal.as_ref()?;
+            let (logged_run, _) = sample.log.as_ref()?;
+            if *logged_run != fatal.run {
+                return None;
+            }
+            Some((find_damage_rule(&fatal.line)?.to_owned(), quote_log_line(&fatal.line)))
         };
         let Some((name, detail)) = self.damage.clone().or_else(logged) else { return };
 
-        if let Some(rule) = Table::built_in().row(&name) {
+        if let Some(rule) = RuleTable::built_in().row(&name) {
             finding.says.clone_from(&rule.says);
             finding.row = name;
             finding.detail = detail;

@@ -1,14 +1,14 @@
 //! Evaluates the `detected` condition of built-in rules. These faults need dedicated code, because no single probe or
 //! log line shows them.
 
-use super::conditions::quoted;
-use super::history::{CRASH_LOOP, History, STABLE};
-use crate::collector::report::containerd::Fault;
+use super::conditions::quote_log_line;
+use super::history::{CRASH_LOOP_THRESHOLD, STABLE_UPTIME, SampleHistory};
+use crate::collector::report::containerd::ContainerdFault;
 use crate::collector::report::{NODE_PASSWORD, TOMBSTONE};
 use crate::probes::sample::host_fault::HostFault;
-use crate::probes::sample::split::Split;
-use crate::probes::sample::{Probe, Sample, shown};
-use crate::settings::rules::words::{Detected, Port};
+use crate::probes::sample::split::ClusterSplit;
+use crate::probes::sample::{Probe, Sample, describe_probe};
+use crate::settings::rules::words::{DetectedCondition, EndpointWord};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::LastExit;
 
@@ -19,7 +19,7 @@ const FAULT_SIGNALS: [i32; 3] = [4, 7, 11];
 /// every five minutes, so this covers at least two retries.
 const COMPACTION_OVERDUE: Duration = Duration::from_secs(15 * 60);
 
-impl Detected {
+impl DetectedCondition {
     /// Whether the condition counts only after the grace period, and only if several consecutive samples show it.
     pub(crate) const fn is_soft(self) -> bool {
         matches!(
@@ -61,103 +61,123 @@ impl Detected {
             return lines.find(|line| line.contains("removed from the cluster"));
         }
 
-        let reads_log = matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted);
-        sample.containerd_failure().filter(|_| reads_log).map(|failure| &*failure.line)
+        if matches!(self, Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted) {
+            return sample.containerd_failure().map(|failure| &*failure.line);
+        }
+        None
     }
 
     /// If this condition of `rule` holds for `sample`, returns a description of the evidence. `ended` is true if the
     /// sampled invocation of k3s has crashed.
-    pub(crate) fn holds(
+    pub(crate) fn evidence(
         self,
         rule: &str,
         sample: &Sample,
-        history: &History,
+        history: &SampleHistory,
         ended: bool,
         exit: LastExit,
         grace: Duration,
     ) -> Option<String> {
-        let failing = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
-        let answered = |port: &Port| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
+        let failing_runtime = sample.runtime.as_ref().filter(|runtime| runtime.state.passes() == Some(false));
+        let answered = |port: &EndpointWord| history.answered().get(port).is_some_and(|run| Some(*run) == sample.run);
         let lost_link = sample.lost_link.as_ref().filter(|link| link.lasted >= grace);
         let outage = sample.service_outage.as_ref();
 
         match self {
             Self::CrashLoop => {
-                let (crashes, span) = history.crashes(sample, ended);
+                let (crashes, span) = history.recent_crashes(sample, ended);
                 let minutes = span.as_secs().div_ceil(60).max(1);
-                (crashes >= CRASH_LOOP && sample.age.is_none_or(|age| age < STABLE))
-                    .then(|| format!("crashed {crashes} times in {minutes} min"))
+                let is_crash_loop = crashes >= CRASH_LOOP_THRESHOLD && sample.age.is_none_or(|age| age < STABLE_UPTIME);
+                is_crash_loop.then(|| format!("crashed {crashes} times in {minutes} min"))
             }
             Self::ConfigMismatch => (!sample.mismatches.is_empty()).then(|| sample.mismatches.join("; ")),
-            Self::ApiNeverAnswered => (sample.livez == Probe::Refused
-                && ![Port::Ping, Port::Livez, Port::Readyz].iter().any(answered))
-            .then(|| "the API port has refused every connection in this run".to_owned()),
-            Self::ApiQueryFailed => sample.failed_query().map(|probe| format!("the API query {}", shown(probe))),
+            Self::ApiNeverAnswered => {
+                if sample.livez != Probe::Refused
+                    || [EndpointWord::Ping, EndpointWord::Livez, EndpointWord::Readyz].iter().any(answered)
+                {
+                    return None;
+                }
+                Some("the API port has refused every connection in this run".to_owned())
+            }
+            Self::ApiQueryFailed => {
+                sample.failed_api_query().map(|probe| format!("the API query {}", describe_probe(probe)))
+            }
             Self::CompactionStuck => {
                 let failed = sample.run_log()?.compaction.as_ref().filter(|failed| failed.age >= COMPACTION_OVERDUE)?;
-                Some(format!("no compaction for {} min; {}", failed.age.as_secs() / 60, quoted(&failed.line)))
+                Some(format!("no compaction for {} min; {}", failed.age.as_secs() / 60, quote_log_line(&failed.line)))
             }
-            Self::ContainerdDamaged if sample.containerd_failure()?.fault == Fault::Other => None,
+            Self::ContainerdDamaged if sample.containerd_failure()?.fault == ContainerdFault::Other => None,
             Self::ContainerdDamaged | Self::ContainerdExited | Self::ContainerdNotStarted => {
                 sample.containerd_failure().map(|_| "containerd is not ready".to_owned())
             }
-            Self::ContainerdSilent => failing
-                .filter(|runtime| runtime.was_ready && sample.node_ready != Some(true))
-                .filter(|runtime| runtime.failing_for >= grace)
-                .map(|runtime| format!("{}, for {} s now", runtime.state, runtime.failing_for.as_secs())),
-            Self::ContainerdNotAnswering => failing
-                .filter(|runtime| runtime.was_ready || sample.node_ready == Some(false))
-                .map(|runtime| runtime.state.to_string()),
+            Self::ContainerdSilent => {
+                let runtime = failing_runtime?;
+                let is_silent = runtime.was_ready && sample.node_ready != Some(true) && runtime.failing_for >= grace;
+                is_silent.then(|| format!("{}, for {} s now", runtime.state, runtime.failing_for.as_secs()))
+            }
+            Self::ContainerdNotAnswering => {
+                let runtime = failing_runtime?;
+                let should_answer = runtime.was_ready || sample.node_ready == Some(false);
+                should_answer.then(|| runtime.state.to_string())
+            }
             Self::PauseImageMissing => {
                 sample.missing_pause_image().map(|image| format!("containerd does not have {image}"))
             }
             Self::Starved => sample.starved.map(|kept| format!("a probe timed out, and k3s {}", kept.text())),
             Self::CutOff => {
-                sample.cut_off.filter(|cut_off| cut_off.lasted >= grace).map(|cut_off| match cut_off.server {
+                let cut_off = sample.cut_off.filter(|cut_off| cut_off.lasted >= grace)?;
+                Some(match cut_off.server {
                     Some(server) => {
                         format!("the API query fails through the load balancer, but {server} answers directly")
                     }
                     None => "the API server answers, and has the node's Ready condition as Unknown".to_owned(),
                 })
             }
-            Self::NewCluster => sample.split.filter(Split::is_younger).map(|split| split.to_string()),
+            Self::NewCluster => sample.split.filter(ClusterSplit::is_younger).map(|split| split.to_string()),
             Self::ClusterUnconfirmed => sample.split.filter(|split| !split.is_younger()).map(|split| split.to_string()),
             Self::LinkLost => lost_link.map(ToString::to_string),
-            Self::LinkRestorable => lost_link
-                .filter(|link| link.obstacle.is_none() && sample.failed_query().is_none())
-                .map(ToString::to_string),
-            Self::ServicesUnreachable => outage.filter(|it| it.is_kube_proxys(sample)).map(ToString::to_string),
+            Self::LinkRestorable => {
+                let link = lost_link?;
+                let is_restorable = link.obstacle.is_none() && sample.failed_api_query().is_none();
+                is_restorable.then(|| link.to_string())
+            }
+            Self::ServicesUnreachable => {
+                outage.filter(|outage| outage.is_kube_proxy_responsible(sample)).map(ToString::to_string)
+            }
             Self::ServicesUnreachableWithoutKubeProxy => {
-                outage.filter(|it| !it.is_kube_proxys(sample)).map(ToString::to_string)
+                outage.filter(|outage| !outage.is_kube_proxy_responsible(sample)).map(ToString::to_string)
             }
             Self::HostFault => host_evidence(rule, sample),
             Self::NamedAddressesPresent => {
                 (!sample.lacks_named_address).then(|| "no address in node-ip is missing".to_owned())
             }
             Self::PodSupportIntact => {
-                let has_stopped =
-                    |port: &Port| port.of(sample).fails() && (*port.of(sample) != Probe::Refused || answered(port));
-                let is_broken = failing.is_some_and(|runtime| runtime.was_ready)
+                let has_stopped = |port: &EndpointWord| {
+                    port.result_in(sample).fails() && (*port.result_in(sample) != Probe::Refused || answered(port))
+                };
+                let is_broken = failing_runtime.is_some_and(|runtime| runtime.was_ready)
                     || sample.lost_link.is_some()
                     || sample.cut_off.is_some()
                     || !sample.host_faults.is_empty()
-                    || sample.lasting_outage().is_some_and(|it| it.is_kube_proxys(sample))
-                    || [Port::Kubelet, Port::KubeProxy].iter().any(has_stopped);
+                    || sample.lasting_outage().is_some_and(|outage| outage.is_kube_proxy_responsible(sample))
+                    || [EndpointWord::Kubelet, EndpointWord::KubeProxy].iter().any(has_stopped);
                 (!is_broken).then(|| "no part of k3s has stopped".to_owned())
             }
             Self::ClockMayBeBehind => match sample.certificates_start {
-                Some(start) => (sample.unix < start)
-                    .then(|| format!("a certificate is valid only in {} h", (start - sample.unix).div_ceil(3600))),
+                Some(start) if sample.unix < start => {
+                    Some(format!("a certificate is valid only in {} h", (start - sample.unix).div_ceil(3600)))
+                }
+                Some(_) => None,
                 None => Some("k3s's certificates cannot be read".to_owned()),
             },
-            Self::ExecFailed => failure_to_run(sample, exit),
+            Self::ExecFailed => exec_failure_evidence(sample, exit),
             Self::Tombstone => sample.has_tombstone.then(|| format!("{TOMBSTONE} is present")),
             Self::EmptyPassword => sample.empty_password.then(|| format!("{NODE_PASSWORD} is empty")),
         }
     }
 }
 
-/// The evidence of the fault that names `rule`, and then that of the host's other lasting faults.
+/// The evidence of the host fault that belongs to `rule`, followed by that of the host's other lasting faults.
 fn host_evidence(rule: &str, sample: &Sample) -> Option<String> {
     let own = sample.host_fault(rule)?;
     let others: Vec<_> = sample.host_faults.iter().filter(|fault| fault.rule != rule && !fault.is_brief()).collect();
@@ -173,7 +193,7 @@ fn host_evidence(rule: &str, sample: &Sample) -> Option<String> {
 
 /// Describes an exit that shows that k3s's program never began. Go turns these signals into a panic once it runs, so
 /// they end only a binary that is truncated, or built for another CPU.
-fn failure_to_run(sample: &Sample, exit: LastExit) -> Option<String> {
+fn exec_failure_evidence(sample: &Sample, exit: LastExit) -> Option<String> {
     let has_started = sample.run_log().is_some_and(|log| log.version.is_some());
 
     match exit {

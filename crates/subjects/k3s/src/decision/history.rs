@@ -4,27 +4,27 @@
 //! * Samples are consecutive only if they show the same fault class in the same run. A healthy or unknown sample ends
 //!   the series.
 //! * A fatal line is used to classify the run that logged it. It is also used for a later run of the same
-//!   [crash loop](exits) that is active or starting, but for at most [`FORGET`]. It is never used for a later run that
-//!   has exited ([`History::applicable_fatal`]).
+//!   [crash loop](exits) that is active or starting, but for at most [`FORGET_AFTER`]. It is never used for a later run that
+//!   has exited ([`SampleHistory::applicable_fatal`]).
 //! * A healthy run ends a series of failed starts. Crashes of runs that had been healthy are counted until a run lasts
-//!   for [`STABLE`]. A start that systemd did not make by itself forgets all crashes but the one just before it.
+//!   for [`STABLE_UPTIME`]. A start that systemd did not make by itself forgets all crashes but the one just before it.
 //! * A fatal line is recognised by its [`signature`]. It counts as repeated if another run logged the same signature.
 //! * A repair step counts as tried only when its effect is seen, because a hold, another repair or a missing vote may
 //!   have prevented a requested step. A step that moves empty files aside counts once those files are gone. A planned
 //!   restart counts once k3s starts a new run without having failed. The agent cannot tell whether the first run that
-//!   it sees began with a planned restart ([`History::has_found`]).
-//! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET`]. A restart for an expiring
+//!   it sees began with a planned restart ([`SampleHistory::has_found`]).
+//! * Fatal lines and tried steps are forgotten once k3s has been healthy for [`FORGET_AFTER`]. A restart for an expiring
 //!   certificate is not forgotten, so one certificate never causes two restarts.
 //! * Crash counts and fill rates start again when an agent restarts.
 
 mod crashes;
 mod exits;
 
-use crate::log::FORGET;
+use crate::log::FORGET_AFTER;
 use crate::log::fatal::Fatal;
 use crate::log::signature::signature;
 use crate::probes::sample::Sample;
-use crate::settings::rules::words::Port;
+use crate::settings::rules::words::EndpointWord;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -34,30 +34,30 @@ use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
 /// How long k3s must stay healthy to count as stable. A shorter time could mistake the brief healthy phases of a crash
 /// loop for stability.
-pub(crate) const STABLE: Duration = Duration::from_secs(10 * 60);
-/// This many crashes within [`FORGET`] are a crash loop.
-pub(crate) const CRASH_LOOP: usize = 5;
-/// Maximum number of remembered [`Cause`]s.
+pub(crate) const STABLE_UPTIME: Duration = Duration::from_secs(10 * 60);
+/// This many crashes within [`FORGET_AFTER`] are a crash loop.
+pub(crate) const CRASH_LOOP_THRESHOLD: usize = 5;
+/// Maximum number of remembered [`RepairCause`]s.
 const MAX_CAUSES: usize = 16;
 
 /// Consecutive samples that showed the same fault class, with no restart of k3s in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Streak {
-    of: Option<(Incarnation, FaultClass)>,
+pub struct FaultStreak {
+    fault: Option<(Incarnation, FaultClass)>,
     samples: u32,
 }
 
-impl Streak {
+impl FaultStreak {
     /// The length that the streak would have after one more sample that shows `class` in the invocation `run`.
     pub fn with(self, run: Incarnation, class: FaultClass) -> u32 {
-        if self.of == Some((run, class)) { self.samples.saturating_add(1) } else { 1 }
+        if self.fault == Some((run, class)) { self.samples.saturating_add(1) } else { 1 }
     }
 
     /// The streak after one more sample. `unwell` is `None` for a healthy or unknown sample, which resets the streak.
     #[must_use]
     pub fn after(self, run: Option<Incarnation>, unwell: Option<FaultClass>) -> Self {
         match run.zip(unwell) {
-            Some((run, class)) => Self { of: Some((run, class)), samples: self.with(run, class) },
+            Some((run, class)) => Self { fault: Some((run, class)), samples: self.with(run, class) },
             None => Self::default(),
         }
     }
@@ -65,7 +65,7 @@ impl Streak {
 
 /// Counts how often one fatal line has recurred.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Repeated {
+struct RepeatedFatal {
     signature: String,
     /// The last invocation of k3s that logged the line.
     run: InvocationId,
@@ -73,14 +73,15 @@ struct Repeated {
     runs: u32,
 }
 
-impl Repeated {
-    fn first(fatal: &Fatal) -> Self {
+impl RepeatedFatal {
+    fn new(fatal: &Fatal) -> Self {
         Self { signature: signature(&fatal.line), run: fatal.run, runs: 1 }
     }
 
-    fn seen(self, fatal: &Fatal) -> Self {
+    /// The count after `fatal` was sampled. A different line starts a new count, and the same run is not counted twice.
+    fn updated_with(self, fatal: &Fatal) -> Self {
         if signature(&fatal.line) != self.signature {
-            return Self::first(fatal);
+            return Self::new(fatal);
         }
         let again = u32::from(fatal.run != self.run);
         Self { run: fatal.run, runs: self.runs.saturating_add(again), ..self }
@@ -89,7 +90,7 @@ impl Repeated {
 
 /// The cause of a k3s fault, which a repair step is expected to remove.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cause {
+pub enum RepairCause {
     /// A certificate has expired or is close to expiry.
     Ends {
         /// The certificate's file, or the port that presented it.
@@ -101,7 +102,7 @@ pub enum Cause {
     Empty(Vec<PathBuf>),
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for RepairCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ends { place, not_after } => {
@@ -113,7 +114,7 @@ impl fmt::Display for Cause {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Asked {
+struct RequestedRepair {
     /// The latest invocation of k3s during which the repair step was requested.
     run: Incarnation,
     done: bool,
@@ -121,33 +122,33 @@ struct Asked {
 
 /// An agent's memory of earlier k3s samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct SampleHistory {
     at: Option<Timestamp>,
-    streak: Streak,
+    streak: FaultStreak,
     /// The value of `streak` before the last sample was counted. If that sample is classified again, counting resumes
     /// from here, so it is not counted twice.
-    before: Streak,
+    before: FaultStreak,
     run: Option<Incarnation>,
     /// The first invocation of k3s that this agent saw.
     found: Option<Incarnation>,
     ended_runs: u32,
-    fatal: Option<Repeated>,
+    fatal: Option<RepeatedFatal>,
     /// The last invocation in which k3s was healthy.
     well_in: Option<Incarnation>,
-    causes: BTreeMap<Cause, Asked>,
+    causes: BTreeMap<RepairCause, RequestedRepair>,
     /// Whether k3s was free of faults when it was last seen running.
     sound: bool,
     /// For each port, the last invocation of k3s in which the port responded.
-    answered: BTreeMap<Port, Incarnation>,
+    answered: BTreeMap<EndpointWord, Incarnation>,
     /// Since when one of k3s's own keys has been empty in the invocation `run`.
     empty_key_since: Option<Timestamp>,
-    crashes: crashes::Crashes,
-    exits: exits::Exits,
+    crashes: crashes::RecentCrashes,
+    exits: exits::CrashLoopRuns,
 }
 
-impl History {
+impl SampleHistory {
     /// Counts the consecutive samples, including `sample`, that show fault `class` in the k3s invocation `run`.
-    pub(crate) fn consecutive(&self, sample: &Sample, run: Incarnation, class: FaultClass) -> u32 {
+    pub(crate) fn consecutive_samples(&self, sample: &Sample, run: Incarnation, class: FaultClass) -> u32 {
         let before = if self.at == Some(sample.at) { self.before } else { self.streak };
         before.with(run, class)
     }
@@ -155,8 +156,8 @@ impl History {
     /// Resets the count of consecutive samples that showed the same fault. Called after the machine resumes from a
     /// suspend.
     pub fn forget_looks(&mut self) {
-        self.streak = Streak::default();
-        self.before = Streak::default();
+        self.streak = FaultStreak::default();
+        self.before = FaultStreak::default();
     }
 
     /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
@@ -164,36 +165,39 @@ impl History {
     pub(crate) fn applicable_fatal<'a>(&self, sample: &'a Sample) -> Option<&'a Fatal> {
         let fatal = sample.fatal.as_ref()?;
         let run = sample.run?;
-        let of_before = || {
-            self.well_in != Some(run)
-                && self.exits.is_same_loop(fatal, run)
-                && sample.age.is_some_and(|age| age < FORGET)
-        };
-        (fatal.run == run.invocation || of_before()).then_some(fatal)
+        if fatal.run == run.invocation {
+            return Some(fatal);
+        }
+
+        let is_still_relevant = self.well_in != Some(run)
+            && self.exits.is_same_loop(fatal, run)
+            && sample.age.is_some_and(|age| age < FORGET_AFTER);
+        is_still_relevant.then_some(fatal)
     }
 
     /// How many invocations of k3s logged this sample's fatal line.
     pub(crate) fn fatal_repeats(&self, sample: &Sample) -> u32 {
-        self.fatal_after(sample).map_or(0, |fatal| fatal.runs)
+        self.repeated_fatal_with(sample).map_or(0, |fatal| fatal.runs)
     }
 
-    fn fatal_after(&self, sample: &Sample) -> Option<Repeated> {
+    /// The count of the sample's fatal line, as it will be once `sample` is recorded.
+    fn repeated_fatal_with(&self, sample: &Sample) -> Option<RepeatedFatal> {
         let fatal = self.applicable_fatal(sample)?;
         Some(match self.fatal.clone() {
-            Some(known) => known.seen(fatal),
-            None => Repeated::first(fatal),
+            Some(known) => known.updated_with(fatal),
+            None => RepeatedFatal::new(fatal),
         })
     }
 
     /// How many times k3s has exited since it was last healthy.
     pub(crate) fn runs_ended(&self, sample: &Sample) -> u32 {
         let changed = self.run.is_some() && sample.run.is_some() && self.run != sample.run;
-        self.ended_runs.saturating_add(u32::from(changed && !self.exits.is_first(sample.run)))
+        self.ended_runs.saturating_add(u32::from(changed && !self.exits.is_first_run(sample.run)))
     }
 
     /// The number of recent crashes, and the time since the first one. If `ended` is true, the sampled run of k3s
     /// counts as one of them.
-    pub(crate) fn crashes(&self, sample: &Sample, ended: bool) -> (usize, Duration) {
+    pub(crate) fn recent_crashes(&self, sample: &Sample, ended: bool) -> (usize, Duration) {
         let others = self.crashes.recent(sample.at).filter(|crash| Some(crash.run) != sample.run).count();
         let first = self.crashes.recent(sample.at).next().map_or(sample.at, |crash| crash.at);
         (others + usize::from(ended), sample.at.saturating_since(first))
@@ -205,8 +209,8 @@ impl History {
     }
 
     /// How many consecutive invocations of k3s, including the sampled one, ended with `line`.
-    pub(crate) fn same_exit(&self, sample: &Sample, line: &str) -> u32 {
-        sample.run.map_or(0, |run| self.crashes.same_line(run, line, sample.at))
+    pub(crate) fn same_exit_count(&self, sample: &Sample, line: &str) -> u32 {
+        sample.run.map_or(0, |run| self.crashes.same_line_count(run, line, sample.at))
     }
 
     /// Whether `run` is the first invocation of k3s that this agent has seen, or the agent has seen none yet. If so,
@@ -216,27 +220,31 @@ impl History {
     }
 
     /// For each port, the last invocation of k3s in which the port responded.
-    pub const fn answered(&self) -> &BTreeMap<Port, Incarnation> {
+    pub const fn answered(&self) -> &BTreeMap<EndpointWord, Incarnation> {
         &self.answered
     }
 
     /// Whether the repair step for `cause` has taken effect, according to the samples up to and including `sample`.
-    pub(crate) fn step_took_effect(&self, cause: &Cause, sample: &Sample) -> bool {
-        self.causes.get(cause).is_some_and(|asked| self.is_done(cause, *asked, sample))
+    pub(crate) fn step_took_effect(&self, cause: &RepairCause, sample: &Sample) -> bool {
+        self.causes.get(cause).is_some_and(|asked| self.is_repair_done(cause, *asked, sample))
     }
 
-    fn is_done(&self, cause: &Cause, asked: Asked, sample: &Sample) -> bool {
-        asked.done
-            || match cause {
-                Cause::Empty(files) => sample.keys_seen && files.iter().all(|file| !sample.empty_files.contains(file)),
-                Cause::Ends { .. } => {
-                    self.sound && self.run == Some(asked.run) && sample.run.is_some_and(|run| run != asked.run)
-                }
+    fn is_repair_done(&self, cause: &RepairCause, asked: RequestedRepair, sample: &Sample) -> bool {
+        if asked.done {
+            return true;
+        }
+        match cause {
+            RepairCause::Empty(files) => {
+                sample.keys_seen && files.iter().all(|file| !sample.empty_files.contains(file))
             }
+            RepairCause::Ends { .. } => {
+                self.sound && self.run == Some(asked.run) && sample.run.is_some_and(|run| run != asked.run)
+            }
+        }
     }
 
     /// For how long one of k3s's own keys has been empty in the sampled invocation.
-    pub(crate) fn empty_key_time(&self, sample: &Sample) -> Duration {
+    pub(crate) fn empty_key_duration(&self, sample: &Sample) -> Duration {
         match self.empty_key_since {
             Some(since) if sample.run == self.run => sample.at.saturating_since(since),
             _ => Duration::ZERO,
@@ -245,26 +253,26 @@ impl History {
 
     /// Whether k3s keeps crashing although its starts succeed.
     pub(crate) fn crashes_while_healthy(&self, now: Timestamp) -> bool {
-        self.crashes.recent(now).filter(|crash| crash.was_healthy).count() >= CRASH_LOOP
+        self.crashes.recent(now).filter(|crash| crash.was_healthy).count() >= CRASH_LOOP_THRESHOLD
     }
 
     /// Follows the unit's state. Returns whether a start by hand or by a repair has just broken any crash loop.
     ///
     /// The crash just before that start still counts, so that a restart which did not help is recognised.
-    pub(crate) fn follow(&mut self, unit: &UnitState) -> bool {
+    pub(crate) fn follow_unit(&mut self, unit: &UnitState) -> bool {
         let previous = self.exits.current_run();
-        if !self.exits.follow(unit) {
+        if !self.exits.follow_unit(unit) {
             return false;
         }
 
-        let crashes = self.crashes.keep(|crash| Some(crash.run) == previous);
+        let crashes = self.crashes.retain(|crash| Some(crash.run) == previous);
         self.ended_runs = u32::from(crashes > 0);
         true
     }
 
     /// Counts a crash that no sample saw, but that raised systemd's restart counter.
     pub(crate) fn count_restarts(&mut self, unit: &UnitState, at: Timestamp) {
-        self.crashes.note_counter(unit.incarnation, unit.restarts, at, self.well_in);
+        self.crashes.track_restart_counter(unit.incarnation, unit.restarts, at, self.well_in);
     }
 
     /// Whether a sample taken at time `at` is newer than all recorded samples.
@@ -274,8 +282,10 @@ impl History {
 
     /// Records a sample, its classification and, after a crash, the last error line. If the sample is no newer than the
     /// last recorded one, only its crash, if any, is recorded.
-    pub(crate) fn record(&mut self, sample: &Sample, noted: Noted<'_>, exit_line: Option<&str>) {
-        if let Some(run) = sample.run.filter(|_| noted.ended) {
+    pub(crate) fn record(&mut self, sample: &Sample, noted: FindingSummary<'_>, exit_line: Option<&str>) {
+        if noted.ended
+            && let Some(run) = sample.run
+        {
             self.crashes.record(run, sample.at, exit_line, self.well_in);
         }
         if !self.is_new(sample.at) {
@@ -285,25 +295,31 @@ impl History {
 
         let mut causes = std::mem::take(&mut self.causes);
         for (cause, asked) in &mut causes {
-            asked.done = self.is_done(cause, *asked, sample);
+            asked.done = self.is_repair_done(cause, *asked, sample);
         }
         self.causes = causes;
 
-        let key_was_empty_at = self.empty_key_since.filter(|_| sample.run == self.run).unwrap_or(sample.at);
+        let key_was_empty_at = match self.empty_key_since {
+            Some(since) if sample.run == self.run => since,
+            _ => sample.at,
+        };
         self.empty_key_since = sample.has_empty_own_key().then_some(key_was_empty_at);
 
         self.ended_runs = self.runs_ended(sample);
-        self.fatal = self.fatal_after(sample).or(self.fatal.take());
+        self.fatal = self.repeated_fatal_with(sample).or(self.fatal.take());
         self.run = sample.run.or(self.run);
         // Remember the first invocation of k3s that this agent sees running. A sample has no `age` if the unit has not
         // started yet.
-        self.found = self.found.or(sample.run.filter(|_| sample.age.is_some()));
-        let answering = Port::probes(sample).filter(|(_, probe)| probe.answers());
+        if self.found.is_none() && sample.age.is_some() {
+            self.found = sample.run;
+        }
+
+        let answering = EndpointWord::all_results(sample).filter(|(_, probe)| probe.answers());
         self.answered.extend(answering.filter_map(|(port, _)| Some((port, sample.run?))));
 
         self.before = self.streak;
         self.streak = self.streak.after(sample.run, noted.unwell);
-        let planned = matches!(noted.asked, Some(Cause::Ends { .. }));
+        let planned = matches!(noted.asked, Some(RepairCause::Ends { .. }));
         if noted.well || planned {
             self.sound = true;
         } else if noted.ended || noted.unwell.is_some() {
@@ -313,32 +329,35 @@ impl History {
         if let (Some(cause), Some(run)) = (noted.asked.or(noted.in_vain), sample.run)
             && (self.causes.len() < MAX_CAUSES || self.causes.contains_key(cause))
         {
-            let asked = self.causes.entry(cause.clone()).or_insert(Asked { run, done: false });
+            let asked = self.causes.entry(cause.clone()).or_insert(RequestedRepair { run, done: false });
             asked.run = run;
             asked.done |= noted.in_vain.is_some();
         }
 
-        let earlier = sample.fatal.as_ref().filter(|fatal| sample.run.is_some_and(|run| run.invocation != fatal.run));
-        if let Some(fatal) = earlier.filter(|_| noted.well || self.exits.is_first(sample.run)) {
-            self.exits.outdate(fatal.run);
+        let is_loop_broken = noted.well || self.exits.is_first_run(sample.run);
+        if is_loop_broken
+            && let Some(fatal) = &sample.fatal
+            && sample.run.is_some_and(|run| run.invocation != fatal.run)
+        {
+            self.exits.mark_outdated(fatal.run);
         }
 
         if noted.well {
             self.ended_runs = 0;
             self.well_in = sample.run;
-            let is_stable = sample.age.is_some_and(|age| age >= STABLE);
-            self.crashes.keep(|crash| crash.was_healthy && !is_stable);
-            if sample.age.is_some_and(|age| age >= FORGET) {
+            let is_stable = sample.age.is_some_and(|age| age >= STABLE_UPTIME);
+            self.crashes.retain(|crash| crash.was_healthy && !is_stable);
+            if sample.age.is_some_and(|age| age >= FORGET_AFTER) {
                 self.fatal = None;
-                self.causes.retain(|cause, _| matches!(cause, Cause::Ends { .. }));
+                self.causes.retain(|cause, _| matches!(cause, RepairCause::Ends { .. }));
             }
         }
     }
 }
 
-/// The part of a finding that [`History`] records.
+/// The part of a finding that [`SampleHistory`] records.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Noted<'a> {
+pub struct FindingSummary<'a> {
     /// Whether k3s is healthy.
     pub well: bool,
     /// The class of the fault that this sample shows, if the sample counts towards the run of consecutive failures.
@@ -346,9 +365,9 @@ pub struct Noted<'a> {
     /// Whether systemd reports that k3s exited.
     pub ended: bool,
     /// If a repair step is requested, the cause of the fault that the step should fix.
-    pub asked: Option<&'a Cause>,
+    pub asked: Option<&'a RepairCause>,
     /// The cause of a fault, if it persists after the repair step that should have removed it.
-    pub in_vain: Option<&'a Cause>,
+    pub in_vain: Option<&'a RepairCause>,
 }
 
 #[cfg(test)]
@@ -366,11 +385,11 @@ mod tests {
     fn a_streak_covers_one_run_and_one_class() {
         let broken = FaultClass::Broken;
         let other = FaultClass::Unknown;
-        let streak = Streak::default().after(Some(run(1)), Some(broken)).after(Some(run(1)), Some(broken));
+        let streak = FaultStreak::default().after(Some(run(1)), Some(broken)).after(Some(run(1)), Some(broken));
         assert_eq!((streak.with(run(1), broken), streak.with(run(2), broken)), (3, 1));
         assert_eq!(streak.with(run(1), other), 1, "another class starts a new streak");
-        assert_eq!(streak.after(Some(run(1)), None), Streak::default());
-        assert_eq!(streak.after(None, Some(broken)), Streak::default(), "a sample without a run resets it");
+        assert_eq!(streak.after(Some(run(1)), None), FaultStreak::default());
+        assert_eq!(streak.after(None, Some(broken)), FaultStreak::default(), "a sample without a run resets it");
     }
 
     #[test]
@@ -402,28 +421,31 @@ mod tests {
         let panic = "panic: freepages";
         let early = "time=\"1\" level=fatal msg=x";
         let late = "time=\"2\" level=fatal msg=x";
-        let first = Repeated::first(&words(1, panic)).seen(&words(1, panic));
+        let first = RepeatedFatal::new(&words(1, panic)).updated_with(&words(1, panic));
         assert_eq!(first.runs, 1);
-        assert_eq!(first.clone().seen(&words(2, panic)).runs, 2);
-        assert_eq!(first.seen(&words(2, "panic: other")).runs, 1);
-        let timed = Repeated::first(&words(1, early));
-        assert_eq!((timed.clone().seen(&words(2, late)).runs, timed.seen(&words(1, late)).runs), (2, 1));
+        assert_eq!(first.clone().updated_with(&words(2, panic)).runs, 2);
+        assert_eq!(first.updated_with(&words(2, "panic: other")).runs, 1);
+        let timed = RepeatedFatal::new(&words(1, early));
+        assert_eq!(
+            (timed.clone().updated_with(&words(2, late)).runs, timed.updated_with(&words(1, late)).runs),
+            (2, 1)
+        );
     }
 
     #[test]
     fn an_earlier_runs_line_expires_when_k3s_is_healthy_or_the_run_is_old() {
-        let mut history = History::default();
+        let mut history = SampleHistory::default();
         let of_age = |second, seconds: Option<u64>| {
             let age = seconds.map(Duration::from_secs);
             Sample { age, fatal: Some(words(1, "panic: x")), ..sample(second, Some(2), None) }
         };
-        let counts = |history: &History, seconds| history.applicable_fatal(&of_age(9, seconds)).is_some();
-        let long = FORGET.as_secs();
+        let counts = |history: &SampleHistory, seconds| history.applicable_fatal(&of_age(9, seconds)).is_some();
+        let long = FORGET_AFTER.as_secs();
         assert_eq!(
             [Some(9), Some(long - 1), Some(long), None].map(|age| counts(&history, age)),
             [true, true, false, false]
         );
-        history.record(&of_age(5, Some(5)), Noted { well: true, ..Noted::default() }, None);
+        history.record(&of_age(5, Some(5)), FindingSummary { well: true, ..FindingSummary::default() }, None);
         assert!(!counts(&history, Some(9)), "it was well in this run");
         assert!(history.applicable_fatal(&sample(10, Some(2), Some("panic: x"))).is_some(), "its own counts");
         assert!(history.applicable_fatal(&Sample { run: None, ..of_age(10, Some(9)) }).is_none());
@@ -440,13 +462,13 @@ mod tests {
         }
     }
 
-    fn unwell() -> Noted<'static> {
-        Noted { unwell: Some(FaultClass::Broken), ..Noted::default() }
+    fn unwell() -> FindingSummary<'static> {
+        FindingSummary { unwell: Some(FaultClass::Broken), ..FindingSummary::default() }
     }
 
     #[test]
     fn a_repeated_or_older_sample_is_not_recorded() {
-        let mut history = History::default();
+        let mut history = SampleHistory::default();
         let first = sample(0, Some(1), None);
         let second = sample(5, Some(1), None);
         history.record(&first, unwell(), None);
@@ -457,27 +479,31 @@ mod tests {
             assert_eq!(history, after);
         }
         assert_eq!(
-            history.consecutive(&second, run(1), FaultClass::Broken),
+            history.consecutive_samples(&second, run(1), FaultClass::Broken),
             2,
             "a reclassified sample keeps its position"
         );
-        assert_eq!(history.consecutive(&sample(10, Some(1), None), run(1), FaultClass::Broken), 3);
+        assert_eq!(history.consecutive_samples(&sample(10, Some(1), None), run(1), FaultClass::Broken), 3);
     }
 
     #[test]
     fn a_suspend_resets_the_streak() {
-        let mut history = History::default();
+        let mut history = SampleHistory::default();
         history.record(&sample(0, Some(1), None), unwell(), None);
         let last = sample(5, Some(1), None);
         history.record(&last, unwell(), None);
         history.forget_looks();
-        assert_eq!(history.consecutive(&sample(10, Some(1), None), run(1), FaultClass::Broken), 1);
-        assert_eq!(history.consecutive(&last, run(1), FaultClass::Broken), 1, "nor is the last one, judged again");
+        assert_eq!(history.consecutive_samples(&sample(10, Some(1), None), run(1), FaultClass::Broken), 1);
+        assert_eq!(
+            history.consecutive_samples(&last, run(1), FaultClass::Broken),
+            1,
+            "nor is the last one, judged again"
+        );
     }
 
     #[test]
     fn a_sample_without_a_run_does_not_count_as_an_exit() {
-        let mut history = History::default();
+        let mut history = SampleHistory::default();
         for (second, number) in [(0, Some(1)), (5, None), (10, Some(1))] {
             history.record(&sample(second, number, None), unwell(), None);
             assert_eq!(history.ended_runs, 0, "at {second} s");
@@ -485,7 +511,7 @@ mod tests {
         history.record(&sample(15, None, None), unwell(), None);
         history.record(&sample(20, Some(2), None), unwell(), None);
         assert_eq!(history.ended_runs, 1);
-        history.record(&sample(25, Some(2), None), Noted { well: true, ..Noted::default() }, None);
+        history.record(&sample(25, Some(2), None), FindingSummary { well: true, ..FindingSummary::default() }, None);
         assert_eq!(history.runs_ended(&sample(30, Some(3), None)), 1, "a healthy sample resets the count");
     }
 
@@ -494,15 +520,15 @@ mod tests {
         let early = "time=\"1\" level=fatal msg=x";
         let late = "time=\"2\" level=fatal msg=x";
         let events = |age: Duration, well: bool| {
-            let mut history = History::default();
+            let mut history = SampleHistory::default();
             history.record(&sample(0, Some(1), Some(early)), unwell(), None);
             let between = Sample { age: Some(age), ..sample(5, Some(1), None) };
-            history.record(&between, Noted { well, ..Noted::default() }, None);
+            history.record(&between, FindingSummary { well, ..FindingSummary::default() }, None);
             history.fatal_repeats(&sample(10, Some(2), Some(late)))
         };
-        assert_eq!(events(FORGET, true), 1);
-        assert_eq!(events(FORGET.checked_sub(Duration::from_secs(1)).unwrap(), true), 2);
-        assert_eq!(events(FORGET, false), 2, "it was not well");
+        assert_eq!(events(FORGET_AFTER, true), 1);
+        assert_eq!(events(FORGET_AFTER.checked_sub(Duration::from_secs(1)).unwrap(), true), 2);
+        assert_eq!(events(FORGET_AFTER, false), 2, "it was not well");
     }
 
     proptest! {

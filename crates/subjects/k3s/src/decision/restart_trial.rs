@@ -3,7 +3,7 @@
 //! * systemd or a probe must show the failure. A log line neither causes the restart nor brings it forward.
 //! * The restart is a *known fix* if k3s writes at its start what has been lost: kube-proxy's rules, the CNI
 //!   configuration of its own flannel, or a setting of the host. It then waits a minute, or as long as the host's fault
-//!   says. Any other fault may pass by itself, and gets longer.
+//!   says. Any other fault may pass by itself, so the wait is longer.
 //! * Any doubt prevents the restart: an edit that k3s would load, a veto, or a restart of another server.
 //! * k3s gets its grace period after a start, and again once such an obstacle is gone.
 
@@ -11,13 +11,13 @@
 mod tests;
 
 use super::classify::{Finding, Withheld};
-use crate::collector::report::Restartable;
+use crate::collector::report::RestartFacts;
 use crate::log::ErrorLine;
-use crate::probes::sample::{Probe, Prospects, Sample};
-use crate::probes::service::SELF_REPAIR;
+use crate::probes::sample::{Probe, RestartProspects, Sample};
+use crate::probes::service::SELF_REPAIR_TIME;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::Table;
-use crate::settings::rules::words::Port;
+use crate::settings::rules::RuleTable;
+use crate::settings::rules::words::EndpointWord;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -30,7 +30,7 @@ const TURN_SECONDS: u64 = 120;
 
 /// The parts of the node's configuration, outside the k3s subject, that the restart depends on.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub struct TrialRestartPolicy {
     /// How long k3s must have failed for an unknown reason.
     pub wait: Duration,
     /// Whether the warden takes a fleet slot before it restarts k3s.
@@ -38,8 +38,8 @@ pub struct Policy {
 }
 
 #[derive(Debug)]
-pub(super) struct RestartTrial {
-    policy: Policy,
+pub(super) struct TrialRestartPlanner {
+    policy: TrialRestartPolicy,
     grace: Duration,
     others: Vec<SocketAddr>,
     run: Option<Incarnation>,
@@ -48,60 +48,71 @@ pub(super) struct RestartTrial {
     unopposed_since: Option<Timestamp>,
 }
 
-impl RestartTrial {
-    pub(super) fn new(policy: Policy, config: &K3sConfig) -> Self {
+impl TrialRestartPlanner {
+    pub(super) fn new(policy: TrialRestartPolicy, config: &K3sConfig) -> Self {
         let others = config.others.clone();
         Self { policy, grace: config.grace, others, run: None, failing_since: None, unopposed_since: None }
     }
 
-    /// `None` if k3s works, or a rule has another response.
+    /// Plans the restart: returns when it is due, or what blocks it. Returns `None` if k3s works, or if a rule has
+    /// another response. Call this for every sample, because it tracks how long k3s has failed.
     pub(super) fn plan(
         &mut self,
         finding: &Finding,
-        table: &Table,
+        table: &RuleTable,
         sample: &Sample,
         unit: &UnitState,
-        prospects: Option<Prospects>,
+        prospects: Option<RestartProspects>,
     ) -> Option<TrialRestart> {
         if sample.run != Some(unit.incarnation) {
             return None;
         }
-        if std::mem::replace(&mut self.run, sample.run) != sample.run {
+        if self.run != sample.run {
+            self.run = sample.run;
             self.failing_since = None;
             self.unopposed_since = None;
         }
 
         // An obstacle counts even before the failure is confirmed.
         let has_obstacle = prospects.is_some_and(|prospects| prospects.restartable.is_err());
-        let prospects = prospects.filter(|_| finding.verdict != Verdict::Up && sample.shows_failure(unit));
+        let is_failing = finding.verdict != Verdict::Up && sample.shows_failure(unit);
+        let prospects = if is_failing { prospects } else { None };
+
         let is_known_fix = prospects.is_some_and(|prospects| is_known_fix(sample, unit, prospects));
         let awaits_probe = prospects.is_none() && sample.service_outage.is_some();
         let is_allowed =
-            finding.verdict == Verdict::Up || rules_allow(finding, table, sample, is_known_fix || awaits_probe);
-        let restartable = prospects.map(|prospects| check_start(sample, unit, prospects.restartable?));
+            finding.verdict == Verdict::Up || rules_allow_restart(finding, table, sample, is_known_fix || awaits_probe);
+        let restartable = prospects.map(|prospects| check_restart_is_safe(sample, unit, prospects.restartable?));
 
         let is_unopposed = is_allowed && !has_obstacle && !matches!(restartable, Some(Err(_)));
         if !awaits_probe || sample.lasting_outage().is_none() {
-            self.failing_since = prospects.map(|_| self.failing_since.unwrap_or(sample.at));
+            self.failing_since = if prospects.is_some() { self.failing_since.or(Some(sample.at)) } else { None };
         }
-        self.unopposed_since = is_unopposed.then(|| self.unopposed_since.unwrap_or(sample.at));
+        self.unopposed_since = if is_unopposed { self.unopposed_since.or(Some(sample.at)) } else { None };
 
-        let delay = match restartable.filter(|_| is_allowed)? {
+        if !is_allowed {
+            return None;
+        }
+        let delay = match restartable? {
             Ok(facts) if facts.has_peers && !self.policy.has_fleet => {
-                self.until_turn(sample, prospects?.own_address, self.delay(sample, is_known_fix)?)
+                self.extend_to_turn(sample, prospects?.own_address, self.remaining_delay(sample, is_known_fix)?)
             }
-            Ok(_) => Ok(self.delay(sample, is_known_fix)?),
+            Ok(_) => Ok(self.remaining_delay(sample, is_known_fix)?),
             Err(objection) => Err(objection),
         };
-        let planned = |delay| TrialRestart::At { at_ns: (sample.at + delay).as_nanos(), is_known_fix };
-        Some(delay.map_or_else(TrialRestart::Blocked, planned))
+
+        Some(match delay {
+            Ok(delay) => TrialRestart::At { at_ns: (sample.at + delay).as_nanos(), is_known_fix },
+            Err(objection) => TrialRestart::Blocked(objection),
+        })
     }
 
     /// The time from `sample` until every wait is over.
-    fn delay(&self, sample: &Sample, is_known_fix: bool) -> Option<Duration> {
+    fn remaining_delay(&self, sample: &Sample, is_known_fix: bool) -> Option<Duration> {
         // The age starts again when k3s becomes ready, and after a suspend.
         let left = |wait: Duration, since: Option<Timestamp>| {
-            Some(wait.saturating_sub(sample.at.saturating_since(since?).min(sample.age?)))
+            let waited = sample.at.saturating_since(since?).min(sample.age?);
+            Some(wait.saturating_sub(waited))
         };
 
         let restored = sample.host_faults.iter().filter(|fault| fault.is_restored_by_start);
@@ -114,17 +125,18 @@ impl RestartTrial {
         } else {
             // The probe of Services has waited already. A missing file gets as long, in case it is being replaced.
             let since = sample.confirmed_outage().and_then(|outage| outage.since).or(self.failing_since);
-            left(SELF_REPAIR.min(self.grace), since)?
+            left(SELF_REPAIR_TIME.min(self.grace), since)?
         };
 
-        // A fault that cuts a worker off is itself an obstacle for a moment, and k3s does not recover from it by waiting.
+        // k3s normally gets its grace period once the last obstacle is gone. A host fault that cuts a worker off is
+        // briefly an obstacle itself, but k3s does not recover from it by waiting, so only that fault's wait applies.
         let to_recover = sample.fault_that_cuts_off().map_or(self.grace, |fault| fault.wait);
         Some(for_fault.max(left(to_recover, self.unopposed_since)?))
     }
 
     /// Extends `delay` to this server's next turn. A fault that the servers share, such as a bad CNI rollout, makes the
     /// restart due on all at once.
-    fn until_turn(&self, sample: &Sample, own: Option<IpAddr>, delay: Duration) -> Result<Duration, Objection> {
+    fn extend_to_turn(&self, sample: &Sample, own: Option<IpAddr>, delay: Duration) -> Result<Duration, Objection> {
         if self.others.is_empty() {
             return Err(Objection::OthersUnlisted);
         }
@@ -133,13 +145,17 @@ impl RestartTrial {
         }
 
         let are_others_ready = sample.others == (u32::try_from(self.others.len()).unwrap_or(0), 0);
-        let own = own.filter(|_| are_others_ready).ok_or(Objection::OthersNotReady)?;
-        Ok(delay + wait_for_turn(own, &self.others, sample.unix + delay.as_secs()))
+        if !are_others_ready {
+            return Err(Objection::OthersNotReady);
+        }
+
+        let own = own.ok_or(Objection::OthersNotReady)?;
+        Ok(delay + time_until_turn(own, &self.others, sample.unix + delay.as_secs()))
     }
 }
 
 /// Whether the failure is explained by something that k3s writes again when it starts.
-fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool {
+fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: RestartProspects) -> bool {
     if unit.activity != Activity::Active || sample.has_failing_component() {
         return false;
     }
@@ -149,19 +165,20 @@ fn is_known_fix(sample: &Sample, unit: &UnitState, prospects: Prospects) -> bool
     }
 
     let restores_services =
-        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxys(sample) && !outage.has_cilium);
+        sample.confirmed_outage().is_some_and(|outage| outage.is_kube_proxy_responsible(sample) && !outage.has_cilium);
     restores_services || sample.host_faults.iter().any(|fault| fault.is_restored_by_start)
 }
 
-/// An operator's own rule has the response that the operator chose.
-fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, may_be_known_fix: bool) -> bool {
+/// Whether the rules leave this fault to the trial restart. It must be of the class UNKNOWN, with no veto and no
+/// restart rule of its own. A fault that an operator's rule matches keeps the response that the operator chose.
+fn rules_allow_restart(finding: &Finding, table: &RuleTable, sample: &Sample, may_be_known_fix: bool) -> bool {
     // These have restart rules of their own, which the operator may have turned off.
     let has_runtime_stopped =
         sample.runtime.as_ref().is_some_and(|runtime| runtime.was_ready && runtime.state.passes() == Some(false));
     let is_only_cut_off = sample.cut_off.is_some() && sample.fault_that_cuts_off().is_none();
     let has_own_rule = has_runtime_stopped || sample.lost_link.is_some() || is_only_cut_off;
 
-    // A known fix waits out the grace after a start, and needs no second one after it.
+    // The delay of a known fix may run during the start-up grace period, so that the two waits do not add up.
     let is_withheld = match finding.withheld {
         Some(Withheld::Grace { .. }) => !may_be_known_fix,
         Some(_) => true,
@@ -173,7 +190,7 @@ fn rules_allow(finding: &Finding, table: &Table, sample: &Sample, may_be_known_f
 }
 
 /// Passes `facts` on, unless the sample shows that a new start could make things worse.
-fn check_start(sample: &Sample, unit: &UnitState, facts: Restartable) -> Result<Restartable, Objection> {
+fn check_restart_is_safe(sample: &Sample, unit: &UnitState, facts: RestartFacts) -> Result<RestartFacts, Objection> {
     // A restart would make a slow start begin again. A server may also be waiting for its datastore.
     let is_starting = unit.activity == Activity::Activating || sample.kubelet == Probe::Refused;
     let repeats_error = sample.run_log().is_some_and(|log| log.errors.iter().any(ErrorLine::is_repeating));
@@ -181,9 +198,9 @@ fn check_start(sample: &Sample, unit: &UnitState, facts: Restartable) -> Result<
 
     if is_starting && !is_stuck {
         Err(Objection::SlowStart)
-    } else if Port::probes(sample).any(|(_, probe)| matches!(probe, Probe::Stranger | Probe::Unable(_))) {
+    } else if EndpointWord::all_results(sample).any(|(_, probe)| matches!(probe, Probe::Stranger | Probe::Unable(_))) {
         Err(Objection::Unseen)
-    } else if sample.failed_query().is_some() && !facts.is_server {
+    } else if sample.failed_api_query().is_some() && !facts.is_server {
         Err(Objection::NoServer)
     } else if unit.job_pending && unit.activity == Activity::Active {
         Err(Objection::JobPending)
@@ -193,7 +210,7 @@ fn check_start(sample: &Sample, unit: &UnitState, facts: Restartable) -> Result<
 }
 
 /// The time from `unix` until `own` may restart. The servers take their turns in the order of their addresses.
-fn wait_for_turn(own: IpAddr, others: &[SocketAddr], unix: u64) -> Duration {
+fn time_until_turn(own: IpAddr, others: &[SocketAddr], unix: u64) -> Duration {
     let servers: BTreeSet<_> = others.iter().map(SocketAddr::ip).chain([own]).collect();
     let round = servers.len() as u64 * TURN_SECONDS;
     let start = servers.range(..own).count() as u64 * TURN_SECONDS;

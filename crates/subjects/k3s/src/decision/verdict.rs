@@ -11,14 +11,14 @@
 
 use super::classify::{Finding, Withheld};
 use crate::probes::sample::Sample;
-use crate::settings::rules::Act;
+use crate::settings::rules::RuleAction;
 use zeta_bft_core::protocol::evidence::{
     ExitZero, FaultClass, Reason, ServiceReading, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
 
 /// Converts a finding into the fault class and reason that an agent signs.
-pub fn reading(
+pub fn reading_to_sign(
     finding: &Finding,
     sample: &Sample,
     unit: &UnitState,
@@ -26,59 +26,63 @@ pub fn reading(
     now: Timestamp,
 ) -> ServiceReading {
     let unit_reading = classify_unit(unit, exit_zero, now);
-    let class = class(finding, unit_reading);
-    let name = finding.fault_name.as_deref().filter(|_| finding.verdict == Verdict::Down || finding.page);
+    let class = class_to_sign(finding, unit_reading);
+    let is_fault = finding.verdict == Verdict::Down || finding.page;
+    let name = if is_fault { finding.fault_name.as_deref() } else { None };
 
     ServiceReading {
         run: unit.incarnation,
         verdict: finding.verdict,
         class,
-        reason: reason(finding, class),
-        digest: digest(name, sample, unit),
+        reason: reason_to_sign(finding, class),
+        digest: fault_digest(name, sample, unit),
     }
 }
 
-/// Asks for the trial restart. The warden makes at most one for this class and reason.
-pub(super) fn for_trial_restart(finding: &Finding, sample: &Sample, unit: &UnitState) -> ServiceReading {
+/// The reading that requests the trial restart. The warden makes at most one restart for this class and reason.
+pub(super) fn trial_restart_reading(finding: &Finding, sample: &Sample, unit: &UnitState) -> ServiceReading {
     ServiceReading {
         run: unit.incarnation,
         verdict: Verdict::Down,
         class: Some(FaultClass::Broken),
         reason: Reason::CannotSee,
-        digest: digest(finding.fault_name.as_deref(), sample, unit),
+        digest: fault_digest(finding.fault_name.as_deref(), sample, unit),
     }
 }
 
-fn digest(fault_name: Option<&str>, sample: &Sample, unit: &UnitState) -> Digest {
+/// Hashes the fault's name or, if it has none, the whole sample and the unit's state.
+fn fault_digest(fault_name: Option<&str>, sample: &Sample, unit: &UnitState) -> Digest {
     let evidence = fault_name.map_or_else(|| format!("{sample:?} {unit:?}"), |name| format!("fault {name}"));
     Digest::of(evidence.as_bytes())
 }
 
-fn class(finding: &Finding, reading: UnitReading) -> Option<FaultClass> {
+/// The finding's class, except that a damaged datastore becomes CRASH once k3s has exited, so that it is backed up.
+fn class_to_sign(finding: &Finding, reading: UnitReading) -> Option<FaultClass> {
     match (finding.act, reading) {
-        (Act::CopyAside, UnitReading::Crashed(_)) => Some(FaultClass::Crash),
+        (RuleAction::CopyAside, UnitReading::Crashed(_)) => Some(FaultClass::Crash),
         _ => finding.class,
     }
 }
 
-fn reason(finding: &Finding, class: Option<FaultClass>) -> Reason {
+/// The reason that tells the warden which repair step to run, or to page.
+fn reason_to_sign(finding: &Finding, class: Option<FaultClass>) -> Reason {
     let votable = finding.verdict == Verdict::Down && class.is_some_and(FaultClass::is_votable);
     match finding.act {
-        Act::MoveAside => Reason::EmptyFile,
-        Act::CopyAside => Reason::Datastore,
-        Act::PlannedRestart => Reason::CertificateEnds,
-        Act::Restart => finding.reason,
-        Act::None if matches!(finding.withheld, Some(Withheld::CameBack { .. })) && votable => Reason::CameBack,
-        Act::None if votable => Reason::WantsHuman,
-        Act::None if finding.page && finding.verdict != Verdict::Down => match finding.reason {
+        RuleAction::MoveAside => Reason::EmptyFile,
+        RuleAction::CopyAside => Reason::Datastore,
+        RuleAction::PlannedRestart => Reason::CertificateEnds,
+        RuleAction::Restart => finding.reason,
+        RuleAction::None if matches!(finding.withheld, Some(Withheld::CameBack { .. })) && votable => Reason::CameBack,
+        RuleAction::None if votable => Reason::WantsHuman,
+        RuleAction::None if finding.page && finding.verdict != Verdict::Down => match finding.reason {
             _ if finding.frozen => Reason::HostInDoubt,
             reason if reason.calls_human() => reason,
             _ => Reason::WantsHuman,
         },
         // Report `CannotSee` in place of `WrongPeer`. The warden would page for `WrongPeer`, and this finding must not
         // cause a page.
-        Act::None if finding.reason == Reason::WrongPeer => Reason::CannotSee,
-        Act::None => finding.reason,
+        RuleAction::None if finding.reason == Reason::WrongPeer => Reason::CannotSee,
+        RuleAction::None => finding.reason,
     }
 }
 
@@ -89,7 +93,7 @@ mod tests {
     use zeta_bft_core::protocol::evidence::{Activity, Evidence, LastExit, Remedy};
     use zeta_bft_core::protocol::types::Incarnation;
 
-    fn finding(class: Option<FaultClass>, act: Act) -> Finding {
+    fn finding(class: Option<FaultClass>, act: RuleAction) -> Finding {
         let mut finding = Finding::unknown();
         finding.class = class;
         finding.verdict = match class {
@@ -113,17 +117,17 @@ mod tests {
     }
 
     fn signed(finding: &Finding, unit: &UnitState) -> (Option<FaultClass>, Reason) {
-        let reading = reading(finding, &well(), unit, ExitZero::Operator, Timestamp::ZERO);
+        let reading = reading_to_sign(finding, &well(), unit, ExitZero::Operator, Timestamp::ZERO);
         (reading.class, reading.reason)
     }
 
     #[test]
     fn the_reason_that_an_agent_signs_encodes_the_repair_step_of_the_matched_rule() {
         for (act, remedy) in [
-            (Act::Restart, Remedy::Restart),
-            (Act::PlannedRestart, Remedy::Restart),
-            (Act::MoveAside, Remedy::MoveAside),
-            (Act::None, Remedy::Human),
+            (RuleAction::Restart, Remedy::Restart),
+            (RuleAction::PlannedRestart, Remedy::Restart),
+            (RuleAction::MoveAside, Remedy::MoveAside),
+            (RuleAction::None, Remedy::Human),
         ] {
             let (class, reason) = signed(&finding(Some(FaultClass::Broken), act), &unit(Activity::Active));
             assert_eq!((class, reason.remedy()), (Some(FaultClass::Broken), remedy), "{act}");
@@ -132,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_damaged_datastore_is_copied_only_after_k3s_has_exited() {
-        let damaged = finding(Some(FaultClass::Environment), Act::CopyAside);
+        let damaged = finding(Some(FaultClass::Environment), RuleAction::CopyAside);
         assert_eq!(signed(&damaged, &ended()), (Some(FaultClass::Crash), Reason::Datastore));
         for activity in [Activity::Active, Activity::Activating] {
             assert_eq!(signed(&damaged, &unit(activity)), (Some(FaultClass::Environment), Reason::Datastore));
@@ -141,14 +145,14 @@ mod tests {
 
     #[test]
     fn an_agent_signs_a_reason_that_makes_the_warden_page_only_if_a_page_is_due() {
-        let mut stranger = finding(Some(FaultClass::Unknown), Act::None);
+        let mut stranger = finding(Some(FaultClass::Unknown), RuleAction::None);
         stranger.reason = Reason::WrongPeer;
         assert!(!signed(&stranger, &unit(Activity::Active)).1.calls_human(), "not yet often enough in a row");
         stranger.page = true;
         assert_eq!(signed(&stranger, &unit(Activity::Active)).1, Reason::WrongPeer);
         stranger.frozen = true;
         assert_eq!(signed(&stranger, &unit(Activity::Active)).1, Reason::HostInDoubt);
-        let mut well = finding(None, Act::None);
+        let mut well = finding(None, RuleAction::None);
         assert_eq!(signed(&well, &unit(Activity::Active)), (None, Reason::ProbeFailed));
         well.page = true;
         assert_eq!(signed(&well, &unit(Activity::Active)), (None, Reason::WantsHuman));
@@ -156,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_recurring_fault_gets_votes_but_no_repair_step() {
-        let mut again = finding(Some(FaultClass::Crash), Act::None);
+        let mut again = finding(Some(FaultClass::Crash), RuleAction::None);
         again.withheld = Some(Withheld::CameBack { cause: "x".into() });
         again.page = true;
         assert_eq!(signed(&again, &ended()), (Some(FaultClass::Crash), Reason::CameBack));

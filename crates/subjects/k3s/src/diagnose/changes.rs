@@ -1,9 +1,9 @@
 //! Detects changes in a saved log: a new k3s version, a new kernel, or a reboot without a clean stop of k3s.
 
-use crate::advice::changes::Changes;
+use crate::advice::changes::ChangeSummary;
 use crate::collector::report::fingerprint::Fingerprint;
-use crate::decision::history::STABLE;
-use crate::log::record::Record;
+use crate::decision::history::STABLE_UPTIME;
+use crate::log::record::LogRecord;
 use std::time::Duration;
 
 /// Detects a new k3s version, a new kernel or an unclean reboot while a log is read, oldest line first.
@@ -21,20 +21,21 @@ pub(crate) struct LogChanges {
 }
 
 impl LogChanges {
-    pub(crate) fn k3s_line(&mut self, record: &Record<'_>, now: Duration) {
+    /// Notes k3s's version, and makes the current run the baseline once it has been up for [`STABLE_UPTIME`].
+    pub(crate) fn note_k3s_line(&mut self, record: &LogRecord<'_>, now: Duration) {
         if let Some(version) = record.version() {
             self.current.version = Some(version.to_owned());
             self.up_since = None;
             self.earlier.get_or_insert_with(|| self.current.clone());
         } else if record.is_up() {
             self.up_since = Some(now);
-        } else if self.up_since.is_some_and(|since| now.saturating_sub(since) >= STABLE) {
+        } else if self.up_since.is_some_and(|since| now.saturating_sub(since) >= STABLE_UPTIME) {
             self.earlier.get_or_insert_default().clone_from(&self.current);
             self.unclean = false;
         }
     }
 
-    pub(crate) fn systemd_line(&mut self, line: &str) {
+    pub(crate) fn note_systemd_line(&mut self, line: &str) {
         if !line.contains("k3s") && !line.contains("Lightweight Kubernetes") {
             return;
         }
@@ -46,19 +47,23 @@ impl LogChanges {
         }
     }
 
-    pub(crate) fn kernel_line(&mut self, line: &str) {
+    pub(crate) fn note_kernel_line(&mut self, line: &str) {
         if let Some(rest) = line.strip_prefix("Linux version ") {
             self.current.kernel = Some(rest.chars().take_while(char::is_ascii_graphic).take(64).collect());
         }
     }
 
-    pub(crate) fn reboot(&mut self) {
+    pub(crate) fn note_reboot(&mut self) {
         self.unclean |= std::mem::take(&mut self.started);
         self.up_since = None;
     }
 
-    pub(crate) fn changes(&self) -> Option<Changes> {
+    /// What differs between the baseline and the last run in the log, if anything.
+    pub(crate) fn changes(&self) -> Option<ChangeSummary> {
         let earlier = self.earlier.as_ref().unwrap_or(&self.current);
-        Some(Changes::between(earlier, &self.current, self.unclean)?.since("an earlier run in this log"))
+        Some(
+            ChangeSummary::between(earlier, &self.current, self.unclean)?
+                .prefixed_with_since("an earlier run in this log"),
+        )
     }
 }

@@ -2,16 +2,16 @@
 //! formats or its JSON, oldest line first.
 
 use super::changes::LogChanges;
-use super::lifecycle::Lifecycle;
+use super::lifecycle::UnitLifecycle;
 use super::pasted;
-use super::warm_up::WarmUp;
-use crate::advice::changes::Changes;
-use crate::collector::report::containerd::{Failure, Scanner};
-use crate::log::fatal::next_line;
-use crate::log::journal::Entry;
-use crate::log::record::{Record, Severity};
-use crate::log::{RunLog, Tally};
-use crate::settings::schedule::DAY;
+use super::warm_up::WarmUpStats;
+use crate::advice::changes::ChangeSummary;
+use crate::collector::report::containerd::{ContainerdFailure, ContainerdLogScanner};
+use crate::log::fatal::read_bounded_line;
+use crate::log::journal::JournalctlEntry;
+use crate::log::record::{LogRecord, Severity};
+use crate::log::{ErrorTally, RunLog};
+use crate::settings::schedule::SECONDS_PER_DAY;
 use regex::Regex;
 use std::collections::VecDeque;
 use std::io::{self, BufRead};
@@ -23,12 +23,12 @@ use zeta_bft_untrusted::{self as untrusted, plain};
 /// How many ended invocations of k3s are kept.
 const MAX_RUNS: usize = 8;
 /// Maximum size of one `json-pretty` entry, in bytes.
-const MAX_PRETTY: usize = 256 * 1024;
+const MAX_PRETTY_ENTRY_BYTES: usize = 256 * 1024;
 /// The time assumed to pass per line that has no journal timestamp, so that old errors still expire.
 const UNTIMED_LINE: Duration = Duration::from_millis(50);
 
 /// Matches the `TIME [HOST] IDENTIFIER[PID]: ` prefix of a line in syslog or in journalctl's short formats.
-static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
+static JOURNAL_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = concat!(
         r"^(?:.{0,40}?(?:(?<clock>[0-9]{2}:[0-9]{2}:[0-9]{2})[^ ]*(?: [A-Z]{3,5}| [+-][0-9]{2,4})?|(?<seconds>[0-9]+)\.[0-9]{6}\]?)",
         r" (?:[\w.-]+ )?(?<identifier>[\w.@/()-]+)(?:\[(?<pid>[0-9]+)\])?:(?: |$))"
@@ -44,7 +44,7 @@ static OTHER_PREFIX: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Matches systemd's own messages about the unit, in formats that do not name the sender.
-static MANAGER: LazyLock<Regex> = LazyLock::new(|| {
+static SYSTEMD_MESSAGE: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"^([\w@.-]+\.service: |(Starting|Started|Stopping|Stopped|Failed to start) (Lightweight Kubernetes|k3s[\w-]*[. ]service))";
     Regex::new(pattern).expect("a fixed, valid pattern")
 });
@@ -61,7 +61,7 @@ const REFUSALS: [&str; 6] = [
 
 /// Why the last start did not get as far as running k3s.
 #[derive(Clone, Debug)]
-pub enum Obstacle {
+pub enum StartBlocker {
     /// This `ExecStartPre` command, as traced by `sh -x`, failed.
     Command(String),
     /// systemd refused the unit with this line.
@@ -78,7 +78,7 @@ pub enum InputError {
 
 /// The log summary and exit status of one invocation of k3s.
 #[derive(Clone, Debug, Default)]
-pub struct Run {
+pub struct LoggedRun {
     pub log: RunLog,
     pub fatal: Option<String>,
     /// Whether systemd reported that k3s exited.
@@ -88,7 +88,7 @@ pub struct Run {
     /// Time from this invocation's last line to the last line of the input.
     pub ended_ago: Duration,
     /// The failure of containerd's last start, if the input is containerd's own log.
-    pub containerd: Option<Failure>,
+    pub containerd: Option<ContainerdFailure>,
     /// Whether flannel last reported that its link is gone.
     pub(crate) has_lost_link: bool,
     /// Whether k3s reported that it was removed from etcd. It does so after it has written the tombstone file.
@@ -97,26 +97,26 @@ pub struct Run {
 
 /// The last invocations of k3s in a saved log.
 #[derive(Debug, Default)]
-pub struct Runs {
+pub struct SavedLog {
     /// Oldest first.
-    pub runs: Vec<Run>,
+    pub runs: Vec<LoggedRun>,
     /// Whether any line had the format of a k3s log.
     pub recognised: bool,
     /// systemd's report of the latest exit, such as `code=killed, status=9/KILL`.
     pub last_exit: Option<String>,
-    pub obstacle: Option<Obstacle>,
-    pub changes: Option<Changes>,
-    pub(crate) lifecycle: Lifecycle,
-    pub(crate) warm_up: WarmUp,
+    pub obstacle: Option<StartBlocker>,
+    pub changes: Option<ChangeSummary>,
+    pub(crate) lifecycle: UnitLifecycle,
+    pub(crate) warm_up: WarmUpStats,
 }
 
 #[derive(Default)]
-struct Reader {
+struct SavedLogParser {
     /// The result so far, without its runs and changes.
-    log: Runs,
+    log: SavedLog,
     /// The invocations of k3s that have ended, each with the time of its last log line.
-    finished: VecDeque<(Run, Duration)>,
-    tally: Tally,
+    finished: VecDeque<(LoggedRun, Duration)>,
+    tally: ErrorTally,
     invocation: Option<InvocationId>,
     now: Duration,
     /// The timestamp of the last plain-text line that had one, in seconds since midnight.
@@ -131,7 +131,7 @@ struct Reader {
     boot: Option<String>,
     changes: LogChanges,
     /// Scans the input in case it is containerd's log. `None` until a line looks like the start of such a log.
-    containerd: Option<Scanner>,
+    containerd: Option<ContainerdLogScanner>,
     /// Whether any line is known to come from k3s. If so, the input is not treated as containerd's log, because k3s's
     /// etcd can log the same errors as containerd.
     has_k3s_lines: bool,
@@ -139,7 +139,8 @@ struct Reader {
     has_lost_link: bool,
 }
 
-pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
+/// Reads a saved log, oldest line first, and splits it into runs. Fails if it is UTF-16, gzip data or a journal file.
+pub fn read_saved_log(mut input: impl BufRead) -> Result<SavedLog, InputError> {
     match input.fill_buf()? {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16")),
         [1..=255, 0, 1..=255, 0, ..] => return Err(InputError::Encoding("UTF-16", "iconv -f UTF-16LE")),
@@ -148,99 +149,116 @@ pub fn read(mut input: impl BufRead) -> Result<Runs, InputError> {
         _ => {}
     }
 
-    let mut reader = Reader::default();
+    let mut reader = SavedLogParser::default();
     let mut bytes = Vec::new();
     // Buffer each line until the next is read, because the next may be its continuation after line wrapping.
     let mut held = String::new();
-    while next_line(&mut input, &mut bytes)?.is_some() {
-        for line in pasted::restore(&bytes).lines().filter(|line| !line.trim().is_empty()) {
-            if continues(&held, line) {
+    while read_bounded_line(&mut input, &mut bytes)?.is_some() {
+        for line in pasted::restore_line(&bytes).lines().filter(|line| !line.trim().is_empty()) {
+            if is_wrapped_onto(&held, line) {
                 held = format!("{} {}", held.trim_end(), line.trim_start());
             } else {
-                reader.line(&std::mem::replace(&mut held, line.to_owned()));
+                reader.handle_line(&std::mem::replace(&mut held, line.to_owned()));
             }
         }
     }
 
-    reader.line(&held);
+    reader.handle_line(&held);
     reader.finish_run(false, false);
 
     let end = reader.now;
-    let containerd = reader.containerd.filter(|_| !reader.has_k3s_lines).and_then(|scanner| scanner.failure);
+    let containerd = if reader.has_k3s_lines { None } else { reader.containerd.and_then(|scanner| scanner.failure) };
     reader.log.recognised |= containerd.is_some();
-    let runs = reader.finished.into_iter().map(|(run, at)| Run {
+    let runs = reader.finished.into_iter().map(|(run, at)| LoggedRun {
         ended_ago: end.saturating_sub(at),
         containerd: containerd.clone(),
         ..run
     });
-    Ok(Runs { runs: runs.collect(), changes: reader.changes.changes(), ..reader.log })
+    Ok(SavedLog { runs: runs.collect(), changes: reader.changes.changes(), ..reader.log })
 }
 
 /// Whether `next` is the rest of `line`, which was wrapped when it was pasted into a report.
-fn continues(line: &str, next: &str) -> bool {
+fn is_wrapped_onto(line: &str, next: &str) -> bool {
     let line = line.trim();
     let rest = next.trim_start_matches(' ');
+    if line.len() >= crate::log::MAX_LINE || line.starts_with("goroutine ") {
+        return false;
+    }
+
     let has_open_quote = || line.contains("=\"") && line.replace("\\\"", "").matches('"').count() % 2 == 1;
-    let is_cut = line.ends_with(':') || line.ends_with(']') && rest.starts_with('"') || has_open_quote();
-    let starts_anew = || {
-        Record::parse(rest).is_none_or(|record| record.structured || record.severity >= Severity::Error)
-            || rest.starts_with(['{', '-'])
-            || PREFIX.is_match(rest)
-            || MANAGER.is_match(rest)
-            || OTHER_PREFIX.find(rest).is_some_and(|prefix| !prefix.is_empty())
-    };
+    let is_cut = line.ends_with(':') || (line.ends_with(']') && rest.starts_with('"')) || has_open_quote();
     let is_field = rest.starts_with("err=") || rest.starts_with("error=");
-    line.len() < crate::log::MAX_LINE && !line.starts_with("goroutine ") && (is_cut || is_field) && !starts_anew()
+    (is_cut || is_field) && !starts_new_entry(rest)
 }
 
-fn is_refusal(line: &str) -> bool {
+/// Whether `line` looks like the start of a log entry, and so cannot be the rest of a wrapped line.
+fn starts_new_entry(line: &str) -> bool {
+    LogRecord::parse(line).is_none_or(|record| record.structured || record.severity >= Severity::Error)
+        || line.starts_with(['{', '-'])
+        || JOURNAL_PREFIX.is_match(line)
+        || SYSTEMD_MESSAGE.is_match(line)
+        || OTHER_PREFIX.find(line).is_some_and(|prefix| !prefix.is_empty())
+}
+
+/// Whether systemd or systemctl says in `line` that it will not even try to start k3s.
+fn is_start_refusal(line: &str) -> bool {
     let about = ["Failed to start ", "Failed to restart "].iter().find_map(|start| line.strip_prefix(start));
     about.unwrap_or(line).starts_with("k3s") && REFUSALS.iter().any(|words| line.contains(words))
 }
 
-impl Reader {
-    fn line(&mut self, line: &str) {
+impl SavedLogParser {
+    /// Handles one line of the input, in any of the accepted formats.
+    fn handle_line(&mut self, line: &str) {
         if line.is_empty() {
             return;
         }
+
         let indent = line.len() - line.trim_start_matches(' ').len();
-        let line = line[indent.min(*self.indent.get_or_insert(indent))..].trim_end();
+        let first_indent = *self.indent.get_or_insert(indent);
+        let line = line[indent.min(first_indent)..].trim_end();
+        let is_journalctl_remark = line.starts_with("-- ") || line.starts_with('░');
+
         if let Some(mut entry) = self.pretty.take() {
             entry.push_str(line);
             if line == "}" {
-                self.json(&entry);
-            } else if entry.len() < MAX_PRETTY {
+                self.try_handle_json(&entry);
+            } else if entry.len() < MAX_PRETTY_ENTRY_BYTES {
                 self.pretty = Some(entry);
             }
         } else if line == "{" {
             self.pretty = Some(line.to_owned());
         } else if line.starts_with("-- Boot ") || line.starts_with("-- Reboot") {
-            self.changes.reboot();
+            self.changes.note_reboot();
             self.finish_run(false, false);
-        } else if !(line.starts_with("-- ") || line.starts_with('░') || self.json(line)) {
-            self.text(line);
+        } else if !is_journalctl_remark {
+            let was_json = self.try_handle_json(line);
+            if !was_json {
+                self.handle_text_line(line);
+            }
         }
     }
 
     /// Handles a log entry in JSON. Returns false if `text` is not one.
-    fn json(&mut self, text: &str) -> bool {
+    fn try_handle_json(&mut self, text: &str) -> bool {
         // Unwrap a line from Docker's JSON log format.
         if text.starts_with(r#"{"log":"#)
             && let Ok(entry) = serde_json::from_str::<serde_json::Value>(text)
         {
-            plain(entry["log"].as_str().unwrap_or_default())
-                .split(['\n', '\r'])
-                .take(1)
-                .for_each(|line| self.text(line));
+            let message = plain(entry["log"].as_str().unwrap_or_default());
+            self.handle_text_line(message.split(['\n', '\r']).next().unwrap_or_default());
             return true;
         }
 
         let is_entry = text.starts_with('{') && text.contains("\"MESSAGE\"");
-        let Some(entry) = is_entry.then(|| Entry::parse(text.as_bytes())).flatten() else { return false };
+        if !is_entry {
+            return false;
+        }
+        let Some(entry) = JournalctlEntry::parse(text.as_bytes()) else { return false };
         let identifier = entry.identifier.as_deref();
 
-        if entry.boot.is_some() && std::mem::replace(&mut self.boot, entry.boot.clone()) != entry.boot {
-            self.changes.reboot();
+        if entry.boot.is_some() && entry.boot != self.boot {
+            self.boot.clone_from(&entry.boot);
+            self.changes.note_reboot();
         }
         if entry.run.is_some() && entry.run != self.invocation && identifier != Some("systemd") {
             if self.invocation.is_some() {
@@ -250,67 +268,95 @@ impl Reader {
         }
 
         self.now = entry.time.unwrap_or(self.now + UNTIMED_LINE).max(self.now);
-        self.message(&entry.line, identifier, entry.pid);
+        self.handle_message(&entry.line, identifier, entry.pid);
         true
     }
 
-    fn text(&mut self, line: &str) {
-        let is_record = |line: &str| Record::parse(line).is_some_and(|record| record.structured);
+    /// Handles a plain-text line. Its prefix, if it has one, gives the time and the sender of the message.
+    fn handle_text_line(&mut self, line: &str) {
+        let is_record = |line: &str| LogRecord::parse(line).is_some_and(|record| record.structured);
         let other = OTHER_PREFIX.captures(line);
         let line = &line[other.as_ref().map_or(0, |other| other[0].len())..];
-        let prefix = if is_record(line) { None } else { PREFIX.captures(line) };
+
+        let prefix = if is_record(line) { None } else { JOURNAL_PREFIX.captures(line) };
         let Some(prefix) = prefix else {
             self.now += UNTIMED_LINE;
             // Strip the timestamp added by `docker logs -t` or `kubectl logs --timestamps`.
-            let stamped =
-                line.split_once("Z ").filter(|(time, _)| time.len() < 32).map(|(_, rest)| rest.trim_start_matches(' '));
+            let message = match line.split_once("Z ") {
+                Some((time, rest)) if time.len() < 32 && is_record(rest.trim_start_matches(' ')) => {
+                    rest.trim_start_matches(' ')
+                }
+                _ => line,
+            };
             let identifier = other.and_then(|other| other.name("identifier")).map(|name| name.as_str());
-            return self.message(stamped.filter(|rest| is_record(rest)).unwrap_or(line), identifier, None);
+            return self.handle_message(message, identifier, None);
         };
-        let clock = prefix.name("clock").or_else(|| prefix.name("seconds")).map_or("", |time| time.as_str());
-        let seconds =
-            clock.split(':').fold(0, |sum: u64, part| sum * 60 + part.parse::<u64>().unwrap_or(0) % DAY) % DAY;
-        // Use only the time of day, because dates are localised. A forward jump of almost a day is really the clock
-        // going back slightly, so count it as no time.
-        let step = self.time_of_day.replace(seconds).map_or(0, |before| (seconds + DAY - before) % DAY);
-        self.now += Duration::from_secs(if step > DAY - 3700 { 0 } else { step });
+
+        let time = prefix.name("clock").or_else(|| prefix.name("seconds"));
+        self.advance_clock(time.map_or("", |time| time.as_str()));
+
         let pid = prefix.name("pid").and_then(|pid| pid.as_str().parse().ok());
-        self.message(&line[prefix[0].len()..], Some(&prefix["identifier"]), pid);
+        self.handle_message(&line[prefix[0].len()..], Some(&prefix["identifier"]), pid);
     }
 
-    fn message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
-        if is_refusal(line) {
+    /// Advances `now` to a line's `clock`, which is `HH:MM:SS` or a number of seconds.
+    fn advance_clock(&mut self, clock: &str) {
+        let seconds =
+            clock.split(':').fold(0, |sum: u64, part| sum * 60 + part.parse::<u64>().unwrap_or(0) % SECONDS_PER_DAY)
+                % SECONDS_PER_DAY;
+
+        // Use only the time of day, because dates are localised. A forward jump of almost a day is really the clock
+        // going back slightly, so count it as no time.
+        let step = self
+            .time_of_day
+            .replace(seconds)
+            .map_or(0, |before| (seconds + SECONDS_PER_DAY - before) % SECONDS_PER_DAY);
+        self.now += Duration::from_secs(if step > SECONDS_PER_DAY - 3700 { 0 } else { step });
+    }
+
+    /// Handles one message, without its journal prefix, according to its sender `identifier`.
+    fn handle_message(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
+        if is_start_refusal(line) {
             self.log.recognised = true;
             // The first line has the reason.
-            if !matches!(self.log.obstacle, Some(Obstacle::Refusal(_))) {
-                self.log.obstacle = Some(Obstacle::Refusal(untrusted::line(line)));
+            if !matches!(self.log.obstacle, Some(StartBlocker::Refusal(_))) {
+                self.log.obstacle = Some(StartBlocker::Refusal(untrusted::line(line)));
             }
             return;
         }
 
-        if identifier == Some("systemd") || MANAGER.is_match(line) {
-            self.changes.systemd_line(line);
-            self.log.lifecycle.systemd_line(line);
-            if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
-                self.log.obstacle = self.traced.take().map(Obstacle::Command);
-                self.log.last_exit.get_or_insert_with(|| untrusted::line(line));
-            }
-            if let Some((_, how)) = line.split_once("Main process exited") {
-                self.traced = None;
-                self.log.obstacle = None;
-                self.log.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
-                self.finish_run(true, line.contains("code=killed"));
-                if let Some((run, _)) = self.finished.back_mut() {
-                    run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
-                }
-            }
-            return;
+        if identifier == Some("systemd") || SYSTEMD_MESSAGE.is_match(line) {
+            self.handle_systemd_message(line);
+        } else if identifier == Some("kernel") {
+            self.changes.note_kernel_line(line);
+        } else {
+            self.handle_unit_output(line, identifier, pid);
         }
+    }
 
-        if identifier == Some("kernel") {
-            return self.changes.kernel_line(line);
+    /// Handles one of systemd's own messages, which can report a failed start command or the exit of k3s.
+    fn handle_systemd_message(&mut self, line: &str) {
+        self.changes.note_systemd_line(line);
+        self.log.lifecycle.note_systemd_line(line);
+
+        if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
+            self.log.obstacle = self.traced.take().map(StartBlocker::Command);
+            self.log.last_exit.get_or_insert_with(|| untrusted::line(line));
         }
-        let Some(record) = Record::parse(line) else { return self.tally.push(line, self.now, pid) };
+        if let Some((_, how)) = line.split_once("Main process exited") {
+            self.traced = None;
+            self.log.obstacle = None;
+            self.log.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
+            self.finish_run(true, line.contains("code=killed"));
+            if let Some((run, _)) = self.finished.back_mut() {
+                run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
+            }
+        }
+    }
+
+    /// Handles a line from k3s, containerd or one of the unit's helper commands.
+    fn handle_unit_output(&mut self, line: &str, identifier: Option<&str>, pid: Option<u32>) {
+        let Some(record) = LogRecord::parse(line) else { return self.tally.add_line(line, self.now, pid) };
         match line.strip_prefix("+ ") {
             Some(command) if command.starts_with("exit ") => {}
             command => self.traced = command.map(untrusted::line),
@@ -318,32 +364,36 @@ impl Reader {
         self.log.recognised |= self.traced.is_some() && identifier == Some("sh");
 
         self.has_k3s_lines |= identifier.is_some() || record.starts_run();
-        if self.containerd.is_some() || Scanner::begins_log(line) {
-            self.containerd.get_or_insert_default().push(line);
+        if self.containerd.is_some() || ContainerdLogScanner::begins_log(line) {
+            self.containerd.get_or_insert_default().scan_line(line);
         }
-        self.changes.k3s_line(&record, self.now);
-        self.log.lifecycle.k3s_line(line, &record);
-        self.log.warm_up.k3s_line(&record, self.now);
+        self.changes.note_k3s_line(&record, self.now);
+        self.log.lifecycle.note_k3s_line(line, &record);
+        self.log.warm_up.note_k3s_line(&record, self.now);
         self.log.recognised |= record.structured || record.severity == Severity::Fatal;
 
-        // systemd also refuses an edited unit when it reloads, while k3s keeps running.
-        self.log.obstacle.take_if(|obstacle| record.structured && matches!(obstacle, Obstacle::Refusal(_)));
+        // Forget a refusal if k3s logs after it. systemd also refuses an edited unit at a reload, while k3s runs on.
+        if record.structured && matches!(self.log.obstacle, Some(StartBlocker::Refusal(_))) {
+            self.log.obstacle = None;
+        }
         if record.starts_run() {
             self.log.obstacle = None;
             self.finish_run(false, false);
         }
 
-        self.has_lost_link = reports_loss(record.body).unwrap_or(self.has_lost_link);
+        self.has_lost_link = reports_lost_link(record.body).unwrap_or(self.has_lost_link);
         self.has_tombstone |= record.body.starts_with("This node has been removed from the cluster");
 
         // The first line added to `tally` begins a new invocation of k3s. Do not begin one with routine, unstructured
         // output, which may come from the unit's helper commands or leftover container shims.
         let reports_failure = record.severity > Severity::Routine || record.minor.is_some();
         if !self.tally.is_empty() || record.structured || reports_failure {
-            self.tally.push(line, self.now, pid);
+            self.tally.add_line(line, self.now, pid);
         }
     }
 
+    /// Ends the current run and stores its summary. `exited` says that systemd reported its exit, and `killed` that a
+    /// signal caused it.
     fn finish_run(&mut self, exited: bool, killed: bool) {
         self.tally.flush();
         let tally = std::mem::take(&mut self.tally);
@@ -352,19 +402,21 @@ impl Reader {
         if tally.is_empty() && !exited {
             return;
         }
-        let mut run = Run {
+
+        let mut run = LoggedRun {
             log: tally.summary(self.now),
-            fatal: tally.fatal(),
+            fatal: tally.fatal_line(),
             exited,
             has_lost_link,
             has_tombstone,
-            ..Run::default()
+            ..LoggedRun::default()
         };
         // The last line of a killed process does not explain its exit.
         if killed {
             run.fatal = None;
             run.log.last_error = None;
         }
+
         // Drop the previous run if it has no exit and no errors. Such a run usually holds only the lines before
         // `Starting k3s`, such as those about unpacking the data directory.
         self.finished.pop_back_if(|(last, _)| !last.exited && last.log.errors.is_empty());
@@ -377,9 +429,9 @@ impl Reader {
 
 /// Whether a message of flannel's `vxlan_network.go` says that its link is gone, or back. `None` for any other message.
 /// This stands in for the probe when a saved log is diagnosed. Agents never use it.
-pub(crate) fn reports_loss(message: &str) -> Option<bool> {
+pub(crate) fn reports_lost_link(message: &str) -> Option<bool> {
     let is_gone = message.starts_with("vxlan device missing")
         || message.starts_with("external interface ") && message.contains(" not found, retrying");
     let is_back = message.starts_with("VXLAN device ") && message.ends_with(" recreated successfully");
-    (is_gone || is_back).then_some(is_gone)
+    if is_gone || is_back { Some(is_gone) } else { None }
 }

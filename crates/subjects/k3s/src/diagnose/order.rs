@@ -9,13 +9,14 @@ use std::io::{self, BufRead, Cursor, Read as _};
 use std::sync::LazyLock;
 
 /// How many bytes are read to find the direction.
-const MAX_UNDECIDED: u64 = 1024 * 1024;
+const MAX_UNDECIDED_BYTES: u64 = 1024 * 1024;
 /// How many bytes of a reversed log are kept. The rest is older.
-const MAX_REVERSED: u64 = 32 * 1024 * 1024;
+const MAX_REVERSED_BYTES: u64 = 32 * 1024 * 1024;
 /// A lead of this many votes decides.
-const LEAD: i32 = 16;
+const DECISIVE_LEAD: i32 = 16;
 
-/// A time of day after the digits of its date, a journal entry's time, or the seconds of `short-monotonic` or `short-unix`.
+/// A time of day after the digits of its date, a journal entry's time, or the seconds of `short-monotonic` or
+/// `short-unix`.
 static TIME: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = concat!(
         r"(?-u)(?<date>[0-9-]*)[ T](?<clock>[0-9]{2}:[0-9]{2}:[0-9]{2}(?:\.[0-9]+)?)",
@@ -25,16 +26,17 @@ static TIME: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 #[derive(Default)]
-struct Votes {
+struct DirectionVotes {
     /// The last time at each position in a line, for each date. Only times of the same date are compared.
     last: BTreeMap<(usize, Vec<u8>), f64>,
     /// Steps forward in time, less the steps back.
     lead: i32,
 }
 
-impl Votes {
-    /// The program's own time decides if journalctl's is that of the line before.
-    fn count(&mut self, line: &[u8]) {
+impl DirectionVotes {
+    /// Votes by whether the time in `line` is later or earlier than the last one. journalctl's time decides, unless it
+    /// equals the last one. Then the program's own time does.
+    fn count_line(&mut self, line: &[u8]) {
         let mut vote = 0;
         for (position, found) in TIME.captures_iter(line).take(2).enumerate() {
             let text = ["clock", "micros", "seconds"].into_iter().find_map(|name| found.name(name));
@@ -42,7 +44,10 @@ impl Votes {
             let Some(time) = text.and_then(|text| text.parse::<f64>().ok()) else { continue };
             let date = found.name("date").map(|date| date.as_bytes().to_vec()).unwrap_or_default();
 
-            if let Some(last) = self.last.insert((position, date), time).filter(|_| vote == 0) {
+            let last = self.last.insert((position, date), time);
+            if vote == 0
+                && let Some(last) = last
+            {
                 vote = i32::from(time > last) - i32::from(time < last);
             }
         }
@@ -52,16 +57,16 @@ impl Votes {
 
 /// The log with its oldest line first. One that is in that order already is passed through.
 pub fn oldest_first(input: impl BufRead) -> io::Result<impl BufRead> {
-    let mut input = input.take(MAX_UNDECIDED);
+    let mut input = input.take(MAX_UNDECIDED_BYTES);
     let mut head = Vec::new();
-    let mut votes = Votes::default();
+    let mut votes = DirectionVotes::default();
 
-    while votes.lead.abs() < LEAD {
+    while votes.lead.abs() < DECISIVE_LEAD {
         let start = head.len();
         if input.read_until(b'\n', &mut head)? == 0 {
             break;
         }
-        votes.count(&head[start..]);
+        votes.count_line(&head[start..]);
     }
 
     if votes.lead >= 0 {
@@ -69,13 +74,13 @@ pub fn oldest_first(input: impl BufRead) -> io::Result<impl BufRead> {
         return Ok(Cursor::new(head).chain(input));
     }
 
-    input.set_limit(MAX_REVERSED);
+    input.set_limit(MAX_REVERSED_BYTES);
     input.read_to_end(&mut head)?;
-    Ok(Cursor::new(reversed(&head)).chain(input))
+    Ok(Cursor::new(reverse_entries(&head)).chain(input))
 }
 
 /// Reverses the entries. The lines of one entry, which are indented or close a JSON object, keep their order.
-fn reversed(log: &[u8]) -> Vec<u8> {
+fn reverse_entries(log: &[u8]) -> Vec<u8> {
     let indent = |line: &[u8]| line.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
     let lines: Vec<_> = log.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).collect();
     let margin = lines.first().map_or(0, |line| indent(line));

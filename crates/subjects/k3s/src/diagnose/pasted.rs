@@ -4,25 +4,26 @@ use zeta_bft_untrusted::{is_invisible, plain};
 
 /// A no-break space in Latin-1 and Windows-1252.
 const LATIN_1_NO_BREAK_SPACE: u8 = 0xa0;
-/// `&amp;` is last, so that it creates no new entity.
+/// HTML entities and their characters. `&amp;` is last, so that replacing it creates no new entity.
 const ENTITIES: [(&str, &str); 7] =
     [("&nbsp;", " "), ("&quot;", "\""), ("&#34;", "\""), ("&#39;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
 
 /// The text of a line as k3s wrote it, without control characters.
-pub(super) fn restore(bytes: &[u8]) -> String {
-    let mut text = plain(&decode(bytes));
+pub(super) fn restore_line(bytes: &[u8]) -> String {
+    let mut text = plain(&decode_lossily(bytes));
 
-    // A line that still has its quotation marks may be JSON, which a new one would break.
+    // Leave the entities in a line that still has quotation marks. It may be JSON, which another mark would break.
     if !text.contains('"') {
         text = ENTITIES.iter().fold(text, |text, (entity, original)| text.replace(entity, original));
     }
     if !text.trim_start().starts_with("{\"") {
         text = text.replace(['\u{201c}', '\u{201d}', '\u{201e}'], "\"");
     }
-    text.replace(['\u{2013}', '\u{2014}'], "--").chars().filter_map(original).collect()
+    text.replace(['\u{2013}', '\u{2014}'], "--").chars().filter_map(original_character).collect()
 }
 
-fn decode(bytes: &[u8]) -> String {
+/// Decodes UTF-8 lossily, but reads a Latin-1 no-break space as a space.
+fn decode_lossily(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
@@ -35,7 +36,8 @@ fn decode(bytes: &[u8]) -> String {
     text
 }
 
-fn original(character: char) -> Option<char> {
+/// The plain character that a typographic one has probably replaced. `None` for an invisible character.
+fn original_character(character: char) -> Option<char> {
     match character {
         '\n' | '\r' | '\u{2028}' | '\u{2029}' => Some('\n'),
         '\u{2018}' | '\u{2019}' => Some('\''),
@@ -68,7 +70,7 @@ mod tests {
         ];
 
         for pasted in changes.map(|(from, to)| in_journal.replace(from, to).into_bytes()).into_iter().chain([latin_1]) {
-            let runs = input::read(pasted.as_slice()).unwrap().runs;
+            let runs = input::read_saved_log(pasted.as_slice()).unwrap().runs;
             assert_eq!(runs[0].fatal.as_deref(), Some(LINE), "{}", pasted.escape_ascii());
         }
     }

@@ -1,28 +1,28 @@
 //! Chooses the role and state for a diagnosis: the user's, or else those that the log shows.
 
-use super::input::{Run, Runs};
-use super::lifecycle::Phase;
-use super::{State, diagnose};
-use crate::decision::causes::symptom;
+use super::input::{LoggedRun, SavedLog};
+use super::lifecycle::LifecyclePhase;
+use super::{AssumedState, diagnose};
+use crate::decision::causes::first_sentence;
 use crate::decision::classify::Finding;
 use crate::log::ErrorLine;
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::Table;
+use crate::settings::rules::RuleTable;
 use clap::ValueEnum as _;
 use std::time::Duration;
 
 /// A run that has outlived the previous one by this long is no longer taken for part of a crash loop.
-const SETTLED: Duration = Duration::from_secs(300);
+const SETTLED_AFTER: Duration = Duration::from_secs(300);
 
 const NO_BASIS: &str = "a guess: the log shows no start, exit or known error";
 const RESTARTED: &str = "k3s exited and was restarted";
 
 /// The role and state that a diagnosis assumes.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene {
-    pub role: Role,
-    pub state: State,
+pub struct DiagnosisScenario {
+    pub role: NodeRole,
+    pub state: AssumedState,
     /// Why the role was chosen. `None` if the user named it.
     role_basis: Option<&'static str>,
     /// Why the state was chosen. `None` if the user named it.
@@ -31,21 +31,21 @@ pub struct Scene {
     has_lost_link: bool,
 }
 
-impl Scene {
+impl DiagnosisScenario {
     /// Infers from `log` whichever of `role` and `state` is missing.
-    pub fn infer(role: Option<Role>, state: Option<State>, log: &Runs) -> Self {
+    pub fn infer(role: Option<NodeRole>, state: Option<AssumedState>, log: &SavedLog) -> Self {
         let (role, role_basis) = match (role, log.lifecycle.role()) {
             (Some(role), _) => (role, None),
-            _ if state == Some(State::CutOff) => (Role::Agent, Some("only a worker can be cut off")),
+            _ if state == Some(AssumedState::CutOff) => (NodeRole::Agent, Some("only a worker can be cut off")),
             (None, Some(role)) => (role, Some("the log shows it")),
-            (None, None) => (Role::Server, Some("a guess: the log does not show the role")),
+            (None, None) => (NodeRole::Server, Some("a guess: the log does not show the role")),
         };
         let has_lost_link = log.runs.last().is_some_and(|run| run.has_lost_link);
         if let Some(state) = state {
             return Self { role, state, role_basis, state_basis: None, ends_with_stop: false, has_lost_link };
         }
 
-        let (state, basis) = exited_state(log).unwrap_or_else(|| live_state(role, log));
+        let (state, basis) = infer_exited_state(log).unwrap_or_else(|| infer_live_state(role, log));
         Self {
             role,
             state,
@@ -57,32 +57,34 @@ impl Scene {
     }
 
     /// Whether neither the user nor anything in the log gave a reason for the state.
-    pub fn is_baseless(&self) -> bool {
+    pub fn is_pure_guess(&self) -> bool {
         self.state_basis == Some(NO_BASIS)
     }
 
-    /// Whether `finding` needs probe results or further exits, which the log does not show.
+    /// Whether `finding` depends on assumed probe results or further exits, which the log does not show.
     pub fn is_conditional(&self, finding: &Finding) -> bool {
-        let table = Table::built_in();
+        let table = RuleTable::built_in();
         let Some(rule) = table.row(&finding.row) else { return false };
 
         match self.state {
-            State::Failed => false,
-            State::CrashLoop => self.state_basis.is_some_and(|basis| basis != RESTARTED) && !table.is_specific(rule),
-            _ => rule.when.is_soft() || finding.row == self.without_log().row,
+            AssumedState::Failed => false,
+            AssumedState::CrashLoop => {
+                self.state_basis.is_some_and(|basis| basis != RESTARTED) && !table.is_specific(rule)
+            }
+            _ => rule.when.is_soft() || finding.row == self.finding_without_log().row,
         }
     }
 
-    /// The text of `finding`, in which nothing that is only assumed stands as a fact.
+    /// The text of `finding`, reworded where necessary so that it does not state an assumption as a fact.
     pub fn explanation(&self, finding: &Finding) -> String {
         let says = &finding.says;
         if !self.is_conditional(finding) {
             return says.clone();
         }
 
-        let assumed = self.without_log();
+        let assumed = self.finding_without_log();
         let is_guess = self.state_basis.is_some() && finding.row == assumed.row;
-        match says.strip_prefix(&format!("{}. ", symptom(&assumed.says))) {
+        match says.strip_prefix(&format!("{}. ", first_sentence(&assumed.says))) {
             _ if is_guess && *says == assumed.says => "The log shows no known cause.".to_owned(),
             Some(cause) if is_guess => cause.to_owned(),
             _ => format!("If the assumed state holds: {says}"),
@@ -90,15 +92,15 @@ impl Scene {
     }
 
     /// The finding that the state alone gives.
-    fn without_log(&self) -> Finding {
+    fn finding_without_log(&self) -> Finding {
         diagnose(&K3sConfig::new(self.role), self.state, &[])
     }
 
     /// Describes each inferred option with its reason, and then the assumed probe results.
-    pub fn assumed(&self) -> String {
+    pub fn describe_assumptions(&self) -> String {
         let role = match self.role {
-            Role::Server => "server",
-            Role::Agent => "agent",
+            NodeRole::Server => "server",
+            NodeRole::Agent => "agent",
         };
         let state = self.state.to_possible_value().expect("no state is hidden from the command line");
 
@@ -111,68 +113,78 @@ impl Scene {
         if self.has_lost_link {
             parts.push("flannel's link is still missing, and its parent interface is back".to_owned());
         }
-        parts.push(format!("{}; disks and clock are fine", self.state.assumption(self.role)));
+        parts.push(format!("{}; disks and clock are fine", self.state.assumption_text(self.role)));
         parts.join("; ")
     }
 }
 
 /// The state and its reason, if the log shows that k3s has exited or keeps exiting.
-fn exited_state(log: &Runs) -> Option<(State, &'static str)> {
+fn infer_exited_state(log: &SavedLog) -> Option<(AssumedState, &'static str)> {
     let lifecycle = log.lifecycle;
-    let has_crashed = |run: &&Run| run.ended_ago < SETTLED && (run.exited || run.fatal.is_some());
+    let has_crashed = |run: &&LoggedRun| run.ended_ago < SETTLED_AFTER && (run.exited || run.fatal.is_some());
     let crashes = log.runs.iter().filter(has_crashed).count();
     let ends_fatally = log.runs.last().is_some_and(|run| run.fatal.is_some()) && !lifecycle.is_stopped;
-    let restarts = (State::CrashLoop, RESTARTED);
+    let restarts = (AssumedState::CrashLoop, RESTARTED);
 
     match lifecycle.phase {
-        Some(Phase::StartLimitReached) => Some((State::Failed, "systemd gave up restarting k3s")),
-        Some(Phase::RestartScheduled) => Some(restarts),
-        Some(Phase::Exited) if lifecycle.was_restarted || crashes > 1 => Some(restarts),
-        Some(Phase::Exited) => Some((State::Failed, "k3s exited, and the log shows no restart")),
+        Some(LifecyclePhase::StartLimitReached) => Some((AssumedState::Failed, "systemd gave up restarting k3s")),
+        Some(LifecyclePhase::RestartScheduled) => Some(restarts),
+        Some(LifecyclePhase::Exited) if lifecycle.was_restarted || crashes > 1 => Some(restarts),
+        Some(LifecyclePhase::Exited) => Some((AssumedState::Failed, "k3s exited, and the log shows no restart")),
         _ if ends_fatally => {
-            Some((State::CrashLoop, "the log ends with a fatal error, and k3s's unit normally restarts"))
+            Some((AssumedState::CrashLoop, "the log ends with a fatal error, and k3s's unit normally restarts"))
         }
-        Some(Phase::Starting) if crashes > 0 && !lifecycle.is_stopped => Some(restarts),
+        Some(LifecyclePhase::Starting) if crashes > 0 && !lifecycle.is_stopped => Some(restarts),
         _ => None,
     }
 }
 
 /// The state and its reason, if the log shows no exit.
-fn live_state(role: Role, log: &Runs) -> (State, &'static str) {
+fn infer_live_state(role: NodeRole, log: &SavedLog) -> (AssumedState, &'static str) {
     const GUESS: &str = "a guess: the log shows no start or exit";
 
     let config = K3sConfig::new(role);
     let mut run = log.runs.last().cloned();
-    if let Some(run) = run.as_mut().filter(|_| log.lifecycle.phase == Some(Phase::Up)) {
-        log.warm_up.remove_from(&mut run.log.errors);
+    if log.lifecycle.phase == Some(LifecyclePhase::Up)
+        && let Some(run) = &mut run
+    {
+        log.warm_up.remove_startup_errors(&mut run.log.errors);
     }
 
+    // The log explains a state if it changes that state's diagnosis.
     let is_explained = |state| diagnose(&config, state, run.as_slice()).says != diagnose(&config, state, &[]).says;
     let repeats_error = run.as_ref().is_some_and(|run| run.log.errors.iter().any(ErrorLine::is_repeating));
 
-    let table = Table::built_in();
-    let ends_with_known_error =
-        || table.row(&diagnose(&config, State::CrashLoop, &log.runs).row).is_some_and(|rule| rule.when.fatal.is_some());
+    let table = RuleTable::built_in();
+    let ends_with_known_error = || {
+        table
+            .row(&diagnose(&config, AssumedState::CrashLoop, &log.runs).row)
+            .is_some_and(|rule| rule.when.fatal.is_some())
+    };
 
     match log.lifecycle.phase {
-        _ if run.as_ref().is_some_and(|run| run.has_tombstone) => (State::Unready, "its etcd has stopped"),
-        Some(Phase::Up) | None if is_explained(State::Running) => {
-            (State::Running, "the fault in the log does not fail a health check")
+        _ if run.as_ref().is_some_and(|run| run.has_tombstone) => (AssumedState::Unready, "its etcd has stopped"),
+        Some(LifecyclePhase::Up) | None if is_explained(AssumedState::Running) => {
+            (AssumedState::Running, "the fault in the log does not fail a health check")
         }
-        Some(Phase::Up) | None if is_explained(State::NodeNotReady) && !is_explained(State::Unready) => {
-            (State::NodeNotReady, "the fault in the log concerns the node, not the API server")
+        Some(LifecyclePhase::Up) | None
+            if is_explained(AssumedState::NodeNotReady) && !is_explained(AssumedState::Unready) =>
+        {
+            (AssumedState::NodeNotReady, "the fault in the log concerns the node, not the API server")
         }
-        Some(Phase::Up) if repeats_error || is_explained(State::Unready) => {
-            (State::Unready, "k3s finished starting, and logs errors")
+        Some(LifecyclePhase::Up) if repeats_error || is_explained(AssumedState::Unready) => {
+            (AssumedState::Unready, "k3s finished starting, and logs errors")
         }
-        Some(Phase::Up) => (State::Running, "k3s finished starting, and logs no known or lasting error"),
-        Some(_) => (State::Starting, "k3s has not logged that it is up and running"),
-        None if is_explained(State::Starting) => (State::Starting, GUESS),
-        None if is_explained(State::Unready) => (State::Unready, GUESS),
+        Some(LifecyclePhase::Up) => {
+            (AssumedState::Running, "k3s finished starting, and logs no known or lasting error")
+        }
+        Some(_) => (AssumedState::Starting, "k3s has not logged that it is up and running"),
+        None if is_explained(AssumedState::Starting) => (AssumedState::Starting, GUESS),
+        None if is_explained(AssumedState::Unready) => (AssumedState::Unready, GUESS),
         None if ends_with_known_error() => {
-            (State::CrashLoop, "a guess: the log ends with an error that makes k3s exit")
+            (AssumedState::CrashLoop, "a guess: the log ends with an error that makes k3s exit")
         }
-        // This state never asks for a restart.
-        None => (State::Starting, NO_BASIS),
+        // With nothing to go on, assume the state whose diagnosis never asks for a restart.
+        None => (AssumedState::Starting, NO_BASIS),
     }
 }

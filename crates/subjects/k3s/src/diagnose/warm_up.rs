@@ -5,22 +5,22 @@
 
 use crate::decision::causes::names_cause;
 use crate::log::ErrorLine;
-use crate::log::record::{Record, Severity};
-use crate::settings::config::GRACE;
-use crate::settings::rules::Table;
+use crate::log::record::{LogRecord, Severity};
+use crate::settings::config::DEFAULT_GRACE;
+use crate::settings::rules::RuleTable;
 use std::time::Duration;
 
 /// What k3s has logged since it reported that it is up.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct WarmUp {
+pub(crate) struct WarmUpStats {
     up_at: Duration,
     lasted: Duration,
     records: usize,
     failures: usize,
 }
 
-impl WarmUp {
-    pub(super) fn k3s_line(&mut self, record: &Record<'_>, now: Duration) {
+impl WarmUpStats {
+    pub(super) fn note_k3s_line(&mut self, record: &LogRecord<'_>, now: Duration) {
         if record.is_up() {
             *self = Self { up_at: now, ..Self::default() };
         }
@@ -32,11 +32,11 @@ impl WarmUp {
 
     /// Removes the errors that ended within the grace period. One stays if it names a cause, or if it repeats in a
     /// log that has little but errors.
-    pub(super) fn remove_from(self, errors: &mut Vec<ErrorLine>) {
-        let table = Table::built_in();
+    pub(super) fn remove_startup_errors(self, errors: &mut Vec<ErrorLine>) {
+        let table = RuleTable::built_in();
         let mostly_fails = self.failures * 2 > self.records;
         let shows_fault = |error: &ErrorLine| {
-            let is_late = error.age + GRACE < self.lasted;
+            let is_late = error.age + DEFAULT_GRACE < self.lasted;
             is_late || (mostly_fails && error.is_recurring()) || names_cause(&table, &error.line)
         };
 

@@ -1,17 +1,17 @@
 //! Finds k3s's last fatal line in its unit's journal.
 //!
-//! Only root and the group `systemd-journal` can read the journal. The caller runs `journalctl` with [`arguments`] and passes
-//! the output to [`last_fatal`]. Only journald's own fields (`_…`) decide which process wrote a line. The text is untrusted,
-//! and secrets are masked before it is truncated.
+//! Only root and the group `systemd-journal` can read the journal. The caller runs `journalctl` with
+//! [`journalctl_arguments`] and passes the output to [`last_fatal`]. Only journald's own fields (`_…`) decide which
+//! process wrote a line. The text is untrusted, and secrets are masked before it is truncated.
 //!
-//! A line that looks fatal counts only if nothing follows it but stack traces and up to [`AFTERWORDS`] log records. If
-//! more follows, k3s kept running, so the line was only quoted text. For example, k3s logs some HTTP responses line by
-//! line, and a response can start with `panic: `. A process can also be killed just after such a quotation, so the
-//! fatal line is ignored if systemd reports a kill ([`crate::probes::Observer`]).
+//! A line that looks fatal counts only if nothing follows it but stack traces and up to [`MAX_RECORDS_AFTER_FATAL`] log
+//! records. If more follows, k3s kept running, so the line was only quoted text. For example, k3s logs some HTTP
+//! responses line by line, and a response can start with `panic: `. A process can also be killed just after such a
+//! quotation, so the fatal line is ignored if systemd reports a kill ([`crate::probes::Observer`]).
 //!
 //! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
-//! follows. That error line also counts as fatal ([`ENDS_IN_ORDER`]). If one process logs it twice, it is treated as a
-//! quotation and ignored.
+//! follows. That error line also counts as fatal ([`SHUTDOWN_REQUEST`]). If one process logs it twice, it is treated as
+//! a quotation and ignored.
 
 use super::klog::{self, is_klog};
 use super::panic;
@@ -28,15 +28,15 @@ use zeta_bft_untrusted::plain;
 pub const FATAL_MAX: usize = 1024;
 /// Maximum journal entries requested. The limit is high because a Go program prints all goroutine stacks after its
 /// fatal line: about 20,000 lines for an API server.
-const ENTRIES: &str = "40000";
+const MAX_ENTRIES: &str = "40000";
 /// A log line counts as fatal only if the process stopped logging within this many microseconds after it. This is
 /// ample: after a fatal error k3s exits at once, and an API server prints stack traces for about two seconds.
 const MAX_TAIL_MICROS: u64 = 10_000_000;
 /// How many ordinary log records may follow a fatal line for it to still count as the cause of the exit. Some are
 /// allowed because other threads keep logging until the process exits.
-pub(crate) const AFTERWORDS: usize = 2;
+pub(crate) const MAX_RECORDS_AFTER_FATAL: usize = 2;
 /// The prefix of the log line in which k3s gives the cause of an orderly shutdown (k3s `pkg/signals/signals.go`).
-const ENDS_IN_ORDER: &str = r#"level=error msg="Shutdown request received: "#;
+const SHUTDOWN_REQUEST: &str = r#"level=error msg="Shutdown request received: "#;
 /// A "Shutdown request received" line counts as the cause of k3s's exit only if k3s stopped logging within this many
 /// microseconds after it. The limit allows for the shutdown itself: components get 5 s to stop, and then etcd transfers
 /// leadership.
@@ -49,9 +49,9 @@ const MAX_PANIC_DELAY: usize = 16;
 /// A fatal record of more lines than this keeps only its first.
 const MAX_CONTINUATIONS: usize = 256;
 /// Maximum size of a journald entry, in bytes. Longer entries are skipped.
-const ENTRY_MAX: usize = 64 * 1024;
+const MAX_ENTRY_BYTES: usize = 64 * 1024;
 /// Maximum bytes to read from systemd's journal, starting with the newest entries.
-const READ_MAX: u64 = 32 * 1024 * 1024;
+const MAX_READ_BYTES: u64 = 32 * 1024 * 1024;
 
 /// The log line that explains why k3s exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub struct Fatal {
 
 /// Masks secrets in a line, then cuts it to [`FATAL_MAX`] bytes. Masking comes first, because a secret that was cut in
 /// half would not be recognised.
-pub(crate) fn publishable(line: &str) -> String {
+pub(crate) fn mask_and_truncate(line: &str) -> String {
     let mut line = mask(line).into_owned();
     line.truncate(line.floor_char_boundary(FATAL_MAX));
     line
@@ -72,73 +72,82 @@ pub(crate) fn publishable(line: &str) -> String {
 
 /// The `journalctl` arguments that produce the input of [`last_fatal`]: JSON lines, newest first. `--boot` is not used,
 /// because processes in a container can see different boot ids.
-pub fn arguments(unit: &str) -> Vec<String> {
+pub fn journalctl_arguments(unit: &str) -> Vec<String> {
     let fixed = ["--reverse", "--quiet", "--no-pager", "--output=json"].map(str::to_owned);
     let fields = "--output-fields=MESSAGE,_PID,_SYSTEMD_UNIT,_SYSTEMD_INVOCATION_ID".to_owned();
-    fixed.into_iter().chain([fields, format!("--lines={ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")]).collect()
+    fixed.into_iter().chain([fields, format!("--lines={MAX_ENTRIES}"), format!("_SYSTEMD_UNIT={unit}")]).collect()
 }
 
 /// Finds the newest fatal line of `unit` in the invocation `present`, or else in the invocation before it. If `present`
-/// is `None`, only the last invocation is searched. `journal` is the output of `journalctl` with [`arguments`].
+/// is `None`, only the last invocation is searched. `journal` is the output of `journalctl` with
+/// [`journalctl_arguments`].
 ///
 /// Malformed entries are skipped. Entries without an invocation id are skipped too, because they could be from any
 /// earlier invocation. journald can miss the id of a process that exits right after its first line.
 pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationId>) -> io::Result<Option<Fatal>> {
     let mut runs: Vec<InvocationId> = present.into_iter().collect();
-    let most = runs.len() + 1;
+    let max_runs = runs.len() + 1;
 
     // A line counts as fatal only if its process logged little after it. Entries come newest first, so keep for each
     // process the time of its last entry, and the number of ordinary log records that follow the current entry.
     let mut ends: BTreeMap<(InvocationId, u32), (u64, usize)> = BTreeMap::new();
     // k3s may log an error and then shut down in an orderly way instead of crashing. Once such a line is found, this
     // holds the pid that logged it and the line.
-    let mut in_order: Option<(u32, Fatal)> = None;
+    let mut shutdown: Option<(u32, Fatal)> = None;
     // The unindented lines that follow the current entry, and the indented ones before those, oldest first.
     let mut stack = VecDeque::new();
     let mut continuations = VecDeque::new();
 
-    let mut journal = journal.take(READ_MAX);
+    let mut journal = journal.take(MAX_READ_BYTES);
     let mut bytes = Vec::new();
-    while let Some(whole) = next_line(&mut journal, &mut bytes)? {
-        let entry = whole.then(|| serde_json::from_slice::<Entry>(&bytes).ok()).flatten();
-        let Some(entry) = entry.filter(|entry| entry.unit == unit) else { continue };
-        let Some(run) = entry.run.as_str().and_then(invocation) else { continue };
+    while let Some(is_whole) = read_bounded_line(&mut journal, &mut bytes)? {
+        if !is_whole {
+            continue;
+        }
+        let Ok(entry) = serde_json::from_slice::<RawJournalEntry>(&bytes) else { continue };
+        if entry.unit != unit {
+            continue;
+        }
+        let Some(run) = entry.run.as_str().and_then(parse_invocation_id) else { continue };
 
-        if in_order.as_ref().is_some_and(|(_, said)| said.run != run) {
+        if shutdown.as_ref().is_some_and(|(_, cause)| cause.run != run) {
             break;
         }
         if !runs.contains(&run) {
-            if runs.len() == most {
+            if runs.len() == max_runs {
                 break;
             }
             runs.push(run);
         }
 
-        let (Some(process), Some(at)) = (number(&entry.process), number(&entry.at)) else { continue };
+        let Some(process) = parse_number_field(&entry.process) else { continue };
+        let Some(at) = parse_number_field(&entry.at) else { continue };
         // Entries are newest first, so the first one seen is the process's last.
         let (end, records) = ends.entry((run, process)).or_insert((at, 0));
         let before_end = end.saturating_sub(at);
-        let went_on = in_order.is_some() || before_end > MAX_TAIL_MICROS || *records > AFTERWORDS;
-        let counts = |message: &Cow<'_, str>| !went_on || message.contains(ENDS_IN_ORDER);
-        let Some(message) = text(&entry.message).filter(counts) else { continue };
+        let kept_running = shutdown.is_some() || before_end > MAX_TAIL_MICROS || *records > MAX_RECORDS_AFTER_FATAL;
+        let Some(message) = decode_text_field(&entry.message) else { continue };
+        if kept_running && !message.contains(SHUTDOWN_REQUEST) {
+            continue;
+        }
 
         // Match only the message's first line, and keep its indentation. Later or indented lines may quote another
         // program's error.
         let message = plain(&message);
         let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
-        if ends_in_order(line) {
-            match &in_order {
+        if is_shutdown_request(line) {
+            match &shutdown {
                 Some((by, _)) if *by == process => return Ok(None),
                 None if before_end <= MAX_SHUTDOWN_MICROS => {
-                    in_order = Some((process, Fatal { line: publishable(line), run }))
+                    shutdown = Some((process, Fatal { line: mask_and_truncate(line), run }))
                 }
                 _ => {}
             }
-        } else if !went_on && is_fatal(line) {
-            let announced = announcement(&mut journal, line, process)?;
-            let whole = announced.or_else(|| klog::join(line, continuations.make_contiguous()));
-            let line = whole.unwrap_or_else(|| panic::located(line, stack.make_contiguous()));
-            return Ok(Some(Fatal { line: publishable(&line), run }));
+        } else if !kept_running && is_fatal(line) {
+            let announced = read_panic_announcement(&mut journal, line, process)?;
+            let whole = announced.or_else(|| klog::join_record(line, continuations.make_contiguous()));
+            let line = whole.unwrap_or_else(|| panic::with_storage_function(line, stack.make_contiguous()));
+            return Ok(Some(Fatal { line: mask_and_truncate(&line), run }));
         }
 
         if klog::is_continuation(line) {
@@ -152,24 +161,29 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
         *records += usize::from(is_record(line));
     }
 
-    Ok(in_order.map(|(_, said)| said))
+    Ok(shutdown.map(|(_, cause)| cause))
 }
 
 /// Reads on in `journal` for the record with which `process` announced the panic in `line`.
-fn announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Result<Option<String>> {
+fn read_panic_announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Result<Option<String>> {
     if !panic::is_panic(line) {
         return Ok(None);
     }
 
     let mut bytes = Vec::new();
     for _ in 0..MAX_PANIC_DELAY {
-        if next_line(journal, &mut bytes)?.is_none() {
+        if read_bounded_line(journal, &mut bytes)?.is_none() {
             break;
         }
-        let entry =
-            serde_json::from_slice::<Entry>(&bytes).ok().filter(|entry| number(&entry.process) == Some(process));
-        if let Some(record) =
-            entry.and_then(|entry| panic::announcement(line, plain(&text(&entry.message)?).lines().next()?))
+        let Ok(entry) = serde_json::from_slice::<RawJournalEntry>(&bytes) else { continue };
+        if parse_number_field(&entry.process) != Some(process) {
+            continue;
+        }
+
+        let Some(message) = decode_text_field(&entry.message) else { continue };
+        let message = plain(&message);
+        if let Some(first_line) = message.lines().next()
+            && let Some(record) = panic::announcing_record(line, first_line)
         {
             return Ok(Some(record));
         }
@@ -178,12 +192,12 @@ fn announcement(journal: &mut impl BufRead, line: &str, process: u32) -> io::Res
 }
 
 /// Parses an invocation id: 32 hexadecimal digits.
-pub(crate) fn invocation(text: &str) -> Option<InvocationId> {
+pub(crate) fn parse_invocation_id(text: &str) -> Option<InvocationId> {
     InvocationId::from_slice(&data_encoding::HEXLOWER.decode(text.as_bytes()).ok()?)
 }
 
 #[derive(serde::Deserialize)]
-struct Entry {
+struct RawJournalEntry {
     #[serde(rename = "MESSAGE", default)]
     message: Value,
     #[serde(rename = "_SYSTEMD_UNIT", default)]
@@ -198,13 +212,13 @@ struct Entry {
 }
 
 /// Parses a numeric field. journald writes numbers as JSON strings.
-pub fn number<T: FromStr>(value: &Value) -> Option<T> {
+pub fn parse_number_field<T: FromStr>(value: &Value) -> Option<T> {
     value.as_str()?.parse().ok()
 }
 
 /// Decodes a text field. journald writes text with invalid UTF-8 or control characters as an array of bytes, and
 /// overlong text as `null`.
-pub fn text(message: &Value) -> Option<Cow<'_, str>> {
+pub fn decode_text_field(message: &Value) -> Option<Cow<'_, str>> {
     match message {
         Value::String(text) => Some(text.into()),
         Value::Array(bytes) => {
@@ -215,12 +229,12 @@ pub fn text(message: &Value) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Reads the next line into `line`, up to [`ENTRY_MAX`] bytes. Returns whether it fit, or `None` at the end.
-pub(crate) fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
+/// Reads the next line into `line`, up to [`MAX_ENTRY_BYTES`] bytes. Returns whether it fit, or `None` at the end.
+pub(crate) fn read_bounded_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Option<bool>> {
     line.clear();
-    match io::Read::take(&mut *reader, ENTRY_MAX as u64).read_until(b'\n', line)? {
+    match io::Read::take(&mut *reader, MAX_ENTRY_BYTES as u64).read_until(b'\n', line)? {
         0 => Ok(None),
-        ENTRY_MAX if !line.ends_with(b"\n") => Ok(Some(reader.skip_until(b'\n')? == 0)),
+        MAX_ENTRY_BYTES if !line.ends_with(b"\n") => Ok(Some(reader.skip_until(b'\n')? == 0)),
         _ => Ok(Some(true)),
     }
 }
@@ -228,40 +242,45 @@ pub(crate) fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Re
 /// Whether a line reports a fatal error in the format of logrus (k3s), klog or cobra (Kubernetes), zap (etcd) or the Go
 /// runtime.
 pub fn is_fatal(line: &str) -> bool {
-    let logrus = || {
-        // logrus uses these prefixes for its fatal and panic levels when it logs to a terminal.
-        if line.starts_with("FATA[") || line.starts_with("PANI[") {
-            return true;
-        }
-        let head = line.split(" msg=").next().unwrap_or_default();
-        (line.starts_with("time=") || line.starts_with("level="))
-            && head.split_ascii_whitespace().any(|w| matches!(w, "level=fatal" | "level=panic"))
-    };
-
-    let zap = || {
-        let head = &line[..line.floor_char_boundary(64)];
-        line.starts_with('{') && [r#""level":"fatal""#, r#""level":"panic""#].iter().any(|level| head.contains(level))
-    };
-
     // cobra, the command-line library of Kubernetes, prints this prefix when a command fails.
-    let cobra = || line.starts_with("Error: ");
+    let is_cobra_error = line.starts_with("Error: ");
 
-    // Kubernetes 1.34 logs a failed command as a klog error line with `"command failed"`, instead of with the `Error: `
-    // prefix.
-    let command = || {
-        let ends_command = |(head, rest): (&str, &str)| {
-            head.contains(" run.go:") && rest.starts_with("\"command failed\"")
-                || head.contains(" server.go:") && KUBELET_REFUSALS.iter().any(|start| rest.starts_with(start))
-        };
-        is_klog(line, b"E") && line.split_once("] ").is_some_and(ends_command)
-    };
-
-    (logrus() && !reports_child_exit(line))
-        || command()
+    (is_logrus_fatal(line) && !reports_child_exit(line))
+        || is_failed_command(line)
         || is_klog(line, b"F")
-        || zap()
+        || is_zap_fatal(line)
         || panic::is_panic(line)
-        || cobra()
+        || is_cobra_error
+}
+
+fn is_logrus_fatal(line: &str) -> bool {
+    // logrus uses these prefixes for its fatal and panic levels when it logs to a terminal.
+    if line.starts_with("FATA[") || line.starts_with("PANI[") {
+        return true;
+    }
+
+    let head = line.split(" msg=").next().unwrap_or_default();
+    let is_logrus = line.starts_with("time=") || line.starts_with("level=");
+    is_logrus && head.split_ascii_whitespace().any(|field| matches!(field, "level=fatal" | "level=panic"))
+}
+
+fn is_zap_fatal(line: &str) -> bool {
+    let head = &line[..line.floor_char_boundary(64)];
+    line.starts_with('{') && [r#""level":"fatal""#, r#""level":"panic""#].iter().any(|level| head.contains(level))
+}
+
+/// Whether a klog error line ends a Kubernetes command: one of the [`KUBELET_REFUSALS`], or `"command failed"`, which
+/// Kubernetes 1.34 logs instead of a line with the `Error: ` prefix.
+fn is_failed_command(line: &str) -> bool {
+    if !is_klog(line, b"E") {
+        return false;
+    }
+    let Some((head, rest)) = line.split_once("] ") else { return false };
+
+    let is_command_failure = head.contains(" run.go:") && rest.starts_with("\"command failed\"");
+    let is_kubelet_refusal =
+        head.contains(" server.go:") && KUBELET_REFUSALS.iter().any(|start| rest.starts_with(start));
+    is_command_failure || is_kubelet_refusal
 }
 
 /// Whether this is the "child died" line that a rootless k3s's parent process logs. It has the fatal level but names no
@@ -273,8 +292,8 @@ pub(crate) fn reports_child_exit(line: &str) -> bool {
 }
 
 /// Whether the line gives the cause of an orderly shutdown.
-pub(crate) fn ends_in_order(line: &str) -> bool {
-    line.starts_with("time=") && line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(ENDS_IN_ORDER))
+pub(crate) fn is_shutdown_request(line: &str) -> bool {
+    line.starts_with("time=") && line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with(SHUTDOWN_REQUEST))
 }
 
 /// Whether a line starts like an ordinary logrus, klog or zap record.
@@ -501,14 +520,14 @@ mod tests {
 
     #[test]
     fn an_oversized_entry_does_not_hide_later_entries() {
-        let long = entry("k3s.service", NOW, &format!("panic: {}", "x".repeat(ENTRY_MAX)).into());
+        let long = entry("k3s.service", NOW, &format!("panic: {}", "x".repeat(MAX_ENTRY_BYTES)).into());
         let journal = format!("{long}{}", entry("k3s.service", NOW, &"panic: short".into()));
         assert_eq!(read(&journal).as_deref(), Some("panic: short"));
     }
 
     #[test]
     fn the_journalctl_arguments_select_the_unit() {
-        assert_eq!(arguments("k3s.service").last().unwrap(), "_SYSTEMD_UNIT=k3s.service");
+        assert_eq!(journalctl_arguments("k3s.service").last().unwrap(), "_SYSTEMD_UNIT=k3s.service");
     }
 
     proptest! {

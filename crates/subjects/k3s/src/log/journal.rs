@@ -1,7 +1,7 @@
 //! Reads entries in `journalctl --output=json` format.
 
 use super::MAX_LINE;
-use super::fatal::{invocation, next_line, number, text};
+use super::fatal::{decode_text_field, parse_invocation_id, parse_number_field, read_bounded_line};
 use serde_json::Value;
 use std::io::{self, BufRead};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use zeta_bft_untrusted::{cut, plain};
 const MAX_ENTRIES: usize = 2000;
 
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct JournalctlEntry {
     /// The first line of the message, without control characters.
     pub(crate) line: String,
     /// The entry's time since the Unix epoch.
@@ -24,19 +24,19 @@ pub(crate) struct Entry {
     cursor: Option<String>,
 }
 
-impl Entry {
+impl JournalctlEntry {
     /// Parses an entry. `None` unless the input is a JSON object with a `MESSAGE`.
     pub(crate) fn parse(json: &[u8]) -> Option<Self> {
         let entry: Value = serde_json::from_slice(json).ok()?;
         // Treat a null message as empty, because journalctl prints null in place of a long message.
-        let message = plain(&text(entry.get("MESSAGE")?).unwrap_or_default());
+        let message = plain(&decode_text_field(entry.get("MESSAGE")?).unwrap_or_default());
         let line = message.split(['\n', '\r']).next().unwrap_or_default();
         let string = |field: &str| entry[field].as_str().map(str::to_owned);
         Some(Self {
             line: cut(line, MAX_LINE).to_owned(),
-            time: number(&entry["__REALTIME_TIMESTAMP"]).map(Duration::from_micros),
-            pid: number(&entry["_PID"]),
-            run: entry["_SYSTEMD_INVOCATION_ID"].as_str().and_then(invocation),
+            time: parse_number_field(&entry["__REALTIME_TIMESTAMP"]).map(Duration::from_micros),
+            pid: parse_number_field(&entry["_PID"]),
+            run: entry["_SYSTEMD_INVOCATION_ID"].as_str().and_then(parse_invocation_id),
             identifier: string("SYSLOG_IDENTIFIER"),
             boot: string("_BOOT_ID"),
             cursor: string("__CURSOR"),
@@ -48,24 +48,25 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(crate) struct NewEntries {
     /// Oldest first.
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<JournalctlEntry>,
     /// journald's cursor for the newest entry seen so far. The next poll reads backwards and stops there.
     pub(crate) cursor: Option<String>,
 }
 
 /// Reads `journalctl --reverse` back to the entry at `cursor`.
-pub(crate) fn read_back_to(mut journal: impl BufRead, cursor: Option<String>) -> io::Result<NewEntries> {
+pub(crate) fn read_back_to_cursor(mut journal: impl BufRead, cursor: Option<String>) -> io::Result<NewEntries> {
     let mut entries = Vec::new();
     let mut bytes = Vec::new();
     for _ in 0..MAX_ENTRIES {
-        if next_line(&mut journal, &mut bytes)?.is_none() {
+        if read_bounded_line(&mut journal, &mut bytes)?.is_none() {
             break;
         }
-        match Entry::parse(&bytes) {
+        match JournalctlEntry::parse(&bytes) {
             Some(entry) if entry.cursor.is_some() && entry.cursor == cursor => break,
             entry => entries.extend(entry),
         }
     }
+
     let cursor = entries.first().and_then(|newest| newest.cursor.clone()).or(cursor);
     entries.reverse();
     Ok(NewEntries { entries, cursor })

@@ -9,32 +9,38 @@ use zeta_bft_untrusted::mask::mask_lines;
 
 /// A record whose end has not been read yet.
 #[derive(Clone, Debug)]
-pub(super) struct OpenRecord {
+pub(super) struct OpenKlogRecord {
     pub(super) first_line: String,
     /// The record up to the `=` of the open value.
     fields: String,
     value: String,
 }
 
-impl OpenRecord {
+impl OpenKlogRecord {
+    /// Opens a record if `line` is a klog line that ends with `KEY=<`.
     pub(super) fn begin(line: &str) -> Option<Self> {
-        let fields = before_value(line).filter(|_| is_klog(line, b"IWEF"))?;
+        if !is_klog(line, b"IWEF") {
+            return None;
+        }
+
+        let fields = strip_value_opener(line)?;
         Some(Self { first_line: line.to_owned(), fields: fields.to_owned(), value: String::new() })
     }
 
-    /// Adds a [continuation](is_continuation). If it is the last, returns the record as klog would write it on one line.
-    pub(super) fn push(&mut self, line: &str) -> Option<String> {
-        let Some(rest) = after_value(line) else {
+    /// Adds a [continuation](is_continuation). If it is the last, returns the record as klog would write it on one
+    /// line.
+    pub(super) fn add_continuation(&mut self, line: &str) -> Option<String> {
+        let Some(rest) = strip_value_closer(line) else {
             if self.fields.ends_with(" err=") && self.value.len() < MAX_LINE {
                 self.value.extend([line, "\n"]);
             }
             return None;
         };
 
-        // Some secrets are recognised only by their line breaks.
+        // Mask before joining the lines, because some secrets are recognised only by their line breaks.
         let value = mask_lines(&std::mem::take(&mut self.value)).replace('"', "\\\"");
         let record = format!("{}\"{}\"{rest}", self.fields, Vec::from_iter(value.split_whitespace()).join(" "));
-        match before_value(&record) {
+        match strip_value_opener(&record) {
             Some(fields) if fields.len() > 4 * MAX_LINE => Some(self.first_line.clone()),
             Some(fields) => {
                 fields.clone_into(&mut self.fields);
@@ -51,21 +57,25 @@ pub(crate) fn is_klog(line: &str, levels: &[u8]) -> bool {
     line.len() > 5 && levels.contains(&line[0]) && line[1..5].iter().all(u8::is_ascii_digit) && line[5] == b' '
 }
 
+/// Whether `line` is empty or indented, and so continues an earlier record.
 pub(super) fn is_continuation(line: &str) -> bool {
     line.chars().next().is_none_or(char::is_whitespace)
 }
 
 /// The whole record, if `line` opens one and `continuations` has its end.
-pub(super) fn join(line: &str, continuations: &[String]) -> Option<String> {
-    let mut record = OpenRecord::begin(line)?;
-    continuations.iter().find_map(|line| record.push(line))
+pub(super) fn join_record(line: &str, continuations: &[String]) -> Option<String> {
+    let mut record = OpenKlogRecord::begin(line)?;
+    continuations.iter().find_map(|line| record.add_continuation(line))
 }
 
-fn before_value(line: &str) -> Option<&str> {
+/// If `line` ends with `KEY=<`, which opens a multi-line value, returns the text before the `<`.
+fn strip_value_opener(line: &str) -> Option<&str> {
     line.strip_suffix('<').filter(|fields| fields.ends_with('='))
 }
 
-fn after_value(line: &str) -> Option<&str> {
+/// If `line` closes a multi-line value with ` >`, returns the fields that follow.
+fn strip_value_closer(line: &str) -> Option<&str> {
     let rest = line.strip_prefix(" >")?;
-    rest.split_whitespace().next().is_none_or(|field| field.contains('=')).then_some(rest)
+    let has_only_fields = rest.split_whitespace().next().is_none_or(|field| field.contains('='));
+    has_only_fields.then_some(rest)
 }

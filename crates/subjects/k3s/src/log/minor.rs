@@ -2,9 +2,9 @@
 //!
 //! No rule reads these lines. One is quoted if k3s fails and its log has nothing else.
 
-use super::fatal::publishable;
-use super::record::{Minor, Record};
-use super::{ErrorLine, RECENT, RECURRING, WINDOW};
+use super::fatal::mask_and_truncate;
+use super::record::{LogRecord, MinorKind};
+use super::{ErrorLine, RECENT_AGE, RECURRENCE_WINDOW, RECURRING_COUNT};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -14,41 +14,46 @@ const MAX_LINES: usize = 16;
 const KEY_LETTERS: usize = 32;
 
 #[derive(Clone, Debug)]
-struct Seen {
+struct MinorLine {
     key: String,
     line: String,
     masked: OnceLock<String>,
-    kind: Minor,
+    kind: MinorKind,
     count: u32,
     at: Duration,
 }
 
-/// Least recently seen first.
+/// The distinct minor failures, least recently seen first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MinorLines(Vec<Seen>);
+pub(super) struct MinorLines(Vec<MinorLine>);
 
 impl MinorLines {
-    pub(super) fn push(&mut self, line: &str, record: &Record<'_>, at: Duration) {
+    /// Counts `line` if its `record` is a minor failure. If the list is full, the least recently seen line is dropped.
+    pub(super) fn add_line(&mut self, line: &str, record: &LogRecord<'_>, at: Duration) {
         let Some(kind) = record.minor else { return };
         let key: String = record.body.chars().filter(char::is_ascii_alphabetic).take(KEY_LETTERS).collect();
 
-        self.0.retain(|seen| at.saturating_sub(seen.at) <= WINDOW);
-        let earlier = self.0.iter().position(|seen| seen.key == key).map_or(0, |index| self.0.remove(index).count);
+        self.0.retain(|seen| at.saturating_sub(seen.at) <= RECURRENCE_WINDOW);
+        let earlier_count = match self.0.iter().position(|seen| seen.key == key) {
+            Some(index) => self.0.remove(index).count,
+            None => 0,
+        };
         if self.0.len() == MAX_LINES {
             self.0.remove(0);
         }
 
-        let count = earlier.saturating_add(1);
-        self.0.push(Seen { key, line: line.to_owned(), masked: OnceLock::new(), kind, count, at });
+        let count = earlier_count.saturating_add(1);
+        self.0.push(MinorLine { key, line: line.to_owned(), masked: OnceLock::new(), kind, count, at });
     }
 
     /// The current line that is most likely to matter.
-    pub(super) fn best(&self, now: Duration) -> Option<ErrorLine> {
-        let age = |seen: &Seen| now.saturating_sub(seen.at);
-        let current = self.0.iter().filter(|seen| age(seen) <= if seen.count >= RECURRING { WINDOW } else { RECENT });
+    pub(super) fn most_relevant(&self, now: Duration) -> Option<ErrorLine> {
+        let age = |seen: &MinorLine| now.saturating_sub(seen.at);
+        let max_age = |seen: &MinorLine| if seen.count >= RECURRING_COUNT { RECURRENCE_WINDOW } else { RECENT_AGE };
+        let current = self.0.iter().filter(|seen| age(seen) <= max_age(seen));
         let seen = current.max_by_key(|seen| (seen.kind, seen.count))?;
 
-        let line = seen.masked.get_or_init(|| publishable(&seen.line)).clone();
+        let line = seen.masked.get_or_init(|| mask_and_truncate(&seen.line)).clone();
         Some(ErrorLine { line, count: seen.count, age: age(seen) })
     }
 }

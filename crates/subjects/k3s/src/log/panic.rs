@@ -1,16 +1,16 @@
 //! Completes the first line of a Go panic, which often does not show the cause.
 //!
 //! * etcd logs a record with the error, and then panics with only the record's message. The record is used instead.
-//! * Damaged data makes storage code fail in many ways, such as `fatal error: fault`. The line then gets the name of the
-//!   function from the stack, so that a rule can match where the panic happened, whatever it says.
+//! * Damaged data makes storage code fail in many ways, such as `fatal error: fault`. The line then gets the name of
+//!   the function from the stack, so that a rule can match where the panic happened, whatever it says.
 
 /// How many unindented lines after a panic are examined.
 pub(crate) const STACK_LINES: usize = 32;
 
 /// The packages whose frames only report a panic.
-const REPORTERS: [&str; 5] = ["runtime.", "panic(", "log.", "go.uber.org/zap", "internal/"];
+const REPORTING_PACKAGES: [&str; 5] = ["runtime.", "panic(", "log.", "go.uber.org/zap", "internal/"];
 /// The parts of etcd that decode its files.
-const STORAGE: [&str; 6] = ["/bbolt", "/wal.", "/walpb.", "/snap.", "/pbutil.MustUnmarshal", ".newRaft"];
+const ETCD_STORAGE_CODE: [&str; 6] = ["/bbolt", "/wal.", "/walpb.", "/snap.", "/pbutil.MustUnmarshal", ".newRaft"];
 /// Panics that a bug or the host can cause in storage code, with intact data.
 const NOT_DAMAGE: [&str; 9] = [
     "nil pointer",
@@ -29,19 +29,20 @@ pub(crate) fn is_panic(line: &str) -> bool {
 }
 
 /// Returns `earlier` without its stack trace, if it is the log record that announced `panic`.
-pub(crate) fn announcement(panic: &str, earlier: &str) -> Option<String> {
+pub(crate) fn announcing_record(panic: &str, earlier: &str) -> Option<String> {
     let message = panic.strip_prefix("panic: ")?.split(" [recovered").next()?;
     if !earlier.starts_with(r#"{"level":"panic""#) || !earlier.contains(&format!(r#""msg":"{message}""#)) {
         return None;
     }
 
-    Some(
-        earlier.split_once(r#","stacktrace":"#).map_or_else(|| earlier.to_owned(), |(record, _)| format!("{record}}}")),
-    )
+    match earlier.split_once(r#","stacktrace":"#) {
+        Some((record, _)) => Some(format!("{record}}}")),
+        None => Some(earlier.to_owned()),
+    }
 }
 
 /// Appends to `line` the function that panicked, if it decodes etcd's files. `stack` has the lines that follow.
-pub(crate) fn located(line: &str, stack: &[String]) -> String {
+pub(crate) fn with_storage_function(line: &str, stack: &[String]) -> String {
     match storage_function(stack) {
         Some(function) if is_panic(line) && !NOT_DAMAGE.iter().any(|text| line.contains(text)) => {
             format!("{line} [{function}]")
@@ -50,18 +51,19 @@ pub(crate) fn located(line: &str, stack: &[String]) -> String {
     }
 }
 
+/// The function that panicked, according to the first goroutine in `stack`, if it is part of etcd's storage code.
 fn storage_function(stack: &[String]) -> Option<&str> {
     let is_heading = |line: &&String| line.starts_with("goroutine ");
     let frames = stack.iter().skip_while(|line| !is_heading(line)).skip(1).take_while(|line| !is_heading(line));
 
-    // containerd uses bbolt too.
+    // containerd uses bbolt too, but its panics say nothing about etcd's files.
     if frames.clone().any(|frame| frame.contains("github.com/containerd/")) {
         return None;
     }
 
     let mut callers = frames.filter(|frame| frame.ends_with(')'));
-    let top = callers.find(|frame| !REPORTERS.iter().any(|package| frame.starts_with(package)))?;
+    let top = callers.find(|frame| !REPORTING_PACKAGES.iter().any(|package| frame.starts_with(package)))?;
     let (function, _arguments) = top.rsplit_once('(')?;
     let function = &function[function.find("go.etcd.io/")?..];
-    STORAGE.iter().any(|part| function.contains(part)).then_some(function)
+    ETCD_STORAGE_CODE.iter().any(|part| function.contains(part)).then_some(function)
 }

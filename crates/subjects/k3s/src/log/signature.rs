@@ -7,7 +7,10 @@ pub(crate) const MAX_SIGNATURE: usize = 200;
 pub fn signature(line: &str) -> String {
     // Cut off logrus's timestamp, which precedes `level=`. The timestamps of klog and zap are digits, which are
     // replaced below.
-    let line = line.find("level=").filter(|_| line.starts_with("time=")).map_or(line, |at| &line[at..]);
+    let line = match line.find("level=") {
+        Some(at) if line.starts_with("time=") => &line[at..],
+        _ => line,
+    };
 
     let mut signature = String::new();
     for word in line.split(|c: char| c.is_whitespace() || "\"'=,;()[]{}<>".contains(c)).filter(|word| !word.is_empty())
@@ -21,14 +24,14 @@ pub fn signature(line: &str) -> String {
             continue;
         }
 
-        let mut figures = false;
+        let mut follows_digit = false;
         for c in word.chars() {
             if !c.is_ascii_digit() {
                 signature.push(c);
-            } else if !figures {
+            } else if !follows_digit {
                 signature.push('#');
             }
-            figures = c.is_ascii_digit();
+            follows_digit = c.is_ascii_digit();
         }
     }
 

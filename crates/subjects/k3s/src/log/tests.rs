@@ -1,12 +1,12 @@
 use super::fatal::FATAL_MAX;
-use super::record::message;
+use super::record::readable_message;
 use super::*;
 use crate::diagnose::input;
 use proptest::prelude::*;
 
-fn tally(lines: &[&str]) -> Tally {
-    let mut tally = Tally::default();
-    lines.iter().for_each(|line| tally.push(line, Duration::ZERO, None));
+fn tally(lines: &[&str]) -> ErrorTally {
+    let mut tally = ErrorTally::default();
+    lines.iter().for_each(|line| tally.add_line(line, Duration::ZERO, None));
     tally
 }
 
@@ -25,7 +25,11 @@ fn the_message_is_extracted_from_every_log_format() {
         "sync failed",
     ] {
         let errors = tally(&[line]).summary(Duration::ZERO).errors;
-        assert_eq!(errors.iter().map(|error| message(&error.line)).collect::<Vec<_>>(), ["sync failed"], "{line}");
+        assert_eq!(
+            errors.iter().map(|error| readable_message(&error.line)).collect::<Vec<_>>(),
+            ["sync failed"],
+            "{line}"
+        );
     }
 }
 
@@ -48,12 +52,12 @@ fn routine_lines_and_continuations_are_not_errors() {
 
 #[test]
 fn a_recurring_error_is_dominant_and_survives_a_flood_of_distinct_lines() {
-    let mut log = Tally::default();
+    let mut log = ErrorTally::default();
     for number in 0..5000_u32 {
         let word: String = number.to_string().bytes().map(|digit| char::from(digit - b'0' + b'k')).collect();
-        log.push(&format!("E0102 03:04:05.678901 1 x.go:9] {word}"), Duration::ZERO, None);
+        log.add_line(&format!("E0102 03:04:05.678901 1 x.go:9] {word}"), Duration::ZERO, None);
         if number % 50 == 0 {
-            log.push(
+            log.add_line(
                 &format!(r#"time="{number}" level=info msg="Failed to dial port {number}""#),
                 Duration::ZERO,
                 None,
@@ -66,26 +70,26 @@ fn a_recurring_error_is_dominant_and_survives_a_flood_of_distinct_lines() {
 
 #[test]
 fn a_fatal_line_counts_only_at_the_end_of_the_log() {
-    assert!(tally(&["panic: x", "goroutine 1 [running]:", INFO, INFO]).fatal().is_some());
-    assert_eq!(tally(&["panic: x", INFO, INFO, INFO]).fatal(), None);
+    assert!(tally(&["panic: x", "goroutine 1 [running]:", INFO, INFO]).fatal_line().is_some());
+    assert_eq!(tally(&["panic: x", INFO, INFO, INFO]).fatal_line(), None);
     let shutdown = r#"time="x" level=error msg="Shutdown request received: \"flannel exited\"""#;
-    assert_eq!(tally(&[shutdown, INFO, INFO, INFO]).fatal().as_deref(), Some(shutdown));
-    assert_eq!(tally(&[shutdown, shutdown]).fatal(), None);
+    assert_eq!(tally(&[shutdown, INFO, INFO, INFO]).fatal_line().as_deref(), Some(shutdown));
+    assert_eq!(tally(&[shutdown, shutdown]).fatal_line(), None);
 }
 
 #[test]
 fn an_exit_line_without_a_level_is_the_last_error_but_not_fatal() {
     for line in ["containerd: exit status 1", "containerd: signal: killed", "SIGILL: illegal instruction"] {
         let log = tally(&["E0102 03:04:05.678901 1 x.go:9] unrelated", line, "goroutine 1 [running]:"]);
-        assert_eq!((log.summary(Duration::ZERO).last_error.as_deref(), log.fatal()), (Some(line), None));
+        assert_eq!((log.summary(Duration::ZERO).last_error.as_deref(), log.fatal_line()), (Some(line), None));
     }
 }
 
 #[test]
 fn the_longest_summary_fits_into_the_collectors_file() {
-    let mut log = Tally::default();
+    let mut log = ErrorTally::default();
     for length in 1..200 {
-        log.push(&format!("E0102 1] {} {}", "x".repeat(length), "\"".repeat(5000)), Duration::ZERO, None);
+        log.add_line(&format!("E0102 1] {} {}", "x".repeat(length), "\"".repeat(5000)), Duration::ZERO, None);
     }
     assert!(serde_json::to_vec(&log.summary(Duration::ZERO)).unwrap().len() < 220 * 1024);
 }
@@ -93,7 +97,7 @@ fn the_longest_summary_fits_into_the_collectors_file() {
 #[test]
 fn errors_expire_by_the_journals_timestamps() {
     let text = "Jan 02 23:50:00 n k3s[1]: E0102 1] old\nJan 03 00:10:00 n k3s[1]: E0103 1] new\n";
-    let errors = input::read(text.as_bytes()).unwrap().runs.remove(0).log.errors;
+    let errors = input::read_saved_log(text.as_bytes()).unwrap().runs.remove(0).log.errors;
     assert_eq!(errors.iter().map(|error| error.age.as_secs()).collect::<Vec<_>>(), [0, 1200]);
 }
 
@@ -114,19 +118,19 @@ fn an_error_of_several_lines_is_quoted_whole_unless_it_may_be_about_a_pod() {
     ] {
         for prefix in ["", "Jan 02 03:04:05 n k3s[7]: "] {
             let log: String = [OPENING].into_iter().chain(rest.lines()).flat_map(|line| [prefix, line, "\n"]).collect();
-            let errors = input::read(log.as_bytes()).unwrap().runs.remove(0).log.errors;
-            assert_eq!(Vec::from_iter(errors.iter().map(|error| message(&error.line))), Vec::from_iter(quote));
+            let errors = input::read_saved_log(log.as_bytes()).unwrap().runs.remove(0).log.errors;
+            assert_eq!(Vec::from_iter(errors.iter().map(|error| readable_message(&error.line))), Vec::from_iter(quote));
         }
     }
 }
 
 #[test]
 fn another_process_does_not_break_a_record() {
-    let mut log = Tally::default();
+    let mut log = ErrorTally::default();
     for (line, pid) in [(OPENING, 7), (INFO, 8), (" other", 8), (" own", 7), (" >", 7)] {
-        log.push(line, Duration::ZERO, Some(pid));
+        log.add_line(line, Duration::ZERO, Some(pid));
     }
-    assert_eq!(message(&log.summary(Duration::ZERO).errors[0].line), "Sync failed err=own");
+    assert_eq!(readable_message(&log.summary(Duration::ZERO).errors[0].line), "Sync failed err=own");
 }
 
 fn any_line() -> impl Strategy<Value = String> {
@@ -163,9 +167,9 @@ proptest! {
 
     #[test]
     fn any_input_gives_short_printable_lines(lines in prop::collection::vec(any_line(), 0..12)) {
-        for run in input::read(lines.join("\n").as_bytes()).unwrap_or_default().runs {
+        for run in input::read_saved_log(lines.join("\n").as_bytes()).unwrap_or_default().runs {
             for error in run.log.errors {
-                prop_assert!(error.line.len() <= FATAL_MAX && !message(&error.line).contains(char::is_control));
+                prop_assert!(error.line.len() <= FATAL_MAX && !readable_message(&error.line).contains(char::is_control));
             }
         }
     }
@@ -177,12 +181,12 @@ fn a_start_is_recognised_with_or_without_the_v_of_its_version() {
         [("v1.34.3+k3s1", Some("v1.34.3+k3s1")), ("agent 1.34.3+k3s3", Some("1.34.3+k3s3")), ("controller", None)]
     {
         let line = format!("level=info msg=\"Starting k3s {rest} (0a1b2c3d)\"");
-        assert_eq!(super::record::Record::parse(&line).unwrap().version(), version);
+        assert_eq!(super::record::LogRecord::parse(&line).unwrap().version(), version);
     }
 }
 
 #[test]
 fn an_error_of_every_normal_start_is_not_the_reason_for_an_exit() {
     let line = r#"E0102 03:04:05.000000 1 kubelet.go:1] "Error getting node" err="node \"a\" not found""#;
-    assert_eq!(input::read(line.as_bytes()).unwrap().runs[0].log.last_error, None);
+    assert_eq!(input::read_saved_log(line.as_bytes()).unwrap().runs[0].log.last_error, None);
 }

@@ -2,15 +2,15 @@
 //!
 //! The messages are those of k3s's `pkg/agent/tunnel`. Before 2024, k3s logged neither a success nor a failure's URL.
 
-use super::fatal::publishable;
-use super::record::message;
+use super::fatal::mask_and_truncate;
+use super::record::readable_message;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A failing tunnel logs at least this often. If packets are dropped, Linux gives up an attempt after 127 s.
-pub(crate) const QUIET: Duration = Duration::from_mins(3);
+pub(crate) const QUIET_PERIOD: Duration = Duration::from_mins(3);
 const MAX_SERVERS: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,23 +23,24 @@ pub struct FailingTunnel {
 }
 
 #[derive(Clone, Debug)]
-struct Failures {
+struct TunnelFailures {
     first: Duration,
     last: Duration,
     line: String,
-    /// Whether this version of k3s would log their end.
+    /// Whether this version of k3s logs it when the tunnel connects again.
     logs_success: bool,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct TunnelLog(BTreeMap<SocketAddr, Failures>);
+pub(super) struct TunnelLog(BTreeMap<SocketAddr, TunnelFailures>);
 
 impl TunnelLog {
-    /// `body` is `line` without its header. A message must begin it, because other records quote a pod's own text.
-    pub(super) fn push(&mut self, line: &str, body: &str, at: Duration) {
+    /// Notes a tunnel's failure or its end, if `line` reports one. `body` is `line` without its header. The message
+    /// must begin the body, because other records quote a pod's own text.
+    pub(super) fn add_line(&mut self, line: &str, body: &str, at: Duration) {
         if body.starts_with("Remotedialer proxy error") {
             self.add_failure(line, at);
-        } else if let Some(server) = no_longer_failing(body) {
+        } else if let Some(server) = server_no_longer_failing(body) {
             self.0.remove(&server);
         }
     }
@@ -47,19 +48,23 @@ impl TunnelLog {
     fn add_failure(&mut self, line: &str, at: Duration) {
         let in_url = address_after("wss://", line);
         let Some(server) = in_url.or_else(|| address_after("dial tcp ", line)) else { return };
-        self.0.retain(|_, failures| at.saturating_sub(failures.last) < QUIET);
+        self.0.retain(|_, failures| at.saturating_sub(failures.last) < QUIET_PERIOD);
 
         let first = self.0.remove(&server).map_or(at, |failures| failures.first);
         if self.0.len() < MAX_SERVERS {
-            self.0.insert(server, Failures { first, last: at, line: line.to_owned(), logs_success: in_url.is_some() });
+            self.0.insert(
+                server,
+                TunnelFailures { first, last: at, line: line.to_owned(), logs_success: in_url.is_some() },
+            );
         }
     }
 
+    /// The tunnels whose last failure was within [`QUIET_PERIOD`].
     pub(super) fn summary(&self, now: Duration) -> Vec<FailingTunnel> {
-        let current = self.0.iter().filter(|(_, failures)| now.saturating_sub(failures.last) < QUIET);
-        let describe = |(server, failures): (&SocketAddr, &Failures)| {
+        let current = self.0.iter().filter(|(_, failures)| now.saturating_sub(failures.last) < QUIET_PERIOD);
+        let describe = |(server, failures): (&SocketAddr, &TunnelFailures)| {
             let until = if failures.logs_success { now } else { failures.last };
-            let error = message(&publishable(&failures.line));
+            let error = readable_message(&mask_and_truncate(&failures.line));
             FailingTunnel { server: *server, lasted: until.saturating_sub(failures.first), error }
         };
         current.map(describe).collect()
@@ -67,7 +72,7 @@ impl TunnelLog {
 }
 
 /// The server whose tunnel this message reports as connected or given up.
-fn no_longer_failing(body: &str) -> Option<SocketAddr> {
+fn server_no_longer_failing(body: &str) -> Option<SocketAddr> {
     match body.strip_prefix("Stopped tunnel to ") {
         Some(rest) => leading_address(rest),
         None => address_after("wss://", body.strip_prefix("Remotedialer connected to proxy")?),

@@ -19,36 +19,40 @@ const QUERY_INTERVAL: Duration = Duration::from_mins(5);
 /// How long the clock status from `timedate1` stays valid.
 const MAX_AGE: Duration = Duration::from_mins(12);
 /// The time limit of one query. It includes the time that systemd may need to start `timedate1`.
-const LIMIT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Queries the clock status periodically in the background.
 #[derive(Default)]
-pub(crate) struct ClockStatus {
+pub(crate) struct ClockSyncProber {
     asked: Option<Timestamp>,
     /// Holds the running query, if any. Dropping the set aborts the query.
     asking: JoinSet<Option<bool>>,
     answer: Option<(Timestamp, bool)>,
 }
 
-impl ClockStatus {
+impl ClockSyncProber {
     /// Whether the system clock is synchronised, according to the latest query; `None` if there is no recent answer.
     /// Starts a new query in the background if one is due.
-    pub(crate) fn synchronised(&mut self) -> Option<bool> {
+    pub(crate) fn poll_synchronised(&mut self) -> Option<bool> {
         let now = clock::now();
         if let Some(Ok(Some(answer))) = self.asking.try_join_next() {
             self.answer = Some((now, answer));
         }
-        if self.asking.is_empty() && self.asked.is_none_or(|asked| now.saturating_since(asked) >= QUERY_INTERVAL) {
+
+        let is_query_due = self.asked.is_none_or(|asked| now.saturating_since(asked) >= QUERY_INTERVAL);
+        if self.asking.is_empty() && is_query_due {
             self.asked = Some(now);
-            self.asking.spawn(async { tokio::time::timeout(LIMIT, ask()).await.ok()?.ok()? });
+            self.asking.spawn(async { tokio::time::timeout(QUERY_TIMEOUT, query_timedated()).await.ok()?.ok()? });
         }
-        self.answer.filter(|(at, _)| now.saturating_since(*at) <= MAX_AGE).map(|(_, answer)| answer)
+
+        let (answered_at, is_synchronised) = self.answer?;
+        (now.saturating_since(answered_at) <= MAX_AGE).then_some(is_synchronised)
     }
 }
 
-async fn ask() -> zbus::Result<Option<bool>> {
+async fn query_timedated() -> zbus::Result<Option<bool>> {
     const TIMEDATE: &str = "org.freedesktop.timedate1";
-    let bus = zbus::connection::Builder::system().method_timeout(LIMIT).build().await?;
+    let bus = zbus::connection::Builder::system().method_timeout(QUERY_TIMEOUT).build().await?;
     let properties = PropertiesProxy::builder(&bus).destination(TIMEDATE).path("/org/freedesktop/timedate1");
     let properties = properties.cache_properties(CacheProperties::No).build().await?;
     let value = properties.get(TIMEDATE.try_into()?, "NTPSynchronized").await?;

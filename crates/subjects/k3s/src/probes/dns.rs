@@ -8,7 +8,7 @@ pub mod sandbox;
 mod tests;
 
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use query::Failure;
+use query::DnsFailure;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -22,37 +22,42 @@ const RETRIES: usize = 2;
 
 /// What is known of the cluster's DNS at one sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct DnsReading {
     pub(crate) dns: ClusterDns,
     /// `None` until this agent's first query has ended.
-    pub(crate) result: Option<Result<(), Failure>>,
+    pub(crate) result: Option<Result<(), DnsFailure>>,
     pub(crate) has_ever_passed: bool,
 }
 
-impl Reading {
-    /// Whether the query times out. An agent that has just started assumes so, or it would end a fault that lasts.
+impl DnsReading {
+    /// Whether a query that has passed before now times out, or has no result yet. An agent that has just started must
+    /// assume a time-out, or it would report a lasting fault as over.
     pub(crate) fn may_time_out(&self) -> bool {
-        self.has_ever_passed && self.result.is_none_or(|result| result == Err(Failure::TimedOut))
+        self.has_ever_passed && self.result.is_none_or(|result| result == Err(DnsFailure::TimedOut))
     }
 }
 
-/// Runs the queries beside the samples, which they can outlast. It has no timer, so it wakes no idle agent.
+/// Runs DNS queries in the background, because one can take longer than a sample. It has no timer, so it never wakes
+/// an idle agent.
 #[derive(Debug, Default)]
-pub(crate) struct Prober {
+pub(crate) struct DnsProber {
     dns: Option<ClusterDns>,
-    running: JoinSet<Result<(), Failure>>,
+    running: JoinSet<Result<(), DnsFailure>>,
     asked_at: Option<Timestamp>,
-    result: Option<Result<(), Failure>>,
+    result: Option<Result<(), DnsFailure>>,
 }
 
-impl Prober {
-    /// Returns the latest result, and starts the next query if it is due. `passed` is the query that has passed here.
-    pub(crate) fn poll(&mut self, now: Timestamp, dns: ClusterDns, passed: &mut Option<ClusterDns>) -> Reading {
+impl DnsProber {
+    /// Returns the latest result, and starts the next query if it is due. `passed` holds the last query that has passed
+    /// on this node, and is updated when `dns` passes.
+    pub(crate) fn poll(&mut self, now: Timestamp, dns: ClusterDns, passed: &mut Option<ClusterDns>) -> DnsReading {
         if self.dns.as_ref() != Some(&dns) {
             *self = Self { dns: Some(dns.clone()), ..Self::default() };
         }
 
-        self.result = self.running.try_join_next().and_then(Result::ok).or(self.result);
+        if let Some(Ok(result)) = self.running.try_join_next() {
+            self.result = Some(result);
+        }
         if self.result == Some(Ok(())) {
             passed.clone_from(&self.dns);
         }
@@ -62,17 +67,17 @@ impl Prober {
         if self.running.is_empty() && self.asked_at.is_none_or(|at| now >= at + interval) {
             self.asked_at = Some(now);
             let retries = if has_ever_passed { RETRIES } else { 0 };
-            self.running.spawn(resolve(SocketAddr::new(dns.address, PORT), dns.name.clone(), retries));
+            self.running.spawn(resolve_with_retries(SocketAddr::new(dns.address, PORT), dns.name.clone(), retries));
         }
-        Reading { dns, result: self.result, has_ever_passed }
+        DnsReading { dns, result: self.result, has_ever_passed }
     }
 }
 
-async fn resolve(server: SocketAddr, name: String, retries: usize) -> Result<(), Failure> {
+async fn resolve_with_retries(server: SocketAddr, name: String, retries: usize) -> Result<(), DnsFailure> {
     for _ in 0..retries {
-        if query::ask(server, &name).await.is_ok() {
+        if query::resolve_once(server, &name).await.is_ok() {
             return Ok(());
         }
     }
-    query::ask(server, &name).await
+    query::resolve_once(server, &name).await
 }

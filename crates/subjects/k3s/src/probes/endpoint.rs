@@ -5,13 +5,13 @@
 //! * The time limit runs from getting a connection to the last byte. An HTTP status that arrives in time is used even
 //!   if the body is incomplete.
 //! * A connection closed by the server is replaced at once and is not a fault. A connection is not reused after
-//!   [`HOLD_MAX`], after the CA or credential changed, or after the server's certificate expired.
+//!   [`MAX_REUSE_TIME`], after the CA or credential changed, or after the server's certificate expired.
 //! * A port without TLS is probed only if the kernel says that k3s owns the listener. If a TLS handshake stalls, the
 //!   same check tells whether the server is k3s. The check runs while connecting, under the same time limit.
 
-use super::listener::{Listeners, Owner};
+use super::listener::{ListenerLookup, ListenerOwner};
 use super::sample::{Probe, ProbeError};
-use super::tls::{Identity, Refusal};
+use super::tls::{TlsIdentity, TlsRefusal};
 use crate::collector::certificates::Certificate;
 use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use hyper::{Request, http};
@@ -29,26 +29,27 @@ use zeta_bft_host::clock;
 use zeta_bft_net::http_client::{Connection, read_body};
 
 /// Maximum time a connection is reused, so that a renewed server certificate is noticed.
-pub(crate) const HOLD_MAX: Duration = Duration::from_mins(10);
+pub(crate) const MAX_REUSE_TIME: Duration = Duration::from_mins(10);
 /// Maximum size of a response's headers, in bytes.
-const HEAD_MAX: usize = 16 * 1024;
+const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// Maximum bytes of a body that are drained so that the connection can be reused.
-const DRAIN_MAX: usize = 64 * 1024;
+const MAX_DRAIN_BYTES: usize = 64 * 1024;
 
 /// A port that is probed repeatedly.
 pub(crate) struct Endpoint {
     address: SocketAddr,
     /// Used to check which user listens on the port. `None` skips that check.
-    listeners: Option<Listeners>,
+    listeners: Option<ListenerLookup>,
+    /// How long a request waits for the shared connection before it opens its own.
     patience: Duration,
-    held: tokio::sync::Mutex<Option<Held>>,
+    held: tokio::sync::Mutex<Option<ReusableConnection>>,
     leaf: Mutex<Option<Certificate>>,
-    /// Whether this API server has said that it has no such check.
+    /// Whether this API server has said that it has no `etcd-readiness` check.
     pub(super) lacks_etcd_readiness: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Get<'a> {
+pub(crate) struct GetRequest<'a> {
     pub(crate) path: &'a str,
     /// Maximum bytes of the body to keep.
     pub(crate) keep: usize,
@@ -57,49 +58,52 @@ pub(crate) struct Get<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Response {
+pub(crate) struct ProbeResponse {
     pub(crate) code: u16,
-    /// The bytes of the body that arrived in time, up to [`Get::keep`].
+    /// The bytes of the body that arrived in time, up to [`GetRequest::keep`].
     pub(crate) body: Vec<u8>,
     /// Whether `body` is complete.
     pub(crate) whole: bool,
 }
 
 /// Why a request got no response.
-enum Failed {
+enum RequestFailure {
     TimedOut,
     /// The connection closed. Holds the reason if the server rejected our certificate.
     Closed(Option<ProbeError>),
     NotHttp,
 }
 
-impl From<Failed> for Probe {
-    fn from(failed: Failed) -> Self {
+impl From<RequestFailure> for Probe {
+    fn from(failed: RequestFailure) -> Self {
         match failed {
-            Failed::TimedOut | Failed::Closed(None) => Self::TimedOut,
-            Failed::Closed(Some(reason)) => Self::Unable(reason),
-            Failed::NotHttp => Self::Stranger,
+            RequestFailure::TimedOut | RequestFailure::Closed(None) => Self::TimedOut,
+            RequestFailure::Closed(Some(reason)) => Self::Unable(reason),
+            RequestFailure::NotHttp => Self::Stranger,
         }
     }
 }
 
 /// Sends one request without TLS on an open stream. The error is the probe result to report.
-pub(crate) async fn ask_over<T>(stream: T, get: Get<'_>) -> Result<Response, Probe>
+pub(crate) async fn get_over_stream<T>(stream: T, get: GetRequest<'_>) -> Result<ProbeResponse, Probe>
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Get { path, keep, limit } = get;
+    let GetRequest { path, keep, limit } = get;
     let end = clock::deadline(limit);
     let request = Request::get(path).header(HOST, "127.0.0.1").body(String::new());
     let request = request.map_err(|error| Probe::Unable(format!("cannot request {path:?}: {error}").into()))?;
-    Ok(Held::new(stream, None, None).await?.ask(request, keep, end).await.map_err(Probe::from)?.0)
+
+    let mut connection = ReusableConnection::new(stream, None, None).await?;
+    let (response, _) = connection.send(request, keep, end).await.map_err(Probe::from)?;
+    Ok(response)
 }
 
 impl Endpoint {
     /// Creates an endpoint. `listeners` looks up which user listens on the port. It is ignored unless `address` is
     /// loopback, because the kernel does not know other nodes' sockets.
-    pub(crate) fn new(address: SocketAddr, listeners: Option<Listeners>, patience: Duration) -> Self {
-        let listeners = listeners.filter(|_| address.ip().is_loopback());
+    pub(crate) fn new(address: SocketAddr, listeners: Option<ListenerLookup>, patience: Duration) -> Self {
+        let listeners = if address.ip().is_loopback() { listeners } else { None };
         Self {
             address,
             listeners,
@@ -115,48 +119,55 @@ impl Endpoint {
     }
 
     /// The TLS certificate that the server most recently presented, if the pinned CA signed it. It may have expired.
-    pub(crate) fn leaf(&self) -> Option<Certificate> {
+    pub(crate) fn server_certificate(&self) -> Option<Certificate> {
         self.leaf.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set_leaf(&self, leaf: Option<Certificate>) {
+    fn set_server_certificate(&self, leaf: Option<Certificate>) {
         *self.leaf.lock().unwrap_or_else(PoisonError::into_inner) = leaf;
     }
 
     /// Sends a GET, over TLS if there is an `identity`. The error is the probe result to report.
-    pub(crate) async fn get(&self, identity: Option<&Arc<Identity>>, get: Get<'_>) -> Result<Response, Probe> {
-        let Get { path, keep, limit } = get;
+    pub(crate) async fn get(
+        &self,
+        identity: Option<&Arc<TlsIdentity>>,
+        get: GetRequest<'_>,
+    ) -> Result<ProbeResponse, Probe> {
+        let GetRequest { path, keep, limit } = get;
         let invalid = |error| Probe::Unable(format!("cannot request {path:?}: {error}").into());
-        let request = || request(self.address, identity, path).map_err(invalid);
+        let request = || build_request(self.address, identity, path).map_err(invalid);
+
         let Ok(mut held) = timeout(self.patience, self.held.lock()).await else {
             let end = clock::deadline(limit);
-            return Ok(self.fresh(identity, request()?, keep, end).await?.0);
+            return Ok(self.send_on_new_connection(identity, request()?, keep, end).await?.0);
         };
+
         let end = clock::deadline(limit);
-        if let Some(mut connection) = held.take().filter(|connection| connection.serves(identity)) {
-            match connection.ask(request()?, keep, end).await {
+        if let Some(mut connection) = held.take().filter(|connection| connection.is_reusable_for(identity)) {
+            match connection.send(request()?, keep, end).await {
                 Ok((answer, reusable)) => {
                     *held = reusable.then_some(connection);
                     return Ok(answer);
                 }
                 // The server closed the idle connection; retry on a new one.
-                Err(Failed::Closed(_)) => {}
+                Err(RequestFailure::Closed(_)) => {}
                 Err(failed) => return Err(failed.into()),
             }
         }
-        let (answer, connection) = self.fresh(identity, request()?, keep, end).await?;
+
+        let (answer, connection) = self.send_on_new_connection(identity, request()?, keep, end).await?;
         *held = connection;
         Ok(answer)
     }
 
     /// Sends the request on a new connection, and returns the connection too if it can be reused.
-    async fn fresh(
+    async fn send_on_new_connection(
         &self,
-        identity: Option<&Arc<Identity>>,
+        identity: Option<&Arc<TlsIdentity>>,
         request: Request<String>,
         keep: usize,
         end: Instant,
-    ) -> Result<(Response, Option<Held>), Probe> {
+    ) -> Result<(ProbeResponse, Option<ReusableConnection>), Probe> {
         let mut connecting = pin!(timeout_at(end, self.connect(identity)));
         let mut checking = pin!(self.check_owner());
         let mut owner_checked = None;
@@ -177,7 +188,7 @@ impl Endpoint {
             }
         };
         let Ok(connected) = connected else {
-            self.set_leaf(None);
+            self.set_server_certificate(None);
             return Err(owner_checked.await.err().unwrap_or(Probe::TimedOut));
         };
 
@@ -185,27 +196,27 @@ impl Endpoint {
         if identity.is_none() {
             owner_checked.await?;
         }
-        let (answer, reusable) = connection.ask(request, keep, end).await.map_err(Probe::from)?;
+        let (answer, reusable) = connection.send(request, keep, end).await.map_err(Probe::from)?;
         Ok((answer, reusable.then_some(connection)))
     }
 
-    async fn connect(&self, identity: Option<&Arc<Identity>>) -> Result<Held, Probe> {
+    async fn connect(&self, identity: Option<&Arc<TlsIdentity>>) -> Result<ReusableConnection, Probe> {
         let tcp = TcpStream::connect(self.address).await.map_err(|error| {
-            self.set_leaf(None);
+            self.set_server_certificate(None);
             connect_failure(self.address, &error)
         })?;
-        let Some(identity) = identity else { return Held::new(tcp, None, None).await };
+        let Some(identity) = identity else { return ReusableConnection::new(tcp, None, None).await };
         match identity.connect(tcp, self.address).await {
             Ok((tls, leaf)) => {
-                self.set_leaf(Some(leaf.clone()));
-                Held::new(tls, Some(Arc::clone(identity)), Some(leaf.not_after)).await
+                self.set_server_certificate(Some(leaf.clone()));
+                ReusableConnection::new(tls, Some(Arc::clone(identity)), Some(leaf.not_after)).await
             }
-            Err(Refusal::Stranger(leaf)) => {
-                self.set_leaf(leaf);
+            Err(TlsRefusal::Stranger(leaf)) => {
+                self.set_server_certificate(leaf);
                 Err(Probe::Stranger)
             }
-            Err(Refusal::Rejected(reason)) => {
-                self.set_leaf(None);
+            Err(TlsRefusal::Rejected(reason)) => {
+                self.set_server_certificate(None);
                 Err(Probe::Unable(reason))
             }
         }
@@ -214,11 +225,11 @@ impl Endpoint {
     /// Checks with the kernel that the expected user owns the listening socket.
     async fn check_owner(&self) -> Result<(), Probe> {
         let Some(listeners) = &self.listeners else { return Ok(()) };
-        match listeners.owner(self.address).await {
-            Owner::Expected => Ok(()),
+        match listeners.find_owner(self.address).await {
+            ListenerOwner::Expected => Ok(()),
             // If there are too many sockets to find the owner, assume that the owner is not k3s.
-            Owner::Stranger(_) | Owner::Crowded => Err(Probe::Stranger),
-            Owner::Unknown(reason) => {
+            ListenerOwner::Stranger(_) | ListenerOwner::Crowded => Err(Probe::Stranger),
+            ListenerOwner::Unknown(reason) => {
                 Err(Probe::Unable(format!("cannot tell which user listens on {}: {reason}", self.address).into()))
             }
         }
@@ -226,9 +237,9 @@ impl Endpoint {
 }
 
 /// Builds a GET for the server at `address`, with the bearer token of `identity` if it has one.
-pub(crate) fn request(
+pub(crate) fn build_request(
     address: SocketAddr,
-    identity: Option<&Arc<Identity>>,
+    identity: Option<&Arc<TlsIdentity>>,
     path: &str,
 ) -> http::Result<Request<String>> {
     let mut request = Request::get(path).header(HOST, address.to_string()).header(USER_AGENT, "zeta-bft");
@@ -250,60 +261,67 @@ fn connect_failure(address: SocketAddr, error: &io::Error) -> Probe {
 }
 
 /// An open connection, with the CA and credential that were used to open it.
-struct Held {
+struct ReusableConnection {
     http: Connection,
-    identity: Option<Arc<Identity>>,
+    identity: Option<Arc<TlsIdentity>>,
     until: Timestamp,
     leaf_ends: Option<u64>,
 }
 
-impl Held {
-    async fn new<T>(stream: T, identity: Option<Arc<Identity>>, leaf_ends: Option<u64>) -> Result<Self, Probe>
+impl ReusableConnection {
+    async fn new<T>(stream: T, identity: Option<Arc<TlsIdentity>>, leaf_ends: Option<u64>) -> Result<Self, Probe>
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let http = Connection::open(stream, HEAD_MAX).await;
+        let http = Connection::open(stream, MAX_HEADER_BYTES).await;
         let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}").into()))?;
-        Ok(Self { http, identity, until: clock::now() + HOLD_MAX, leaf_ends })
+        Ok(Self { http, identity, until: clock::now() + MAX_REUSE_TIME, leaf_ends })
     }
 
-    fn serves(&self, identity: Option<&Arc<Identity>>) -> bool {
-        let same = match (&self.identity, identity) {
+    fn is_reusable_for(&self, identity: Option<&Arc<TlsIdentity>>) -> bool {
+        let has_same_identity = match (&self.identity, identity) {
             (None, None) => true,
             (Some(ours), Some(wanted)) => Arc::ptr_eq(ours, wanted),
             _ => false,
         };
-        let in_time = self.leaf_ends.is_none_or(|end| clock::unix().as_secs() <= end) && clock::now() < self.until;
-        same && in_time && !self.http.is_closed()
+        let is_unexpired = self.leaf_ends.is_none_or(|end| clock::unix().as_secs() <= end) && clock::now() < self.until;
+        has_same_identity && is_unexpired && !self.http.is_closed()
     }
 
     /// Sends one request. Also returns whether the connection can be reused.
-    async fn ask(&mut self, request: Request<String>, keep: usize, end: Instant) -> Result<(Response, bool), Failed> {
+    async fn send(
+        &mut self,
+        request: Request<String>,
+        keep: usize,
+        end: Instant,
+    ) -> Result<(ProbeResponse, bool), RequestFailure> {
         let asking = async {
             self.http.ready().await?;
             self.http.send(request).await
         };
         let response = match timeout_at(end, asking).await {
-            Err(_) => return Err(Failed::TimedOut),
-            Ok(Err(error)) if error.is_parse() => return Err(Failed::NotHttp),
-            Ok(Err(error)) => return Err(Failed::Closed(self.rejection(&error, end).await)),
+            Err(_) => return Err(RequestFailure::TimedOut),
+            Ok(Err(error)) if error.is_parse() => return Err(RequestFailure::NotHttp),
+            Ok(Err(error)) => return Err(RequestFailure::Closed(self.find_certificate_rejection(&error, end).await)),
             Ok(Ok(response)) => response,
         };
+
         let code = response.status().as_u16();
-        let (mut body, ended) = read_body(response.into_body(), keep.max(DRAIN_MAX), end).await;
+        let (mut body, ended) = read_body(response.into_body(), keep.max(MAX_DRAIN_BYTES), end).await;
         let whole = ended && body.len() <= keep;
         body.truncate(keep);
         // After status 101 (Switching Protocols) the connection no longer carries HTTP, so it cannot be reused.
-        Ok((Response { code, body, whole }, ended && code >= 200))
+        Ok((ProbeResponse { code, body, whole }, ended && code >= 200))
     }
 
     /// Looks for a TLS alert that rejects our certificate, both in `error` and in the connection task's error.
-    async fn rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<ProbeError> {
+    async fn find_certificate_rejection(&mut self, error: &hyper::Error, end: Instant) -> Option<ProbeError> {
         let identity = self.identity.clone()?;
-        if let Some(reason) = identity.rejection(error) {
+        if let Some(reason) = identity.certificate_rejection(error) {
             return Some(reason);
         }
-        identity.rejection(&timeout_at(end, self.http.closed()).await.ok()??)
+        let task_error = timeout_at(end, self.http.closed()).await.ok()??;
+        identity.certificate_rejection(&task_error)
     }
 }
 

@@ -1,11 +1,12 @@
-//! Detects that flannel's VXLAN link is gone. The kernel deletes it with its parent interface, and the node stays Ready.
+//! Detects that flannel's VXLAN link is gone. The kernel deletes it with its parent interface, yet the node stays
+//! Ready.
 //!
-//! * The collector finds out which links this run of k3s has created ([`Created`]). It does not go by k3s's options: a
+//! * The collector finds out which links this run of k3s has created ([`FlannelSetup`]). It does not go by k3s's options: a
 //!   worker gets them from its server, and they may have been edited since the start.
-//! * Each agent looks for those links itself ([`LinkWatch`]), because the collector has no access to the host's network.
+//! * Each agent looks for those links itself ([`LinkWatch`]), because the collector cannot see the host's network.
 
-use crate::collector::flannel::Created;
-use crate::collector::report::network::Network;
+use crate::collector::flannel::FlannelSetup;
+use crate::collector::report::network::HostNetwork;
 use rustix::io::Errno;
 use std::fmt;
 use std::os::unix::net::UnixDatagram;
@@ -17,7 +18,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 pub struct LostLink {
     pub(crate) name: String,
     pub(crate) lasted: Duration,
-    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<RestartObstacle>,
 }
 
 impl fmt::Display for LostLink {
@@ -25,16 +26,18 @@ impl fmt::Display for LostLink {
         write!(f, "{} is missing", self.name)?;
         match &self.obstacle {
             None => Ok(()),
-            Some(Obstacle::ParentDown(parent)) => write!(f, ", and its parent interface {parent} is missing or down"),
-            Some(Obstacle::NoDefaultRoute) => f.write_str(", and the host has no default route"),
-            Some(Obstacle::InvalidFile(file)) => write!(f, ", and {file} no longer parses"),
+            Some(RestartObstacle::ParentDown(parent)) => {
+                write!(f, ", and its parent interface {parent} is missing or down")
+            }
+            Some(RestartObstacle::NoDefaultRoute) => f.write_str(", and the host has no default route"),
+            Some(RestartObstacle::InvalidFile(file)) => write!(f, ", and {file} no longer parses"),
         }
     }
 }
 
 /// Why k3s would fail to start if it were restarted now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum RestartObstacle {
     ParentDown(String),
     NoDefaultRoute,
     InvalidFile(String),
@@ -42,19 +45,26 @@ pub(crate) enum Obstacle {
 
 #[derive(Debug, Default)]
 pub(crate) struct LinkWatch {
-    /// This outlasts a restart of k3s, so that a restart which does not bring the link back is not taken for a repair.
+    /// When a link went missing. A restart of k3s does not reset this, so that a restart which does not bring the link
+    /// back is not taken for a repair.
     missing_since: Option<Timestamp>,
 }
 
 impl LinkWatch {
-    /// `invalid_file` is a configuration file of k3s that no longer parses.
-    pub(crate) fn probe(&mut self, now: Timestamp, created: &Created, invalid_file: Option<&str>) -> Option<LostLink> {
-        let Some(name) = created.links.iter().find(|name| is_missing(name)) else {
+    /// Looks for a link that flannel has `created` and that no longer exists. `invalid_file` is a configuration file of
+    /// k3s that no longer parses, and would prevent its restart.
+    pub(crate) fn find_lost_link(
+        &mut self,
+        now: Timestamp,
+        created: &FlannelSetup,
+        invalid_file: Option<&str>,
+    ) -> Option<LostLink> {
+        let Some(name) = created.links.iter().find(|name| is_link_missing(name)) else {
             self.missing_since = None;
             return None;
         };
 
-        let invalid_file = invalid_file.map(|file| Obstacle::InvalidFile(file.to_owned()));
+        let invalid_file = invalid_file.map(|file| RestartObstacle::InvalidFile(file.to_owned()));
         let no_parent = network_obstacle(created.parent.as_deref());
 
         let lasted = now.saturating_since(*self.missing_since.get_or_insert(now));
@@ -63,19 +73,23 @@ impl LinkWatch {
 }
 
 /// Why k3s could not find its network interface now. `parent` is its `flannel-iface`.
-pub(crate) fn network_obstacle(parent: Option<&str>) -> Option<Obstacle> {
+pub(crate) fn network_obstacle(parent: Option<&str>) -> Option<RestartObstacle> {
     match parent {
-        Some(parent) => (is_missing(parent) || is_down(parent)).then(|| Obstacle::ParentDown(parent.to_owned())),
-        None => Network::read().and_then(|network| network.default_route).is_none().then_some(Obstacle::NoDefaultRoute),
+        Some(parent) if is_link_missing(parent) || is_link_down(parent) => {
+            Some(RestartObstacle::ParentDown(parent.to_owned()))
+        }
+        Some(_) => None,
+        None if HostNetwork::read().is_some_and(|network| network.default_route.is_some()) => None,
+        None => Some(RestartObstacle::NoDefaultRoute),
     }
 }
 
 /// Whether the kernel says that there is no such link. Unlike `/sys`, a socket shows the network that the probes use.
-pub(crate) fn is_missing(link: &str) -> bool {
+pub(crate) fn is_link_missing(link: &str) -> bool {
     UnixDatagram::unbound().is_ok_and(|socket| rustix::net::netdevice::name_to_index(socket, link) == Err(Errno::NODEV))
 }
 
-fn is_down(link: &str) -> bool {
+fn is_link_down(link: &str) -> bool {
     std::fs::read_to_string(format!("/sys/class/net/{link}/operstate"))
         .is_ok_and(|state| state.trim().ends_with("down"))
 }

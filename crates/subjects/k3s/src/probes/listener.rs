@@ -14,11 +14,11 @@ use zeta_bft_net::socket_table::{self, State};
 /// Maximum bytes read from a kernel socket table such as `/proc/net/tcp`. Listening sockets come first, so normally
 /// only a few lines are read. But any local user can open tens of thousands of them, and the wanted one may be the
 /// last, so the limit is high.
-const TABLE_MAX: u64 = 16 * 1024 * 1024;
+const MAX_TABLE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The owner of a listening socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum ListenerOwner {
     Expected,
     /// Another user, with this uid.
     Stranger(u32),
@@ -33,30 +33,30 @@ pub(crate) enum Owner {
 /// With very many listeners, reading the table takes seconds. So it is read on a blocking thread, and a new read waits
 /// for the previous one to finish, even if that read's caller has timed out.
 #[derive(Clone, Debug)]
-pub(crate) struct Listeners {
+pub(crate) struct ListenerLookup {
     uid: u32,
     net: PathBuf,
     turn: Arc<Semaphore>,
 }
 
-impl Listeners {
+impl ListenerLookup {
     /// Creates a lookup that expects the user `uid` to own the listeners.
-    pub(crate) fn of(uid: u32) -> Self {
+    pub(crate) fn expecting_uid(uid: u32) -> Self {
         Self { uid, net: "/proc/self/net".into(), turn: Arc::new(Semaphore::new(1)) }
     }
 
     /// Checks which user owns the socket that listens at this loopback address.
-    pub(crate) async fn owner(&self, address: SocketAddr) -> Owner {
+    pub(crate) async fn find_owner(&self, address: SocketAddr) -> ListenerOwner {
         let turn = Arc::clone(&self.turn).acquire_owned().await.expect("the semaphore is never closed");
         let net = self.net.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            holders(&net, address)
+            read_listener_uids(&net, address)
         });
         match reading.await.map_err(io::Error::other).flatten() {
-            Ok(holders) => judge(&holders, self.uid),
-            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Owner::Crowded,
-            Err(error) => Owner::Unknown(format!("{}: {error}", self.net.display())),
+            Ok(holders) => classify_owner(&holders, self.uid),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => ListenerOwner::Crowded,
+            Err(error) => ListenerOwner::Unknown(format!("{}: {error}", self.net.display())),
         }
     }
 }
@@ -66,29 +66,34 @@ impl Listeners {
 ///
 /// # Errors
 /// [`io::ErrorKind::FileTooLarge`] if there are too many listeners to search.
-pub fn holders(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
+pub fn read_listener_uids(net: &Path, address: SocketAddr) -> io::Result<Vec<u32>> {
     let table = |name: &str| -> io::Result<Vec<(IpAddr, u32)>> {
         let file = File::open(net.join(name))?;
-        listeners(BufReader::with_capacity(64 * 1024, file), address.port(), TABLE_MAX)
+        parse_listeners(BufReader::with_capacity(64 * 1024, file), address.port(), MAX_TABLE_BYTES)
     };
     let mut found = table("tcp")?;
     // Ignore a missing or oversized `tcp6` table. A kernel without IPv6 has none, and for an IPv4 connection the kernel
-    // prefers the sockets in `tcp` anyway.
-    // A socket with the exact address settles it, which saves the kernel a second scan of its whole hash table.
+    // prefers the sockets in `tcp` anyway. If `tcp` has a socket with the exact address, skip `tcp6`, which saves the
+    // kernel a second scan of its whole hash table.
     if found.iter().all(|(local, _)| *local != address.ip()) {
         found.extend(table("tcp6").unwrap_or_default());
     }
-    Ok(reached(&found, address.ip()))
+    Ok(accepting_uids(&found, address.ip()))
 }
 
-fn judge(holders: &[u32], uid: u32) -> Owner {
-    match holders {
-        [] => Owner::Unknown("the kernel lists no such socket".to_owned()),
-        some => some.iter().find(|owner| **owner != uid).map_or(Owner::Expected, |owner| Owner::Stranger(*owner)),
+fn classify_owner(uids: &[u32], expected_uid: u32) -> ListenerOwner {
+    if uids.is_empty() {
+        return ListenerOwner::Unknown("the kernel lists no such socket".to_owned());
+    }
+    match uids.iter().find(|uid| **uid != expected_uid) {
+        Some(uid) => ListenerOwner::Stranger(*uid),
+        None => ListenerOwner::Expected,
     }
 }
 
-fn reached(found: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
+/// The uids of those listeners that would accept a connection to `ip`. The kernel prefers the exact address, then the
+/// IPv4 wildcard, then the IPv6 wildcard.
+fn accepting_uids(found: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
     let ranks: [&dyn Fn(IpAddr) -> bool; 3] = [
         &|local| local.to_canonical() == ip.to_canonical(),
         &|local| ip.is_ipv4() && local == IpAddr::V4([0; 4].into()),
@@ -98,10 +103,10 @@ fn reached(found: &[(IpAddr, u32)], ip: IpAddr) -> Vec<u32> {
     owners.into_iter().find(|owners: &Vec<u32>| !owners.is_empty()).unwrap_or_default()
 }
 
-/// The address and uid of each listener on `port`. Fails with `FileTooLarge` after `most` bytes.
-fn listeners(table: impl BufRead, port: u16, most: u64) -> io::Result<Vec<(IpAddr, u32)>> {
+/// The address and uid of each listener on `port`. Fails with `FileTooLarge` after `max_bytes`.
+fn parse_listeners(table: impl BufRead, port: u16, max_bytes: u64) -> io::Result<Vec<(IpAddr, u32)>> {
     let mut found = Vec::new();
-    let mut left = most;
+    let mut left = max_bytes;
     for line in table.lines().skip(1) {
         let line = line?;
         left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
@@ -139,10 +144,10 @@ mod tests {
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let me = rustix::process::getuid().as_raw();
-        assert_eq!(Listeners::of(me).owner(address).await, Owner::Expected);
-        assert_eq!(Listeners::of(me + 1).owner(address).await, Owner::Stranger(me));
+        assert_eq!(ListenerLookup::expecting_uid(me).find_owner(address).await, ListenerOwner::Expected);
+        assert_eq!(ListenerLookup::expecting_uid(me + 1).find_owner(address).await, ListenerOwner::Stranger(me));
         drop(socket);
-        assert!(matches!(Listeners::of(me).owner(address).await, Owner::Unknown(_)));
+        assert!(matches!(ListenerLookup::expecting_uid(me).find_owner(address).await, ListenerOwner::Unknown(_)));
     }
 
     /// Uses a pipe that never ends in place of `/proc/net/tcp`, to simulate a slow read of 100,000 listeners.
@@ -157,19 +162,19 @@ mod tests {
         // Keep the pipe open for writing, so that reads from it block.
         let endless = std::fs::File::options().read(true).write(true).open(&table).unwrap();
         let me = rustix::process::getuid().as_raw();
-        let listeners = Listeners { net: net.path().to_owned(), ..Listeners::of(me) };
+        let listeners = ListenerLookup { net: net.path().to_owned(), ..ListenerLookup::expecting_uid(me) };
         // This listener accepts connections and never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = Endpoint::new(silent.local_addr().unwrap(), Some(listeners.clone()), patient);
         for _ in 0..3 {
-            assert_eq!(request::http(Some(&endpoint), "/healthz", short).await, Probe::Stranger);
+            assert_eq!(request::probe_http(Some(&endpoint), "/healthz", short).await, Probe::Stranger);
             assert_eq!(listeners.turn.available_permits(), 0, "only the first read is running");
         }
         std::fs::remove_file(&table).unwrap();
         std::fs::copy("/proc/self/net/tcp", &table).unwrap();
         drop(endless);
-        assert_eq!(listeners.owner(silent.local_addr().unwrap()).await, Owner::Expected);
-        assert_eq!(request::http(Some(&endpoint), "/healthz", short).await, Probe::TimedOut);
+        assert_eq!(listeners.find_owner(silent.local_addr().unwrap()).await, ListenerOwner::Expected);
+        assert_eq!(request::probe_http(Some(&endpoint), "/healthz", short).await, Probe::TimedOut);
     }
 
     #[test]
@@ -178,24 +183,33 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let me = rustix::process::getuid().as_raw();
         let net = format!("/proc/{}/net", std::process::id());
-        assert_eq!(holders(Path::new(&net), address).unwrap(), [me]);
+        assert_eq!(read_listener_uids(Path::new(&net), address).unwrap(), [me]);
         drop(socket);
-        assert_eq!(holders(Path::new(&net), address).unwrap(), [0_u32; 0]);
-        assert!(holders(Path::new("/proc/0/net"), address).is_err());
+        assert_eq!(read_listener_uids(Path::new(&net), address).unwrap(), [0_u32; 0]);
+        assert!(read_listener_uids(Path::new("/proc/0/net"), address).is_err());
     }
 
     #[test]
     fn an_exact_bind_takes_precedence_over_a_wildcard() {
         let [loopback, any4] = [[127, 0, 0, 1], [0; 4]].map(IpAddr::from);
         let any6 = IpAddr::from(Ipv6Addr::UNSPECIFIED);
-        assert_eq!(judge(&reached(&[(any4, 0), (loopback, 7)], loopback), 0), Owner::Stranger(7));
-        assert_eq!(judge(&reached(&[(any4, 7), (loopback, 0)], loopback), 0), Owner::Expected);
-        assert_eq!(judge(&reached(&[(any6, 7), (any4, 0)], loopback), 0), Owner::Expected);
-        assert_eq!(judge(&reached(&[(any6, 0)], loopback), 0), Owner::Expected);
-        assert_eq!(judge(&reached(&[(loopback, 0), (loopback, 7)], loopback), 0), Owner::Stranger(7));
+        assert_eq!(
+            classify_owner(&accepting_uids(&[(any4, 0), (loopback, 7)], loopback), 0),
+            ListenerOwner::Stranger(7)
+        );
+        assert_eq!(classify_owner(&accepting_uids(&[(any4, 7), (loopback, 0)], loopback), 0), ListenerOwner::Expected);
+        assert_eq!(classify_owner(&accepting_uids(&[(any6, 7), (any4, 0)], loopback), 0), ListenerOwner::Expected);
+        assert_eq!(classify_owner(&accepting_uids(&[(any6, 0)], loopback), 0), ListenerOwner::Expected);
+        assert_eq!(
+            classify_owner(&accepting_uids(&[(loopback, 0), (loopback, 7)], loopback), 0),
+            ListenerOwner::Stranger(7)
+        );
         let mapped = "127.0.0.1".parse::<std::net::Ipv4Addr>().unwrap().to_ipv6_mapped().into();
-        assert_eq!(judge(&reached(&[(mapped, 7), (any4, 0)], loopback), 0), Owner::Stranger(7));
-        assert!(matches!(judge(&reached(&[(any4, 0)], Ipv6Addr::LOCALHOST.into()), 0), Owner::Unknown(_)));
+        assert_eq!(classify_owner(&accepting_uids(&[(mapped, 7), (any4, 0)], loopback), 0), ListenerOwner::Stranger(7));
+        assert!(matches!(
+            classify_owner(&accepting_uids(&[(any4, 0)], Ipv6Addr::LOCALHOST.into()), 0),
+            ListenerOwner::Unknown(_)
+        ));
     }
 
     #[test]
@@ -209,9 +223,9 @@ mod tests {
             line(&at("192B"), LISTEN, 0),
             line(&at("192B"), "01", 7)
         );
-        assert_eq!(listeners(table.as_bytes(), 6443, TABLE_MAX).unwrap(), [([127, 0, 0, 1].into(), 0)]);
+        assert_eq!(parse_listeners(table.as_bytes(), 6443, MAX_TABLE_BYTES).unwrap(), [([127, 0, 0, 1].into(), 0)]);
         for damaged in ["", "\n\n", "x", "h\n 0: zz:192B a 0A b c d 0\n", "h\n 0: 0100007F 0 0A\n"] {
-            assert!(listeners(damaged.as_bytes(), 6443, TABLE_MAX).unwrap().is_empty());
+            assert!(parse_listeners(damaged.as_bytes(), 6443, MAX_TABLE_BYTES).unwrap().is_empty());
         }
     }
 
@@ -221,7 +235,7 @@ mod tests {
         let start = [HEAD, &line("zz:192B", LISTEN, 0), &line(&local, LISTEN, 7), &line(&local, "01", 0)].concat();
         let table = start.clone() + &line(&local, "01", 0);
 
-        assert_eq!(listeners(table.as_bytes(), 6443, start.len() as u64).unwrap(), [([127, 0, 0, 1].into(), 7)]);
+        assert_eq!(parse_listeners(table.as_bytes(), 6443, start.len() as u64).unwrap(), [([127, 0, 0, 1].into(), 7)]);
     }
 
     #[test]
@@ -230,9 +244,9 @@ mod tests {
         let crowd = |many: u32| (0..many).map(|n| line(&local(n), LISTEN, 1000)).collect::<String>();
         let own = line(&format!("{:08X}:2808", u32::from_ne_bytes([127, 0, 0, 1])), LISTEN, 0);
         let table = format!("{HEAD}{}{own}", crowd(60_000));
-        let found = listeners(table.as_bytes(), 0x2808, TABLE_MAX).unwrap();
-        assert_eq!(judge(&reached(&found, [127, 0, 0, 1].into()), 0), Owner::Expected);
-        let refused = listeners(table.as_bytes(), 0x2808, 1024 * 1024).unwrap_err();
+        let found = parse_listeners(table.as_bytes(), 0x2808, MAX_TABLE_BYTES).unwrap();
+        assert_eq!(classify_owner(&accepting_uids(&found, [127, 0, 0, 1].into()), 0), ListenerOwner::Expected);
+        let refused = parse_listeners(table.as_bytes(), 0x2808, 1024 * 1024).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::FileTooLarge);
     }
 }

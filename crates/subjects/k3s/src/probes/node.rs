@@ -8,7 +8,7 @@ use zeta_bft_untrusted as untrusted;
 const MAX_CONDITIONS: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
+pub struct NodeCondition {
     /// The condition's `type`, such as `DiskPressure`. Untrusted text.
     pub kind: String,
     /// `None` for `Unknown`, which the control plane sets when the kubelet has stopped reporting.
@@ -17,15 +17,20 @@ pub struct Condition {
     pub message: String,
 }
 
-impl std::fmt::Display for Condition {
+impl std::fmt::Display for NodeCondition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}={}", self.kind, self.status.map_or("Unknown", |is| if is { "True" } else { "False" }))
+        let status = match self.status {
+            Some(true) => "True",
+            Some(false) => "False",
+            None => "Unknown",
+        };
+        write!(f, "{}={status}", self.kind)
     }
 }
 
 pub(crate) struct NodeStatus {
     /// Ready comes first.
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<NodeCondition>,
     pub(crate) addresses: NodeAddresses,
 }
 
@@ -37,13 +42,13 @@ pub(crate) struct NodeAddresses {
     pub(crate) pod_networks: Vec<IpAddr>,
 }
 
-/// The status of a Node object. `None` if the text is not a Node object with conditions.
-pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
+/// Parses the conditions and addresses of a Node. Returns `None` if the text is not a Node object with conditions.
+pub(crate) fn parse_status(object: &[u8]) -> Option<NodeStatus> {
     #[derive(Deserialize)]
     struct Node {
         #[serde(default)]
         spec: Spec,
-        status: Status,
+        status: RawNodeStatus,
     }
 
     #[derive(Default, Deserialize)]
@@ -53,8 +58,8 @@ pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
     }
 
     #[derive(Deserialize)]
-    struct Status {
-        conditions: Vec<Listed>,
+    struct RawNodeStatus {
+        conditions: Vec<RawNodeCondition>,
         #[serde(default)]
         addresses: Vec<Address>,
     }
@@ -66,16 +71,17 @@ pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
     }
 
     #[derive(Deserialize)]
-    struct Listed {
+    struct RawNodeCondition {
         r#type: String,
         status: String,
         message: Option<String>,
     }
 
-    let Node { spec, status: Status { conditions: mut listed, addresses } } = serde_json::from_slice(object).ok()?;
+    let Node { spec, status: RawNodeStatus { conditions: mut listed, addresses } } =
+        serde_json::from_slice(object).ok()?;
     listed.sort_by_key(|condition| condition.r#type != "Ready");
 
-    let read = |Listed { r#type: mut kind, status, message }| {
+    let to_condition = |RawNodeCondition { r#type: mut kind, status, message }| {
         let status = match status.as_str() {
             "True" => Some(true),
             "False" => Some(false),
@@ -84,27 +90,33 @@ pub(crate) fn status(object: &[u8]) -> Option<NodeStatus> {
         };
         kind.retain(|c| c.is_ascii_graphic());
         kind.truncate(80);
-        let message = message.filter(|_| status != Some(kind == "Ready"));
-        Some(Condition { kind, status, message: message.as_deref().map(untrusted::line).unwrap_or_default() })
+
+        // `Ready` is good when true. The others, such as `DiskPressure`, are good when false.
+        let is_good = status == Some(kind == "Ready");
+        let message = match message.as_deref() {
+            Some(message) if !is_good => untrusted::line(message),
+            _ => String::new(),
+        };
+        Some(NodeCondition { kind, status, message })
     };
 
     let internal = addresses.iter().filter(|address| address.r#type == "InternalIP");
     let pod_networks: Option<_> =
         spec.pod_cidrs.iter().map(|cidr| cidr.split_once('/')?.0.parse::<IpAddr>().ok()).collect();
     Some(NodeStatus {
-        conditions: listed.into_iter().filter_map(read).take(MAX_CONDITIONS + 1).collect(),
+        conditions: listed.into_iter().filter_map(to_condition).take(MAX_CONDITIONS + 1).collect(),
         addresses: NodeAddresses {
-            internal_ips: internal.filter_map(|it| it.address.parse().ok()).collect(),
+            internal_ips: internal.filter_map(|entry| entry.address.parse().ok()).collect(),
             pod_networks: pod_networks.unwrap_or_default(),
         },
     })
 }
 
-pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+pub fn find_condition<'a>(conditions: &'a [NodeCondition], kind: &str) -> Option<&'a NodeCondition> {
     conditions.iter().find(|condition| condition.kind == kind)
 }
 
 /// Whether the node is Ready. `Unknown` counts as not ready.
-pub(crate) fn is_ready(conditions: &[Condition]) -> Option<bool> {
-    find(conditions, "Ready").map(|ready| ready.status == Some(true))
+pub(crate) fn is_ready(conditions: &[NodeCondition]) -> Option<bool> {
+    find_condition(conditions, "Ready").map(|ready| ready.status == Some(true))
 }

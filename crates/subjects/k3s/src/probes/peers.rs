@@ -1,14 +1,15 @@
 //! Asks a server's `others` whether they work, and whether they are in its cluster.
 //!
-//! * One request answers both: reading the `kubernetes` Service takes the datastore, and its UID identifies the cluster.
+//! * One request answers both: reading the `kubernetes` Service needs the datastore, and its UID names the cluster.
 //!   Certificates do not, because a server that has lost only `server/db` founds a new cluster with its old CA.
-//! * The first sample that finds a run ready waits for a round, so that an empty cluster is never called healthy.
+//! * A *round* sends that request to this server and to all the others. The first sample that finds a run of k3s ready
+//!   waits for a round, so that a new, empty cluster is never reported as healthy.
 
-use super::endpoint::{Endpoint, Get};
-use super::sample::split::Split;
+use super::endpoint::{Endpoint, GetRequest};
+use super::sample::split::ClusterSplit;
 use super::sample::{Probe, Sample};
-use super::service::prober::SERVICE;
-use super::tls::Identity;
+use super::service::prober::SERVICE_PATH;
+use super::tls::TlsIdentity;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,22 +21,28 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_host::dates;
 
 pub(crate) const INTERVAL: Duration = Duration::from_mins(1);
-const LIMIT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BODY: usize = 64 * 1024;
 const MAX_UID: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterIdentity {
     pub(crate) uid: String,
-    /// In Unix milliseconds, by its founder's clock.
+    /// When the cluster was created, in Unix milliseconds, by the clock of the server that created it.
     pub(crate) founded_ms: u64,
 }
 
-impl Cluster {
-    async fn of(server: &Endpoint, identity: &Arc<Identity>) -> Result<Self, Probe> {
-        let response = server.get(Some(identity), Get { path: SERVICE, keep: MAX_BODY, limit: LIMIT }).await?;
-        let cluster = Self::parse(&response.body).filter(|_| response.code == 200);
-        cluster.ok_or(Probe::Status { code: response.code, said: String::new() })
+impl ClusterIdentity {
+    /// Asks `server` which cluster it belongs to. The error is the probe result to report.
+    async fn fetch(server: &Endpoint, identity: &Arc<TlsIdentity>) -> Result<Self, Probe> {
+        let response =
+            server.get(Some(identity), GetRequest { path: SERVICE_PATH, keep: MAX_BODY, limit: TIMEOUT }).await?;
+        if response.code == 200
+            && let Some(cluster) = Self::parse(&response.body)
+        {
+            return Ok(cluster);
+        }
+        Err(Probe::Status { code: response.code, said: String::new() })
     }
 
     fn parse(services: &[u8]) -> Option<Self> {
@@ -48,30 +55,30 @@ impl Cluster {
     }
 }
 
-/// The cluster of each server, or its answer if that names none.
+/// The cluster that each server belongs to, or the probe result if the server did not name one.
 #[derive(Clone, Debug)]
-pub(crate) struct Round {
-    pub(crate) own: Result<Cluster, Probe>,
-    pub(crate) others: Vec<(SocketAddr, Result<Cluster, Probe>)>,
+pub(crate) struct PeerRound {
+    pub(crate) own: Result<ClusterIdentity, Probe>,
+    pub(crate) others: Vec<(SocketAddr, Result<ClusterIdentity, Probe>)>,
 }
 
-impl Round {
-    pub(super) async fn ask(own: &Endpoint, others: &[Endpoint], identity: &Arc<Identity>) -> Self {
-        let answers = join_all(others.iter().map(|other| Cluster::of(other, identity)));
-        let (own, answers) = tokio::join!(Cluster::of(own, identity), answers);
+impl PeerRound {
+    pub(super) async fn query_servers(own: &Endpoint, others: &[Endpoint], identity: &Arc<TlsIdentity>) -> Self {
+        let answers = join_all(others.iter().map(|other| ClusterIdentity::fetch(other, identity)));
+        let (own, answers) = tokio::join!(ClusterIdentity::fetch(own, identity), answers);
         Self { own, others: others.iter().map(Endpoint::address).zip(answers).collect() }
     }
 
-    fn other_clusters(&self) -> impl Iterator<Item = (SocketAddr, &Cluster)> {
+    fn other_clusters(&self) -> impl Iterator<Item = (SocketAddr, &ClusterIdentity)> {
         self.others.iter().filter_map(|(address, answer)| Some((*address, answer.as_ref().ok()?)))
     }
 }
 
-/// What earlier rounds have shown. It outlasts the agent.
+/// What earlier rounds have shown. It is stored, so that it survives a restart of the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct KnownPeers {
-    /// The `others` that have answered here, so that the agents' sandbox allows them.
+    /// The `others` that have ever answered this node, which proves that the agents' sandbox allows them.
     pub(crate) answered: BTreeSet<SocketAddr>,
     /// The UID that this server last had in common with another.
     shared_uid: Option<String>,
@@ -79,23 +86,26 @@ pub(crate) struct KnownPeers {
 
 /// Schedules the rounds, and tells from them whether this server has left its cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Membership {
+pub(crate) struct MembershipWatch {
     asked_at: Option<Timestamp>,
     /// The last run of k3s whose own answer was compared.
     compared: Option<Incarnation>,
-    pub(crate) split: Option<Split>,
+    pub(crate) split: Option<ClusterSplit>,
 }
 
-impl Membership {
-    /// A server that is not ready cannot judge others. A sample with a time-out has no time left.
-    pub(crate) fn is_due(&self, sample: &Sample) -> bool {
+impl MembershipWatch {
+    /// Whether to run a round after `sample`: once per [`INTERVAL`], and at every sample while a new run has not been
+    /// compared or a split lasts. There is none while this server is not ready, because it cannot then judge others,
+    /// nor after a probe has timed out, because the sample has no time left.
+    pub(crate) fn is_round_due(&self, sample: &Sample) -> bool {
         let can_ask =
             sample.run.is_some() && sample.readyz.answers() && !sample.readyz.fails() && !sample.has_time_out();
         let is_old = self.asked_at.is_none_or(|at| sample.at.saturating_since(at) >= INTERVAL);
         can_ask && (is_old || self.compared != sample.run || self.split.is_some())
     }
 
-    pub(crate) fn note(&mut self, sample: &Sample, round: &Round, known: &mut KnownPeers) {
+    /// Records which servers answered in `round`, and decides whether this server has split from its cluster.
+    pub(crate) fn record_round(&mut self, sample: &Sample, round: &PeerRound, known: &mut KnownPeers) {
         self.asked_at = Some(sample.at);
         let answered = round.others.iter().filter(|(address, answer)| {
             known.answered.contains(address) || answer.as_ref().err().is_none_or(Probe::answers)
@@ -103,38 +113,42 @@ impl Membership {
         known.answered = answered.map(|(address, _)| *address).collect();
 
         self.split = match &round.own {
-            Ok(own) => compare(own, round, known),
-            Err(Probe::Status { code: 401 | 403, .. }) => when_denied(round, known),
+            Ok(own) => detect_split(own, round, known),
+            Err(Probe::Status { code: 401 | 403, .. }) => split_when_denied(round, known),
             Err(_) => return,
         };
         self.compared = sample.run;
     }
 }
 
-/// If another server denies the request too, the agents simply lack the right.
-fn when_denied(round: &Round, known: &KnownPeers) -> Option<Split> {
+/// Decides whether this server has left its cluster, given that it has denied the agents' request. If another server
+/// denies the request too, the agents simply lack the permission, and there is no split.
+fn split_when_denied(round: &PeerRound, known: &KnownPeers) -> Option<ClusterSplit> {
     if let Some((other, _)) = round.other_clusters().next() {
-        return Some(Split::Denied(other));
+        return Some(ClusterSplit::Denied(other));
     }
 
     let is_alone = round.others.iter().all(|(_, answer)| answer.as_ref().is_err_and(Probe::fails));
-    (is_alone && known.shared_uid.is_some()).then_some(Split::Changed)
+    (is_alone && known.shared_uid.is_some()).then_some(ClusterSplit::Changed)
 }
 
-fn compare(own: &Cluster, round: &Round, known: &mut KnownPeers) -> Option<Split> {
-    // A founder's clock may be years behind, and must not make the servers that have the data look younger.
+/// Compares this server's cluster with those of the others, and returns the split if it has left theirs. Remembers
+/// its UID in `known` once another server shares it.
+fn detect_split(own: &ClusterIdentity, round: &PeerRound, known: &mut KnownPeers) -> Option<ClusterSplit> {
+    // A server that is still in the shared cluster has not split off, whatever the dates say. The clock of a server
+    // that creates a new cluster may be years behind, which would make the cluster with the data look younger.
     if known.shared_uid.as_ref() == Some(&own.uid) {
         return None;
     }
 
     let older = round.other_clusters().find(|(_, other)| other.uid != own.uid && other.founded_ms < own.founded_ms);
     if let Some((other, cluster)) = older {
-        return Some(Split::Younger { founded_ms: own.founded_ms, other, other_founded_ms: cluster.founded_ms });
+        return Some(ClusterSplit::Younger { founded_ms: own.founded_ms, other, other_founded_ms: cluster.founded_ms });
     }
 
     if round.other_clusters().any(|(_, other)| other.uid == own.uid) {
         known.shared_uid = Some(own.uid.clone());
         return None;
     }
-    known.shared_uid.is_some().then_some(Split::Changed)
+    known.shared_uid.is_some().then_some(ClusterSplit::Changed)
 }

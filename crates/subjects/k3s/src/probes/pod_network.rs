@@ -1,6 +1,6 @@
 //! Detects that the host has lost what the pod network needs. The Node then stays Ready, and k3s logs nothing.
 //!
-//! Each check is a module that returns [`HostFault`]s. [`Watch`] runs them all, and times each fault by itself.
+//! Each check is a module that returns [`HostFault`]s. [`PodNetworkWatch`] runs them all, and times each fault.
 
 mod addresses;
 mod bridge;
@@ -11,19 +11,19 @@ mod tests;
 
 pub(crate) use addresses::HeldAddresses;
 
-use super::Experience;
-use super::dns::Reading;
+use super::NodeExperience;
+use super::dns::DnsReading;
 use super::node::NodeAddresses;
 use super::sample::Sample;
 use super::sample::host_fault::HostFault;
-use crate::collector::flannel::Created;
+use crate::collector::flannel::FlannelSetup;
 use crate::collector::report::RootDetails;
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use crate::settings::rules::Table;
+use crate::settings::rules::RuleTable;
 use bridge::PodLinks;
-use kernel_settings::SettingsHistory;
+use kernel_settings::KernelSettingsHistory;
 use routes::RouteWatch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,20 +32,22 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 
-/// The latest facts about this node's network. They outlast a failed query, and a gap in the collector's reports.
+/// The latest facts about this node's network. They are kept when a query fails or the collector's report is missing.
 #[derive(Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct PodNetworkFacts {
     pub(crate) dns: Option<ClusterDns>,
-    pub(crate) flannel: Option<Created>,
+    pub(crate) flannel: Option<FlannelSetup>,
     pub(crate) node: Option<NodeAddresses>,
     pub(crate) host_addresses: Option<BTreeSet<IpAddr>>,
     pub(crate) takes_any_address: bool,
     pub(crate) named_addresses: Option<Vec<IpAddr>>,
 }
 
-impl Facts {
+impl PodNetworkFacts {
     pub(super) fn update(&mut self, details: &RootDetails, node: Option<NodeAddresses>) {
-        self.node = node.or(self.node.take());
+        if node.is_some() {
+            self.node = node;
+        }
         let Some(setup) = &details.setup else { return };
 
         let host = details.fingerprint.as_ref().and_then(|fingerprint| fingerprint.host.network.as_ref());
@@ -62,12 +64,12 @@ impl Facts {
 #[serde(default)]
 pub(crate) struct BootMemory {
     boot: String,
-    settings: SettingsHistory,
+    settings: KernelSettingsHistory,
     pod_links: PodLinks,
 }
 
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct PodNetworkWatch {
     /// `/`, except in tests.
     root: PathBuf,
     grace: Duration,
@@ -78,25 +80,25 @@ pub(crate) struct Watch {
     pub(crate) lost_spare_addresses: Vec<IpAddr>,
 }
 
-impl Watch {
+impl PodNetworkWatch {
     pub(crate) fn new(config: &K3sConfig) -> Self {
         Self {
             root: "/".into(),
             grace: config.grace,
-            routes: RouteWatch::new(config.role == Role::Agent),
+            routes: RouteWatch::new(config.role == NodeRole::Agent),
             since: BTreeMap::new(),
             lost_spare_addresses: Vec::new(),
         }
     }
 
     /// Adds the host's faults to `sample`, except those whose rules `table` lacks because the operator ignores them.
-    pub(crate) fn probe(
+    pub(crate) fn add_host_faults(
         &mut self,
         sample: &mut Sample,
-        facts: &Facts,
-        dns: Option<&Reading>,
-        table: &Table,
-        experience: &mut Experience,
+        facts: &PodNetworkFacts,
+        dns: Option<&DnsReading>,
+        table: &RuleTable,
+        experience: &mut NodeExperience,
     ) {
         let Some(run) = sample.run else { return };
         let nothing_learnt = BootMemory { boot: run.boot.to_string(), ..BootMemory::default() };
@@ -106,14 +108,17 @@ impl Watch {
         let lost = addresses::find_lost(facts, run, &mut experience.held_addresses);
         addresses::drop_errors_about(&lost.spare, sample);
         self.lost_spare_addresses = lost.spare;
-        sample.lacks_named_address = addresses::lacks_named(facts);
+        sample.lacks_named_address = addresses::lacks_named_address(facts);
 
-        let mut faults = Vec::from_iter(lost.needed.and_then(|address| addresses::fault(address, facts, sample)));
-        if let Some(flannel) = &facts.flannel {
-            faults.extend(memory.settings.faults(&self.root, flannel, run));
-            faults.extend(self.routes.fault(&self.root, flannel, run, dns));
+        let mut faults = Vec::new();
+        if let Some(address) = lost.needed {
+            faults.extend(addresses::lost_address_fault(address, facts, sample));
         }
-        faults.extend(memory.pod_links.fault(&self.root, facts.flannel.is_some()));
+        if let Some(flannel) = &facts.flannel {
+            faults.extend(memory.settings.find_faults(&self.root, flannel, run));
+            faults.extend(self.routes.find_fault(&self.root, flannel, run, dns));
+        }
+        faults.extend(memory.pod_links.find_fault(&self.root, facts.flannel.is_some()));
         experience.this_boot = (memory != nothing_learnt).then_some(memory);
         faults.retain(|fault| table.row(fault.rule).is_some());
 

@@ -1,9 +1,9 @@
 //! Turns HTTP responses into [`Probe`] results, and parses their bodies.
 
-use super::endpoint::{self, Endpoint, Get, Response};
+use super::endpoint::{self, Endpoint, GetRequest, ProbeResponse};
 use super::node::{self, NodeStatus};
 use super::sample::{Probe, Sample};
-use super::tls::Identity;
+use super::tls::TlsIdentity;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,33 +11,37 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use zeta_bft_untrusted::plain;
 
 /// Maximum bytes read from a health endpoint's body.
-const BODY_MAX: usize = 16 * 1024;
+const MAX_BODY_BYTES: usize = 16 * 1024;
 /// Maximum size of a Kubernetes Node object, in bytes. The object can be large, because it lists up to 50 container
 /// images.
-const NODE_MAX: usize = 1024 * 1024;
+const MAX_NODE_BYTES: usize = 1024 * 1024;
 
 /// Probes a health endpoint over TLS.
-pub(crate) async fn https(
+pub(crate) async fn probe_https(
     endpoint: &Endpoint,
-    identity: &Result<Arc<Identity>, String>,
+    identity: &Result<Arc<TlsIdentity>, String>,
     path: &str,
     limit: Duration,
 ) -> Probe {
     match identity {
-        Ok(identity) => seen(endpoint.get(Some(identity), Get { path, keep: BODY_MAX, limit }).await),
+        Ok(identity) => to_probe(endpoint.get(Some(identity), GetRequest { path, keep: MAX_BODY_BYTES, limit }).await),
         Err(reason) => Probe::Unable(reason.into()),
     }
 }
 
 /// Probes an API server's `/readyz`.
 ///
-/// The checks `etcd` and `etcd-readiness` each wait two seconds for a dead datastore, so the probe would time out unless
-/// it excluded one. An older server lacks the second, and logs every attempt to exclude it. It is asked again only after
-/// it has failed to answer, as during an upgrade.
-pub(super) async fn readiness(api: &Endpoint, identity: &Result<Arc<Identity>, String>, limit: Duration) -> Probe {
+/// The checks `etcd` and `etcd-readiness` each wait two seconds for a dead datastore, so the probe would time out
+/// unless it excluded one. An older server has no `etcd-readiness`, and logs every attempt to exclude it. The exclusion
+/// is therefore tried again only after that server has failed to answer, as during an upgrade.
+pub(super) async fn probe_readyz(
+    api: &Endpoint,
+    identity: &Result<Arc<TlsIdentity>, String>,
+    limit: Duration,
+) -> Probe {
     let was_lacking = api.lacks_etcd_readiness.load(Relaxed);
     let path = if was_lacking { "/readyz" } else { "/readyz?exclude=etcd-readiness&verbose" };
-    let probe = https(api, identity, path, limit).await;
+    let probe = probe_https(api, identity, path, limit).await;
 
     let is_lacking = matches!(&probe, Probe::Status { said, .. } if was_lacking || said.contains("cannot be excluded"));
     api.lacks_etcd_readiness.store(is_lacking, Relaxed);
@@ -45,9 +49,9 @@ pub(super) async fn readiness(api: &Endpoint, identity: &Result<Arc<Identity>, S
 }
 
 /// Probes a health endpoint without TLS.
-pub(crate) async fn http(endpoint: Option<&Endpoint>, path: &str, limit: Duration) -> Probe {
+pub(crate) async fn probe_http(endpoint: Option<&Endpoint>, path: &str, limit: Duration) -> Probe {
     match endpoint {
-        Some(endpoint) => seen(endpoint.get(None, Get { path, keep: BODY_MAX, limit }).await),
+        Some(endpoint) => to_probe(endpoint.get(None, GetRequest { path, keep: MAX_BODY_BYTES, limit }).await),
         None => Probe::Off,
     }
 }
@@ -57,19 +61,19 @@ pub async fn probe_over<T>(stream: T, path: &str, limit: Duration) -> Probe
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    seen(endpoint::ask_over(stream, Get { path, keep: BODY_MAX, limit }).await)
+    to_probe(endpoint::get_over_stream(stream, GetRequest { path, keep: MAX_BODY_BYTES, limit }).await)
 }
 
-fn seen(answer: Result<Response, Probe>) -> Probe {
+fn to_probe(answer: Result<ProbeResponse, Probe>) -> Probe {
     match answer {
-        Ok(Response { code, body, .. }) => Probe::Status { code, said: said(&body) },
+        Ok(ProbeResponse { code, body, .. }) => Probe::Status { code, said: printable_body(&body) },
         Err(probe) => probe,
     }
 }
 
 /// Prepares a response body for display: removes control characters and cuts it to [`Sample::SAID_MAX`] bytes. If the
 /// body is too long, the lines of passing checks are dropped first.
-fn said(body: &[u8]) -> String {
+fn printable_body(body: &[u8]) -> String {
     let mut text = plain(&String::from_utf8_lossy(body)).trim().to_owned();
     if text.len() > Sample::SAID_MAX {
         text = text.lines().filter(|line| !line.starts_with("[+]")).collect::<Vec<_>>().join("\n");
@@ -79,9 +83,9 @@ fn said(body: &[u8]) -> String {
 }
 
 /// Requests a Node object. Returns the result of the query, and the Node's status if the response has one.
-pub(crate) async fn node(
+pub(crate) async fn fetch_node(
     endpoint: &Endpoint,
-    identity: &Result<Arc<Identity>, String>,
+    identity: &Result<Arc<TlsIdentity>, String>,
     node: &str,
     limit: Duration,
 ) -> (Probe, Option<NodeStatus>) {
@@ -90,9 +94,10 @@ pub(crate) async fn node(
         Err(reason) => return (Probe::Unable(reason.into()), None),
     };
     let path = format!("/api/v1/nodes/{node}");
-    match endpoint.get(Some(identity), Get { path: &path, keep: NODE_MAX, limit }).await {
-        Ok(Response { code, body, whole }) => {
-            (Probe::Status { code, said: String::new() }, node::status(&body).filter(|_| code == 200 && whole))
+    match endpoint.get(Some(identity), GetRequest { path: &path, keep: MAX_NODE_BYTES, limit }).await {
+        Ok(ProbeResponse { code, body, whole }) => {
+            let status = if code == 200 && whole { node::parse_status(&body) } else { None };
+            (Probe::Status { code, said: String::new() }, status)
         }
         Err(probe) => (probe, None),
     }
@@ -101,7 +106,7 @@ pub(crate) async fn node(
 /// The Ready condition of a Node object. `Unknown`, which means that the kubelet has stopped reporting, counts as not
 /// ready.
 pub fn ready_condition(object: &[u8]) -> Option<bool> {
-    node::is_ready(&node::status(object)?.conditions)
+    node::is_ready(&node::parse_status(object)?.conditions)
 }
 
 #[cfg(test)]
@@ -128,14 +133,14 @@ mod tests {
     #[test]
     fn a_long_body_keeps_its_failed_checks() {
         let well: String = (0..200).map(|n| format!("[+]poststarthook/start-{n} ok\n")).collect();
-        let said = said(format!("{well}[-]etcd failed: reason withheld\nreadyz check failed\n").as_bytes());
+        let said = printable_body(format!("{well}[-]etcd failed: reason withheld\nreadyz check failed\n").as_bytes());
         assert_eq!(said, "[-]etcd failed: reason withheld\nreadyz check failed");
     }
 
     proptest! {
         #[test]
         fn any_body_becomes_short_and_printable(body in proptest::collection::vec(any::<u8>(), 0..8192)) {
-            let said = said(&body);
+            let said = printable_body(&body);
             prop_assert!(said.len() <= Sample::SAID_MAX);
             prop_assert!(!said.chars().any(|c| c.is_control() && c != '\n' && c != '\r'));
             let _ = ready_condition(&body);

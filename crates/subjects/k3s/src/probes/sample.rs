@@ -6,19 +6,19 @@ pub(crate) mod service_outage;
 pub(crate) mod split;
 
 use super::flannel::LostLink;
-use super::node::Condition;
-use super::pressure::Level;
+use super::node::NodeCondition;
+use super::pressure::ResourceLevel;
 use crate::collector::certificates::Certificate;
-use crate::collector::etcd_files::Survey;
+use crate::collector::etcd_files::EtcdSurvey;
 use crate::collector::files::Mount;
-use crate::collector::report::Restartable;
-use crate::collector::report::containerd::{Failure, Runtime, State};
+use crate::collector::report::RestartFacts;
+use crate::collector::report::containerd::{ContainerdFacts, ContainerdFailure, ContainerdState};
 use crate::log::RunLog;
 use crate::log::fatal::Fatal;
-use crate::settings::rules::words::Port;
+use crate::settings::rules::words::EndpointWord;
 use host_fault::HostFault;
 use service_outage::ServiceOutage;
-use split::Split;
+use split::ClusterSplit;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -115,17 +115,18 @@ pub struct CutOff {
 }
 
 impl ServiceOutage {
-    /// Whether k3s's own kube-proxy has the job. Cilium can answer on its health port, but has no `/livez` there.
-    pub(crate) fn is_kube_proxys(&self, sample: &Sample) -> bool {
+    /// Whether k3s's own kube-proxy implements Services on this node. Cilium can answer on kube-proxy's health port,
+    /// but has no `/livez` there.
+    pub(crate) fn is_kube_proxy_responsible(&self, sample: &Sample) -> bool {
         if self.has_cilium { sample.kube_proxy.is_ok() } else { sample.kube_proxy.answers() }
     }
 }
 
-/// What a restart of a failing k3s would meet.
+/// Whether a restart of a failing k3s would be safe, and what it would restore.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Prospects {
+pub(crate) struct RestartProspects {
     /// An error if k3s might not start again.
-    pub(crate) restartable: Result<Restartable, Objection>,
+    pub(crate) restartable: Result<RestartFacts, Objection>,
     /// Whether the restart would write the lost CNI configuration of k3s's own flannel again.
     pub(crate) restores_cni_file: bool,
     /// The address from which this host reaches the other servers.
@@ -167,15 +168,15 @@ pub struct Sample {
     /// Seconds of Unix time, for comparison with certificate expiry.
     pub unix: u64,
     /// The last fatal line in the unit's journal, from the current or an earlier invocation of k3s. Invocations that
-    /// were killed are left out. [`crate::decision::history::History`] decides whether the line still applies.
+    /// were killed are left out. [`crate::decision::history::SampleHistory`] decides whether the line still applies.
     pub fatal: Option<Fatal>,
     /// Other nodes' API servers: how many gave a result, and how many of those failed. They are probed only if the
     /// previous sample had a failed probe or a certificate near expiry; otherwise this is `(0, 0)`.
     pub others: (u32, u32),
-    /// The answers behind those counts.
+    /// The result of probing each of those servers.
     pub other_answers: Vec<(SocketAddr, Probe)>,
-    pub split: Option<Split>,
-    /// Whether this worker's API query has failed lately, but no longer than a server's restart explains.
+    pub split: Option<ClusterSplit>,
+    /// Whether this worker's API query has failed lately, but not for longer than a server takes to restart.
     pub awaits_server: bool,
     /// The error lines that the collector reported, and the invocation of k3s that logged them.
     pub log: Option<(InvocationId, RunLog)>,
@@ -188,12 +189,12 @@ pub struct Sample {
     /// Whether k3s has marked etcd's data as that of a removed member.
     pub has_tombstone: bool,
     /// The conditions of this node's Node object, if it could be read.
-    pub conditions: Option<Vec<Condition>>,
+    pub conditions: Option<Vec<NodeCondition>>,
     /// Free disk space, memory and process ids, if the collector could measure them. No rule reads them.
-    pub levels: Option<Vec<Level>>,
+    pub levels: Option<Vec<ResourceLevel>>,
     /// The state of containerd. `None` if k3s uses another container runtime, or if the collector has not reported on
     /// this invocation of k3s.
-    pub runtime: Option<Runtime>,
+    pub runtime: Option<ContainerdFacts>,
     pub cut_off: Option<CutOff>,
     pub lost_link: Option<LostLink>,
     pub service_outage: Option<ServiceOutage>,
@@ -203,7 +204,7 @@ pub struct Sample {
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
     pub starved: Option<Kept>,
     /// What etcd's files show, after k3s has exited because they are damaged.
-    pub etcd: Option<Survey>,
+    pub etcd: Option<EtcdSurvey>,
 }
 
 impl Sample {
@@ -228,13 +229,15 @@ impl Sample {
     pub(crate) fn has_failing_component(&self) -> bool {
         self.runtime.as_ref().is_some_and(|runtime| runtime.state.passes() == Some(false))
             || self.missing_pause_image().is_some()
-            || Port::probes(self).any(|(_, probe)| probe.fails())
+            || EndpointWord::all_results(self).any(|(_, probe)| probe.fails())
     }
 
+    /// The outage of Services, once it has lasted too long for kube-proxy to repair it by itself.
     pub(crate) fn lasting_outage(&self) -> Option<&ServiceOutage> {
         self.service_outage.as_ref().filter(|outage| !outage.is_brief)
     }
 
+    /// The lasting outage of Services, if every endpoint answered directly in the latest round of probes.
     pub(crate) fn confirmed_outage(&self) -> Option<&ServiceOutage> {
         self.lasting_outage().filter(|outage| outage.is_confirmed)
     }
@@ -248,18 +251,22 @@ impl Sample {
         self.host_faults.iter().find(|fault| fault.cuts_off_worker)
     }
 
-    /// Whether one of the keys that k3s makes for itself is empty. Unlike a certificate, a key waits for no server.
+    /// Whether one of the keys that k3s makes for itself is empty. k3s fills such a key at once, whereas a certificate
+    /// has to be signed by a server.
     pub(crate) fn has_empty_own_key(&self) -> bool {
         self.empty_files.iter().any(|file| OWN_KEYS.iter().any(|key| file.ends_with(key)))
     }
 
     pub(crate) fn has_time_out(&self) -> bool {
-        Port::probes(self).map(|(_, probe)| probe).chain(&self.api_query).any(|probe| *probe == Probe::TimedOut)
-            || self.runtime.as_ref().is_some_and(|runtime| runtime.state == State::TimedOut)
+        EndpointWord::all_results(self)
+            .map(|(_, probe)| probe)
+            .chain(&self.api_query)
+            .any(|probe| *probe == Probe::TimedOut)
+            || self.runtime.as_ref().is_some_and(|runtime| runtime.state == ContainerdState::TimedOut)
     }
 
     /// Why containerd is not ready, if it has logged that during this invocation of k3s.
-    pub(crate) fn containerd_failure(&self) -> Option<&Failure> {
+    pub(crate) fn containerd_failure(&self) -> Option<&ContainerdFailure> {
         self.runtime.as_ref()?.failure.as_ref()
     }
 
@@ -276,7 +283,7 @@ impl Sample {
     /// The result of the API query, if it failed. A connection that is closed ([`Probe::Stranger`]) or reset
     /// ([`Probe::Unable`]) during the TLS handshake also counts as failed. A worker's load balancer does that when it
     /// has no server to forward to.
-    pub(crate) fn failed_query(&self) -> Option<&Probe> {
+    pub(crate) fn failed_api_query(&self) -> Option<&Probe> {
         self.api_query.as_ref().filter(|probe| match probe {
             Probe::Unable(why) => *why == ProbeError::ConnectionReset,
             probe => probe.fails() || **probe == Probe::Stranger,
@@ -284,7 +291,7 @@ impl Sample {
     }
 
     /// The answer to the request that shows readiness: `/readyz` or, on a worker, the API query.
-    pub(crate) fn readiness(&self) -> Option<&Probe> {
+    pub(crate) fn readiness_probe(&self) -> Option<&Probe> {
         match &self.readyz {
             Probe::Off => self.api_query.as_ref(),
             readyz => Some(readyz),
@@ -293,12 +300,12 @@ impl Sample {
 
     /// Whether the node is not Ready or reaches no API server, whatever its health ports say.
     pub(crate) fn is_degraded(&self) -> bool {
-        self.node_ready == Some(false) || self.failed_query().is_some()
+        self.node_ready == Some(false) || self.failed_api_query().is_some()
     }
 }
 
-impl Port {
-    pub(crate) fn of(self, sample: &Sample) -> &Probe {
+impl EndpointWord {
+    pub(crate) fn result_in(self, sample: &Sample) -> &Probe {
         match self {
             Self::Ping => &sample.ping,
             Self::Livez => &sample.livez,
@@ -309,12 +316,13 @@ impl Port {
     }
 
     /// Every probe result in a sample.
-    pub(crate) fn probes(sample: &Sample) -> impl Iterator<Item = (Self, &Probe)> {
-        Self::ALL.iter().map(|port| (*port, port.of(sample)))
+    pub(crate) fn all_results(sample: &Sample) -> impl Iterator<Item = (Self, &Probe)> {
+        Self::ALL.iter().map(|port| (*port, port.result_in(sample)))
     }
 }
 
-pub(crate) fn shown(probe: &Probe) -> String {
+/// Describes a probe's result as the predicate of a sentence, such as "returns HTTP 500".
+pub(crate) fn describe_probe(probe: &Probe) -> String {
     match probe {
         Probe::Off => "is not probed".into(),
         Probe::Status { code, .. } => format!("returns HTTP {code}"),

@@ -3,18 +3,19 @@
 //! * That tests the rules of kube-proxy or its replacement, but not the forwarding between pods.
 //! * An outage begins only if the probe has passed on this node, and every endpoint answers directly. Otherwise the
 //!   cause may be the agents' sandbox or a server that is down.
-//! * It is brief until such failures add up to a minute in one run of k3s. A doubtful round only pauses that sum.
+//! * An outage counts as brief until such failures add up to a minute in one run of k3s. A round of probes whose
+//!   failure proves nothing pauses that sum, but does not reset it.
 //! * Only a passing probe ends an outage. A restart of k3s or of the agent is then not taken for a repair.
 
 pub(crate) mod prober;
 #[cfg(test)]
 mod tests;
 
-pub use prober::addresses_for_root;
+pub use prober::look_up_addresses_as_root;
 
-use super::Experience;
+use super::NodeExperience;
 use super::sample::service_outage::ServiceOutage;
-use super::sample::{Probe, Sample, shown};
+use super::sample::{Probe, Sample, describe_probe};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -23,18 +24,18 @@ use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 use zeta_bft_published::warnings::Warning;
 use zeta_bft_settings::platform::platform;
 
-/// The key of the warning that [`Monitor::notice`] gives.
-pub(crate) const KEY: &str = "service";
+/// The key of the warning that [`ServiceMonitor::blind_spot_warning`] gives.
+pub(crate) const WARNING_KEY: &str = "service";
 /// kube-proxy notices within 30 s that its chains were deleted, and writes them again.
-pub(crate) const SELF_REPAIR: Duration = Duration::from_secs(60);
+pub(crate) const SELF_REPAIR_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Addresses {
+pub struct ServiceAddresses {
     pub(crate) cluster: SocketAddr,
     pub(crate) endpoints: Vec<SocketAddr>,
 }
 
-impl Addresses {
+impl ServiceAddresses {
     /// The value of `IPAddressAllow=` that the probe needs. systemd's filter sees an endpoint's address in the packets
     /// that leave, and the cluster address in those that return.
     pub fn allow_list(&self) -> String {
@@ -45,20 +46,20 @@ impl Addresses {
 
 /// One round of probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Round {
+pub(crate) struct ServiceRound {
     /// The Service's cluster address and its answer, if the address is known.
     pub(crate) answer: Option<(SocketAddr, Probe)>,
     /// Why a failure at that address would prove nothing.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) doubt: Option<ServiceDoubt>,
     pub(crate) has_cilium: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum ServiceDoubt {
     /// The API server does not give the Service's addresses.
     Lookup(Probe),
     /// This endpoint does not answer directly.
-    Silent(SocketAddr, Addresses),
+    Silent(SocketAddr, ServiceAddresses),
 }
 
 /// For how long the probe has failed without a doubt, in one run of k3s.
@@ -71,46 +72,56 @@ struct FailedTime {
 }
 
 impl FailedTime {
-    fn add(&mut self, sample: &Sample, is_failing: bool) {
+    /// Adds the time since the last sample, if the probe was failing then. A new run of k3s starts from zero.
+    fn add_sample(&mut self, sample: &Sample, is_failing: bool) {
         if sample.run.is_some() && sample.run != self.run {
             *self = Self { run: sample.run, ..Self::default() };
         }
 
         // The age starts again after a suspend.
-        let passed = self.failing_at.zip(sample.age).map(|(at, age)| sample.at.saturating_since(at).min(age));
-        self.sum += passed.unwrap_or_default();
+        if let (Some(at), Some(age)) = (self.failing_at, sample.age) {
+            self.sum += sample.at.saturating_since(at).min(age);
+        }
         self.failing_at = is_failing.then_some(sample.at);
     }
 }
 
-/// Follows the rounds of probes.
+/// Turns the rounds of probes into an outage of Services, or into a warning that an outage could not be seen.
 #[derive(Debug)]
-pub(crate) struct Monitor {
+pub(crate) struct ServiceMonitor {
     /// How long a failure must last.
     wait: Duration,
     grace: Duration,
-    latest: Option<Round>,
+    latest: Option<ServiceRound>,
     failed: FailedTime,
     /// Since when a failure would not have counted, although k3s was ready.
     blind_since: Option<Timestamp>,
 }
 
-impl Monitor {
+impl ServiceMonitor {
     pub(crate) fn new(grace: Duration) -> Self {
-        Self { wait: grace.min(SELF_REPAIR), grace, latest: None, failed: FailedTime::default(), blind_since: None }
+        Self {
+            wait: grace.min(SELF_REPAIR_TIME),
+            grace,
+            latest: None,
+            failed: FailedTime::default(),
+            blind_since: None,
+        }
     }
 
-    /// Takes the latest round, and returns the outage if there is one.
-    pub(crate) fn note(
+    /// Records the latest round, updates the outage that `experience` stores, and returns that outage if there is one.
+    pub(crate) fn record_round(
         &mut self,
         sample: &Sample,
-        round: Option<Round>,
-        experience: &mut Experience,
+        round: Option<ServiceRound>,
+        experience: &mut NodeExperience,
     ) -> Option<ServiceOutage> {
-        let Experience { service: passed, service_outage: outage, .. } = experience;
+        let NodeExperience { service: passed, service_outage: outage, .. } = experience;
         let Some(round) = round else { return outage.clone() };
-        let Round { answer, doubt, has_cilium } = self.latest.insert(round).clone();
-        if let Some((address, _)) = answer.as_ref().filter(|(_, answer)| answer.answers()) {
+        let ServiceRound { answer, doubt, has_cilium } = self.latest.insert(round).clone();
+        if let Some((address, probe)) = &answer
+            && probe.answers()
+        {
             *passed = Some(address.ip());
             *outage = None;
             self.failed = FailedTime::default();
@@ -118,46 +129,53 @@ impl Monitor {
 
         let counts = |(address, _): &(SocketAddr, Probe)| *passed == Some(address.ip()) && doubt.is_none();
         let answer = answer.filter(counts);
-        let is_ready = matches!(sample.readiness(), Some(Probe::Status { code: 200 | 404, .. }));
+        let is_ready = matches!(sample.readiness_probe(), Some(Probe::Status { code: 200 | 404, .. }));
         let is_expected = sample.kube_proxy.answers() || has_cilium || passed.is_some();
         let is_blind = answer.is_none() && is_ready && is_expected;
-        self.blind_since = is_blind.then(|| self.blind_since.unwrap_or(sample.at));
+        self.blind_since = if is_blind { self.blind_since.or(Some(sample.at)) } else { None };
 
         let failure = answer.filter(|(_, answer)| !answer.answers());
-        self.failed.add(sample, failure.is_some());
+        self.failed.add_sample(sample, failure.is_some());
 
-        match failure {
-            Some((address, answer)) => {
-                *outage = Some(ServiceOutage {
-                    address,
-                    failure: shown(&answer),
-                    has_cilium,
-                    is_brief: self.failed.sum < self.wait && outage.as_ref().is_none_or(|outage| outage.is_brief),
-                    is_confirmed: true,
-                    since: outage.as_ref().and_then(|outage| outage.since).or(Some(sample.at)),
-                });
-            }
-            None => outage.iter_mut().for_each(|outage| outage.is_confirmed = false),
+        if let Some((address, answer)) = failure {
+            *outage = Some(ServiceOutage {
+                address,
+                failure: describe_probe(&answer),
+                has_cilium,
+                is_brief: self.failed.sum < self.wait && outage.as_ref().is_none_or(|outage| outage.is_brief),
+                is_confirmed: true,
+                since: outage.as_ref().and_then(|outage| outage.since).or(Some(sample.at)),
+            });
+        } else if let Some(outage) = outage.as_mut() {
+            outage.is_confirmed = false;
         }
         outage.clone()
     }
 
     /// The latest answer, for `explain`.
-    pub(crate) fn fact(&self) -> Option<String> {
+    pub(crate) fn describe_latest_answer(&self) -> Option<String> {
         let (address, answer) = self.latest.as_ref()?.answer.as_ref()?;
-        let answer = if answer.answers() { "answers".to_owned() } else { shown(answer) };
+        let answer = if answer.answers() { "answers".to_owned() } else { describe_probe(answer) };
         Some(format!("the kubernetes Service at {address} {answer}"))
     }
 
-    /// Whether it is too early to say if there is a [notice](Self::notice).
+    /// Whether it is too early to say if there is a [warning](Self::blind_spot_warning).
     pub(crate) fn is_undecided(&self, now: Timestamp) -> bool {
         self.latest.is_none() || self.blind_since.is_some_and(|since| now.saturating_since(since) < self.grace)
     }
 
-    /// Says why an outage would go unnoticed. That pages only if the host has `lost` an endpoint's address, because
-    /// otherwise nothing is known to be broken.
-    pub(crate) fn notice(&self, now: Timestamp, data_dir: &Path, lost: &BTreeSet<IpAddr>) -> Option<Warning> {
-        self.blind_since.filter(|_| !self.is_undecided(now))?;
+    /// A warning that says why an outage of Services would go unnoticed. It pages only if the host has `lost` an
+    /// endpoint's address, because otherwise nothing is known to be broken.
+    pub(crate) fn blind_spot_warning(
+        &self,
+        now: Timestamp,
+        data_dir: &Path,
+        lost: &BTreeSet<IpAddr>,
+    ) -> Option<Warning> {
+        if self.blind_since.is_none() || self.is_undecided(now) {
+            return None;
+        }
+
         let round = self.latest.as_ref()?;
         let allow = |what: &str| {
             let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
@@ -165,18 +183,18 @@ impl Monitor {
         };
 
         let (why, next_step) = match &round.doubt {
-            Some(Doubt::Lookup(answer)) => (
-                format!("the query for its addresses {}", shown(answer)),
+            Some(ServiceDoubt::Lookup(answer)) => (
+                format!("the query for its addresses {}", describe_probe(answer)),
                 format!(
                     "On a server, {}, which updates {}/server/manifests/zeta-bft.yaml unless you have edited it.",
                     platform().guard_k3s(),
                     data_dir.display()
                 ),
             ),
-            Some(Doubt::Silent(endpoint, _)) if lost.contains(&endpoint.ip()) => {
-                return Some(lost_endpoint(endpoint.ip()));
+            Some(ServiceDoubt::Silent(endpoint, _)) if lost.contains(&endpoint.ip()) => {
+                return Some(lost_endpoint_warning(endpoint.ip()));
             }
-            Some(Doubt::Silent(endpoint, addresses)) => (
+            Some(ServiceDoubt::Silent(endpoint, addresses)) => (
                 format!("its endpoint {endpoint} does not answer them; they must reach {}", addresses.allow_list()),
                 allow("that server works"),
             ),
@@ -185,14 +203,15 @@ impl Monitor {
             }
         };
         let text = format!("the agents cannot tell whether Services work, by the kubernetes Service: {why}").into();
-        Some(Warning { key: KEY.to_owned(), text, next_step, page: false, ..Warning::default() })
+        Some(Warning { key: WARNING_KEY.to_owned(), text, next_step, page: false, ..Warning::default() })
     }
 }
 
-/// k3s is not restarted for this, because an embedded etcd does not start with another address.
-fn lost_endpoint(address: IpAddr) -> Warning {
+/// The page for a host that has lost the address of one of the Service's endpoints. k3s is not restarted for this,
+/// because an embedded etcd does not start with another address.
+fn lost_endpoint_warning(address: IpAddr) -> Warning {
     Warning {
-        key: KEY.to_owned(),
+        key: WARNING_KEY.to_owned(),
         text: format!("the host has lost {address}, to which the kubernetes Service still sends the pods' requests")
             .into(),
         next_step: format!(

@@ -9,11 +9,11 @@ mod trust;
 mod unfriendly;
 
 use super::endpoint::Endpoint;
-use super::listener::Listeners;
+use super::listener::ListenerLookup;
 use super::sample::Probe;
-use super::tls::{Identity, Pins};
-use super::{Observer, request};
-use crate::settings::{Credential, K3sSettings, Role};
+use super::tls::{IdentityLoader, TlsIdentity};
+use super::{K3sObserver, request};
+use crate::settings::{ApiCredential, K3sSettings, NodeRole};
 use authority::Authority;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ struct Place {
 impl Place {
     fn of(authority: &Authority) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut settings = K3sSettings::new(Role::Server);
+        let mut settings = K3sSettings::new(NodeRole::Server);
         settings.ca = dir.path().join("ca.crt");
         settings.certificates = Vec::new();
         settings.agent_folder = dir.path().to_owned();
@@ -60,22 +60,22 @@ impl Place {
         path
     }
 
-    fn with(mut self, credential: Credential) -> Self {
+    fn with(mut self, credential: ApiCredential) -> Self {
         self.settings.credential = credential;
         self
     }
 
-    fn observer(&self) -> Observer {
-        Observer::start(self.settings.clone(), None, None).unwrap()
+    fn observer(&self) -> K3sObserver {
+        K3sObserver::start(self.settings.clone(), None, None).unwrap()
     }
 
-    fn identity(&self) -> Result<Arc<Identity>, String> {
-        Pins::new(&self.settings).refresh()
+    fn identity(&self) -> Result<Arc<TlsIdentity>, String> {
+        IdentityLoader::new(&self.settings).refresh()
     }
 }
 
 fn endpoint(address: SocketAddr) -> Endpoint {
-    Endpoint::new(address, Some(Listeners::of(me())), PATIENT)
+    Endpoint::new(address, Some(ListenerLookup::expecting_uid(me())), PATIENT)
 }
 
 fn status(code: u16, said: &str) -> Probe {
@@ -83,5 +83,5 @@ fn status(code: u16, said: &str) -> Probe {
 }
 
 async fn livez(endpoint: &Endpoint, place: &Place, limit: Duration) -> Probe {
-    request::https(endpoint, &place.identity(), "/livez", limit).await
+    request::probe_https(endpoint, &place.identity(), "/livez", limit).await
 }

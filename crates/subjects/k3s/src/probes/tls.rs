@@ -1,16 +1,16 @@
 //! TLS for the k3s probes: the pinned CA and the client credential, reloaded when their files change.
 //!
-//! * [`Identity::connect`] is the only way to reach a server. Its certificate must chain to the pinned CA, name the address
-//!   (or `localhost` on loopback) and be unexpired, and the server must hold the key.
+//! * [`TlsIdentity::connect`] is the only way to reach a server. Its certificate must chain to the pinned CA, name the
+//!   address (or `localhost` on loopback) and be unexpired, and the server must hold the key.
 //! * An expired but otherwise valid certificate gets its own error, to distinguish it from an unknown server. The
 //!   handshake continues until the server has proved that it holds the private key, but no request is sent.
-//! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is never
-//!   used in its place.
+//! * Changes are detected with `stat`. An unreadable or invalid file stops the probes; an older CA or credential is
+//!   never used in its place.
 
 use super::sample::ProbeError;
 use crate::collector::certificates::{self, Certificate};
-use crate::collector::stamp::Stamp;
-use crate::settings::{Credential, K3sSettings};
+use crate::collector::stamp::FileStamp;
+use crate::settings::{ApiCredential, K3sSettings};
 use hyper::header::HeaderValue;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -29,12 +29,12 @@ use zeroize::Zeroizing;
 use zeta_bft_host::files::read_regular;
 
 /// Maximum size of a CA, certificate, key or token file, in bytes.
-const FILE_MAX: u64 = 256 * 1024;
+const MAX_FILE_BYTES: u64 = 256 * 1024;
 /// Maximum length of a bearer token, in bytes.
-const TOKEN_MAX: usize = 16 * 1024;
+const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
 /// A loaded CA and credential.
-pub(crate) struct Identity {
+pub(crate) struct TlsIdentity {
     config: Arc<ClientConfig>,
     /// The value of the `Authorization` header.
     pub(crate) bearer: Option<HeaderValue>,
@@ -50,7 +50,7 @@ pub(crate) struct Identity {
 
 /// Why a TLS connection cannot be used.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum TlsRefusal {
     /// The server's identity could not be verified. Contains its certificate if the only problem is that it has
     /// expired.
     Stranger(Option<Certificate>),
@@ -58,21 +58,26 @@ pub(crate) enum Refusal {
     Rejected(ProbeError),
 }
 
-impl Identity {
+impl TlsIdentity {
     /// Performs the handshake and verifies the server. Returns the stream and the server's certificate.
     pub(crate) async fn connect(
         &self,
         tcp: TcpStream,
         address: SocketAddr,
-    ) -> Result<(TlsStream<TcpStream>, Certificate), Refusal> {
+    ) -> Result<(TlsStream<TcpStream>, Certificate), TlsRefusal> {
         let name = ServerName::IpAddress(address.ip().into());
-        let refusal = |error: io::Error| self.rejection(&error).map_or(Refusal::Stranger(None), Refusal::Rejected);
+        let refusal = |error: io::Error| {
+            self.certificate_rejection(&error).map_or(TlsRefusal::Stranger(None), TlsRefusal::Rejected)
+        };
         let stream = TlsConnector::from(Arc::clone(&self.config)).connect(name, tcp).await.map_err(refusal)?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let leaf = shown.and_then(|leaf| certificates::read(leaf, &format!("https://{address}")));
+
+        let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let leaf = presented.and_then(|leaf| certificates::parse_der(leaf, &format!("https://{address}")));
         match leaf {
-            None => Err(Refusal::Stranger(None)),
-            Some(leaf) if leaf.not_after < zeta_bft_host::clock::unix().as_secs() => Err(Refusal::Stranger(Some(leaf))),
+            None => Err(TlsRefusal::Stranger(None)),
+            Some(leaf) if leaf.not_after < zeta_bft_host::clock::unix().as_secs() => {
+                Err(TlsRefusal::Stranger(Some(leaf)))
+            }
             Some(leaf) => Ok((stream, leaf)),
         }
     }
@@ -82,7 +87,7 @@ impl Identity {
     ///
     /// The server sends a TLS alert, but a TCP reset can arrive first. So if we presented a certificate, a reset also
     /// counts as a rejection, not as a server fault.
-    pub(crate) fn rejection(&self, error: &(dyn std::error::Error + 'static)) -> Option<ProbeError> {
+    pub(crate) fn certificate_rejection(&self, error: &(dyn std::error::Error + 'static)) -> Option<ProbeError> {
         let mut source = Some(error);
         while let Some(error) = source {
             if let Some(rustls::Error::AlertReceived(alert)) = error.downcast_ref() {
@@ -118,15 +123,15 @@ fn concerns_our_certificate(alert: AlertDescription) -> bool {
     )
 }
 
-/// The pinned CA and the client credential, reloaded when their files change.
-pub(crate) struct Pins {
+/// Loads the pinned CA and the client credential, and reloads them when their files change.
+pub(crate) struct IdentityLoader {
     ca: PathBuf,
-    credential: Credential,
-    stamps: Vec<Option<Stamp>>,
-    current: Result<Arc<Identity>, String>,
+    credential: ApiCredential,
+    stamps: Vec<Option<FileStamp>>,
+    current: Result<Arc<TlsIdentity>, String>,
 }
 
-impl Pins {
+impl IdentityLoader {
     pub(crate) fn new(settings: &K3sSettings) -> Self {
         Self {
             ca: settings.ca.clone(),
@@ -138,11 +143,11 @@ impl Pins {
 
     /// The current identity, reloaded if a file changed. Blocks on the file system. The error is a message for the
     /// operator.
-    pub(crate) fn refresh(&mut self) -> Result<Arc<Identity>, String> {
+    pub(crate) fn refresh(&mut self) -> Result<Arc<TlsIdentity>, String> {
         // Read the files' metadata before their content, so that a file that changes in between is reloaded next time.
-        let stamps: Vec<_> = self.files().into_iter().map(|file| Stamp::of(file).ok()).collect();
+        let stamps: Vec<_> = self.files().into_iter().map(|file| FileStamp::read(file).ok()).collect();
         if self.current.is_err() || stamps != self.stamps {
-            self.current = self.read().map(Arc::new);
+            self.current = self.load_identity().map(Arc::new);
             self.stamps = stamps;
         }
         self.current.clone()
@@ -151,17 +156,17 @@ impl Pins {
     fn files(&self) -> Vec<&Path> {
         let mut files = vec![self.ca.as_path()];
         match &self.credential {
-            Credential::Nobody => {}
-            Credential::Token { file } => files.push(file),
-            Credential::Certificate { certificate, key } => files.extend([certificate.as_path(), key]),
+            ApiCredential::Nobody => {}
+            ApiCredential::Token { file } => files.push(file),
+            ApiCredential::Certificate { certificate, key } => files.extend([certificate.as_path(), key]),
         }
         files
     }
 
-    fn read(&self) -> Result<Identity, String> {
-        let ca = bytes(&self.ca)?;
+    fn load_identity(&self) -> Result<TlsIdentity, String> {
+        let ca = read_file(&self.ca)?;
         let mut roots = RootCertStore::empty();
-        for root in sections::<CertificateDer<'_>>(&ca, &self.ca)? {
+        for root in parse_pem_sections::<CertificateDer<'_>>(&ca, &self.ca)? {
             roots.add(root).map_err(|error| file_error(&self.ca, &error))?;
         }
         if roots.is_empty() {
@@ -180,16 +185,17 @@ impl Pins {
         let mut bearer = None;
         let mut expires = None;
         let mut config = match &self.credential {
-            Credential::Nobody => builder.with_no_client_auth(),
-            Credential::Token { file } => {
-                bearer = Some(token(file)?);
+            ApiCredential::Nobody => builder.with_no_client_auth(),
+            ApiCredential::Token { file } => {
+                bearer = Some(read_bearer_token(file)?);
                 builder.with_no_client_auth()
             }
-            Credential::Certificate { certificate, key } => {
-                let pem = bytes(certificate)?;
-                expires = certificates::validity_of(&pem).map(|validity| validity.end);
-                let chain = sections(&pem, certificate)?;
-                let secret = PrivateKeyDer::from_pem_slice(&bytes(key)?).map_err(|error| file_error(key, &error))?;
+            ApiCredential::Certificate { certificate, key } => {
+                let pem = read_file(certificate)?;
+                expires = certificates::first_validity_period(&pem).map(|validity| validity.end);
+                let chain = parse_pem_sections(&pem, certificate)?;
+                let secret =
+                    PrivateKeyDer::from_pem_slice(&read_file(key)?).map_err(|error| file_error(key, &error))?;
                 builder.with_client_auth_cert(chain, secret).map_err(|error| file_error(certificate, &error))?
             }
         };
@@ -198,10 +204,10 @@ impl Pins {
         // Disable session resumption, because a resumed session would skip verifying the server's current certificate.
         config.resumption = Resumption::disabled();
 
-        let authorities = certificates::read_pem(&ca, &self.ca.display().to_string());
-        let ca_start = certificates::validity_of(&ca).map(|validity| validity.start);
-        let has_certificate = matches!(self.credential, Credential::Certificate { .. });
-        Ok(Identity { config: Arc::new(config), bearer, authorities, ca_start, has_certificate, expires })
+        let authorities = certificates::parse_pem(&ca, &self.ca.display().to_string());
+        let ca_start = certificates::first_validity_period(&ca).map(|validity| validity.start);
+        let has_certificate = matches!(self.credential, ApiCredential::Certificate { .. });
+        Ok(TlsIdentity { config: Arc::new(config), bearer, authorities, ca_start, has_certificate, expires })
     }
 }
 
@@ -209,19 +215,25 @@ fn file_error(path: &Path, error: &dyn std::fmt::Display) -> String {
     format!("{}: {error}; check that the agents can read it and that it is PEM", path.display())
 }
 
-fn bytes(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
-    read_regular(path, FILE_MAX).map(Zeroizing::new).map_err(|error| file_error(path, &error))
+fn read_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    read_regular(path, MAX_FILE_BYTES).map(Zeroizing::new).map_err(|error| file_error(path, &error))
 }
 
-fn sections<'a, T: rustls::pki_types::pem::PemObject + 'a>(pem: &'a [u8], path: &Path) -> Result<Vec<T>, String> {
+fn parse_pem_sections<'a, T: rustls::pki_types::pem::PemObject + 'a>(
+    pem: &'a [u8],
+    path: &Path,
+) -> Result<Vec<T>, String> {
     T::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| file_error(path, &error))
 }
 
-fn token(path: &Path) -> Result<HeaderValue, String> {
-    let bytes = bytes(path)?;
+fn read_bearer_token(path: &Path) -> Result<HeaderValue, String> {
+    let bytes = read_file(path)?;
     let text = bytes.trim_ascii();
-    if text.is_empty() || text.len() > TOKEN_MAX || !text.iter().all(u8::is_ascii_graphic) {
-        return Err(format!("{}: the token must be one line of 1 to {TOKEN_MAX} visible characters", path.display()));
+    if text.is_empty() || text.len() > MAX_TOKEN_BYTES || !text.iter().all(u8::is_ascii_graphic) {
+        return Err(format!(
+            "{}: the token must be one line of 1 to {MAX_TOKEN_BYTES} visible characters",
+            path.display()
+        ));
     }
     let line = Zeroizing::new([b"Bearer ".as_slice(), text].concat());
     let mut value = HeaderValue::from_bytes(&line).map_err(|error| file_error(path, &error))?;
@@ -232,8 +244,8 @@ fn token(path: &Path) -> Result<HeaderValue, String> {
 /// Verifies a server against the pinned CA only, for its address or `localhost`.
 ///
 /// An expired but otherwise valid certificate passes, so that the handshake continues and proves that the server holds
-/// the key. [`Identity::connect`] rejects the expired certificate afterwards. Keep this type private, because any other
-/// caller would lack that check.
+/// the key. [`TlsIdentity::connect`] rejects the expired certificate afterwards. Keep this type private, because any
+/// other caller would lack that check.
 #[derive(Debug)]
 struct PinnedVerifier(Arc<WebPkiServerVerifier>);
 
@@ -246,7 +258,7 @@ impl ServerCertVerifier for PinnedVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let at = |now| match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
+        let verify_at = |now| match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
             Err(rustls::Error::InvalidCertificate(
                 error @ (CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
             )) if is_loopback(name) => {
@@ -257,15 +269,15 @@ impl ServerCertVerifier for PinnedVerifier {
             result => result,
         };
 
-        match at(now) {
+        match verify_at(now) {
             Err(
                 expired @ rustls::Error::InvalidCertificate(
                     CertificateError::Expired | CertificateError::ExpiredContext { .. },
                 ),
             ) => {
                 let end =
-                    certificates::read(leaf, "").map(|leaf| Duration::from_secs(leaf.not_after)).ok_or(expired)?;
-                at(UnixTime::since_unix_epoch(end))
+                    certificates::parse_der(leaf, "").map(|leaf| Duration::from_secs(leaf.not_after)).ok_or(expired)?;
+                verify_at(UnixTime::since_unix_epoch(end))
             }
             result => result,
         }

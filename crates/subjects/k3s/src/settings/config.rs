@@ -1,17 +1,17 @@
 //! The configured options of one k3s.
 
 use super::rules::Rule;
-use super::schedule::{Turn, Window};
-use super::{Credential, K3sSettings, Role};
+use super::schedule::{MaintenanceWindow, RestartTurn};
+use super::{ApiCredential, K3sSettings, NodeRole};
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The default time for which failing probes are ignored after k3s starts, and again after it becomes ready.
-pub const GRACE: Duration = Duration::from_secs(120);
+pub const DEFAULT_GRACE: Duration = Duration::from_secs(120);
 
 /// The default number of consecutive samples that must show a fault before the agent reports it.
-pub const FAILED_SAMPLES: u32 = 3;
+pub const DEFAULT_FAILED_SAMPLES: u32 = 3;
 
 /// The entry of `pod_namespaces` that stands for every namespace.
 pub(crate) const ALL_NAMESPACES: &str = "*";
@@ -20,7 +20,7 @@ pub(crate) const ALL_NAMESPACES: &str = "*";
 #[derive(Clone, Debug)]
 pub struct K3sConfig {
     /// Whether the node runs the control plane.
-    pub role: Role,
+    pub role: NodeRole,
     /// k3s's `--data-dir`.
     pub data_dir: Option<PathBuf>,
     /// The API server's loopback address.
@@ -28,7 +28,7 @@ pub struct K3sConfig {
     /// The PEM file of the CA that verifies the API server.
     pub ca: Option<PathBuf>,
     /// The credential for API requests.
-    pub credential: Credential,
+    pub credential: ApiCredential,
     /// The Kubernetes node name.
     pub node: Option<String>,
     pub kubelet: bool,
@@ -42,38 +42,39 @@ pub struct K3sConfig {
     /// How many consecutive samples must show a fault before it counts.
     pub failed_looks: u32,
     /// When planned restarts may run; `None` for any time.
-    pub window: Option<Window>,
+    pub window: Option<MaintenanceWindow>,
     /// This node's time offset for planned restarts, which keeps nodes from restarting together.
-    pub turn: Turn,
+    pub turn: RestartTurn,
     pub faults: Vec<Rule>,
     /// The names of built-in rules to ignore.
     pub ignored: Vec<String>,
 }
 
 impl K3sConfig {
-    pub const fn new(role: Role) -> Self {
+    pub const fn new(role: NodeRole) -> Self {
         Self {
             role,
             data_dir: None,
             api: None,
             ca: None,
-            credential: Credential::Nobody,
+            credential: ApiCredential::Nobody,
             node: None,
             kubelet: true,
             kube_proxy: true,
             mounts: None,
             others: Vec::new(),
-            grace: GRACE,
-            failed_looks: FAILED_SAMPLES,
+            grace: DEFAULT_GRACE,
+            failed_looks: DEFAULT_FAILED_SAMPLES,
             window: None,
-            turn: Turn::FIRST,
+            turn: RestartTurn::FIRST,
             faults: Vec::new(),
             ignored: Vec::new(),
         }
     }
 
+    /// k3s's data directory.
     pub fn data(&self) -> &Path {
-        data(self.data_dir.as_deref())
+        data_dir_or_default(self.data_dir.as_deref())
     }
 
     /// The probe targets and files, with defaults filled in.
@@ -90,8 +91,8 @@ impl K3sConfig {
             ca: self.ca.clone().unwrap_or_else(|| default.ca.clone()),
             credential: self.credential.clone(),
             node: self.node.clone(),
-            kubelet: default.kubelet.filter(|_| self.kubelet).map(same_family),
-            kube_proxy: default.kube_proxy.filter(|_| self.kube_proxy).map(same_family),
+            kubelet: if self.kubelet { default.kubelet.map(same_family) } else { None },
+            kube_proxy: if self.kube_proxy { default.kube_proxy.map(same_family) } else { None },
             mounts: self.mounts.clone().unwrap_or_else(|| default.mounts.clone()),
             others: self.others.clone(),
             ..default
@@ -100,6 +101,6 @@ impl K3sConfig {
 }
 
 /// The configured data directory, or k3s's default.
-pub fn data(written: Option<&Path>) -> &Path {
-    written.unwrap_or(Path::new(K3sSettings::DATA))
+pub fn data_dir_or_default(configured: Option<&Path>) -> &Path {
+    configured.unwrap_or(Path::new(K3sSettings::DATA))
 }

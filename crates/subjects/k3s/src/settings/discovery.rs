@@ -1,7 +1,7 @@
 //! Finds out how k3s is configured: role, ports, data directory, node name, disabled components and log file.
 //!
 //! k3s overwrites its arguments in `/proc/PID/cmdline`, so the command line comes from the unit's files. Those files
-//! and `config.yaml` contain tokens and are readable by root only. A [`Setup`] holds only selected settings that are
+//! and `config.yaml` contain tokens and are readable by root only. A [`K3sSetup`] holds only selected settings that are
 //! not secret, and errors never quote file contents.
 
 pub(crate) mod cluster_dns;
@@ -15,18 +15,18 @@ mod servers;
 mod unit;
 mod yaml;
 
-pub use servers::{servers, servers_read_by};
+pub use servers::{read_server_addresses, read_server_addresses_with};
 
 use super::config::K3sConfig;
-use super::{K3sSettings, Role};
+use super::{K3sSettings, NodeRole};
 use eviction::KubeletArguments;
-use flags::Flags;
+use flags::K3sFlags;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// Maximum size of a configuration file, in bytes.
-const MAX_FILE: u64 = 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// The options of k3s that a recovery depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub enum DiscoveryError {
 
 /// How a k3s is configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Setup {
+pub struct K3sSetup {
     /// True for `k3s server`, false for `k3s agent`.
     pub server: bool,
     /// Whether k3s runs an API server.
@@ -103,9 +103,10 @@ pub struct Setup {
 
 /// A file system root: `/`, except in tests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Root<'a>(pub(crate) &'a Path);
+pub(crate) struct FileSystemRoot<'a>(pub(crate) &'a Path);
 
-impl Root<'_> {
+impl FileSystemRoot<'_> {
+    /// Resolves `path` below this root, even if it is absolute.
     pub(crate) fn join(self, path: impl AsRef<Path>) -> PathBuf {
         self.0.join(path.as_ref().strip_prefix("/").unwrap_or(path.as_ref()))
     }
@@ -116,32 +117,33 @@ impl Root<'_> {
         if std::fs::canonicalize(&path).is_ok_and(|real| real == Path::new("/dev/null")) {
             return Ok(Some(Vec::new()));
         }
-        match zeta_bft_host::files::read_regular(&path, MAX_FILE) {
+        match zeta_bft_host::files::read_regular(&path, MAX_FILE_BYTES) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(DiscoveryError::Read { path, source }),
         }
     }
 
-    fn read(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
+    /// Reads a file as text, without its byte order mark; `None` if it does not exist.
+    fn read_text(self, path: impl AsRef<Path>) -> Result<Option<String>, DiscoveryError> {
         let bytes = self.read_bytes(path)?;
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned()))
     }
 
     /// The text of a YAML file. It is empty if the file does not exist.
-    fn yaml_text(self, path: impl AsRef<Path>) -> Result<String, DiscoveryError> {
+    fn read_yaml_text(self, path: impl AsRef<Path>) -> Result<String, DiscoveryError> {
         Ok(yaml::decode(&self.read_bytes(path)?.unwrap_or_default()))
     }
 
     /// The top-level entries of a YAML file, in order.
-    fn yaml(self, path: impl AsRef<Path>) -> Result<Vec<(String, yaml::Value)>, DiscoveryError> {
+    fn read_yaml(self, path: impl AsRef<Path>) -> Result<Vec<(String, yaml::YamlValue)>, DiscoveryError> {
         let path = path.as_ref();
         let invalid = |yaml::InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
-        yaml::parse(&self.yaml_text(path)?).map_err(invalid)
+        yaml::parse(&self.read_yaml_text(path)?).map_err(invalid)
     }
 
     /// The names in a directory that are not directories themselves, sorted.
-    fn list(self, directory: &str) -> Result<Vec<String>, DiscoveryError> {
+    fn list_files(self, directory: &str) -> Result<Vec<String>, DiscoveryError> {
         let path = self.join(directory);
         let entries = match std::fs::read_dir(&path) {
             Ok(entries) => entries,
@@ -156,23 +158,25 @@ impl Root<'_> {
 }
 
 /// Reads the configuration of the k3s that `unit` runs. Paths are resolved relative to `root`.
-pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
-    let root = Root(root);
-    let service = unit::Service::load(root, unit)?;
+pub fn discover(root: &Path, unit: &str) -> Result<K3sSetup, DiscoveryError> {
+    let root = FileSystemRoot(root);
+    let service = unit::ServiceDefinition::load(root, unit)?;
     let (server, arguments) = service.k3s_arguments().ok_or_else(|| DiscoveryError::NotK3s(unit.to_owned()))?;
-    let flags = Flags::load(root, &arguments, &service.environment)?;
+    let flags = K3sFlags::load(root, &arguments, &service.environment)?;
 
     // Ignore server-only flags on a worker, as k3s does, because servers and workers can share a config.yaml.
     let disabled = |flag| server && flags.is_set(flag);
     let api_server = server && !disabled("disable-apiserver");
     let has_kubelet = !disabled("disable-agent");
-    let first_ip = flags.all("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
+
+    let first_ip =
+        flags.values("node-ip").first().and_then(|list| list.split(',').next()?.trim().parse::<IpAddr>().ok());
     let loopback =
         if first_ip.is_some_and(|ip| ip.is_ipv6()) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
 
     let https = flags.port("https-listen-port")?.unwrap_or(6443);
     let internal = flags.port("apiserver-port")?.unwrap_or(https.saturating_add(1));
-    let api = match flags.last("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
+    let api = match flags.last_value("bind-address").and_then(|address| address.parse::<IpAddr>().ok()) {
         _ if !api_server => SocketAddr::new(loopback, flags.port("lb-server-port")?.unwrap_or(6444)),
         Some(address) if address.is_loopback() => SocketAddr::new(address, https),
         // With this `bind-address`, an old k3s does not have its main port on loopback, and a load balancer may. The
@@ -180,51 +184,62 @@ pub fn discover(root: &Path, unit: &str) -> Result<Setup, DiscoveryError> {
         Some(address) if !address.is_unspecified() => SocketAddr::new(loopback, internal),
         _ => SocketAddr::new(loopback, https),
     };
-    let kubelet = health_port(&flags, "kubelet-arg", SocketAddr::new(loopback, 10248))?;
-    let kube_proxy = health_port(&flags, "kube-proxy-arg", SocketAddr::new(loopback, 10256))?;
-    let path =
-        |flag| flags.last(flag).map(|path| service.working_directory.join(path).components().collect::<PathBuf>());
-    Ok(Setup {
+
+    let has_kube_proxy = has_kubelet && !disabled("disable-kube-proxy");
+    let kubelet = parse_health_port(&flags, "kubelet-arg", SocketAddr::new(loopback, 10248))?;
+    let kube_proxy = parse_health_port(&flags, "kube-proxy-arg", SocketAddr::new(loopback, 10256))?;
+    let path = |flag| {
+        flags.last_value(flag).map(|path| service.working_directory.join(path).components().collect::<PathBuf>())
+    };
+    Ok(K3sSetup {
         server,
         api_server,
         api,
         internal_port: api_server.then_some(internal),
         supervisor_port: (api_server && api.port() != https).then_some(https),
-        kubelet: kubelet.filter(|_| has_kubelet),
-        kube_proxy: kube_proxy.filter(|_| has_kubelet && !disabled("disable-kube-proxy")),
+        kubelet: if has_kubelet { kubelet } else { None },
+        kube_proxy: if has_kube_proxy { kube_proxy } else { None },
         data_dir: path("data-dir").unwrap_or_else(|| K3sSettings::DATA.into()),
-        node_name: node_name(root, &flags).filter(|_| has_kubelet),
+        node_name: if has_kubelet { discover_node_name(root, &flags) } else { None },
         log_file: path("log"),
-        kubelet_arguments: KubeletArguments::of(flags.all("kubelet-arg")),
-        starts_containerd: has_kubelet && !flags.is_set("docker") && flags.last("container-runtime-endpoint").is_none(),
-        flannel_interface: flags.last("flannel-iface").map(str::to_owned),
+        kubelet_arguments: KubeletArguments::parse(flags.values("kubelet-arg")),
+        starts_containerd: has_kubelet
+            && !flags.is_set("docker")
+            && flags.last_value("container-runtime-endpoint").is_none(),
+        flannel_interface: flags.last_value("flannel-iface").map(str::to_owned),
         takes_any_address: !server && address_options(&flags).is_empty(),
         named_addresses: address_options(&flags).iter().map(|text| text.trim().parse().ok()).collect(),
         etcd: EtcdOptions {
-            joins: flags.last("server").is_some(),
+            joins: flags.last_value("server").is_some(),
             is_disabled: disabled("disable-etcd"),
-            is_external: flags.last("datastore-endpoint").is_some(),
-            external_hosts: flags.last("datastore-endpoint").and_then(datastore_hosts),
+            is_external: flags.last_value("datastore-endpoint").is_some(),
+            external_hosts: flags.last_value("datastore-endpoint").and_then(datastore_hosts),
             snapshot_dir: path("etcd-snapshot-dir"),
             uses_s3: flags.is_set("etcd-s3"),
         },
     })
 }
 
-/// Each address in the options that tie k3s to one of the host's.
-fn address_options(flags: &Flags) -> Vec<&str> {
+/// The host's addresses that k3s's options name: `node-ip`, the kubelet's `node-ip` and `bind-address`.
+fn address_options(flags: &K3sFlags) -> Vec<&str> {
     let for_kubelet =
-        flags.all("kubelet-arg").iter().filter_map(|pair| pair.trim_start_matches('-').strip_prefix("node-ip="));
-    let lists = flags.all("node-ip").iter().map(String::as_str).chain(for_kubelet).chain(flags.last("bind-address"));
+        flags.values("kubelet-arg").iter().filter_map(|pair| pair.trim_start_matches('-').strip_prefix("node-ip="));
+    let lists =
+        flags.values("node-ip").iter().map(String::as_str).chain(for_kubelet).chain(flags.last_value("bind-address"));
     lists.flat_map(|list| list.split(',')).collect()
 }
 
 /// A component's health port; `None` if it is switched off or not on loopback.
-fn health_port(flags: &Flags, flag: &'static str, default: SocketAddr) -> Result<Option<SocketAddr>, DiscoveryError> {
+fn parse_health_port(
+    flags: &K3sFlags,
+    flag: &'static str,
+    default: SocketAddr,
+) -> Result<Option<SocketAddr>, DiscoveryError> {
     let argument = |name: &str| {
-        let pairs = flags.all(flag).iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
+        let pairs = flags.values(flag).iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
         pairs.rev().find(|(key, _)| *key == name).map(|(_, value)| value)
     };
+
     let mut address = default;
     if let Some(port) = argument("healthz-port") {
         address.set_port(port.parse().map_err(|_| DiscoveryError::Value(flag))?);
@@ -240,10 +255,13 @@ fn health_port(flags: &Flags, flag: &'static str, default: SocketAddr) -> Result
     if address.ip().is_unspecified() {
         address.set_ip(default.ip());
     }
-    Ok((address.port() != 0 && address.ip().is_loopback()).then_some(address))
+
+    let can_be_probed = address.port() != 0 && address.ip().is_loopback();
+    Ok(can_be_probed.then_some(address))
 }
 
-/// The hosts of a datastore's URL or DSN, or of a list of them. `None` wherever a part of a secret could be taken for one.
+/// The hosts in a datastore's URL or DSN, or in a list of them. Returns `None` if part of a secret could be mistaken
+/// for a host.
 fn datastore_hosts(endpoint: &str) -> Option<String> {
     let host = |url: &str| {
         let (scheme, rest) = url.split_once("://")?;
@@ -253,40 +271,48 @@ fn datastore_hosts(endpoint: &str) -> Option<String> {
         let has_no_password = address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
 
         let is_host = scheme != "sqlite" && !query.contains('@') && is_plain && has_no_password;
-        (is_host && (1..=100).contains(&address.len())).then(|| address.to_owned())
+        if !is_host || !(1..=100).contains(&address.len()) {
+            return None;
+        }
+        Some(address.to_owned())
     };
 
     // Only etcd takes a list, and its URLs have no password.
     let is_list = endpoint.starts_with("http") && !endpoint.contains('@');
     let urls = if is_list { endpoint.split(',').take(3).collect() } else { vec![endpoint] };
-    Some(urls.into_iter().map(host).collect::<Option<Vec<_>>>()?.join(", "))
+    let hosts = urls.into_iter().map(host).collect::<Option<Vec<_>>>()?;
+    Some(hosts.join(", "))
 }
 
-fn node_name(root: Root<'_>, flags: &Flags) -> Option<String> {
-    let read = |path| Some(root.read(path).ok()??.trim().to_owned());
-    let mut name =
-        flags.last("node-name").map(str::to_owned).or_else(|| read("/proc/sys/kernel/hostname"))?.to_lowercase();
+/// The name under which k3s registers this node: `node-name` or the host name, plus the node's id if `with-node-id` is
+/// set. `None` if a file cannot be read or the name is invalid.
+fn discover_node_name(root: FileSystemRoot<'_>, flags: &K3sFlags) -> Option<String> {
+    let read = |path| Some(root.read_text(path).ok()??.trim().to_owned());
+    let mut name = match flags.last_value("node-name") {
+        Some(name) => name.to_lowercase(),
+        None => read("/proc/sys/kernel/hostname")?.to_lowercase(),
+    };
     if flags.is_set("with-node-id") {
         name = format!("{name}-{}", read("/etc/rancher/node/id")?);
     }
     super::is_node_name(&name).then_some(name)
 }
 
-impl Setup {
+impl K3sSetup {
     /// The k3s role to configure in `node.toml`.
-    pub const fn role(&self) -> Role {
-        if self.server { Role::Server } else { Role::Agent }
+    pub const fn role(&self) -> NodeRole {
+        if self.server { NodeRole::Server } else { NodeRole::Agent }
     }
 
     /// The probe targets: those set in `node.toml`, otherwise those from k3s's configuration. If the combination is
     /// invalid, only `node.toml` is used.
-    pub fn settings(&self, config: &K3sConfig) -> K3sSettings {
+    pub fn probe_settings(&self, config: &K3sConfig) -> K3sSettings {
         let configured = config.observer();
         let settings = K3sSettings {
-            role: if self.api_server { config.role } else { Role::Agent },
+            role: if self.api_server { config.role } else { NodeRole::Agent },
             address: config.api.unwrap_or(self.api),
-            kubelet: self.health_port(self.kubelet, config).filter(|_| config.kubelet),
-            kube_proxy: self.health_port(self.kube_proxy, config).filter(|_| config.kube_proxy),
+            kubelet: if config.kubelet { self.in_api_family(self.kubelet, config) } else { None },
+            kube_proxy: if config.kube_proxy { self.in_api_family(self.kube_proxy, config) } else { None },
             node: config.node.clone().or_else(|| self.node_name.clone()),
             ..configured.clone()
         };
@@ -294,17 +320,20 @@ impl Setup {
     }
 
     /// Where the supervisor may answer, if `probed` is the API server's internal port.
-    pub(crate) fn supervisor(&self, probed: SocketAddr) -> Option<SocketAddr> {
+    pub(crate) fn supervisor_address(&self, probed: SocketAddr) -> Option<SocketAddr> {
+        if self.internal_port != Some(probed.port()) {
+            return None;
+        }
         let port = self.supervisor_port.unwrap_or(self.api.port());
-        (self.internal_port == Some(probed.port())).then(|| SocketAddr::new(probed.ip(), port))
+        Some(SocketAddr::new(probed.ip(), port))
     }
 
     /// Moves the health port `address` to `::1` if `node.toml` gives an IPv6 `api` address but k3s's own files imply
     /// IPv4. An IPv6 `api` shows that the node's primary address is IPv6.
-    fn health_port(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
+    fn in_api_family(&self, address: Option<SocketAddr>, config: &K3sConfig) -> Option<SocketAddr> {
+        let address = address?;
         let to_ipv6 = config.api.is_some_and(|api| api.is_ipv6()) && self.api.is_ipv4();
-        address
-            .map(|address| if to_ipv6 { SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()) } else { address })
+        Some(if to_ipv6 { SocketAddr::new(Ipv6Addr::LOCALHOST.into(), address.port()) } else { address })
     }
 
     /// One message, with its fix, for each conflict between `node.toml` and k3s's configuration.
@@ -315,6 +344,7 @@ impl Setup {
             let role = if self.server { "server" } else { "agent" };
             found.push(format!("the unit runs `k3s {role}`: set role = \"{role}\""));
         }
+
         let ports = [Some(self.api.port()), self.internal_port, self.supervisor_port];
         if let Some(api) = config.api.filter(|api| !ports.contains(&Some(api.port()))) {
             found.push(format!("api is https://{api} but k3s listens on {}: remove `api`", self.api));
@@ -330,7 +360,9 @@ impl Setup {
             ));
         }
 
-        if let Some((configured, actual)) = config.node.as_ref().zip(self.node_name.as_ref()).filter(|(a, b)| a != b) {
+        if let (Some(configured), Some(actual)) = (&config.node, &self.node_name)
+            && configured != actual
+        {
             found.push(format!("node_name is {configured} but k3s registers as {actual}: remove `node_name`"));
         }
         found

@@ -1,11 +1,11 @@
 //! Checks the k3s-only keys of `[subjects.NAME]` in `node.toml`, and turns them into a [`K3sConfig`].
 
-use super::config::{ALL_NAMESPACES, FAILED_SAMPLES, GRACE, K3sConfig};
-use super::pods::{Ignored, PodSettings, is_namespace};
+use super::config::{ALL_NAMESPACES, DEFAULT_FAILED_SAMPLES, DEFAULT_GRACE, K3sConfig};
+use super::pods::{IgnoredWorkload, PodSettings, is_namespace};
 use super::rules::Rule;
 use super::rules::parse::{self, FaultFragment, RoleWord};
-use super::schedule::{DAY, Turn, Window};
-use super::{Credential, K3sSettings, Role};
+use super::schedule::{MaintenanceWindow, RestartTurn, SECONDS_PER_DAY};
+use super::{ApiCredential, K3sSettings, NodeRole};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ const MAX_NAMESPACES: usize = 32;
 
 /// The k3s-only keys from one configuration file. They share a TOML table with the keys common to all subjects.
 #[derive(Debug)]
-pub struct Keys<'a> {
+pub struct K3sKeys<'a> {
     pub role: &'a Written<RoleWord>,
     pub data_dir: &'a Written<String>,
     pub api: &'a Written<String>,
@@ -55,89 +55,117 @@ pub struct CredentialFragment {
 }
 
 /// The unit name that the k3s install script uses for a role.
-pub const fn unit(role: Role) -> &'static str {
+pub const fn default_unit(role: NodeRole) -> &'static str {
     match role {
-        Role::Server => "k3s.service",
-        Role::Agent => "k3s-agent.service",
+        NodeRole::Server => "k3s.service",
+        NodeRole::Agent => "k3s-agent.service",
     }
 }
 
 /// The default repair steps for a role. A repair starts at the first step that can fix the fault.
-pub fn ladder(role: Role, agent_directory: &Path, datastore: &Path) -> Vec<RungPolicy> {
+pub fn default_ladder(role: NodeRole, agent_directory: &Path, datastore: &Path) -> Vec<RungPolicy> {
     let keys = Action::MoveAside { path: agent_directory.display().to_string() };
     let actions = match role {
-        Role::Server => {
+        NodeRole::Server => {
             vec![keys, Action::CopyAside { path: datastore.display().to_string() }, Action::Restart, Action::Page]
         }
         // A worker has no datastore, so its ladder has no step that copies one.
-        Role::Agent => vec![keys, Action::Restart, Action::Page],
+        NodeRole::Agent => vec![keys, Action::Restart, Action::Page],
     };
     actions.into_iter().map(|action| RungPolicy { action, consent: Consent::Quorum }).collect()
 }
 
 /// The configured role; the default is server.
-pub fn role(keys: &Merged<Keys<'_>>) -> Role {
-    keys.get(|keys| keys.role).map_or(Role::Server, |at| at.value.role())
+pub fn configured_role(keys: &Merged<K3sKeys<'_>>) -> NodeRole {
+    keys.get(|keys| keys.role).map_or(NodeRole::Server, |at| at.value.to_role())
 }
 
 /// Builds the k3s configuration. `node` is zeta-bft's name for this node. The caller must have validated `data_dir`,
 /// because repair steps move and copy files in it with root privileges. An error that concerns no single key is
 /// reported at `header`.
-pub fn read(
-    keys: &Merged<Keys<'_>>,
+pub fn parse_config(
+    keys: &Merged<K3sKeys<'_>>,
     node: Option<&str>,
     data_dir: Option<PathBuf>,
     header: &Place,
 ) -> Result<K3sConfig, ConfigError> {
-    let role = role(keys);
+    let role = configured_role(keys);
     let api = keys.get(|keys| keys.api);
     let node_name = keys.get(|keys| keys.node_name);
     let config = K3sConfig {
         role,
         data_dir,
-        api: api.as_ref().map(|at| address(at.value, &at.place)).transpose()?,
-        ca: keys.get(|keys| keys.ca).map(|at| absolute(at.value, &at.place)).transpose()?,
+        api: api.as_ref().map(|at| parse_address(at.value, &at.place)).transpose()?,
+        ca: keys.get(|keys| keys.ca).map(|at| parse_absolute_path(at.value, &at.place)).transpose()?,
         node: node_name.as_ref().map(|at| at.value.clone()),
         kubelet: keys.get(|keys| keys.kubelet).is_none_or(|at| *at.value),
         kube_proxy: keys.get(|keys| keys.kube_proxy).is_none_or(|at| *at.value),
-        turn: node.map_or_else(Turn::default, |node| Turn::of(node, role)),
-        credential: keys.get(|keys| keys.credential).map_or(Ok(Credential::Nobody), credential)?,
-        mounts: keys.get(|keys| keys.mounts).map(|at| each(at, absolute)).transpose()?,
-        others: keys.get(|keys| keys.others).map_or(Ok(Vec::new()), |at| each(at, address))?,
-        grace: merged::duration(keys.get(|keys| keys.grace), GRACE, Duration::ZERO..=Duration::from_secs(DAY))?,
-        failed_looks: merged::count("failed_looks", keys.get(|keys| keys.failed_looks), FAILED_SAMPLES, 100)?,
-        window: keys.get(|keys| keys.window).map(window).transpose()?,
-        faults: keys.last_list(|keys| keys.faults.as_ref()).map_or(Ok(Vec::new()), rules)?,
-        ignored: keys.last_list(|keys| keys.ignored_faults.as_ref()).map_or(Ok(Vec::new()), ignored)?,
+        turn: node.map_or_else(RestartTurn::default, |node| RestartTurn::of(node, role)),
+        credential: match keys.get(|keys| keys.credential) {
+            Some(at) => parse_credential(at)?,
+            None => ApiCredential::Nobody,
+        },
+        mounts: keys.get(|keys| keys.mounts).map(|at| parse_each(at, parse_absolute_path)).transpose()?,
+        others: match keys.get(|keys| keys.others) {
+            Some(at) => parse_each(at, parse_address)?,
+            None => Vec::new(),
+        },
+        grace: merged::duration(
+            keys.get(|keys| keys.grace),
+            DEFAULT_GRACE,
+            Duration::ZERO..=Duration::from_secs(SECONDS_PER_DAY),
+        )?,
+        failed_looks: merged::count("failed_looks", keys.get(|keys| keys.failed_looks), DEFAULT_FAILED_SAMPLES, 100)?,
+        window: keys.get(|keys| keys.window).map(parse_window).transpose()?,
+        faults: match keys.last_list(|keys| keys.faults.as_ref()) {
+            Some(list) => parse_rules(list)?,
+            None => Vec::new(),
+        },
+        ignored: match keys.last_list(|keys| keys.ignored_faults.as_ref()) {
+            Some(list) => parse_ignored_rules(list)?,
+            None => Vec::new(),
+        },
     };
 
     let settings = config.observer();
-    let culprit = api.filter(|_| !settings.address.ip().is_loopback()).or(node_name);
-    settings.check().map_err(|error| culprit.as_ref().map_or(header, |at| &at.place).complain(error.to_string()))?;
+    let culprit = match &api {
+        Some(at) if !settings.address.ip().is_loopback() => &at.place,
+        _ => node_name.as_ref().map_or(header, |at| &at.place),
+    };
+    settings.check().map_err(|error| culprit.complain(error.to_string()))?;
     Ok(config)
 }
 
-pub fn pods(keys: &Merged<Keys<'_>>) -> Result<PodSettings, ConfigError> {
-    let namespaces = pod_namespaces(keys)?;
+pub fn parse_pod_settings(keys: &Merged<K3sKeys<'_>>) -> Result<PodSettings, ConfigError> {
+    let namespaces = parse_pod_namespaces(keys)?;
     let logs = keys.get(|keys| keys.pod_logs).filter(|at| *at.value);
-    if let Some(at) = logs.as_ref().filter(|_| namespaces.is_empty()) {
+    if namespaces.is_empty()
+        && let Some(at) = &logs
+    {
         return at.place.refuse("`pod_logs` covers only watched pods: set `pod_namespaces` too");
     }
 
     Ok(PodSettings {
         namespaces,
-        ignored: keys.get(|keys| keys.ignored_workloads).map_or(Ok(Vec::new()), |at| each(at, ignored_workload))?,
+        ignored: match keys.get(|keys| keys.ignored_workloads) {
+            Some(at) => parse_each(at, parse_ignored_workload)?,
+            None => Vec::new(),
+        },
         quotes_logs: logs.is_some(),
         warns_of_sandboxes: keys.get(|keys| keys.sandbox_warning).is_none_or(|at| *at.value),
     })
 }
 
-fn ignored_workload(text: &str, place: &Place) -> Result<Ignored, ConfigError> {
+fn parse_ignored_workload(text: &str, place: &Place) -> Result<IgnoredWorkload, ConfigError> {
     let forms = "write NAMESPACE, or NAMESPACE/KIND/NAME as in the page, such as shop/Deployment/web";
-    Ignored::parse(text).map_or_else(|| place.refuse(format!("invalid workload `{text}`: {forms}")), Ok)
+    match IgnoredWorkload::parse(text) {
+        Some(workload) => Ok(workload),
+        None => place.refuse(format!("invalid workload `{text}`: {forms}")),
+    }
 }
 
-fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigError> {
+/// Checks `pod_namespaces`, and returns the namespaces to watch: none, `*` alone, or `kube-system` and those listed.
+fn parse_pod_namespaces(keys: &Merged<K3sKeys<'_>>) -> Result<Vec<String>, ConfigError> {
     let Some(At { value, place }) = keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -147,6 +175,7 @@ fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigError> {
     if keys.get(|keys| keys.credential).is_none() {
         return place.refuse("`pod_namespaces` needs a `credential` that may watch pods");
     }
+
     if value.iter().any(|name| name == ALL_NAMESPACES) {
         return Ok(vec![ALL_NAMESPACES.to_owned()]);
     }
@@ -159,7 +188,7 @@ fn pod_namespaces(keys: &Merged<Keys<'_>>) -> Result<Vec<String>, ConfigError> {
 
 /// The name and location of the first k3s-only configuration key that is set. Used for the error when a subject other
 /// than k3s sets one.
-pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
+pub fn first_set_key(keys: &Merged<K3sKeys<'_>>) -> Option<(&'static str, Place)> {
     macro_rules! first {
         ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.place))))* };
     }
@@ -193,13 +222,14 @@ pub fn first_key(keys: &Merged<Keys<'_>>) -> Option<(&'static str, Place)> {
     .or_else(|| Some(("faults", faults()?)))
 }
 
-fn rules(list: List<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
-    Ok(parse::rules(list.source, list.items)?)
+fn parse_rules(list: List<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
+    Ok(parse::parse_operator_rules(list.source, list.items)?)
 }
 
-fn ignored(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
+/// Checks that each name in `ignored_faults` is a built-in rule that may be ignored, and returns the names.
+fn parse_ignored_rules(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
     let mut built_in = parse::built_in_names();
-    built_in.push((super::rules::CLUSTER_DNS.to_owned(), true));
+    built_in.push((super::rules::CLUSTER_DNS_RULE.to_owned(), true));
 
     let checked = |name: &Spanned<String>| {
         let At { value, place } = list.at(name);
@@ -216,32 +246,37 @@ fn ignored(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> 
     list.items.iter().map(checked).collect()
 }
 
-fn each<T>(at: At<'_, Vec<String>>, parse: fn(&str, &Place) -> Result<T, ConfigError>) -> Result<Vec<T>, ConfigError> {
+fn parse_each<T>(
+    at: At<'_, Vec<String>>,
+    parse: fn(&str, &Place) -> Result<T, ConfigError>,
+) -> Result<Vec<T>, ConfigError> {
     at.value.iter().map(|text| parse(text, &at.place)).collect()
 }
 
-fn address(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
+fn parse_address(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
     K3sSettings::parse_address(text).or_else(|error| place.refuse(error.to_string()))
 }
 
-fn absolute(path: &str, place: &Place) -> Result<PathBuf, ConfigError> {
+fn parse_absolute_path(path: &str, place: &Place) -> Result<PathBuf, ConfigError> {
     if path.starts_with('/') && !path.contains('\0') {
         return Ok(path.into());
     }
     place.refuse(format!("`{path}` must be an absolute path"))
 }
 
-fn window(At { value, place }: At<'_, String>) -> Result<Window, ConfigError> {
-    let invalid = || place.refuse(format!("invalid window `{value}`: use two times in UTC, such as \"02:00-05:00\""));
-    Window::parse(value).map_or_else(invalid, Ok)
+fn parse_window(At { value, place }: At<'_, String>) -> Result<MaintenanceWindow, ConfigError> {
+    match MaintenanceWindow::parse(value) {
+        Some(window) => Ok(window),
+        None => place.refuse(format!("invalid window `{value}`: use two times in UTC, such as \"02:00-05:00\"")),
+    }
 }
 
-fn credential(At { value, place }: At<'_, CredentialFragment>) -> Result<Credential, ConfigError> {
-    let path = |text: &str| absolute(text, &place);
+fn parse_credential(At { value, place }: At<'_, CredentialFragment>) -> Result<ApiCredential, ConfigError> {
+    let path = |text: &str| parse_absolute_path(text, &place);
     match (&value.token, &value.certificate, &value.key) {
-        (Some(file), None, None) => Ok(Credential::Token { file: path(file)? }),
+        (Some(file), None, None) => Ok(ApiCredential::Token { file: path(file)? }),
         (None, Some(certificate), Some(key)) => {
-            Ok(Credential::Certificate { certificate: path(certificate)?, key: path(key)? })
+            Ok(ApiCredential::Certificate { certificate: path(certificate)?, key: path(key)? })
         }
         _ => place.refuse("`credential` must be { token = FILE } or { certificate = FILE, key = FILE }"),
     }

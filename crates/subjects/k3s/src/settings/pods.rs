@@ -5,13 +5,13 @@ use super::is_node_name;
 use std::fmt;
 
 /// The characters of the suffixes that Kubernetes generates (apimachinery's `rand.String`), and the other digits.
-const GENERATED: &str = "bcdfghjklmnpqrstvwxz0123456789";
+const GENERATED_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz0123456789";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodSettings {
     /// The watched namespaces, starting with `kube-system`. Empty if pods are not watched.
     pub namespaces: Vec<String>,
-    pub ignored: Vec<Ignored>,
+    pub ignored: Vec<IgnoredWorkload>,
     /// Whether pages and root's `explain` may quote the logs of watched pods.
     pub quotes_logs: bool,
     pub warns_of_sandboxes: bool,
@@ -24,7 +24,7 @@ impl Default for PodSettings {
 }
 
 impl PodSettings {
-    pub const fn has_watch(&self) -> bool {
+    pub const fn watches_any_namespace(&self) -> bool {
         !self.namespaces.is_empty()
     }
 
@@ -33,38 +33,42 @@ impl PodSettings {
     }
 
     pub(crate) fn ignores(&self, workload: &Workload) -> bool {
-        self.ignores_in(&workload.namespace, |it| it.name == workload.name && it.is_a(&workload.kind))
+        self.ignores_matching(&workload.namespace, |ignored| {
+            ignored.name == workload.name && ignored.has_kind(&workload.kind)
+        })
     }
 
-    /// For the kubelet's log, which does not name a pod's owner.
+    /// Whether a pod is ignored, judging by its name alone. This is for the kubelet's log, which does not name a pod's
+    /// owner.
     pub(crate) fn ignores_pod(&self, namespace: &str, pod: &str) -> bool {
-        self.ignores_in(namespace, |workload| workload.would_name(pod))
+        self.ignores_matching(namespace, |workload| workload.could_own_pod(pod))
     }
 
-    fn ignores_in(&self, namespace: &str, matches: impl Fn(&Workload) -> bool) -> bool {
+    /// Whether all of `namespace` is ignored, or an ignored workload in it `matches`.
+    fn ignores_matching(&self, namespace: &str, matches: impl Fn(&Workload) -> bool) -> bool {
         self.ignored.iter().any(|ignored| match ignored {
-            Ignored::Namespace(name) => name == namespace,
-            Ignored::Workload(workload) => workload.namespace == namespace && matches(workload),
+            IgnoredWorkload::Namespace(name) => name == namespace,
+            IgnoredWorkload::Workload(workload) => workload.namespace == namespace && matches(workload),
         })
     }
 }
 
 /// An entry of `ignored_workloads`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ignored {
+pub enum IgnoredWorkload {
     Namespace(String),
     Workload(Workload),
 }
 
-impl Ignored {
+impl IgnoredWorkload {
     /// Parses `NAMESPACE` or `NAMESPACE/KIND/NAME`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         // kubectl's short forms, such as `deploy`, would never match.
-        let is_kind = |kind: &str| is_word(kind) && kind.starts_with(char::is_uppercase);
+        let is_kind = |kind: &str| is_alphanumeric_word(kind) && kind.starts_with(char::is_uppercase);
 
         match *text.split('/').collect::<Vec<_>>() {
             [namespace] if is_namespace(namespace) => Some(Self::Namespace(namespace.into())),
-            [namespace, kind, name] if is_namespace(namespace) && is_kind(kind) && is_name(name) => {
+            [namespace, kind, name] if is_namespace(namespace) && is_kind(kind) && is_object_name(name) => {
                 Some(Self::Workload(Workload { namespace: namespace.into(), kind: kind.into(), name: name.into() }))
             }
             _ => None,
@@ -72,7 +76,7 @@ impl Ignored {
     }
 }
 
-/// The controller that owns a pod, or the pod itself. Each part is a valid Kubernetes name, and so is safe in a command.
+/// The controller that owns a pod, or the pod itself. Each part is a valid Kubernetes name, so it is safe in a command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
     pub namespace: String,
@@ -85,7 +89,7 @@ impl Workload {
     /// The workload of an object that creates pods. A Deployment or CronJob is inferred from the object's name.
     pub(crate) fn for_controller(namespace: &str, kind: &str, name: &str) -> Self {
         let is_hash =
-            |suffix: &str| (6..=10).contains(&suffix.len()) && suffix.chars().all(|it| GENERATED.contains(it));
+            |suffix: &str| (6..=10).contains(&suffix.len()) && suffix.chars().all(|c| GENERATED_CHARACTERS.contains(c));
         let (kind, name) = match (kind, name.rsplit_once('-')) {
             ("ReplicaSet", Some((stem, suffix))) if is_hash(suffix) => ("Deployment", stem),
             ("Job", Some((stem, suffix))) if is_cron_suffix(suffix) => ("CronJob", stem),
@@ -94,19 +98,20 @@ impl Workload {
         Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() }
     }
 
-    pub(crate) fn is_a(&self, kind: &str) -> bool {
+    pub(crate) fn has_kind(&self, kind: &str) -> bool {
         self.kind.eq_ignore_ascii_case(kind)
     }
 
     /// Whether this workload gives its pods names like `pod`.
-    fn would_name(&self, pod: &str) -> bool {
-        if self.is_a("Pod") {
+    fn could_own_pod(&self, pod: &str) -> bool {
+        if self.has_kind("Pod") {
             return pod == self.name;
         }
 
         let Some(suffixes) = pod.strip_prefix(&format!("{}-", self.name)) else { return false };
-        let expected = if self.is_a("Deployment") || self.is_a("CronJob") { 2 } else { 1 };
-        suffixes.split('-').count() == expected && suffixes.chars().all(|it| it == '-' || GENERATED.contains(it))
+        let expected = if self.has_kind("Deployment") || self.has_kind("CronJob") { 2 } else { 1 };
+        suffixes.split('-').count() == expected
+            && suffixes.chars().all(|c| c == '-' || GENERATED_CHARACTERS.contains(c))
     }
 }
 
@@ -116,22 +121,22 @@ impl fmt::Display for Workload {
     }
 }
 
-/// A CronJob ends its Job's name with the scheduled time, in minutes since 1970.
+/// Whether `text` looks like the end of a Job's name that a CronJob chose: the scheduled time, in minutes since 1970.
 pub(crate) fn is_cron_suffix(text: &str) -> bool {
     text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 pub(super) fn is_namespace(text: &str) -> bool {
-    is_name(text) && text.len() <= 63 && !text.contains('.') && !text.ends_with('-')
+    is_object_name(text) && text.len() <= 63 && !text.contains('.') && !text.ends_with('-')
 }
 
 /// Whether `text` is an object's name. It is then safe as an argument, and as one component of a path.
-pub(crate) fn is_name(text: &str) -> bool {
+pub(crate) fn is_object_name(text: &str) -> bool {
     is_node_name(text) && !text.starts_with(['-', '.'])
 }
 
 /// Whether `text` can be a kind or a reason.
-pub(crate) fn is_word(text: &str) -> bool {
+pub(crate) fn is_alphanumeric_word(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
@@ -153,7 +158,8 @@ mod tests {
             ("shop/Pod/debug", "debug", true),
             ("shop/Pod/debug", "debug-2", false),
         ] {
-            let settings = PodSettings { ignored: vec![Ignored::parse(entry).unwrap()], ..PodSettings::default() };
+            let settings =
+                PodSettings { ignored: vec![IgnoredWorkload::parse(entry).unwrap()], ..PodSettings::default() };
             assert_eq!(settings.ignores_pod("shop", pod), is_ignored, "{entry}: {pod}");
         }
     }

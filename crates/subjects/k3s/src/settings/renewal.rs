@@ -1,24 +1,24 @@
 //! The credentials that `mint-credential` issues: where they are, and what the operator does to replace them.
 
 use super::config::K3sConfig;
-use super::{K3sSettings, Role};
+use super::{K3sSettings, NodeRole};
 use std::path::{Path, PathBuf};
 use zeta_bft_settings::platform::platform;
 
 /// The next step if a server has not renewed a certificate in time.
-pub const RENEW_STEP: &str = "Run `systemctl start zeta-bft-renew.service zeta-bft-renew.timer`. If the renewal fails, \
+pub const RENEW_INSTRUCTIONS: &str = "Run `systemctl start zeta-bft-renew.service zeta-bft-renew.timer`. If the renewal fails, \
                               `journalctl -u zeta-bft-renew.service` says why.";
 
 /// The user of a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum CredentialHolder {
     Agents,
     Personas,
 }
 
-impl Holder {
+impl CredentialHolder {
     /// The certificate's default path, which is the only one that is renewed automatically.
-    pub fn certificate(self) -> PathBuf {
+    pub fn certificate_path(self) -> PathBuf {
         match self {
             Self::Agents => "/etc/zeta-bft/k3s/client.crt".into(),
             Self::Personas => "/etc/zeta-bft/k3s-personas/client.crt".into(),
@@ -26,7 +26,7 @@ impl Holder {
     }
 
     /// The flag that selects this credential in `mint-credential`.
-    pub const fn flag(self) -> Option<&'static str> {
+    pub const fn mint_flag(self) -> Option<&'static str> {
         match self {
             Self::Agents => None,
             Self::Personas => Some("--personas"),
@@ -34,17 +34,21 @@ impl Holder {
     }
 
     /// Tells the operator how to issue this credential again for the Kubernetes node `node`.
-    pub fn mint_step(self, config: &K3sConfig, node: Option<&str>) -> String {
+    pub fn mint_instructions(self, config: &K3sConfig, node: Option<&str>) -> String {
         let program = platform().mint_program();
-        let command = self.flag().map_or_else(|| program.to_owned(), |flag| format!("{program} {flag}"));
+        let command = match self.mint_flag() {
+            Some(flag) => format!("{program} {flag}"),
+            None => program.to_owned(),
+        };
 
-        if config.role == Role::Agent {
+        if config.role == NodeRole::Agent {
             let node = node.unwrap_or("NODE");
             return format!(
                 "On a k3s server, run `{command} --for {node} --out DIR`, and copy the files to this node as it \
                  describes. Nothing needs a restart."
             );
         }
+
         let is_default = config.data() == Path::new(K3sSettings::DATA);
         let tls = if is_default { String::new() } else { format!(" --tls '{}/server/tls'", config.data().display()) };
         format!("Run `{command}{tls}` to issue a new one. Nothing needs a restart.")
@@ -52,7 +56,7 @@ impl Holder {
 }
 
 /// The next step for a certificate at a path of the operator's choice.
-pub fn replace_step(certificate: &Path) -> String {
+pub fn replace_instructions(certificate: &Path) -> String {
     format!(
         "Replace {} and its key, and check that the agents can read them and `ca`. Nothing needs a restart.",
         certificate.display()
@@ -60,7 +64,7 @@ pub fn replace_step(certificate: &Path) -> String {
 }
 
 /// The next step for a credential that has lost its rights.
-pub(crate) fn grant_step() -> String {
+pub(crate) fn grant_instructions() -> String {
     let grant = platform().grant_rights();
     format!(
         "If the rights were removed on purpose, remove `credential` from the k3s subject and {}. \

@@ -2,33 +2,34 @@
 //!
 //! The built-in rules are in `faults.toml` and the operator's in `node.toml`. The same code reads and validates both.
 //!
-//! [`crate::decision::classify`] chooses among the rules that match, and withholds a match if its evidence is incomplete.
+//! [`crate::decision::classify`] chooses among the rules that match, and withholds a match whose evidence is
+//! incomplete.
 
 pub mod parse;
 pub mod pattern;
 pub mod when;
 pub mod words;
 
-use super::Role;
+use super::NodeRole;
 use pattern::LinePattern;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
-use when::When;
-use words::Detected;
+use when::RuleConditions;
+use words::DetectedCondition;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, closed_set};
 
 /// The built-in rules, as TOML.
-pub const BUILT_IN: &str = include_str!("faults.toml");
+pub const BUILT_IN_RULES: &str = include_str!("faults.toml");
 
 /// The name under which `ignored_faults` turns off the DNS probe, which has a warning but no rule.
-pub const CLUSTER_DNS: &str = "cluster-dns";
+pub const CLUSTER_DNS_RULE: &str = "cluster-dns";
 
-pub(crate) const ETCD_DAMAGED: &str = "etcd-damaged";
-const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED];
+pub(crate) const ETCD_DAMAGED_RULE: &str = "etcd-damaged";
+const DAMAGE_RULES: [&str; 2] = ["sqlite-damaged", ETCD_DAMAGED_RULE];
 
 closed_set!(
     /// The repair step that a rule requests.
-    Act {
+    RuleAction {
         /// No repair: none would help, or the fault is not for zeta-bft to fix.
         None = "none",
         /// Restart the unit.
@@ -47,10 +48,10 @@ pub struct Rule {
     /// The rule's name, as `explain` and pages show it.
     pub name: String,
     /// The conditions, all of which must hold.
-    pub when: When,
+    pub when: RuleConditions,
     /// The fault class that a match indicates. `None` if a match means that k3s is healthy.
     pub class: Option<FaultClass>,
-    pub act: Act,
+    pub act: RuleAction,
     pub page: bool,
     /// Whether a match means that the host itself is unreliable, so failed probes must not cause a repair.
     pub frozen: bool,
@@ -68,14 +69,14 @@ pub struct Rule {
 impl Rule {
     /// Whether a match could lead to a repair or a vote.
     pub fn moves(&self) -> bool {
-        self.act != Act::None || self.class.is_some_and(FaultClass::is_votable)
+        self.act != RuleAction::None || self.class.is_some_and(FaultClass::is_votable)
     }
 }
 
 /// The settings that only built-in rules have.
 #[derive(Clone, Debug)]
-pub(crate) struct BuiltIn {
-    detected: Option<Detected>,
+pub(crate) struct BuiltInKeys {
+    detected: Option<DetectedCondition>,
     /// Whether the rule recognises a symptom that has many causes.
     general: bool,
     /// Whether a restart does harm or cannot help. Unlike a veto, this does not override another rule.
@@ -85,14 +86,15 @@ pub(crate) struct BuiltIn {
     /// The name of a rule that reports the same fault in less detail. If the operator ignores that rule, this rule is
     /// ignored too.
     ignored_with: Option<String>,
-    suspects: Suspects,
+    suspects: SuspectedChanges,
 }
 
-/// The changes that can cause a rule's fault. Another file system for k3s's data always can.
+/// The kinds of recent change that can cause a rule's fault. A change of the file system that holds k3s's data is
+/// always among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Suspects {
-    /// No other. Undoing a change does not repair a damaged datastore.
+pub(crate) enum SuspectedChanges {
+    /// Only that change of file system. Undoing any other change does not repair a damaged datastore.
     Volume,
     /// The cause is in the host, a damaged file, the cluster or the operator's choice.
     Host,
@@ -105,12 +107,12 @@ pub(crate) enum Suspects {
 
 /// All rules, in order of priority.
 #[derive(Clone, Debug)]
-pub struct Table {
+pub struct RuleTable {
     rules: Arc<Vec<Rule>>,
-    built_in: Arc<BTreeMap<String, BuiltIn>>,
+    built_in: Arc<BTreeMap<String, BuiltInKeys>>,
 }
 
-impl Table {
+impl RuleTable {
     /// The operator's rules, followed by the built-in ones that are not named in `ignored`.
     pub fn new(operators: Vec<Rule>, ignored: &[String]) -> Self {
         if operators.is_empty() && ignored.is_empty() {
@@ -132,12 +134,12 @@ impl Table {
         }
     }
 
-    pub(crate) fn detected(&self, rule: &Rule) -> Option<Detected> {
+    pub(crate) fn detected_condition(&self, rule: &Rule) -> Option<DetectedCondition> {
         self.built_in.get(&rule.name)?.detected
     }
 
-    pub(crate) fn suspects(&self, name: &str) -> Suspects {
-        self.built_in.get(name).map_or(Suspects::All, |keys| keys.suspects)
+    pub(crate) fn suspected_changes(&self, name: &str) -> SuspectedChanges {
+        self.built_in.get(name).map_or(SuspectedChanges::All, |keys| keys.suspects)
     }
 
     pub(crate) fn is_built_in(&self, name: &str) -> bool {
@@ -149,11 +151,13 @@ impl Table {
         self.row(name).is_some_and(|rule| rule.veto) || self.built_in.get(name).is_some_and(|keys| keys.no_restart)
     }
 
-    /// The text of `rule` as the cause behind another rule. It has no advice on restarting, which that rule decides.
-    pub(crate) fn as_cause<'a>(&'a self, rule: &'a Rule) -> &'a str {
+    /// The text of `rule` for use as the cause behind another rule's symptom. It leaves out the advice on restarting,
+    /// because the other rule decides on the restart.
+    pub(crate) fn cause_text<'a>(&'a self, rule: &'a Rule) -> &'a str {
         self.built_in.get(&rule.name).and_then(|keys| keys.cause.as_deref()).unwrap_or(&rule.says)
     }
 
+    /// Whether `rule` is a built-in rule that recognises a symptom with many causes.
     pub(crate) fn is_general(&self, rule: &Rule) -> bool {
         self.built_in.get(&rule.name).is_some_and(|keys| keys.general)
     }
@@ -165,7 +169,7 @@ impl Table {
 
     /// Finds the first built-in rule that recognises a specific cause in log line `line`. Only the rule's log pattern
     /// and role are tested, not its other conditions.
-    pub(crate) fn specific_for(&self, line: &str, role: Role) -> Option<&Rule> {
+    pub(crate) fn find_specific_rule(&self, line: &str, role: NodeRole) -> Option<&Rule> {
         self.rules
             .iter()
             .filter(|rule| self.is_specific(rule) && rule.when.role.is_none_or(|wanted| wanted == role))
@@ -173,31 +177,35 @@ impl Table {
     }
 
     pub fn built_in() -> Self {
-        static TABLE: LazyLock<Table> = LazyLock::new(|| {
-            let (built_in, rules) = parse::built_in().map(|(rule, keys)| ((rule.name.clone(), keys), rule)).unzip();
-            Table { rules: Arc::new(rules), built_in: Arc::new(built_in) }
+        static TABLE: LazyLock<RuleTable> = LazyLock::new(|| {
+            let (built_in, rules) =
+                parse::built_in_rules().map(|(rule, keys)| ((rule.name.clone(), keys), rule)).unzip();
+            RuleTable { rules: Arc::new(rules), built_in: Arc::new(built_in) }
         });
         TABLE.clone()
     }
 
+    /// All rules, in order of priority.
     pub fn rows(&self) -> &[Rule] {
         &self.rules
     }
 
+    /// The rule with this name.
     pub fn row(&self, name: &str) -> Option<&Rule> {
         self.rules.iter().find(|rule| rule.name == name)
     }
 }
 
 /// Whether the rule with this name reports a damaged datastore.
-pub fn is_damage(rule: &str) -> bool {
+pub fn is_damage_rule(rule: &str) -> bool {
     DAMAGE_RULES.contains(&rule)
 }
 
 /// The rule for a damaged datastore that matches a line with which k3s exited.
-pub(crate) fn damage_rule(line: &str) -> Option<&'static str> {
-    let table = Table::built_in();
-    let matches =
-        |name: &&str| table.row(name).and_then(|rule| rule.when.fatal.as_ref()).is_some_and(|it| it.is_match(line));
-    DAMAGE_RULES.into_iter().find(matches)
+pub(crate) fn find_damage_rule(line: &str) -> Option<&'static str> {
+    let table = RuleTable::built_in();
+    DAMAGE_RULES.into_iter().find(|name| {
+        let pattern = table.row(name).and_then(|rule| rule.when.fatal.as_ref());
+        pattern.is_some_and(|pattern| pattern.is_match(line))
+    })
 }

@@ -2,16 +2,16 @@
 //! reboot.
 //!
 //! * The first healthy invocation is recorded as stable at once. One that differs replaces it after a day of health.
-//! * Until then its changes are listed, with how long k3s has worked. Once it has worked at all, they get a way back only
-//!   if the error points at them.
+//! * Until then its changes are listed, with how long k3s has worked. Once k3s has worked with a change, the operator
+//!   is told to undo it only if the error points at it.
 //! * An unclean shutdown, by the warden's [record of boots](zeta_bft_published::boots), counts as a change.
 //! * An unreadable record is treated as missing, and a failed write is only logged.
 
-use super::{Change, Changes, Kind, differences};
+use super::{ChangeKind, ChangeSummary, Difference, differences};
 use crate::collector::report::fingerprint::Fingerprint;
 use crate::decision::classify::Finding;
-use crate::decision::history::STABLE;
-use crate::probes::Experience;
+use crate::decision::history::STABLE_UPTIME;
+use crate::probes::NodeExperience;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,42 +24,42 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_published::outages;
 
-/// Maximum size of the file in which a [`Record`] is stored, in bytes.
-const MAX_RECORD: u64 = 256 * 1024;
+/// Maximum size of the file in which a [`StabilityRecord`] is stored, in bytes.
+const MAX_RECORD_BYTES: u64 = 256 * 1024;
 /// How long k3s has worked, in seconds and in words. The steps are coarse, because the agents must agree on the text.
-/// After the first, the next fault is a new incident.
-const WORKED: [(u64, &str); 7] =
+/// Once k3s has worked for the first step, its next fault counts as a new incident.
+const UPTIME_STEPS: [(u64, &str); 7] =
     [(10, "10 s"), (60, "1 min"), (300, "5 min"), (600, "10 min"), (1800, "30 min"), (3600, "1 h"), (21_600, "6 h")];
-/// After this much health, a change is no longer listed.
-const FORGOTTEN: Duration = Duration::from_hours(24);
+/// Once k3s has been healthy for this long, a change is no longer listed.
+const FORGET_CHANGES_AFTER: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Stored {
+struct StoredStability {
     stable: Option<Fingerprint>,
     /// Whether the node has had an unclean shutdown since k3s was last stable.
     unclean: bool,
     /// The last boot for which `unclean` was set.
     unclean_boot: Option<String>,
-    worked: Option<Worked>,
-    experience: Experience,
+    worked: Option<WorkingSetup>,
+    experience: NodeExperience,
 }
 
-/// The last fingerprint with which k3s was healthy for a step of [`WORKED`].
+/// The last fingerprint with which k3s was healthy for at least the first of [`UPTIME_STEPS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Worked {
+struct WorkingSetup {
     with: Fingerprint,
-    /// The highest step that it has reached without a break. An unclean shutdown resets it.
+    /// The highest step that k3s has reached without a break. An unclean shutdown resets it.
     seconds: u64,
 }
 
 /// Remembers the fingerprint (binary and configuration) with which k3s last ran stably.
 #[derive(Debug)]
-pub struct Record {
+pub struct StabilityRecord {
     path: PathBuf,
-    stored: Stored,
+    stored: StoredStability,
     /// What was last handed out for saving.
-    saved: Stored,
+    saved: StoredStability,
     current: Fingerprint,
     /// Since when k3s has been healthy without a change to `current` (its version, configuration and so on). `None`
     /// while it is unhealthy.
@@ -68,14 +68,15 @@ pub struct Record {
     unread_boots: Option<Paths>,
 }
 
-impl Record {
+impl StabilityRecord {
     /// The file in which a persona's agent keeps its record of `subject`.
     pub fn path(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
         paths.state().join(format!("agent-{persona}/stable-{}.json", subject.as_str().replace('/', "@")))
     }
 
+    /// Loads the record at `path`, or starts an empty one. Converts and removes the boot marker of an older release.
     pub fn open(path: PathBuf, paths: &Paths, boot: BootId) -> Self {
-        let mut stored = Stored::file(&path).read().unwrap_or_default();
+        let mut stored = StoredStability::file(&path).read().unwrap_or_default();
 
         // Up to release 0.7.0, each agent kept a marker of its own with the boot ID.
         let marker = path.with_extension("running");
@@ -92,8 +93,9 @@ impl Record {
         Self { path, saved: stored.clone(), stored, current: Fingerprint::default(), healthy_since: None, unread_boots }
     }
 
-    /// Reads the node's record of boots once. The warden may publish it only after this agent has started.
-    fn read_boots(&mut self) {
+    /// Notes whether this boot followed an unclean shutdown. The warden may publish its record of boots only after this
+    /// agent has started, so each call tries to read it until one succeeds.
+    fn check_for_unclean_boot(&mut self) {
         let Some(record) = self.unread_boots.as_ref().and_then(outages::Record::published) else { return };
         self.unread_boots = None;
 
@@ -102,40 +104,51 @@ impl Record {
         }
     }
 
-    pub(crate) fn experience(&self) -> Experience {
+    /// What the probes have learnt about this node, as last stored.
+    pub(crate) fn experience(&self) -> NodeExperience {
         self.stored.experience.clone()
     }
 
-    /// Takes the fingerprint of a sample.
-    pub(crate) fn follow(&mut self, seen: &Fingerprint) {
-        self.read_boots();
+    /// Makes a sample's fingerprint the current one. If k3s has restarted or changed, its healthy time starts anew.
+    pub(crate) fn note_fingerprint(&mut self, seen: &Fingerprint) {
+        self.check_for_unclean_boot();
 
-        let current = self.as_started(seen);
+        let current = self.fingerprint_as_started(seen);
         let previous = std::mem::replace(&mut self.current, current);
-        let is_unchanged = previous.run == self.current.run && self.is_same_as(&previous);
-        self.healthy_since.take_if(|_| !is_unchanged);
+        let is_unchanged = previous.run == self.current.run && self.is_unchanged_since(&previous);
+        if !is_unchanged {
+            self.healthy_since = None;
+        }
     }
 
-    /// Records whether k3s works with that fingerprint.
+    /// Records whether k3s works with the current fingerprint, which becomes the stable one after enough healthy time.
     pub(crate) fn note_health(&mut self, now: Timestamp, healthy: bool) {
-        self.healthy_since = healthy.then(|| self.healthy_since.unwrap_or(now));
-        let Some(healthy_for) = self.healthy_since.map(|since| now.saturating_since(since)) else { return };
+        if !healthy {
+            self.healthy_since = None;
+            return;
+        }
+        let healthy_for = now.saturating_since(*self.healthy_since.get_or_insert(now));
 
-        if let Some((seconds, _)) = WORKED.into_iter().rfind(|(seconds, _)| healthy_for.as_secs() >= *seconds) {
-            let earlier = self.stored.worked.as_ref().filter(|worked| self.is_same_as(&worked.with));
+        if let Some((seconds, _)) = UPTIME_STEPS.into_iter().rfind(|(seconds, _)| healthy_for.as_secs() >= *seconds) {
+            let earlier = self.stored.worked.as_ref().filter(|worked| self.is_unchanged_since(&worked.with));
             let seconds = seconds.max(earlier.map_or(0, |worked| worked.seconds));
-            self.stored.worked = Some(Worked { with: self.current.clone(), seconds });
+            self.stored.worked = Some(WorkingSetup { with: self.current.clone(), seconds });
         }
 
-        self.stored.unclean &= healthy_for < STABLE;
-        let is_replaced = |stable| healthy_for >= if self.is_same_as(stable) { STABLE } else { FORGOTTEN };
-        if self.stored.stable.as_ref().is_none_or(is_replaced) {
+        self.stored.unclean &= healthy_for < STABLE_UPTIME;
+        let becomes_stable = match &self.stored.stable {
+            None => true,
+            Some(stable) if self.is_unchanged_since(stable) => healthy_for >= STABLE_UPTIME,
+            Some(_) => healthy_for >= FORGET_CHANGES_AFTER,
+        };
+        if becomes_stable {
             self.stored.stable = Some(self.current.clone());
         }
     }
 
-    /// `seen`, with the files that k3s loaded. A restarted collector hashes them again, and may find later edits.
-    fn as_started(&self, seen: &Fingerprint) -> Fingerprint {
+    /// Returns `seen`, but with the files as they were first recorded for this invocation of k3s. A restarted collector
+    /// hashes the files again, and may find edits that k3s has not loaded.
+    fn fingerprint_as_started(&self, seen: &Fingerprint) -> Fingerprint {
         let worked = self.stored.worked.as_ref().map(|worked| &worked.with);
         let mut known = [Some(&self.current), worked, self.stored.stable.as_ref()].into_iter().flatten();
         let Some(earlier) = known.find(|earlier| seen.run.is_some() && earlier.run == seen.run) else {
@@ -154,12 +167,12 @@ impl Record {
         }
     }
 
-    fn is_same_as(&self, earlier: &Fingerprint) -> bool {
+    fn is_unchanged_since(&self, earlier: &Fingerprint) -> bool {
         differences(earlier, &self.current, false).is_empty()
     }
 
     /// If the record or `experience` has changed, returns a blocking closure that saves it to disk.
-    pub(crate) fn pending_write(&mut self, experience: &Experience) -> Option<impl FnOnce() + Send + use<>> {
+    pub(crate) fn pending_write(&mut self, experience: &NodeExperience) -> Option<impl FnOnce() + Send + use<>> {
         self.stored.experience.clone_from(experience);
         if self.saved == self.stored {
             return None;
@@ -172,20 +185,25 @@ impl Record {
     }
 
     /// The changes that may have caused `finding`.
-    pub(crate) fn changes_for(&self, finding: &Finding) -> Option<Changes> {
+    pub(crate) fn changes_for(&self, finding: &Finding) -> Option<ChangeSummary> {
         let stable = self.stored.stable.as_ref().unwrap_or(&self.current);
         let worked = self.stored.worked.as_ref();
 
-        if let Some(untried) = Changes::of(&self.untried(), &finding.row, |_| true) {
+        if let Some(untried) = ChangeSummary::summarise(&self.untried_changes(), &finding.row, |_| true) {
             let has_older = worked.is_some_and(|worked| !differences(stable, &worked.with, false).is_empty());
-            return Some(untried.since(if has_older { "k3s last worked" } else { "k3s was last stable" }));
+            return Some(untried.prefixed_with_since(if has_older {
+                "k3s last worked"
+            } else {
+                "k3s was last stable"
+            }));
         }
 
-        let (_, time) = WORKED.into_iter().rfind(|(seconds, _)| worked.is_some_and(|it| it.seconds >= *seconds))?;
+        let worked_seconds = worked?.seconds;
+        let (_, time) = UPTIME_STEPS.into_iter().rfind(|(seconds, _)| worked_seconds >= *seconds)?;
         let tried = differences(stable, &self.current, self.stored.unclean);
         let error = format!("{} {}", finding.row, finding.detail);
-        let changes = Changes::of(&tried, &finding.row, |change| change.is_named_in(&error))?;
-        Some(Changes {
+        let changes = ChangeSummary::summarise(&tried, &finding.row, |change| change.is_named_in(&error))?;
+        Some(ChangeSummary {
             what: format!("Before this fault, {} k3s then worked for over {time}.", changes.what),
             ..changes
         })
@@ -193,7 +211,7 @@ impl Record {
 
     /// Whether k3s's data is on another file system than it last worked with.
     pub(crate) fn has_untried_volume(&self) -> bool {
-        self.untried().iter().any(|change| change.kind == Kind::Volume)
+        self.untried_changes().iter().any(|change| change.kind == ChangeKind::Volume)
     }
 
     /// The addresses that the host has lost since k3s started.
@@ -203,18 +221,21 @@ impl Record {
     }
 
     /// The changes since k3s last worked.
-    fn untried(&self) -> Vec<Change> {
+    fn untried_changes(&self) -> Vec<Difference> {
         let worked = self.stored.worked.as_ref();
-        let last_good = worked.map(|worked| &worked.with).or(self.stored.stable.as_ref()).unwrap_or(&self.current);
+        let last_good = match worked {
+            Some(worked) => &worked.with,
+            None => self.stored.stable.as_ref().unwrap_or(&self.current),
+        };
         let is_unclean = self.stored.unclean && worked.is_none_or(|worked| worked.seconds == 0);
 
         differences(last_good, &self.current, is_unclean)
     }
 }
 
-impl Stored {
+impl StoredStability {
     fn file(path: &Path) -> StoredFile<Self> {
-        StoredFile::new(path).max_bytes(MAX_RECORD)
+        StoredFile::new(path).max_bytes(MAX_RECORD_BYTES)
     }
 
     fn save(&self, path: &Path) {
@@ -225,9 +246,14 @@ impl Stored {
 
     /// Notes that `boot` followed an unclean shutdown, unless that has been noted already.
     fn note_unclean(&mut self, boot: &str) {
-        if self.unclean_boot.replace(boot.to_owned()).as_deref() != Some(boot) {
-            self.unclean = true;
-            self.worked.iter_mut().for_each(|worked| worked.seconds = 0);
+        if self.unclean_boot.as_deref() == Some(boot) {
+            return;
+        }
+
+        self.unclean_boot = Some(boot.to_owned());
+        self.unclean = true;
+        if let Some(worked) = &mut self.worked {
+            worked.seconds = 0;
         }
     }
 }

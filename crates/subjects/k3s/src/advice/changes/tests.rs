@@ -1,9 +1,9 @@
 //! Tests change detection with synthetic files and logs.
 
-use super::record::Record;
+use super::record::StabilityRecord;
 use super::*;
 use crate::collector::report::fingerprint::Volume;
-use crate::collector::report::network::Network;
+use crate::collector::report::network::HostNetwork;
 use crate::decision::classify::Finding;
 use crate::diagnose::input;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -26,12 +26,12 @@ const UNIT: &str = "etc/systemd/system/k3s.service";
 /// A simulated node: a temporary root directory, and one agent's record of the k3s setup that last worked.
 struct Node {
     root: tempfile::TempDir,
-    record: Option<Record>,
+    record: Option<StabilityRecord>,
     boot: u8,
     run: u32,
     now: Timestamp,
     /// Edits what was read from the host.
-    host: fn(&mut Host),
+    host: fn(&mut HostFacts),
 }
 
 impl Node {
@@ -75,7 +75,7 @@ impl Node {
 
     fn restart_agent(&mut self) {
         let paths = Paths::below(self.root.path());
-        self.record = Some(Record::open(self.path("state/k3s.json"), &paths, BootId([self.boot; 16])));
+        self.record = Some(StabilityRecord::open(self.path("state/k3s.json"), &paths, BootId([self.boot; 16])));
     }
 
     /// Publishes the record of boots, as the warden does when it starts.
@@ -107,7 +107,7 @@ impl Node {
     fn fingerprint(&self) -> Fingerprint {
         let root = self.root.path();
         let run = Some(self.run.to_string());
-        let mut fingerprint = Fingerprint::of_unit(root, "k3s.service", Path::new(DATA), run);
+        let mut fingerprint = Fingerprint::read_for_unit(root, "k3s.service", Path::new(DATA), run);
         fingerprint.read_host(root, Path::new(DATA));
         fingerprint.host.network = Some(network("192.0.2.1", Some("on eth0")));
         fingerprint.host.volumes.insert(DATA.into(), volume("/var/lib/rancher", 1));
@@ -116,12 +116,12 @@ impl Node {
     }
 
     /// Takes one sample a minute for `minutes`, and returns the changes that are reported after the last sample.
-    fn sample(&mut self, minutes: u32, healthy: bool) -> Option<Changes> {
+    fn sample(&mut self, minutes: u32, healthy: bool) -> Option<ChangeSummary> {
         let fingerprint = self.fingerprint();
         let record = self.record.as_mut().unwrap();
         for _ in 0..minutes {
             self.now = self.now + Duration::from_secs(60);
-            record.follow(&fingerprint);
+            record.note_fingerprint(&fingerprint);
             record.note_health(self.now, healthy);
             if let Some(save) = record.pending_write(&record.experience()) {
                 save();
@@ -136,8 +136,8 @@ impl Node {
     }
 }
 
-fn network(address: &str, default_route: Option<&str>) -> Network {
-    Network { addresses: [address.parse().unwrap()].into(), default_route: default_route.map(str::to_owned) }
+fn network(address: &str, default_route: Option<&str>) -> HostNetwork {
+    HostNetwork { addresses: [address.parse().unwrap()].into(), default_route: default_route.map(str::to_owned) }
 }
 
 fn volume(mount_point: &str, created: u64) -> Volume {
@@ -146,8 +146,12 @@ fn volume(mount_point: &str, created: u64) -> Volume {
 
 /// The finding for a k3s that keeps exiting with `line`.
 fn crash_loop(line: &str) -> Finding {
-    let config = crate::settings::config::K3sConfig::new(crate::settings::Role::Server);
-    crate::diagnose::diagnose(&config, crate::diagnose::State::CrashLoop, &input::read(line.as_bytes()).unwrap().runs)
+    let config = crate::settings::config::K3sConfig::new(crate::settings::NodeRole::Server);
+    crate::diagnose::diagnose(
+        &config,
+        crate::diagnose::AssumedState::CrashLoop,
+        &input::read_saved_log(line.as_bytes()).unwrap().runs,
+    )
 }
 
 fn after(edit: impl FnOnce(&Node)) -> Option<String> {
@@ -268,7 +272,7 @@ fn only_a_change_that_can_cause_the_fault_gets_a_way_back() {
 
 #[test]
 fn a_change_of_the_host_is_named_when_the_next_start_fails_however_long_the_old_run_outlived_it() {
-    type Edit = fn(&mut Host);
+    type Edit = fn(&mut HostFacts);
     let changes: [(Edit, &str); 4] = [
         (
             |host| host.network = Some(network("192.0.2.2", Some("on eth0"))),
@@ -321,7 +325,7 @@ fn on_the_wrong_disk_no_advice_treats_the_data() {
         let mut finding = crash_loop(error);
         let record = node.record.as_ref().unwrap();
         assert!(record.has_untried_volume());
-        crate::decision::datastore::suspect_volume(&mut finding);
+        crate::decision::datastore::warn_of_wrong_volume(&mut finding);
 
         let changes = record.changes_for(&finding).unwrap();
         assert!(changes.what.contains("another file system was mounted at /var/lib/rancher"), "{changes}");
@@ -448,11 +452,11 @@ fn a_k3s_upgrade_and_an_unclean_reboot_are_detected_in_the_log() {
     let new = "v1.34.1+k3s1";
     let stop = "Jan 02 01:59:00 n systemd[1]: Stopping Lightweight Kubernetes...\n";
     let boot = "-- Boot 6169 --\n";
-    let changes = |parts: &[&str]| input::read(parts.concat().as_bytes()).unwrap().changes;
+    let changes = |parts: &[&str]| input::read_saved_log(parts.concat().as_bytes()).unwrap().changes;
 
     let upgrade =
         changes(&[&run("v1.32.0+k3s1", 0, 30), &run(old, 1, 30), stop, boot, &run(new, 2, 1), &run(new, 3, 1)]);
-    let Changes { what, way_back, has_new_binary } = upgrade.unwrap();
+    let ChangeSummary { what, way_back, has_new_binary } = upgrade.unwrap();
     assert!(has_new_binary);
     assert_eq!(what, "Since an earlier run in this log, k3s changed from v1.33.4+k3s1 to v1.34.1+k3s1.");
     assert!(
@@ -482,7 +486,7 @@ fn assert_record_is_kept(released: &str) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("k3s.json");
     std::fs::write(&path, released).unwrap();
-    let mut record = Record::open(path.clone(), &Paths::below(dir.path()), BootId([1; 16]));
+    let mut record = StabilityRecord::open(path.clone(), &Paths::below(dir.path()), BootId([1; 16]));
 
     let experience = record.experience();
     assert_eq!(Vec::from_iter(&experience.nodes), ["node-1", "node-2"]);
@@ -495,7 +499,7 @@ fn assert_record_is_kept(released: &str) {
     let written: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     testkit::whole::assert_whole(&written, released);
 
-    record.follow(&serde_json::from_value(written["worked"]["with"].clone()).unwrap());
+    record.note_fingerprint(&serde_json::from_value(written["worked"]["with"].clone()).unwrap());
     let changes = record.changes_for(&Finding::unknown()).unwrap();
     assert!(changes.what.contains("from node-1 to node-2") && changes.what.contains("10 s"), "{changes}");
 }
@@ -507,6 +511,6 @@ fn a_drop_in_is_a_change_unless_an_earlier_release_did_not_look_for_it() {
     node.write(&format!("{}/agent/etc/kubelet.conf.d/pods.conf", DATA.trim_start_matches('/')), "maxPods: 9");
     let now = node.fingerprint();
 
-    assert!(Changes::between(&before, &now, false).unwrap().what.ends_with("pods.conf was added."));
-    assert_eq!(Changes::between(&Fingerprint { covers_drop_ins: false, ..before }, &now, false), None);
+    assert!(ChangeSummary::between(&before, &now, false).unwrap().what.ends_with("pods.conf was added."));
+    assert_eq!(ChangeSummary::between(&Fingerprint { covers_drop_ins: false, ..before }, &now, false), None);
 }

@@ -2,17 +2,18 @@
 
 use super::*;
 use crate::decision::classify::tests::bench::{silent, unit, well};
-use crate::decision::classify::{Finding, Judge, Unit, readiness};
-use crate::decision::history::History;
+use crate::decision::classify::{Finding, ObservedUnit, SampleClassifier, readiness};
+use crate::decision::history::SampleHistory;
 use crate::settings::rules::words::UnitWord;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::evidence::{Reason, Verdict};
 use zeta_bft_core::protocol::types::Timestamp;
 
-fn monitor_of(role: Role) -> Monitor {
-    let credential = Credential::Certificate { certificate: Holder::Agents.certificate(), key: "/key".into() };
-    Monitor::new(&K3sConfig { credential, ..K3sConfig::new(role) })
+fn monitor_of(role: NodeRole) -> CredentialMonitor {
+    let credential =
+        ApiCredential::Certificate { certificate: CredentialHolder::Agents.certificate_path(), key: "/key".into() };
+    CredentialMonitor::new(&K3sConfig { credential, ..K3sConfig::new(role) })
 }
 
 fn status(code: u16) -> Probe {
@@ -27,11 +28,11 @@ fn later(sample: &Sample, seconds: u64) -> Sample {
     Sample { at: sample.at + Duration::from_secs(seconds), ..sample.clone() }
 }
 
-fn finding(monitor: &Monitor, sample: &Sample, word: UnitWord) -> Finding {
+fn finding(monitor: &CredentialMonitor, sample: &Sample, word: UnitWord) -> Finding {
     let state = unit(word);
-    let seen = Unit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
-    let finding = Judge::new(&monitor.config).finding(sample.at, sample, seen, &History::default());
-    readiness::unknown(&finding, sample, &state).filter(|_| monitor.fails()).unwrap_or(finding)
+    let seen = ObservedUnit { state: &state, since: Timestamp::ZERO, exit_zero: ExitZero::Operator };
+    let finding = SampleClassifier::new(&monitor.config).classify(sample.at, sample, seen, &SampleHistory::default());
+    readiness::unverified_finding(&finding, sample, &state).filter(|_| monitor.is_failing()).unwrap_or(finding)
 }
 
 #[test]
@@ -43,10 +44,10 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
         (Probe::Unable(ProbeError::CertificateRejected(rustls::AlertDescription::UnknownCA)), Ok(None), "is rejected"),
         (Probe::Unable("no key".into()), Err("no key".to_owned()), "cannot be loaded"),
     ] {
-        let mut monitor = monitor_of(Role::Server);
+        let mut monitor = monitor_of(NodeRole::Server);
         let sample = answering(probe);
-        monitor.note(&sample, Some(&unit(UnitWord::Active)), loaded.clone());
-        monitor.note(&later(&sample, 120), Some(&unit(UnitWord::Active)), loaded);
+        monitor.note_sample(&sample, Some(&unit(UnitWord::Active)), loaded.clone());
+        monitor.note_sample(&later(&sample, 120), Some(&unit(UnitWord::Active)), loaded);
 
         let running = finding(&monitor, &sample, UnitWord::Active);
         assert_eq!((running.verdict, running.reason), (Verdict::Up, Reason::CannotSee), "{text}");
@@ -58,35 +59,35 @@ fn a_failing_credential_hides_readiness_but_not_a_crash() {
 
 #[test]
 fn without_a_credential_a_denial_is_healthy_and_a_probe_that_cannot_run_is_reported() {
-    let mut monitor = Monitor::new(&K3sConfig::new(Role::Server));
+    let mut monitor = CredentialMonitor::new(&K3sConfig::new(NodeRole::Server));
     let denied = answering(status(401));
-    monitor.note(&denied, Some(&unit(UnitWord::Active)), Ok(None));
+    monitor.note_sample(&denied, Some(&unit(UnitWord::Active)), Ok(None));
     assert_eq!(finding(&monitor, &denied, UnitWord::Active).reason, Reason::Running);
     assert_eq!(monitor.credential_warnings(None), Some(vec![]));
 
     let unable = answering(Probe::Unable("no CA".into()));
     for expected in [None, None, Some(1)] {
-        monitor.note(&unable, Some(&unit(UnitWord::Active)), Err("no CA".into()));
+        monitor.note_sample(&unable, Some(&unit(UnitWord::Active)), Err("no CA".into()));
         assert_eq!(monitor.probe_warnings(&unable).as_ref().map(Vec::len), expected);
     }
 }
 
 #[test]
 fn a_refusal_counts_after_the_start_and_until_the_server_accepts_the_credential() {
-    let mut monitor = monitor_of(Role::Server);
+    let mut monitor = monitor_of(NodeRole::Server);
     let denied = answering(status(401));
     let starting = Sample { age: Some(Duration::ZERO), ..denied.clone() };
     for (sample, expected) in
         [(&starting, None), (&starting, None), (&denied, Some(1)), (&silent(), Some(1)), (&well(), Some(0))]
     {
-        monitor.note(sample, Some(&unit(UnitWord::Active)), Ok(None));
+        monitor.note_sample(sample, Some(&unit(UnitWord::Active)), Ok(None));
         assert_eq!(monitor.credential_warnings(None).as_ref().map(Vec::len), expected);
     }
 }
 
 #[test]
 fn http_403_pages_only_once_it_has_outlasted_the_start_by_the_grace_period() {
-    let mut monitor = monitor_of(Role::Server);
+    let mut monitor = monitor_of(NodeRole::Server);
     let denied = answering(status(403));
 
     for (sample, seconds, word, expected) in [
@@ -99,17 +100,17 @@ fn http_403_pages_only_once_it_has_outlasted_the_start_by_the_grace_period() {
         (&denied, 625, UnitWord::Active, Some(1)),
         (&well(), 630, UnitWord::Active, Some(0)),
     ] {
-        monitor.note(&later(sample, seconds), Some(&unit(word)), Ok(None));
+        monitor.note_sample(&later(sample, seconds), Some(&unit(word)), Ok(None));
         assert_eq!(monitor.credential_warnings(None).as_ref().map(Vec::len), expected, "at {seconds} s");
     }
 }
 
 #[test]
 fn a_worker_is_told_to_get_its_credential_from_a_server() {
-    let mut monitor = monitor_of(Role::Agent);
+    let mut monitor = monitor_of(NodeRole::Agent);
     let sample = Sample { api_query: Some(status(401)), ..answering(Probe::Off) };
-    monitor.note(&sample, Some(&unit(UnitWord::Active)), Ok(None));
-    monitor.note(&sample, Some(&unit(UnitWord::Active)), Ok(None));
+    monitor.note_sample(&sample, Some(&unit(UnitWord::Active)), Ok(None));
+    monitor.note_sample(&sample, Some(&unit(UnitWord::Active)), Ok(None));
 
     assert_eq!(finding(&monitor, &sample, UnitWord::Active).reason, Reason::CannotSee);
     assert!(monitor.credential_warnings(Some("w1")).unwrap()[0].next_step.contains("--for w1 --out DIR"));

@@ -2,23 +2,23 @@
 
 use super::*;
 use crate::decision::classify::tests::bench::well;
-use crate::probes::peers::Membership;
+use crate::probes::peers::MembershipWatch;
 use crate::probes::sample::Sample;
-use crate::probes::sample::split::Split;
+use crate::probes::sample::split::ClusterSplit;
 
 const PEER: &str = "192.0.2.2:6443";
 const DENIED: Probe = Probe::Status { code: 403, said: String::new() };
 
-fn founded(founded_ms: u64) -> Cluster {
-    Cluster { uid: format!("uid-{founded_ms}"), founded_ms }
+fn founded(founded_ms: u64) -> ClusterIdentity {
+    ClusterIdentity { uid: format!("uid-{founded_ms}"), founded_ms }
 }
 
 /// A server with one other.
 #[derive(Default)]
 struct Server {
-    membership: Membership,
+    membership: MembershipWatch,
     known: KnownPeers,
-    peers: Peers,
+    peers: PeerMonitor,
     minute: u64,
 }
 
@@ -30,12 +30,17 @@ impl Server {
         server
     }
 
-    fn rounds(&mut self, count: u64, own: Result<Cluster, Probe>, other: Result<Cluster, Probe>) -> Checked {
-        let round = Round { own, others: vec![(PEER.parse().unwrap(), other)] };
+    fn rounds(
+        &mut self,
+        count: u64,
+        own: Result<ClusterIdentity, Probe>,
+        other: Result<ClusterIdentity, Probe>,
+    ) -> Checked {
+        let round = PeerRound { own, others: vec![(PEER.parse().unwrap(), other)] };
         for _ in 0..count {
             let sample = Sample { at: Timestamp::ZERO + Duration::from_mins(self.minute), ..well() };
-            self.membership.note(&sample, &round, &mut self.known);
-            self.peers.note(sample.at, &round, &self.known);
+            self.membership.record_round(&sample, &round, &mut self.known);
+            self.peers.note_round(sample.at, &round, &self.known);
             self.minute += 1;
         }
         self.peers.checked.clone().unwrap()
@@ -87,21 +92,33 @@ fn this_servers_own_outage_is_not_counted_against_a_peer() {
 #[test]
 fn only_the_server_that_has_left_its_cluster_finds_a_split() {
     let other = PEER.parse().unwrap();
-    let younger = Some(Split::Younger { founded_ms: 9, other, other_founded_ms: 5 });
+    let younger = Some(ClusterSplit::Younger { founded_ms: 9, other, other_founded_ms: 5 });
 
     for (case, mut server, own, answer, split) in [
         ("the founder", Server::settled(), Ok(founded(9)), Ok(founded(5)), younger),
         ("the founder, just guarded", Server::default(), Ok(founded(9)), Ok(founded(5)), younger),
-        ("the founder, without rights", Server::settled(), Err(DENIED), Ok(founded(5)), Some(Split::Denied(other))),
-        ("the founder, alone", Server::settled(), Ok(founded(9)), Err(Probe::Refused), Some(Split::Changed)),
+        (
+            "the founder, without rights",
+            Server::settled(),
+            Err(DENIED),
+            Ok(founded(5)),
+            Some(ClusterSplit::Denied(other)),
+        ),
+        ("the founder, alone", Server::settled(), Ok(founded(9)), Err(Probe::Refused), Some(ClusterSplit::Changed)),
         (
             "the founder, alone and without rights",
             Server::settled(),
             Err(DENIED),
             Err(Probe::Refused),
-            Some(Split::Changed),
+            Some(ClusterSplit::Changed),
         ),
-        ("a founder whose clock is behind", Server::settled(), Ok(founded(1)), Ok(founded(5)), Some(Split::Changed)),
+        (
+            "a founder whose clock is behind",
+            Server::settled(),
+            Ok(founded(1)),
+            Ok(founded(5)),
+            Some(ClusterSplit::Changed),
+        ),
         ("the peer of that founder", Server::settled(), Ok(founded(5)), Ok(founded(1)), None),
         ("a peer, just guarded", Server::default(), Ok(founded(5)), Ok(founded(9)), None),
         ("a recreated Service", Server::settled(), Ok(founded(9)), Ok(founded(9)), None),
@@ -117,7 +134,9 @@ fn only_the_server_that_has_left_its_cluster_finds_a_split() {
 #[test]
 fn a_settled_server_asks_once_a_minute() {
     let is_due = |second| {
-        Server::settled().membership.is_due(&Sample { at: Timestamp::ZERO + Duration::from_secs(second), ..well() })
+        Server::settled()
+            .membership
+            .is_round_due(&Sample { at: Timestamp::ZERO + Duration::from_secs(second), ..well() })
     };
     assert_eq!([5, 55, 60].map(is_due), [false, false, true]);
 }

@@ -1,10 +1,10 @@
 //! Quotes a container's last error from the kubelet's log directory. Only root can, and no agent ever does.
 //!
-//! A pod that mounts the directory can put links and devices there. So each part of the path is opened by itself, without
-//! following a link. `openat2` would do that, but `RestrictSUIDSGID=` denies it.
+//! A pod that mounts the directory can put links and devices there. So each part of the path is opened by itself,
+//! without following a link. `openat2` would do that, but `RestrictSUIDSGID=` denies it.
 
 use crate::log::tail;
-use crate::settings::pods::{PodSettings, is_name};
+use crate::settings::pods::{PodSettings, is_object_name};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, openat, statat};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
@@ -16,11 +16,12 @@ use zeta_bft_untrusted::quote::{self, Always};
 /// The kubelet's default `podLogsDir`.
 pub const DIRECTORY: &str = "/var/log/pods";
 /// How much of a log's end is read, in bytes.
-const TAIL: u64 = 32 * 1024;
+const TAIL_BYTES: u64 = 32 * 1024;
 /// How many of the last lines are searched, not counting stack frames.
-const LINES: usize = 40;
+const SEARCHED_LINES: usize = 40;
 
-/// One masked line. `None` unless the operator has allowed it for the container's namespace.
+/// Quotes the last error in the log of `run`, as one line with secrets masked. Returns `None` unless the operator has
+/// allowed that for the container's namespace.
 pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) -> Option<String> {
     if !settings.quotes_logs || !settings.watches(&run.container.namespace) {
         return None;
@@ -28,13 +29,14 @@ pub fn last_error(directory: &Path, settings: &PodSettings, run: &ContainerRun) 
 
     // The kubelet deletes a run's log once the next run has ended.
     let mut numbers = run.number..=run.number.saturating_add(1);
-    let file = numbers.find_map(|number| open(directory, &run.container, number))?;
-    let (log, _) = tail::bytes(&file, TAIL).ok()?;
-    error_in(&log, run.has_failed)
+    let file = numbers.find_map(|number| open_run_log(directory, &run.container, number))?;
+    let (log, _) = tail::read_last_bytes(&file, TAIL_BYTES).ok()?;
+    quote_errors(&log, run.has_failed)
 }
 
-fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, number: u32) -> Option<File> {
-    if ![namespace, pod, uid, name].into_iter().all(|part| is_name(part)) {
+/// Opens the log of a container's run `number`. Refuses symbolic links, hard links and anything but a regular file.
+fn open_run_log(directory: &Path, Container { namespace, pod, uid, name }: &Container, number: u32) -> Option<File> {
+    if ![namespace, pod, uid, name].into_iter().all(|part| is_object_name(part)) {
         return None;
     }
 
@@ -45,7 +47,7 @@ fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, n
         parent = openat(&parent, part, reading | OFlags::DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?;
     }
 
-    // Merely opening a device can have an effect.
+    // Check the type before opening, because merely opening a device can have an effect.
     let log = format!("{number}.log");
     let found = statat(&parent, &log, AtFlags::SYMLINK_NOFOLLOW).ok()?;
     if FileType::from_raw_mode(found.st_mode) != FileType::RegularFile {
@@ -53,18 +55,20 @@ fn open(directory: &Path, Container { namespace, pod, uid, name }: &Container, n
     }
 
     let file = File::from(openat(&parent, &log, reading | OFlags::NOFOLLOW, Mode::empty()).ok()?);
-    file.metadata().is_ok_and(|opened| opened.is_file() && opened.nlink() == 1).then_some(file)
+    let opened = file.metadata().ok()?;
+    if opened.is_file() && opened.nlink() == 1 { Some(file) } else { None }
 }
 
-/// The errors at the end of a log. Of a run that has failed, the last line is quoted in any case.
-pub fn error_in(log: &[u8], has_failed: bool) -> Option<String> {
-    let lines = quote::lines(&output(&String::from_utf8_lossy(log)));
-    let last = lines[lines.len().saturating_sub(LINES)..].join("\n");
+/// Quotes the errors at the end of a container's log. If the run has failed, its last line is quoted in any case.
+pub fn quote_errors(log: &[u8], has_failed: bool) -> Option<String> {
+    let lines = quote::lines(&decode_cri_log(&String::from_utf8_lossy(log)));
+    let last = lines[lines.len().saturating_sub(SEARCHED_LINES)..].join("\n");
     quote::errors(&last, if has_failed { Always::LastLine } else { Always::Nothing }, MAX_LINE)
 }
 
-/// What the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line continues.
-fn output(log: &str) -> String {
+/// Extracts what the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line
+/// continues.
+fn decode_cri_log(log: &str) -> String {
     let mut whole = String::new();
     let mut stdout = String::new();
     let mut stderr = String::new();

@@ -12,9 +12,9 @@ mod explanation;
 mod tests;
 
 use super::client::list_events;
-use super::status::Time;
-use super::{ReadError, Report, Workload};
-use crate::probes::Target;
+use super::status::UnixSeconds;
+use super::{PodReadError, PodReport, Workload};
+use crate::probes::ApiTarget;
 use creation::CreationWatch;
 use explanation::Explanations;
 use futures_util::future::join_all;
@@ -26,10 +26,10 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
 /// The time between two lists while something fails.
-const INTERVAL: Duration = Duration::from_mins(1);
-/// The same while nothing fails. A node's three agents then ask once a minute between them.
+const FAILING_INTERVAL: Duration = Duration::from_mins(1);
+/// The time between two lists while nothing fails. A node's three agents then ask once a minute between them.
 const QUIET_INTERVAL: Duration = Duration::from_mins(3);
-/// The same until the API server has answered once.
+/// The time between two lists until the API server has answered once.
 const FIRST_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default, Deserialize)]
@@ -38,16 +38,16 @@ pub(super) struct KubernetesEvent {
     metadata: EventMetadata,
     involved_object: InvolvedObject,
     reason: String,
-    /// It may hold a Secret's value or a probe's output.
+    /// Untrusted text, which may hold a Secret's value or a probe's output.
     message: String,
-    first_timestamp: Time,
-    last_timestamp: Time,
+    first_timestamp: UnixSeconds,
+    last_timestamp: UnixSeconds,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct EventMetadata {
-    creation_timestamp: Time,
+    creation_timestamp: UnixSeconds,
 }
 
 #[derive(Default, Deserialize)]
@@ -62,13 +62,14 @@ struct InvolvedObject {
 }
 
 impl KubernetesEvent {
-    /// The time of its first occurrence. A controller reuses the timestamp of an Event that has long expired, so the object's
-    /// own age counts too.
+    /// The time of the first occurrence. A controller may reuse the timestamp of an Event that has long expired, so a
+    /// later creation time of the Event object takes precedence.
     fn first_at(&self) -> u64 {
         self.first_timestamp.0.max(self.metadata.creation_timestamp.0).min(self.last_at())
     }
 
-    /// The time of its last occurrence. An Event that was written through `events.k8s.io` has no timestamps of its own here.
+    /// The time of the last occurrence. An Event that was written through `events.k8s.io` has only a creation time
+    /// here.
     fn last_at(&self) -> u64 {
         if self.last_timestamp.0 == 0 { self.metadata.creation_timestamp.0 } else { self.last_timestamp.0 }
     }
@@ -79,7 +80,7 @@ impl KubernetesEvent {
     }
 }
 
-/// One watched namespace of a server.
+/// Polls one namespace for controllers that cannot create a pod. Only a server does this.
 #[derive(Debug)]
 struct ControllerWatch {
     namespace: String,
@@ -89,6 +90,7 @@ struct ControllerWatch {
     has_answer: bool,
 }
 
+/// Lists Events when they are due, and keeps what they add to the report of failing pods.
 #[derive(Debug)]
 pub(super) struct EventWatch {
     controllers: Vec<ControllerWatch>,
@@ -115,19 +117,20 @@ impl EventWatch {
         }
     }
 
-    /// Makes the requests that are due. It comes before the warnings, so that the first page has the cause.
-    pub(super) async fn refresh(&mut self, target: &Target, report: &Report) {
+    /// Makes the requests that are due. Call it before building the warnings, so that the first page has the cause.
+    pub(super) async fn refresh(&mut self, target: &ApiTarget, report: &PodReport) {
         let due = self.controllers.iter_mut().filter(|watch| watch.due <= clock::now());
         join_all(due.map(|watch| watch.refresh(target))).await;
 
-        let failing: BTreeSet<_> = explanation::wanted(report).map(|(workload, _)| workload.clone()).collect();
+        let failing: BTreeSet<_> =
+            explanation::explainable_pods(report).map(|(workload, _)| workload.clone()).collect();
         if failing.is_empty() {
             self.explanations = Explanations::default();
         } else if !failing.is_subset(&self.explained) || self.explain_at <= clock::now() {
-            self.explain_at = clock::now() + INTERVAL;
-            self.explanations.forget_all_but(report);
+            self.explain_at = clock::now() + FAILING_INTERVAL;
+            self.explanations.retain_failing_pods(report);
             for namespace in failing.iter().map(|workload| &workload.namespace).collect::<BTreeSet<_>>() {
-                let on_event = |event| self.explanations.offer(&event, report);
+                let on_event = |event| self.explanations.keep_if_newest(&event, report);
                 // After an error, the pods keep the explanations that they have.
                 let _ = list_events(target, namespace, "type%3DWarning,involvedObject.kind%3DPod", on_event).await;
             }
@@ -136,8 +139,8 @@ impl EventWatch {
     }
 
     /// Adds the controllers that cannot create pods, and the Events that explain the pods of `report`.
-    pub(super) fn add_to(&self, report: &mut Report, now: u64) {
-        self.explanations.apply(report);
+    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
+        self.explanations.annotate_pods(report);
         for watch in &self.controllers {
             watch.creation.add_to(report, now);
             report.is_complete &= watch.has_answer;
@@ -146,35 +149,37 @@ impl EventWatch {
 }
 
 impl ControllerWatch {
-    async fn refresh(&mut self, target: &Target) {
-        let result = self.read(target).await;
-        if let Err(ReadError::Response(error)) = &result {
+    /// Lists the namespace's Events, and schedules the next list according to the result.
+    async fn refresh(&mut self, target: &ApiTarget) {
+        let result = self.list_creation_events(target).await;
+        if let Err(PodReadError::Response(error)) = &result {
             warn!(namespace = self.namespace, error, "cannot list Events");
         }
         match result {
             Ok(()) => {}
-            Err(ReadError::Forbidden) => self.creation = CreationWatch::default(),
+            Err(PodReadError::Forbidden) => self.creation = CreationWatch::default(),
             Err(_) => self.creation.note_unreadable(),
         }
 
-        let is_silent = matches!(result, Err(ReadError::Unreachable | ReadError::NotReady));
+        let is_silent = matches!(result, Err(PodReadError::Unreachable | PodReadError::NotReady));
         self.has_answer |= !is_silent;
         let interval = if !self.has_answer {
             FIRST_INTERVAL
         } else if is_silent || self.creation.has_failures() {
-            INTERVAL
+            FAILING_INTERVAL
         } else {
             QUIET_INTERVAL
         };
         self.due = clock::now() + interval;
     }
 
-    async fn read(&mut self, target: &Target) -> Result<(), ReadError> {
-        let mut listed = creation::Listed::default();
+    /// Lists the failures to create a pod and, if there are any, the Events that may have ended them.
+    async fn list_creation_events(&mut self, target: &ApiTarget) -> Result<(), PodReadError> {
+        let mut listed = creation::CreationEvents::default();
         list_events(target, &self.namespace, "reason%3DFailedCreate", |event| listed.add_failure(&event)).await?;
 
         let now = clock::unix().as_secs();
-        if self.creation.needs_successes(&listed, now) {
+        if self.creation.needs_success_events(&listed, now) {
             let on_event = |event| listed.add_success(&event);
             list_events(target, &self.namespace, "reason%3DSuccessfulCreate", on_event).await?;
             let on_event = |event| listed.add_scaling(&event);

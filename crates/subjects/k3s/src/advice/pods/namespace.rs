@@ -1,7 +1,7 @@
 //! The known pods of one namespace, and whether that knowledge is current.
 
-use super::status::{Object, Pod, Times};
-use super::{ReadError, Report, Unreadable};
+use super::status::{ClockTimes, PodObject, PodSummary};
+use super::{PodReadError, PodReport, UnreadableNamespace};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,122 +15,137 @@ const MAX_DELETED: usize = 1000;
 
 /// Pods, keyed by their Kubernetes UID.
 #[derive(Debug, Default)]
-pub(super) struct Pods(BTreeMap<String, Pod>);
+pub(super) struct PodsByUid(BTreeMap<String, PodSummary>);
 
-impl Pods {
-    fn insert(&mut self, object: &Object, pod: Pod) -> Result<(), ReadError> {
+impl PodsByUid {
+    fn insert(&mut self, object: &PodObject, pod: PodSummary) -> Result<(), PodReadError> {
         if self.0.len() >= MAX_PODS && !self.0.contains_key(&object.metadata.uid) {
-            return Err(ReadError::Response(format!("over {MAX_PODS} pods there are on this node, or on none")));
+            return Err(PodReadError::Response(format!("over {MAX_PODS} pods there are on this node, or on none")));
         }
         self.0.insert(object.metadata.uid.clone(), pod);
         Ok(())
     }
 }
 
+/// The known pods of one namespace: either those on this node, or the unscheduled ones.
 #[derive(Debug)]
-pub(super) struct Namespace {
+pub(super) struct NamespaceCache {
     pub(super) name: String,
     /// True if this tracks the namespace's unscheduled pods, false if it tracks those on this node.
     pub(super) is_unscheduled: bool,
-    state: Mutex<State>,
+    state: Mutex<NamespaceState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    pods: Pods,
+struct NamespaceState {
+    pods: PodsByUid,
     /// Recently evicted pods that have been deleted. They are kept for reporting, because DaemonSets and StatefulSets
     /// delete evicted pods at once.
-    deleted: Vec<Pod>,
+    deleted: Vec<PodSummary>,
     is_watched: bool,
     /// The Unix time at which `pods` was last up to date. While the watch is down, pods are evaluated at this time
     /// instead of now.
     current_at: u64,
     /// The last error, and when errors of its kind began.
-    error: Option<(ReadError, Timestamp)>,
+    error: Option<(PodReadError, Timestamp)>,
 }
 
-impl State {
-    fn remember(&mut self, gone: impl IntoIterator<Item = Pod>, now: u64) {
+impl NamespaceState {
+    /// Keeps the recently evicted pods among the deleted pods `gone`, and forgets older evictions.
+    fn remember_evicted(&mut self, gone: impl IntoIterator<Item = PodSummary>, now: u64) {
         self.deleted.extend(gone);
         self.deleted.retain(|pod| pod.is_evicted(now));
         self.deleted.drain(..self.deleted.len().saturating_sub(MAX_DELETED));
     }
 }
 
-impl Namespace {
+impl NamespaceCache {
     pub(super) fn new(name: String) -> Self {
         Self { name, is_unscheduled: false, state: Mutex::default() }
     }
 
-    pub(super) fn unscheduled(name: String) -> Self {
+    pub(super) fn for_unscheduled_pods(name: String) -> Self {
         Self { is_unscheduled: true, ..Self::new(name) }
     }
 
     pub(super) fn is_watched(&self) -> bool {
-        self.state().is_watched
+        self.lock_state().is_watched
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, NamespaceState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a pod to `list`, which will replace the known pods once the API server's whole pod list has been read.
-    pub(super) fn collect(&self, list: &mut Pods, object: &Object, times: Times) -> Result<(), ReadError> {
-        list.insert(object, Pod::new(object, self.state().pods.0.get(&object.metadata.uid), times))
+    pub(super) fn add_to_listing(
+        &self,
+        list: &mut PodsByUid,
+        object: &PodObject,
+        times: ClockTimes,
+    ) -> Result<(), PodReadError> {
+        let pod = PodSummary::new(object, self.lock_state().pods.0.get(&object.metadata.uid), times);
+        list.insert(object, pod)
     }
 
     /// Replaces the stored pods with `list`, a full listing of the namespace from the API server.
-    pub(super) fn replace(&self, list: Pods, now: u64) {
-        let mut state = self.state();
+    pub(super) fn replace_pods(&self, list: PodsByUid, now: u64) {
+        let mut state = self.lock_state();
         let mut gone = std::mem::replace(&mut state.pods, list).0;
         gone.retain(|uid, _| !state.pods.0.contains_key(uid));
-        state.remember(gone.into_values(), now);
+        state.remember_evicted(gone.into_values(), now);
         state.current_at = now;
     }
 
-    pub(super) fn update(&self, object: &Object, times: Times) -> Result<(), ReadError> {
-        let pods = &mut self.state().pods;
-        let pod = Pod::new(object, pods.0.get(&object.metadata.uid), times);
+    pub(super) fn update_pod(&self, object: &PodObject, times: ClockTimes) -> Result<(), PodReadError> {
+        let pods = &mut self.lock_state().pods;
+        let pod = PodSummary::new(object, pods.0.get(&object.metadata.uid), times);
         pods.insert(object, pod)
     }
 
-    pub(super) fn remove(&self, object: &Object, times: Times) {
-        let mut state = self.state();
+    pub(super) fn remove_pod(&self, object: &PodObject, times: ClockTimes) {
+        let mut state = self.lock_state();
         state.pods.0.remove(&object.metadata.uid);
-        state.remember([Pod::new(object, None, times)], times.now);
+        state.remember_evicted([PodSummary::new(object, None, times)], times.now);
     }
 
     pub(super) fn set_watched(&self) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         state.is_watched = true;
         state.error = None;
     }
 
-    pub(super) fn set_unreadable(&self, error: ReadError, now: u64) {
-        let mut state = self.state();
+    /// Records that the watch has failed with `error`. The known pods are kept.
+    pub(super) fn set_unreadable(&self, error: PodReadError, now: u64) {
+        let mut state = self.lock_state();
         if std::mem::take(&mut state.is_watched) {
             state.current_at = now;
         }
-        let same = state.error.take().filter(|(earlier, _)| discriminant(earlier) == discriminant(&error));
-        state.error = Some((error, same.map_or_else(clock::now, |(_, since)| since)));
+
+        let since = match &state.error {
+            Some((earlier, since)) if discriminant(earlier) == discriminant(&error) => *since,
+            _ => clock::now(),
+        };
+        state.error = Some((error, since));
     }
 
-    pub(super) fn add_to(&self, report: &mut Report, now: u64) {
-        let state = self.state();
+    /// Adds this namespace's failing pods, its number of watched pods and any read error to `report`.
+    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
+        let state = self.lock_state();
         let now = if state.is_watched { now } else { state.current_at };
         for pod in state.pods.0.values().chain(&state.deleted) {
-            report.may_fail |= pod.may_fail(now);
-            if let Some(found) = pod.failing(now) {
-                report.add(&pod.workload, found.clone());
+            report.may_fail |= pod.has_upcoming_fault(now);
+            if let Some(found) = pod.fault_at(now) {
+                report.add_failing_pod(&pod.workload, found.clone());
             }
         }
         if state.is_watched && !self.is_unscheduled {
             report.watched += state.pods.0.len();
         }
+
         let is_listed = report.unreadable.iter().any(|other| other.namespace == self.name);
-        if let Some((error, since)) = state.error.clone().filter(|_| !is_listed) {
+        if !is_listed && let Some((error, since)) = state.error.clone() {
             let lasted = clock::now().saturating_since(since);
-            report.unreadable.push(Unreadable { namespace: self.name.clone(), error, lasted });
+            report.unreadable.push(UnreadableNamespace { namespace: self.name.clone(), error, lasted });
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Cuts a stream of JSON into its objects, so that a list of any length is parsed one pod at a time.
 
-use super::ReadError;
+use super::PodReadError;
 
 /// Maximum size of one Kubernetes object as JSON. This is well above 1.5 MiB, the most that etcd stores by default.
 const MAX_OBJECT: usize = 4 * 1024 * 1024;
 
 /// Finds the objects at one nesting depth. It does not validate the JSON; the parser that gets each object does.
 #[derive(Debug, Default)]
-pub(super) struct Splitter {
+pub(super) struct JsonSplitter {
     /// The nesting depth of the objects to extract: how many `{` and `[` enclose them.
     wanted: usize,
     depth: usize,
@@ -19,14 +19,14 @@ pub(super) struct Splitter {
     rest: Vec<u8>,
 }
 
-impl Splitter {
-    /// Finds the items of `{"items": [ITEM, ITEM]}`.
-    pub(super) fn of_list() -> Self {
+impl JsonSplitter {
+    /// Creates a splitter for the items of `{"items": [ITEM, ITEM]}`.
+    pub(super) fn for_list() -> Self {
         Self { wanted: 2, ..Self::default() }
     }
 
     /// Creates a splitter for a Kubernetes watch stream, in which each event is a top-level JSON object.
-    pub(super) fn of_events() -> Self {
+    pub(super) fn for_watch_stream() -> Self {
         Self::default()
     }
 
@@ -34,8 +34,8 @@ impl Splitter {
     pub(super) fn feed(
         &mut self,
         bytes: &[u8],
-        mut found: impl FnMut(&[u8]) -> Result<(), ReadError>,
-    ) -> Result<(), ReadError> {
+        mut found: impl FnMut(&[u8]) -> Result<(), PodReadError>,
+    ) -> Result<(), PodReadError> {
         for &byte in bytes {
             let was_inside = self.depth > self.wanted;
             match byte {
@@ -60,12 +60,13 @@ impl Splitter {
         }
 
         if self.object.len().max(self.rest.len()) > MAX_OBJECT {
-            return Err(ReadError::Response(format!("the API server sent an object of over {MAX_OBJECT} bytes")));
+            return Err(PodReadError::Response(format!("the API server sent an object of over {MAX_OBJECT} bytes")));
         }
         Ok(())
     }
 
-    pub(super) fn rest(&self) -> &[u8] {
+    /// The JSON outside the extracted objects, with a `0` in place of each.
+    pub(super) fn remaining_json(&self) -> &[u8] {
         &self.rest
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! Only the fields declared in this module are parsed. A container's termination message is left out, because it can
 //! quote the container's log. The kubelet's other messages are kept only where they cannot hold a Secret's value
-//! ([`Waiting::safe_message`]). All times are Unix time in seconds.
+//! ([`WaitingState::safe_message`]). All times are Unix time in seconds.
 
 pub(super) mod describe;
 mod readiness;
 
-use super::{FailingPod, Fault, Workload};
-use crate::settings::pods::{is_cron_suffix, is_name, is_word};
-use readiness::Unready;
+use super::{FailingPod, PodFault, Workload};
+use crate::settings::pods::{is_alphanumeric_word, is_cron_suffix, is_object_name};
+use readiness::UnreadyPeriod;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
 use zeta_bft_host::dates::unix_ms;
@@ -28,7 +28,7 @@ pub(super) const PENDING_GRACE: u64 = 15 * 60;
 /// The workloads whose pods are meant to be ready. A Job's pod need not be.
 const SERVING_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "StatefulSet"];
 /// The exit statuses after SIGKILL and SIGTERM.
-const KILLED: [i32; 2] = [137, 143];
+const KILLED_STATUSES: [i32; 2] = [137, 143];
 /// How long an eviction is reported, in seconds. The evicted Pod object's lifetime is no guide: it may stay for months,
 /// or be deleted at once.
 pub(super) const EVICTION_SHOWN: u64 = 30 * 60;
@@ -46,7 +46,7 @@ const PULL_ERRORS: [&str; 7] = [
 ];
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Times {
+pub(super) struct ClockTimes {
     pub(super) now: u64,
     /// When the node booted.
     pub(super) boot: u64,
@@ -55,21 +55,21 @@ pub(super) struct Times {
 /// A pod as the API server sends it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Object {
-    pub(super) metadata: Metadata,
-    status: Status,
+pub(super) struct PodObject {
+    pub(super) metadata: ObjectMetadata,
+    status: PodStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Metadata {
+pub(super) struct ObjectMetadata {
     pub(super) uid: String,
     pub(super) resource_version: String,
     name: String,
     namespace: String,
-    creation_timestamp: Time,
-    deletion_timestamp: Option<Time>,
-    owner_references: Vec<Owner>,
+    creation_timestamp: UnixSeconds,
+    deletion_timestamp: Option<UnixSeconds>,
+    owner_references: Vec<OwnerReference>,
     labels: Labels,
     annotations: Annotations,
 }
@@ -89,7 +89,7 @@ struct Labels {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Owner {
+struct OwnerReference {
     kind: String,
     name: String,
     controller: bool,
@@ -97,82 +97,84 @@ struct Owner {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Status {
+struct PodStatus {
     phase: String,
     reason: String,
     message: String,
-    start_time: Time,
-    conditions: Vec<Condition>,
-    init_container_statuses: Vec<Container>,
-    container_statuses: Vec<Container>,
+    start_time: UnixSeconds,
+    conditions: Vec<PodCondition>,
+    init_container_statuses: Vec<ContainerStatus>,
+    container_statuses: Vec<ContainerStatus>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Condition {
+struct PodCondition {
     r#type: String,
     status: String,
     reason: String,
     message: String,
-    last_transition_time: Time,
+    last_transition_time: UnixSeconds,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Container {
+struct ContainerStatus {
     name: String,
     ready: bool,
     restart_count: u32,
-    state: State,
-    last_state: State,
+    state: ContainerState,
+    last_state: ContainerState,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct State {
-    waiting: Option<Waiting>,
-    running: Option<Run>,
-    terminated: Option<Run>,
+struct ContainerState {
+    waiting: Option<WaitingState>,
+    running: Option<RunState>,
+    terminated: Option<RunState>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Waiting {
+struct WaitingState {
     reason: String,
     message: String,
 }
 
-impl Waiting {
+impl WaitingState {
     /// Returns the message if it is known not to contain a Secret's value, and otherwise "". A Secret can leak when a
     /// message quotes a command or path in which the kubelet has expanded `$(VARIABLE)`.
     fn safe_message(&self) -> &str {
-        let names_missing_object = || {
-            let rest = ["secret \"", "configmap \""].into_iter().find_map(|start| self.message.strip_prefix(start));
-            rest.and_then(|rest| rest.strip_suffix("\" not found")).is_some_and(is_name)
-        };
         let is_safe = match self.reason.as_str() {
             "CrashLoopBackOff" => true,
-            "CreateContainerConfigError" => names_missing_object(),
+            "CreateContainerConfigError" => self.missing_object_name().is_some_and(is_object_name),
             reason => PULL_ERRORS.contains(&reason),
         };
         if is_safe { &self.message } else { "" }
+    }
+
+    /// The name of the Secret or ConfigMap, if the message only says that one was not found.
+    fn missing_object_name(&self) -> Option<&str> {
+        let rest = ["secret \"", "configmap \""].into_iter().find_map(|start| self.message.strip_prefix(start))?;
+        rest.strip_suffix("\" not found")
     }
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Run {
-    started_at: Time,
-    finished_at: Time,
+struct RunState {
+    started_at: UnixSeconds,
+    finished_at: UnixSeconds,
     exit_code: i32,
     reason: String,
 }
 
 /// A timestamp in Unix seconds; 0 if it is missing or invalid.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Time(pub(super) u64);
+pub(super) struct UnixSeconds(pub(super) u64);
 
-impl<'de> Deserialize<'de> for Time {
+impl<'de> Deserialize<'de> for UnixSeconds {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
         Ok(Self(text.as_deref().and_then(unix_ms).unwrap_or(0) / 1000))
@@ -181,165 +183,184 @@ impl<'de> Deserialize<'de> for Time {
 
 /// A pod's owner, restart counts and faults. The rest of the API object is discarded.
 #[derive(Debug)]
-pub(super) struct Pod {
+pub(super) struct PodSummary {
     pub(super) workload: Workload,
     /// One entry per container, in the order of the pod's status.
-    restarts: Vec<Restarts>,
-    unready: Option<Unready>,
+    restarts: Vec<RestartCounts>,
+    unready: Option<UnreadyPeriod>,
     /// The pod's faults in order of priority, each with the range of Unix time during which it is reported. Recomputed
     /// when the pod's status changes.
     faults: Vec<(Range<u64>, FailingPod)>,
 }
 
 #[derive(Debug)]
-struct Restarts {
+struct RestartCounts {
     container: String,
     total: u32,
     /// Restarts since the container last ran for [`STABLE_RUN`].
     in_a_row: u32,
 }
 
-impl Pod {
+impl PodSummary {
     /// Summarises a pod's API object. `before` is the previous state of the same pod, if it is known.
-    pub(super) fn new(object: &Object, before: Option<&Self>, times: Times) -> Self {
-        let restarts: Vec<_> = object.containers().map(|(container, _)| container.restarts(before, times)).collect();
+    pub(super) fn new(object: &PodObject, before: Option<&Self>, times: ClockTimes) -> Self {
+        let restarts: Vec<_> =
+            object.containers().map(|(container, _)| container.count_restarts(before, times)).collect();
         let workload = object.metadata.workload();
-        let stuck = object.stuck(times);
-        let must_serve = stuck.is_none() && SERVING_KINDS.iter().any(|kind| workload.is_a(kind));
-        let unready = Unready::of(object, before.and_then(|pod| pod.unready), times).filter(|_| must_serve);
+        let stuck = object.stuck_fault(times);
+        let must_serve = stuck.is_none() && SERVING_KINDS.iter().any(|kind| workload.has_kind(kind));
+        let unready_before = before.and_then(|pod| pod.unready);
+        let unready = if must_serve { UnreadyPeriod::from_status(object, unready_before, times) } else { None };
         let not_ready = unready.and_then(|unready| unready.fault(object));
 
         let faults = match object.status.phase.as_str() {
-            "Failed" if object.status.reason == "Evicted" => vec![object.eviction()],
+            "Failed" if object.status.reason == "Evicted" => vec![object.eviction_fault()],
             "Failed" | "Succeeded" => Vec::new(),
             _ if object.metadata.deletion_timestamp.is_some() => Vec::new(),
-            _ => object.crash_loop(&restarts).into_iter().chain(stuck).chain(not_ready).collect(),
+            _ => object.crash_loop_fault(&restarts).into_iter().chain(stuck).chain(not_ready).collect(),
         };
         Self { workload, restarts, unready, faults }
     }
 
-    pub(super) fn failing(&self, now: u64) -> Option<&FailingPod> {
+    /// The most important fault that is reported at `now`, if any.
+    pub(super) fn fault_at(&self, now: u64) -> Option<&FailingPod> {
         self.faults.iter().find(|(period, _)| period.contains(&now)).map(|(_, pod)| pod)
     }
 
-    pub(super) fn may_fail(&self, now: u64) -> bool {
+    /// Whether the pod will count as failing after `now` if its status does not change.
+    pub(super) fn has_upcoming_fault(&self, now: u64) -> bool {
         self.faults.iter().any(|(period, _)| period.start > now)
     }
 
     pub(super) fn is_evicted(&self, now: u64) -> bool {
-        self.failing(now).is_some_and(|pod| pod.fault == Fault::Evicted)
+        self.fault_at(now).is_some_and(|pod| pod.fault == PodFault::Evicted)
     }
 }
 
-impl Object {
+impl PodObject {
     /// Each container, and whether it is an init container.
-    fn containers(&self) -> impl Iterator<Item = (&Container, bool)> {
+    fn containers(&self) -> impl Iterator<Item = (&ContainerStatus, bool)> {
         let init = self.status.init_container_statuses.iter().map(|container| (container, true));
         init.chain(self.status.container_statuses.iter().map(|container| (container, false))).take(MAX_CONTAINERS)
     }
 
-    fn failing(
+    fn to_failing_pod(
         &self,
-        fault: Fault,
-        container: Option<&Container>,
+        fault: PodFault,
+        container: Option<&ContainerStatus>,
         detail: impl Into<Sentence>,
         message: &str,
     ) -> FailingPod {
         FailingPod {
-            name: name(&self.metadata.name),
+            name: sanitised_name(&self.metadata.name),
             uid: self.metadata.kubelets_uid(),
             events_since: None,
             fault,
-            container: container.map(|container| name(&container.name)),
-            run: container.and_then(|container| self.telling_run(fault, container)),
+            container: container.map(|container| sanitised_name(&container.name)),
+            run: container.and_then(|container| self.run_to_quote(fault, container)),
             detail: detail.into(),
             message: (!message.is_empty()).then(|| untrusted::line(message)),
         }
     }
 
     /// The run of `container` whose log may explain `fault`.
-    fn telling_run(&self, fault: Fault, container: &Container) -> Option<ContainerRun> {
+    fn run_to_quote(&self, fault: PodFault, container: &ContainerStatus) -> Option<ContainerRun> {
         let (number, has_failed) = match fault {
-            Fault::CrashLoop => {
+            PodFault::CrashLoop => {
                 // A container that ran out of memory had no chance to log that.
                 let exit = container.last_exit().filter(|exit| exit.reason != "OOMKilled")?;
                 let number = container.restart_count.saturating_sub(container.state.running.is_some().into());
-                (number, exit.exit_code != 0 && !KILLED.contains(&exit.exit_code))
+                (number, exit.exit_code != 0 && !KILLED_STATUSES.contains(&exit.exit_code))
             }
-            Fault::NotReady => (container.restart_count, false),
-            Fault::ImagePull | Fault::Pending | Fault::NotCreated | Fault::Evicted => return None,
+            PodFault::NotReady => (container.restart_count, false),
+            PodFault::ImagePull | PodFault::Pending | PodFault::NotCreated | PodFault::Evicted => return None,
         };
 
         let container = warnings::Container {
-            namespace: name(&self.metadata.namespace),
-            pod: name(&self.metadata.name),
+            namespace: sanitised_name(&self.metadata.namespace),
+            pod: sanitised_name(&self.metadata.name),
             uid: self.metadata.kubelets_uid(),
-            name: name(&container.name),
+            name: sanitised_name(&container.name),
         };
         Some(ContainerRun { container, number, has_failed })
     }
 
-    fn condition(&self, kind: &str) -> Option<&Condition> {
+    fn condition(&self, kind: &str) -> Option<&PodCondition> {
         self.status.conditions.iter().find(|found| found.r#type == kind)
     }
 
-    fn changed_at(&self, condition: &str) -> Option<u64> {
+    fn condition_changed_at(&self, condition: &str) -> Option<u64> {
         self.condition(condition).map(|found| found.last_transition_time.0)
     }
 
-    fn eviction(&self) -> (Range<u64>, FailingPod) {
+    /// Describes the pod's eviction, with the period during which it is reported.
+    fn eviction_fault(&self) -> (Range<u64>, FailingPod) {
         // Estimate when the pod was evicted from its status conditions. A pod that the kubelet refused to admit has
         // none, so fall back to its start or creation time.
-        let changed = self.changed_at("DisruptionTarget").or_else(|| self.changed_at("Ready")).unwrap_or(0);
+        let changed =
+            self.condition_changed_at("DisruptionTarget").or_else(|| self.condition_changed_at("Ready")).unwrap_or(0);
         let at = changed.max(self.status.start_time.0).max(self.metadata.creation_timestamp.0);
-        (0..at + EVICTION_SHOWN, self.failing(Fault::Evicted, None, "evicted", &self.status.message))
+        (0..at + EVICTION_SHOWN, self.to_failing_pod(PodFault::Evicted, None, "evicted", &self.status.message))
     }
 
     /// Detects a crash loop by counting restarts. `CrashLoopBackOff` is not a reliable sign: it appears after a single
     /// crash, and a looping container is often `running` or `terminated` instead.
-    fn crash_loop(&self, restarts: &[Restarts]) -> Option<(Range<u64>, FailingPod)> {
+    fn crash_loop_fault(&self, restarts: &[RestartCounts]) -> Option<(Range<u64>, FailingPod)> {
         let looping = self.containers().zip(restarts).filter(|((container, is_init), restarts)| {
             restarts.in_a_row >= LOOP_RESTARTS && !container.has_completed(*is_init)
         });
-        let until = |container: &Container| {
+        let reported_until = |container: &ContainerStatus| {
             container.state.running.as_ref().map_or(u64::MAX, |run| run.started_at.0 + STABLE_RUN)
         };
-        let container = looping.map(|((container, _), _)| container).max_by_key(|container| until(container))?;
+        let container =
+            looping.map(|((container, _), _)| container).max_by_key(|container| reported_until(container))?;
+
         let exit = container.last_exit();
-        let exit = exit.map(|exit| format!(", last with status {} ({})", exit.exit_code, word(&exit.reason)));
+        let exit =
+            exit.map(|exit| format!(", last with status {} ({})", exit.exit_code, sanitised_reason(&exit.reason)));
         let count = Figure::Count(container.restart_count.into());
-        let now = if container.ready { "; it is ready now" } else { "" };
+        let ready_note = if container.ready { "; it is ready now" } else { "" };
         let detail = sentence![
             "container ",
-            name(&container.name),
+            sanitised_name(&container.name),
             " restarted ",
             count,
             " times",
             exit.unwrap_or_default(),
-            now
+            ready_note
         ];
-        let message = container.state.waiting.as_ref().map_or("", Waiting::safe_message);
-        let pod = self.failing(Fault::CrashLoop, Some(container), detail, message);
+        let message = container.state.waiting.as_ref().map_or("", WaitingState::safe_message);
+        let pod = self.to_failing_pod(PodFault::CrashLoop, Some(container), detail, message);
 
-        // The kubelet writes at most one Event in five minutes about a pod that has had many.
+        // Accept Events from well before the last exit, because the kubelet writes at most one Event in five minutes
+        // about a pod that has had many.
         let events_since = container.last_exit().map(|exit| exit.finished_at.0.saturating_sub(STABLE_RUN));
-        Some((0..until(container), FailingPod { events_since, ..pod }))
+        Some((0..reported_until(container), FailingPod { events_since, ..pod }))
     }
 
     /// Detects a pod that is unscheduled, or has a container that does not start. The `Pending` phase alone is not
     /// enough, because after a reboot such a pod can still be in phase `Running`.
-    fn stuck(&self, times: Times) -> Option<(Range<u64>, FailingPod)> {
-        let changed = self.changed_at("Ready").or_else(|| self.changed_at("PodScheduled"));
+    fn stuck_fault(&self, times: ClockTimes) -> Option<(Range<u64>, FailingPod)> {
+        let changed = self.condition_changed_at("Ready").or_else(|| self.condition_changed_at("PodScheduled"));
+        let waiting_since = match changed {
+            None | Some(0) => self.metadata.creation_timestamp.0,
+            Some(at) => at,
+        };
         // Measure the wait from boot at the earliest, so that the node's downtime does not count.
-        let since = changed.filter(|at| *at > 0).unwrap_or(self.metadata.creation_timestamp.0).max(times.boot);
+        let since = waiting_since.max(times.boot);
 
         if let Some(unplaced) = self.condition("PodScheduled").filter(|scheduled| scheduled.status == "False") {
-            let detail = format!("the scheduler has not placed it on any node ({})", word(&unplaced.reason));
+            // Do not report a pod that a scheduling gate holds back, because that is intentional.
+            if unplaced.reason == "SchedulingGated" {
+                return None;
+            }
+
+            let detail =
+                format!("the scheduler has not placed it on any node ({})", sanitised_reason(&unplaced.reason));
             // The Kubernetes scheduler's message is safe to show: the scheduler reads no Secrets, so it cannot quote
             // one.
-            let pod = self.failing(Fault::Pending, None, detail, &unplaced.message);
-            // Do not report a pod that a scheduling gate holds back, because that is intentional.
-            return (unplaced.reason != "SchedulingGated").then_some((since + PENDING_GRACE..u64::MAX, pod));
+            let pod = self.to_failing_pod(PodFault::Pending, None, detail, &unplaced.message);
+            return Some((since + PENDING_GRACE..u64::MAX, pod));
         }
 
         let waiting = || {
@@ -348,59 +369,67 @@ impl Object {
             all.filter(|(_, waiting)| waiting.reason != "CrashLoopBackOff")
         };
         let pulling = waiting().find(|(_, waiting)| PULL_ERRORS.contains(&waiting.reason.as_str()));
-        let (fault, grace) =
-            if pulling.is_some() { (Fault::ImagePull, PULL_GRACE) } else { (Fault::Pending, PENDING_GRACE) };
+        let fault = if pulling.is_some() { PodFault::ImagePull } else { PodFault::Pending };
+        let grace = if pulling.is_some() { PULL_GRACE } else { PENDING_GRACE };
 
         // Prefer any other reason to `PodInitializing`, which only means that the container is waiting for an init
         // container.
         let culprit = pulling.or_else(|| waiting().min_by_key(|(_, waiting)| waiting.reason == "PodInitializing"));
         let pod = match culprit {
             Some((container, waiting)) => {
-                let detail = format!("container {} is waiting ({})", name(&container.name), word(&waiting.reason));
-                self.failing(fault, Some(container), detail, waiting.safe_message())
+                let detail = format!(
+                    "container {} is waiting ({})",
+                    sanitised_name(&container.name),
+                    sanitised_reason(&waiting.reason)
+                );
+                self.to_failing_pod(fault, Some(container), detail, waiting.safe_message())
             }
-            None if self.status.phase == "Pending" => self.failing(fault, None, "no container has started", ""),
+            None if self.status.phase == "Pending" => self.to_failing_pod(fault, None, "no container has started", ""),
             None => return None,
         };
         Some((since + grace..u64::MAX, FailingPod { events_since: Some(since), ..pod }))
     }
 }
 
-impl Container {
-    fn last_exit(&self) -> Option<&Run> {
+impl ContainerStatus {
+    fn last_exit(&self) -> Option<&RunState> {
         self.state.terminated.as_ref().or(self.last_state.terminated.as_ref())
     }
 
     /// Whether the container has finished successfully. False for a non-init container that exited with status 0 twice
     /// in a row, because it is being restarted in a loop.
     fn has_completed(&self, is_init: bool) -> bool {
-        let succeeded = |state: &State| state.terminated.as_ref().is_some_and(|run| run.exit_code == 0);
+        let succeeded = |state: &ContainerState| state.terminated.as_ref().is_some_and(|run| run.exit_code == 0);
         succeeded(&self.state) && (is_init || !succeeded(&self.last_state))
     }
 
-    fn restarts(&self, before: Option<&Pod>, times: Times) -> Restarts {
-        let container = name(&self.name);
+    /// Counts the container's total and consecutive restarts. `before` is the pod's previous state, if it is known.
+    fn count_restarts(&self, before: Option<&PodSummary>, times: ClockTimes) -> RestartCounts {
+        let container = sanitised_name(&self.name);
         let total = self.restart_count;
         // Count a start time of 0 (1970-01-01) as a short run, because containerd reports it for a container that could
         // not start.
-        let was_short = |run: &Run| run.started_at.0 == 0 || run.finished_at.0 < run.started_at.0 + STABLE_RUN;
-        let before = before.map(|pod| pod.restarts.iter().find(|known| known.container == container));
+        let was_short = |run: &RunState| run.started_at.0 == 0 || run.finished_at.0 < run.started_at.0 + STABLE_RUN;
+
         let in_a_row = match (self.last_exit().map(was_short), before) {
             (Some(false), _) => 0,
-            (_, Some(Some(known))) => known.in_a_row.saturating_add(total.saturating_sub(known.total)),
-            (_, Some(None)) => total,
+            (_, Some(pod)) => match pod.restarts.iter().find(|known| known.container == container) {
+                Some(known) => known.in_a_row.saturating_add(total.saturating_sub(known.total)),
+                None => total,
+            },
             // This pod is new to us and its last run was short, so assume that all its restarts were consecutive. Skip
             // this just after boot: a single crash is common then, and reboots have added to the total.
             (Some(true), None) if times.now >= times.boot + STABLE_RUN => total,
             (_, None) => 0,
         };
-        Restarts { container, total, in_a_row }
+        RestartCounts { container, total, in_a_row }
     }
 }
 
-impl Metadata {
+impl ObjectMetadata {
+    /// The UID by which the kubelet knows the pod. For a static pod, it differs from that of the API object.
     fn kubelets_uid(&self) -> String {
-        name(self.annotations.mirror.as_ref().unwrap_or(&self.uid))
+        sanitised_name(self.annotations.mirror.as_ref().unwrap_or(&self.uid))
     }
 
     /// The workload that owns the pod. A Deployment or CronJob is inferred from the name of the ReplicaSet or Job, so
@@ -408,23 +437,31 @@ impl Metadata {
     fn workload(&self) -> Workload {
         // Ignore a Node as owner, so that a static pod counts as its own workload.
         let owner = self.owner_references.iter().find(|owner| owner.controller && owner.kind != "Node");
-        let owner = owner.filter(|owner| is_name(&owner.name) && is_word(&owner.kind));
-        let (kind, own) = match owner.map(|owner| (owner.kind.as_str(), &owner.name, owner.name.rsplit_once('-'))) {
-            Some(("ReplicaSet", _, Some((stem, hash)))) if hash == self.labels.pod_template_hash => {
-                ("Deployment", stem)
-            }
-            Some(("Job", _, Some((stem, minutes)))) if is_cron_suffix(minutes) => ("CronJob", stem),
-            Some((kind, own, _)) => (kind, own.as_str()),
-            None => ("Pod", self.name.as_str()),
-        };
-        Workload { namespace: name(&self.namespace), kind: kind.to_owned(), name: name(own) }
+        let owner = owner.filter(|owner| is_object_name(&owner.name) && is_alphanumeric_word(&owner.kind));
+
+        let (kind, workload_name) =
+            match owner.map(|owner| (owner.kind.as_str(), &owner.name, owner.name.rsplit_once('-'))) {
+                Some(("ReplicaSet", _, Some((stem, hash)))) if hash == self.labels.pod_template_hash => {
+                    ("Deployment", stem)
+                }
+                Some(("Job", _, Some((stem, minutes)))) if is_cron_suffix(minutes) => ("CronJob", stem),
+                Some((kind, owner_name, _)) => (kind, owner_name.as_str()),
+                None => ("Pod", self.name.as_str()),
+            };
+        Workload {
+            namespace: sanitised_name(&self.namespace),
+            kind: kind.to_owned(),
+            name: sanitised_name(workload_name),
+        }
     }
 }
 
-fn name(text: &str) -> String {
-    if is_name(text) { text } else { "invalid-name" }.to_owned()
+/// Returns untrusted `text` if it is a valid Kubernetes name, and otherwise a placeholder.
+fn sanitised_name(text: &str) -> String {
+    if is_object_name(text) { text } else { "invalid-name" }.to_owned()
 }
 
-fn word(text: &str) -> &str {
-    if is_word(text) { text } else { "no reason" }
+/// Returns untrusted `text` if it is a single word, as a reason or a phase is, and otherwise a placeholder.
+fn sanitised_reason(text: &str) -> &str {
+    if is_alphanumeric_word(text) { text } else { "no reason" }
 }

@@ -1,10 +1,10 @@
 //! Tests pod fault detection and grouping by workload. Uses pods recorded from a real kubelet, and modified copies of
 //! them.
 
-use super::client::apply;
-use super::namespace::{MAX_PODS, Pods};
-use super::splitter::Splitter;
-use super::status::Times;
+use super::client::apply_watch_event;
+use super::namespace::{MAX_PODS, PodsByUid};
+use super::splitter::JsonSplitter;
+use super::status::ClockTimes;
 use super::*;
 use crate::log::RunLog;
 use crate::log::sandboxes::SandboxFailures;
@@ -21,30 +21,34 @@ const CRASH_LOOP: &str = include_str!("../../../../../../tests/fixtures/k3s/pods
 /// The Unix time at which the `FAILING` fixture was recorded.
 const NOW: u64 = 1_798_316_515;
 const MINUTE: u64 = 60;
-const TIMES: Times = Times { now: NOW, boot: 0 };
+const TIMES: ClockTimes = ClockTimes { now: NOW, boot: 0 };
 
-fn listed(list: &str, times: Times) -> [Namespace; 1] {
-    let namespace = Namespace::new(ALL_NAMESPACES.to_owned());
-    let mut pods = Pods::default();
-    let collect = |json: &[u8]| namespace.collect(&mut pods, &serde_json::from_slice(json).unwrap(), times);
-    Splitter::of_list().feed(list.as_bytes(), collect).unwrap();
-    namespace.replace(pods, times.now);
+fn listed(list: &str, times: ClockTimes) -> [NamespaceCache; 1] {
+    let namespace = NamespaceCache::new(ALL_NAMESPACES.to_owned());
+    let mut pods = PodsByUid::default();
+    let collect = |json: &[u8]| namespace.add_to_listing(&mut pods, &serde_json::from_slice(json).unwrap(), times);
+    JsonSplitter::for_list().feed(list.as_bytes(), collect).unwrap();
+    namespace.replace_pods(pods, times.now);
     namespace.set_watched();
     [namespace]
 }
 
-fn send(node: &[Namespace], kind: &str, pod: &Value) {
-    apply(&node[0], json!({ "type": kind, "object": pod }).to_string().as_bytes(), TIMES).unwrap();
+fn send(node: &[NamespaceCache], kind: &str, pod: &Value) {
+    apply_watch_event(&node[0], json!({ "type": kind, "object": pod }).to_string().as_bytes(), TIMES).unwrap();
 }
 
-fn faults(node: &[Namespace], now: u64) -> Vec<String> {
-    let report = Report::of(node, now);
+fn faults(node: &[NamespaceCache], now: u64) -> Vec<String> {
+    let report = PodReport::from_namespaces(node, now);
     report.failing.iter().map(|found| format!("{} {}", found.workload, found.pods[0].fault)).collect()
 }
 
-fn warnings_at(pages: &mut Pages, node: &[Namespace], minute: u64) -> Vec<Warning> {
+fn warnings_at(pages: &mut WorkloadPager, node: &[NamespaceCache], minute: u64) -> Vec<Warning> {
     pages
-        .of_workloads(&Report::of(node, NOW), &Sandboxes::Quiet, Timestamp::ZERO + Duration::from_mins(minute))
+        .workload_warnings(
+            &PodReport::from_namespaces(node, NOW),
+            &SandboxHealth::Quiet,
+            Timestamp::ZERO + Duration::from_mins(minute),
+        )
         .unwrap()
 }
 
@@ -89,7 +93,7 @@ fn recorded_failures_are_named_by_workload_once_they_have_lasted() {
     expected.splice(1..1, ["apps/Deployment/needs-secret pending", "apps/Deployment/no-network pending"]);
     assert_eq!(faults(&node, NOW + 10 * MINUTE), expected);
 
-    let all = warnings_at(&mut Pages::default(), &node, 0);
+    let all = warnings_at(&mut WorkloadPager::default(), &node, 0);
     let about = |key: &str| all.iter().find(|warning| warning.key == key).unwrap();
     let db = about("apps/StatefulSet/db");
     assert!(
@@ -107,8 +111,8 @@ fn recorded_failures_are_named_by_workload_once_they_have_lasted() {
 #[test]
 fn a_pod_without_a_node_is_reported_with_the_schedulers_reason_unless_it_is_gated() {
     let message = "0/1 nodes are available: 1 Insufficient memory.";
-    let node = [Namespace::new("apps".into()), Namespace::unscheduled("apps".into())];
-    node.iter().for_each(Namespace::set_watched);
+    let node = [NamespaceCache::new("apps".into()), NamespaceCache::for_unscheduled_pods("apps".into())];
+    node.iter().for_each(NamespaceCache::set_watched);
     let pod = |name: &str, status: &str, reason: &str, minutes: u64| {
         let at = rfc3339_s(NOW - minutes * MINUTE);
         let condition = json!({ "type": "PodScheduled", "status": status, "reason": reason, "message": message, "lastTransitionTime": at });
@@ -123,12 +127,16 @@ fn a_pod_without_a_node_is_reported_with_the_schedulers_reason_unless_it_is_gate
         send(&node[1..], "ADDED", &pod(name, "False", reason, minutes));
     }
     assert_eq!(faults(&node, NOW), ["apps/Pod/big pending"]);
-    assert_eq!(warnings_at(&mut Pages::default(), &node, 0)[0].error.as_deref(), Some(message));
+    assert_eq!(warnings_at(&mut WorkloadPager::default(), &node, 0)[0].error.as_deref(), Some(message));
 
     let placed = pod("big", "True", "", 0);
     send(&node[1..], "DELETED", &placed);
     send(&node, "ADDED", &placed);
-    assert_eq!(Report::of(&node, NOW).count(Fault::Pending), Some(0), "its containers get time to start");
+    assert_eq!(
+        PodReport::from_namespaces(&node, NOW).count_workloads(PodFault::Pending),
+        Some(0),
+        "its containers get time to start"
+    );
 }
 
 #[test]
@@ -156,7 +164,7 @@ fn only_messages_that_cannot_hold_a_secrets_value_are_kept() {
             let node = listed("", TIMES);
             let waiting = json!({ "waiting": { "reason": reason, "message": message } });
             send(&node, "ADDED", &pod("a", restarts, &waiting, &exited(128, 1)));
-            let warning = warnings_at(&mut Pages::default(), &node, 0).remove(0);
+            let warning = warnings_at(&mut WorkloadPager::default(), &node, 0).remove(0);
             assert_eq!(warning.error.as_deref(), is_kept.then_some(message), "{reason}");
             assert!(!format!("{node:?}").contains("hunter2"), "{reason}");
         }
@@ -168,7 +176,7 @@ fn a_recorded_crash_loop_counts_from_its_fifth_restart_in_any_state() {
     let node = listed("", TIMES);
     let mut restarts = Value::Null;
     for event in CRASH_LOOP.lines() {
-        assert!(apply(&node[0], event.as_bytes(), TIMES).unwrap().is_some());
+        assert!(apply_watch_event(&node[0], event.as_bytes(), TIMES).unwrap().is_some());
         let event: Value = serde_json::from_str(event).unwrap();
         if event["type"] != "BOOKMARK" {
             restarts = event["object"]["status"]["containerStatuses"][0]["restartCount"].clone();
@@ -182,7 +190,7 @@ fn a_recorded_crash_loop_counts_from_its_fifth_restart_in_any_state() {
 fn a_crash_loop_ends_after_ten_minutes_of_running_and_old_restarts_do_not_count_again() {
     let node = listed("", TIMES);
     send(&node, "ADDED", &crashing("a"));
-    let looping = || Report::of(&node, NOW).count(Fault::CrashLoop);
+    let looping = || PodReport::from_namespaces(&node, NOW).count_workloads(PodFault::CrashLoop);
     assert_eq!(looping(), Some(1));
     send(&node, "MODIFIED", &pod("a", 10, &running(), &exited(1, 1)));
     assert_eq!([9, 10].map(|minutes| faults(&node, NOW + minutes * MINUTE).len()), [1, 0]);
@@ -212,10 +220,14 @@ fn finished_and_terminating_pods_do_not_fail_but_endless_clean_exits_do() {
 #[test]
 fn restarts_and_waiting_from_before_a_boot_do_not_count() {
     let later = NOW + 1000 * MINUTE;
-    assert_eq!(faults(&listed(FAILING, Times { now: later, boot: later - MINUTE }), later), [""; 0]);
-    let clear = Report::of(&listed("", TIMES), NOW);
+    assert_eq!(faults(&listed(FAILING, ClockTimes { now: later, boot: later - MINUTE }), later), [""; 0]);
+    let clear = PodReport::from_namespaces(&listed("", TIMES), NOW);
     let after = |minutes| {
-        Pages::default().of_workloads(&clear, &Sandboxes::Quiet, Timestamp::ZERO + Duration::from_mins(minutes))
+        WorkloadPager::default().workload_warnings(
+            &clear,
+            &SandboxHealth::Quiet,
+            Timestamp::ZERO + Duration::from_mins(minutes),
+        )
     };
     assert_eq!([1, 16].map(after), [None, Some(Vec::new())], "a reboot alone must not resolve a page");
 }
@@ -223,7 +235,7 @@ fn restarts_and_waiting_from_before_a_boot_do_not_count() {
 #[test]
 fn evictions_share_one_page_outlive_their_pods_and_expire() {
     let node = listed(EVICTED, TIMES);
-    let evictions = |node: &[Namespace]| warnings_at(&mut Pages::default(), node, 0).remove(0);
+    let evictions = |node: &[NamespaceCache]| warnings_at(&mut WorkloadPager::default(), node, 0).remove(0);
     let before = evictions(&node);
     assert!(before.page && before.text.to_string().starts_with("33 pods of 5 workloads evicted"), "{before:?}");
     assert!(
@@ -232,15 +244,15 @@ fn evictions_share_one_page_outlive_their_pods_and_expire() {
     );
     let list: Value = serde_json::from_str(EVICTED).unwrap();
     list["items"].as_array().unwrap().iter().take(20).for_each(|pod| send(&node, "DELETED", pod));
-    node[0].replace(Pods::default(), NOW);
-    assert_eq!(warnings_at(&mut Pages::default(), &node, 0), [before]);
+    node[0].replace_pods(PodsByUid::default(), NOW);
+    assert_eq!(warnings_at(&mut WorkloadPager::default(), &node, 0), [before]);
     assert_eq!([31, 33].map(|minutes| faults(&node, NOW + minutes * MINUTE).len()), [5, 0]);
 }
 
 #[test]
 fn a_burst_of_failures_shares_one_page_and_hides_no_later_failure() {
     let node = listed("", TIMES);
-    let mut pages = Pages::default();
+    let mut pages = WorkloadPager::default();
     send(&node, "ADDED", &crashing("first"));
     assert_eq!(paging(&warnings_at(&mut pages, &node, 0)), ["apps/Pod/first"]);
     (0..50).for_each(|n| send(&node, "ADDED", &crashing(&format!("burst-{n}"))));
@@ -257,25 +269,31 @@ fn a_burst_of_failures_shares_one_page_and_hides_no_later_failure() {
 
 #[test]
 fn unreadable_pods_are_unknown_and_keep_their_last_failures() {
-    let node = [Namespace::new("apps".to_owned())];
-    assert_eq!(warnings::of_unreadable(&Report::of(&node, NOW)), None);
-    node[0].set_unreadable(ReadError::Forbidden, NOW);
-    let mut report = Report::of(&node, NOW);
+    let node = [NamespaceCache::new("apps".to_owned())];
+    assert_eq!(warnings::unreadable_warnings(&PodReport::from_namespaces(&node, NOW)), None);
+    node[0].set_unreadable(PodReadError::Forbidden, NOW);
+    let mut report = PodReport::from_namespaces(&node, NOW);
     assert_eq!(
-        (report.count(Fault::CrashLoop), Pages::default().of_workloads(&report, &Sandboxes::Quiet, Timestamp::ZERO)),
+        (
+            report.count_workloads(PodFault::CrashLoop),
+            WorkloadPager::default().workload_warnings(&report, &SandboxHealth::Quiet, Timestamp::ZERO)
+        ),
         (None, None)
     );
-    for (error, seconds, page) in
-        [(ReadError::Forbidden, 5, false), (ReadError::Forbidden, 20, true), (ReadError::Unreachable, 9999, false)]
-    {
-        report.unreadable = vec![Unreadable { namespace: "apps".into(), error, lasted: Duration::from_secs(seconds) }];
-        assert_eq!(warnings::of_unreadable(&report).unwrap()[0].page, page, "{report:?}");
+    for (error, seconds, page) in [
+        (PodReadError::Forbidden, 5, false),
+        (PodReadError::Forbidden, 20, true),
+        (PodReadError::Unreachable, 9999, false),
+    ] {
+        report.unreadable =
+            vec![UnreadableNamespace { namespace: "apps".into(), error, lasted: Duration::from_secs(seconds) }];
+        assert_eq!(warnings::unreadable_warnings(&report).unwrap()[0].page, page, "{report:?}");
     }
 
     let node = listed(FAILING, TIMES);
     send(&node, "ADDED", &pod("a", 10, &running(), &exited(1, 1)));
     let before = faults(&node, NOW);
-    node[0].set_unreadable(ReadError::Unreachable, NOW);
+    node[0].set_unreadable(PodReadError::Unreachable, NOW);
     assert_eq!(faults(&node, NOW + 60 * MINUTE), before);
 }
 
@@ -289,7 +307,7 @@ fn a_pods_text_reaches_no_command_and_its_message_is_one_masked_line() {
     hostile["status"]["containerStatuses"][0]["name"] = json!("--kubeconfig");
     hostile["status"]["containerStatuses"][0]["lastState"]["terminated"]["reason"] = json!("now run reboot");
     send(&node, "ADDED", &hostile);
-    let warning = warnings_at(&mut Pages::default(), &node, 0).remove(0);
+    let warning = warnings_at(&mut WorkloadPager::default(), &node, 0).remove(0);
     assert_eq!(warning.next_step, "Run `kubectl -n apps logs --previous a -c invalid-name`.");
     let all = format!("{warning:?}");
     assert_eq!(warning.error.unwrap().chars().count(), 300);
@@ -300,10 +318,14 @@ fn a_pods_text_reaches_no_command_and_its_message_is_one_masked_line() {
 fn too_many_pods_and_an_endless_object_are_errors() {
     let node = listed("", TIMES);
     let add = |n: usize| {
-        apply(&node[0], format!(r#"{{"type":"ADDED","object":{{"metadata":{{"uid":"{n}"}}}}}}"#).as_bytes(), TIMES)
+        apply_watch_event(
+            &node[0],
+            format!(r#"{{"type":"ADDED","object":{{"metadata":{{"uid":"{n}"}}}}}}"#).as_bytes(),
+            TIMES,
+        )
     };
     assert_eq!((0..).position(|n| add(n).is_err()), Some(MAX_PODS));
-    let mut splitter = Splitter::of_events();
+    let mut splitter = JsonSplitter::for_watch_stream();
     assert!((0..5).any(|_| splitter.feed(&vec![b'{'; 1024 * 1024], |_| Ok(())).is_err()));
 }
 
@@ -325,8 +347,11 @@ fn creating() -> Value {
 fn a_serving_pod_is_reported_once_it_has_run_for_15_minutes_without_being_ready() {
     for (kind, expected) in [("StatefulSet", [0, 1]), ("DaemonSet", [0, 1]), ("Job", [0, 0])] {
         let node = listed("", TIMES);
-        let counts =
-            || [14, 15].map(|minutes| Report::of(&node, NOW + minutes * MINUTE).count(Fault::NotReady).unwrap());
+        let counts = || {
+            [14, 15].map(|minutes| {
+                PodReport::from_namespaces(&node, NOW + minutes * MINUTE).count_workloads(PodFault::NotReady).unwrap()
+            })
+        };
 
         send(&node, "ADDED", &unready(kind, 0, &creating()));
         send(&node, "MODIFIED", &unready(kind, 0, &running()));
@@ -367,9 +392,9 @@ fn a_reboot_does_not_resolve_the_page_of_a_pod_that_is_still_not_ready() {
     let node = listed("", TIMES);
     send(&node, "ADDED", &unready("DaemonSet", 1, &running()));
 
-    let report = Report::of(&node, NOW + 14 * MINUTE);
+    let report = PodReport::from_namespaces(&node, NOW + 14 * MINUTE);
     let uptime = Timestamp::ZERO + Duration::from_mins(16);
-    assert_eq!(Pages::default().of_workloads(&report, &Sandboxes::Quiet, uptime), None);
+    assert_eq!(WorkloadPager::default().workload_warnings(&report, &SandboxHealth::Quiet, uptime), None);
 }
 
 #[test]
@@ -384,21 +409,27 @@ fn a_crash_loop_names_the_run_that_crashed() {
     ] {
         let node = listed("", TIMES);
         send(&node, "ADDED", &pod("a", 9, &state, &exited(1, 1)));
-        let run = warnings_at(&mut Pages::default(), &node, 0).remove(0).run;
+        let run = warnings_at(&mut WorkloadPager::default(), &node, 0).remove(0).run;
         assert_eq!(run.map(|run| (run.number, run.has_failed)), expected, "{state}");
     }
 }
 
 /// The sandbox of `apps/dns-0` has failed during these minutes after the boot.
-fn failing_sandboxes(count: u32, minutes: std::ops::Range<u64>) -> Sandboxes {
+fn failing_sandboxes(count: u32, minutes: std::ops::Range<u64>) -> SandboxHealth {
     let first = Duration::from_mins(minutes.start);
     let last = Duration::from_mins(minutes.end);
-    Sandboxes::Failing(SandboxFailures { count, first, last, error: None, pods: [("apps/dns-0".into(), last)].into() })
+    SandboxHealth::Failing(SandboxFailures {
+        count,
+        first,
+        last,
+        error: None,
+        pods: [("apps/dns-0".into(), last)].into(),
+    })
 }
 
 #[test]
 fn sandboxes_page_after_three_failures_over_five_minutes_and_only_a_quiet_run_ends_that() {
-    let quiet = |minutes: Option<u64>| Sandboxes::of(&RunLog::default(), minutes.map(Duration::from_mins));
+    let quiet = |minutes: Option<u64>| SandboxHealth::from_log(&RunLog::default(), minutes.map(Duration::from_mins));
     for (case, sandboxes, expected) in [
         ("lasting", failing_sandboxes(3, 20..25), "page"),
         ("too few", failing_sandboxes(2, 20..25), "undecided"),
@@ -410,10 +441,11 @@ fn sandboxes_page_after_three_failures_over_five_minutes_and_only_a_quiet_run_en
         ("quiet", quiet(Some(10)), "over"),
     ] {
         let now = Timestamp::ZERO + Duration::from_mins(25);
-        let found = Pages::default().of_workloads(&Report::of(&[], NOW), &sandboxes, now).unwrap();
+        let found =
+            WorkloadPager::default().workload_warnings(&PodReport::from_namespaces(&[], NOW), &sandboxes, now).unwrap();
         assert_eq!(paging(&found) == ["sandboxes"], expected == "page", "{case}");
         assert_eq!(
-            warnings::undecided(&Report::default(), &sandboxes) == ["sandboxes"],
+            warnings::undecided_keys(&PodReport::default(), &sandboxes) == ["sandboxes"],
             expected == "undecided",
             "{case}"
         );
@@ -425,14 +457,14 @@ fn a_pod_without_a_sandbox_has_no_page_of_its_own_but_another_waiting_pod_has() 
     let node = listed("", TIMES);
     send(&node, "ADDED", &unready("StatefulSet", 0, &creating()));
     send(&node, "ADDED", &pod("no-volume", 0, &creating(), &json!({})));
-    let at = |sandboxes: Sandboxes, minute| {
+    let at = |sandboxes: SandboxHealth, minute| {
         let now = Timestamp::ZERO + Duration::from_mins(minute);
-        Pages::default().of_workloads(&Report::of(&node, NOW), &sandboxes, now).unwrap()
+        WorkloadPager::default().workload_warnings(&PodReport::from_namespaces(&node, NOW), &sandboxes, now).unwrap()
     };
 
     let found = at(failing_sandboxes(70, 20..35), 35);
     assert_eq!((paging(&found), found.len()), (vec!["sandboxes", "apps/Pod/no-volume"], 3));
-    assert_eq!([0, 1].map(|minute| paging(&at(Sandboxes::Unknown, minute)).len()), [0, 2], "the log is awaited");
+    assert_eq!([0, 1].map(|minute| paging(&at(SandboxHealth::Unknown, minute)).len()), [0, 2], "the log is awaited");
 }
 
 proptest! {
@@ -443,7 +475,7 @@ proptest! {
     ) {
         let items: Vec<_> = texts.iter().map(|text| json!({ "a": [{ "b": text }] })).collect();
         let list = json!({ "items": items, "metadata": { "resourceVersion": "7" } }).to_string();
-        let mut splitter = Splitter::of_list();
+        let mut splitter = JsonSplitter::for_list();
         let mut found = Vec::<Value>::new();
         for chunk in list.as_bytes().chunks(size) {
             let keep = |json: &[u8]| {
@@ -453,7 +485,7 @@ proptest! {
             splitter.feed(chunk, keep).unwrap();
         }
         prop_assert_eq!(found, items);
-        let rest: Value = serde_json::from_slice(splitter.rest()).unwrap();
+        let rest: Value = serde_json::from_slice(splitter.remaining_json()).unwrap();
         prop_assert_eq!(&rest["metadata"]["resourceVersion"], "7");
     }
 }

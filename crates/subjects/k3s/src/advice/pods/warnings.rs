@@ -4,9 +4,11 @@
 //! about the same time share another. Pods that wait for a sandbox share a third.
 
 use super::status::{EVICTION_SHOWN, PENDING_GRACE};
-use super::{Failing, FailingPod, Fault, ReadError, Report, Sandboxes, Unreadable, Workload};
+use super::{
+    FailingPod, FailingWorkload, PodFault, PodReadError, PodReport, SandboxHealth, UnreadableNamespace, Workload,
+};
 use crate::advice::warning;
-use crate::log::sandboxes::{QUIET, SandboxFailures};
+use crate::log::sandboxes::{QUIET_PERIOD, SandboxFailures};
 use crate::settings::config::ALL_NAMESPACES;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,14 +28,15 @@ const BURST_TIME: Duration = Duration::from_mins(10);
 const MAX_UNDECIDED: usize = 32;
 /// How many workloads or namespaces a summary names.
 const MAX_NAMED: usize = 4;
-/// How long an access error must last before it pages. The probes take some seconds to notice that the API server restarts.
+/// How long an access error must last before it pages. The probes take some seconds to notice that the API server
+/// restarts.
 const REFUSAL_GRACE: Duration = Duration::from_secs(20);
-/// How long a [`ReadError::Response`], such as an invalid or truncated reply, must last before it pages.
+/// How long a [`PodReadError::Response`], such as an invalid or truncated reply, must last before it pages.
 const RESPONSE_GRACE: Duration = Duration::from_mins(5);
 
-/// Remembers when each workload began to fail.
+/// Remembers when each workload began to fail, to decide which ones share a page.
 #[derive(Debug, Default)]
-pub(super) struct Pages {
+pub(super) struct WorkloadPager {
     started: Timestamp,
     onsets: BTreeMap<Workload, Onset>,
 }
@@ -44,7 +47,7 @@ struct Onset {
     in_burst: bool,
 }
 
-impl Pages {
+impl WorkloadPager {
     pub(super) const fn new(started: Timestamp) -> Self {
         Self { started, onsets: BTreeMap::new() }
     }
@@ -53,17 +56,17 @@ impl Pages {
     ///
     /// Returns `None` (unknown) instead of an empty list if some pods cannot be read or the node has just booted.
     /// Otherwise a reboot would resolve the page for a workload that is about to fail again.
-    pub(super) fn of_workloads(
+    pub(super) fn workload_warnings(
         &mut self,
-        report: &Report,
-        sandboxes: &Sandboxes,
+        report: &PodReport,
+        sandboxes: &SandboxHealth,
         now: Timestamp,
     ) -> Option<Vec<Warning>> {
         let agent_age = now.saturating_since(self.started);
         let mut broken = Vec::new();
         let mut explained = Vec::new();
         for failing in &report.failing {
-            let pods = || failing.pods.iter().filter(|pod| pod.fault != Fault::Evicted);
+            let pods = || failing.pods.iter().filter(|pod| pod.fault != PodFault::Evicted);
             match pods().find(|pod| !sandboxes.may_explain(&failing.workload.namespace, pod, agent_age)) {
                 Some(pod) => broken.push((failing, pod)),
                 None => explained.extend(pods().next().map(|pod| (failing, pod))),
@@ -71,53 +74,59 @@ impl Pages {
         }
 
         let is_recent = |onset: &Onset| now.saturating_since(onset.at) < BURST_TIME;
-        let recent =
+        let recent_count =
             broken.iter().filter(|(failing, _)| self.onsets.get(&failing.workload).is_none_or(is_recent)).count();
-        let new = Onset { at: now, in_burst: recent > BURST_SIZE };
-        let onset = |workload: &Workload| (workload.clone(), self.onsets.get(workload).copied().unwrap_or(new));
+        let new_onset = Onset { at: now, in_burst: recent_count > BURST_SIZE };
+        let onset = |workload: &Workload| (workload.clone(), self.onsets.get(workload).copied().unwrap_or(new_onset));
         self.onsets = broken.iter().map(|(failing, _)| onset(&failing.workload)).collect();
 
         let (burst, single): (Vec<_>, Vec<_>) =
             broken.into_iter().partition(|(failing, _)| self.onsets[&failing.workload].in_burst);
-        let mut warnings = Vec::from_iter(sandboxes.lasting().map(of_sandboxes));
-        warnings.extend(evictions(report));
-        if !burst.is_empty() {
-            let names = some_of(burst.iter().map(|(failing, _)| failing.workload.to_string()));
-            let workloads = count(burst.len(), "workload");
-            let text = sentence![workloads, " failing, after several began to fail together: ", names];
-            let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
-                             the network, storage or a registry.";
-            let first_error = &burst[0].1.message;
-            let error = first_error.clone().filter(|_| burst.iter().all(|(_, pod)| pod.message == *first_error));
-            warnings.push(Warning { error, ..warning::page(BURST_KEY, text, next_step) });
-        }
-        warnings.extend(single.iter().map(|(failing, pod)| of_workload(failing, pod, true)));
-        warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| of_workload(failing, pod, false)));
+        let mut warnings = Vec::from_iter(sandboxes.lasting_failures().map(sandbox_warning));
+        warnings.extend(eviction_warning(report));
+        warnings.extend(burst_warning(&burst));
+        warnings.extend(single.iter().map(|(failing, pod)| workload_warning(failing, pod, true)));
+        warnings.extend(burst.iter().chain(&explained).map(|(failing, pod)| workload_warning(failing, pod, false)));
 
-        // A pod counts as not ready from its own start, which is later than the boot.
+        // Wait longer if a pod may yet fail: its time without readiness counts from its own start, not from the boot.
         let settling = if report.may_fail { 2 * PENDING_GRACE } else { PENDING_GRACE };
         let is_settled = now.saturating_since(Timestamp::ZERO) > Duration::from_secs(settling);
-        ((report.is_complete && is_settled) || !warnings.is_empty()).then_some(warnings)
+        let can_rule_out_failures = report.is_complete && is_settled;
+        if warnings.is_empty() && !can_rule_out_failures { None } else { Some(warnings) }
     }
 }
 
+/// The shared warning about the workloads that began to fail together. It quotes an error only if all have the same.
+fn burst_warning(burst: &[(&FailingWorkload, &FailingPod)]) -> Option<Warning> {
+    let (_, first_pod) = burst.first()?;
+    let has_common_error = burst.iter().all(|(_, pod)| pod.message == first_pod.message);
+    let error = if has_common_error { first_pod.message.clone() } else { None };
+
+    let names = abridged_list(burst.iter().map(|(failing, _)| failing.workload.to_string()));
+    let workloads = counted_noun(burst.len(), "workload");
+    let text = sentence![workloads, " failing, after several began to fail together: ", names];
+    let next_step = "Run `zeta-bft explain k3s` and `kubectl get pods -A`. Look for a shared cause, such as \
+                     the network, storage or a registry.";
+    Some(Warning { error, ..warning::page(BURST_KEY, text, next_step) })
+}
+
 /// The keys of the warnings that are neither raised nor ruled out.
-pub(super) fn undecided(report: &Report, sandboxes: &Sandboxes) -> Vec<String> {
+pub(super) fn undecided_keys(report: &PodReport, sandboxes: &SandboxHealth) -> Vec<String> {
     let mut keys: Vec<_> = report.undecided.iter().take(MAX_UNDECIDED).map(Workload::to_string).collect();
     if report.undecided.len() > BURST_SIZE {
         keys.push(BURST_KEY.to_owned());
     }
-    if *sandboxes != Sandboxes::Quiet && sandboxes.lasting().is_none() {
+    if *sandboxes != SandboxHealth::Quiet && sandboxes.lasting_failures().is_none() {
         keys.push(SANDBOXES_KEY.to_owned());
     }
     keys
 }
 
-fn of_sandboxes(failures: &SandboxFailures) -> Warning {
+fn sandbox_warning(failures: &SandboxFailures) -> Warning {
     let attempts = Figure::Count(failures.count.into());
     let including = if failures.pods.is_empty() { "" } else { ", including those for " };
-    let pods = some_of(failures.pods.keys().cloned());
-    let minutes = QUIET.as_secs() / 60;
+    let pods = abridged_list(failures.pods.keys().cloned());
+    let minutes = QUIET_PERIOD.as_secs() / 60;
 
     let text = sentence!["pods cannot start: ", attempts, " attempts to create a sandbox failed", including, pods];
     let next_step = format!(
@@ -128,49 +137,51 @@ fn of_sandboxes(failures: &SandboxFailures) -> Warning {
 }
 
 /// Builds the warning for a failing workload, with `pod` as the example.
-fn of_workload(Failing { workload, pods }: &Failing, pod: &FailingPod, page: bool) -> Warning {
+fn workload_warning(FailingWorkload { workload, pods }: &FailingWorkload, pod: &FailingPod, page: bool) -> Warning {
     let namespace = &workload.namespace;
     let name = &pod.name;
     let next_step = match (pod.fault, &pod.container) {
-        (Fault::CrashLoop, Some(container)) => {
+        (PodFault::CrashLoop, Some(container)) => {
             format!("Run `kubectl -n {namespace} logs --previous {name} -c {container}`.")
         }
-        (Fault::NotCreated, _) => format!("Run `kubectl -n {namespace} describe {name}`, and read its events."),
+        (PodFault::NotCreated, _) => format!("Run `kubectl -n {namespace} describe {name}`, and read its events."),
         _ => format!("Run `kubectl -n {namespace} describe pod {name}`, and read its events."),
     };
 
     let key = workload.to_string();
-    let alike = count(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
-    let how_many = if pod.fault == Fault::NotCreated { Sentence::default() } else { sentence![" (", alike, ")"] };
+    let alike = counted_noun(pods.iter().filter(|other| other.fault == pod.fault).count(), "pod");
+    let how_many = if pod.fault == PodFault::NotCreated { Sentence::default() } else { sentence![" (", alike, ")"] };
     let text = sentence![headline(&key, pod.fault), how_many, ": ", pod.detail.clone()];
-    let is_crash_loop = pod.fault == Fault::CrashLoop;
+    let is_crash_loop = pod.fault == PodFault::CrashLoop;
     let error = pod.message.clone();
     Warning { key, text, next_step, error, page, is_crash_loop, run: pod.run.clone(), ..Warning::default() }
 }
 
-fn headline(workload: &str, fault: Fault) -> String {
+fn headline(workload: &str, fault: PodFault) -> String {
     match fault {
-        Fault::CrashLoop => format!("{workload} is in a crash loop"),
-        Fault::ImagePull => format!("{workload} cannot pull an image"),
-        Fault::NotReady => format!("{workload} is not ready"),
-        Fault::NotCreated => format!("{workload} cannot create a pod"),
-        Fault::Pending | Fault::Evicted => format!("{workload} does not start"),
+        PodFault::CrashLoop => format!("{workload} is in a crash loop"),
+        PodFault::ImagePull => format!("{workload} cannot pull an image"),
+        PodFault::NotReady => format!("{workload} is not ready"),
+        PodFault::NotCreated => format!("{workload} cannot create a pod"),
+        PodFault::Pending | PodFault::Evicted => format!("{workload} does not start"),
     }
 }
 
-fn evictions(report: &Report) -> Option<Warning> {
-    let is_evicted = |pod: &&FailingPod| pod.fault == Fault::Evicted;
+/// The one warning about all recently evicted pods, if there are any. It names the worst-hit workloads first.
+fn eviction_warning(report: &PodReport) -> Option<Warning> {
+    let is_evicted = |pod: &&FailingPod| pod.fault == PodFault::Evicted;
     let counts = report.failing.iter().map(|failing| (failing, failing.pods.iter().filter(is_evicted).count()));
     let mut counts: Vec<_> = counts.filter(|(_, pods)| *pods > 0).collect();
     counts.sort_by_key(|(_, pods)| std::cmp::Reverse(*pods));
     let example = counts.first()?.0.pods.iter().find(is_evicted)?;
-    let pods = count(counts.iter().map(|(_, pods)| pods).sum(), "pod");
-    let names = some_of(
+
+    let pods = counted_noun(counts.iter().map(|(_, pods)| pods).sum(), "pod");
+    let names = abridged_list(
         counts
             .iter()
             .map(|(failing, pods)| sentence![failing.workload.to_string(), " (", Figure::Count(*pods as u64), ")"]),
     );
-    let workloads = count(counts.len(), "workload");
+    let workloads = counted_noun(counts.len(), "workload");
     let minutes = EVICTION_SHOWN / 60;
     let text = sentence![pods, " of ", workloads, format!(" evicted in the last {minutes} min: "), names];
     let next_step = "Free the resource that the kubelet names, or raise the pod's limit. `kubectl describe node` shows \
@@ -180,59 +191,61 @@ fn evictions(report: &Report) -> Option<Warning> {
 
 /// Returns a single warning about namespaces whose pods cannot be read, or an empty list if there are none. `None` if
 /// no read has failed so far but some namespaces have not been tried yet.
-pub(super) fn of_unreadable(report: &Report) -> Option<Vec<Warning>> {
-    let pages = |unreadable: &Unreadable| match unreadable.error {
+pub(super) fn unreadable_warnings(report: &PodReport) -> Option<Vec<Warning>> {
+    let should_page = |unreadable: &UnreadableNamespace| match unreadable.error {
         // Do not page for an unreachable API server or a failing credential. The health probes already report those,
         // and they know whether the operator stopped k3s.
-        ReadError::Unreachable | ReadError::NotReady | ReadError::Credential(_) => false,
-        ReadError::Response(_) => unreadable.lasted >= RESPONSE_GRACE,
+        PodReadError::Unreachable | PodReadError::NotReady | PodReadError::Credential(_) => false,
+        PodReadError::Response(_) => unreadable.lasted >= RESPONSE_GRACE,
         _ => unreadable.lasted >= REFUSAL_GRACE,
     };
-    let Some(worst) = report.unreadable.iter().min_by_key(|unreadable| !pages(unreadable)) else {
+    let Some(worst) = report.unreadable.iter().min_by_key(|unreadable| !should_page(unreadable)) else {
         return report.is_complete.then(Vec::new);
     };
+
     let alike = report.unreadable.iter().filter(|other| other.error == worst.error);
-    let names = some_of(alike.map(|other| other.namespace.replace(ALL_NAMESPACES, "all namespaces")));
+    let names = abridged_list(alike.map(|other| other.namespace.replace(ALL_NAMESPACES, "all namespaces")));
     let text = sentence!["pods in ", names, " are not watched: ", worst.error.to_string()];
     Some(vec![Warning {
         key: "pods".to_owned(),
         text,
-        next_step: remedy(worst),
-        page: pages(worst),
+        next_step: unreadable_remedy(worst),
+        page: should_page(worst),
         ..Warning::default()
     }])
 }
 
-fn remedy(Unreadable { namespace, error, .. }: &Unreadable) -> String {
+fn unreadable_remedy(UnreadableNamespace { namespace, error, .. }: &UnreadableNamespace) -> String {
     const BINDING: &str = "zeta-bft-pods --clusterrole zeta-bft-pods --group zeta-bft";
     let install = format!("On a server, {}", platform().grant_pod_rights());
 
     match (error, namespace.as_str()) {
-        // The module binds every listed namespace.
-        (ReadError::Forbidden, _) if platform().is_nixos() => format!("{install}."),
-        (ReadError::Forbidden, "kube-system") => format!("{install}."),
-        (ReadError::Forbidden, ALL_NAMESPACES) => {
+        // The NixOS module creates a role binding in every listed namespace.
+        (PodReadError::Forbidden, _) if platform().is_nixos() => format!("{install}."),
+        (PodReadError::Forbidden, "kube-system") => format!("{install}."),
+        (PodReadError::Forbidden, ALL_NAMESPACES) => {
             format!("{install}, then run `kubectl create clusterrolebinding {BINDING}`.")
         }
-        (ReadError::Forbidden, _) => {
+        (PodReadError::Forbidden, _) => {
             format!("Run `kubectl -n {namespace} create rolebinding {BINDING}`, or correct `pod_namespaces`.")
         }
-        (ReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
-        (ReadError::NoNodeName, _) => {
+        (PodReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
+        (PodReadError::NoNodeName, _) => {
             format!("Set `node_name` for k3s in {}, then {}.", platform().place_of("subjects.k3s"), platform().apply())
         }
-        (ReadError::Unreachable | ReadError::NotReady | ReadError::Response(_), _) => {
+        (PodReadError::Unreachable | PodReadError::NotReady | PodReadError::Response(_), _) => {
             "Run `zeta-bft explain k3s`.".to_owned()
         }
     }
 }
 
-fn count(number: usize, noun: &str) -> Sentence {
+/// A number and its noun, such as "1 pod" or "2 pods".
+fn counted_noun(number: usize, noun: &str) -> Sentence {
     sentence![Figure::Count(number as u64), " ", noun, if number == 1 { "" } else { "s" }]
 }
 
 /// Joins the first `MAX_NAMED` names, and appends "and N more" for the rest.
-fn some_of(mut names: impl Iterator<Item = impl Into<Sentence>>) -> Sentence {
+fn abridged_list(mut names: impl Iterator<Item = impl Into<Sentence>>) -> Sentence {
     let named = names.by_ref().take(MAX_NAMED).map(Into::<Sentence>::into);
     let first = named.reduce(|all, name| sentence![all, ", ", name]).unwrap_or_default();
     match names.count() {
@@ -248,13 +261,13 @@ mod tests {
     #[test]
     fn only_the_warning_about_a_crash_loop_is_recognised_as_one() {
         let workload = Workload { namespace: "shop".into(), kind: "Deployment".into(), name: "web".into() };
-        let misleading = headline(&workload.to_string(), Fault::CrashLoop);
-        let failing = Failing { workload, pods: Vec::new() };
+        let misleading = headline(&workload.to_string(), PodFault::CrashLoop);
+        let failing = FailingWorkload { workload, pods: Vec::new() };
 
-        for &fault in Fault::ALL {
+        for &fault in PodFault::ALL {
             let pod = FailingPod::new("web-1".into(), fault, misleading.clone().into());
-            let warning = of_workload(&failing, &pod, true);
-            assert_eq!(warning.is_crash_loop, fault == Fault::CrashLoop, "{fault}");
+            let warning = workload_warning(&failing, &pod, true);
+            assert_eq!(warning.is_crash_loop, fault == PodFault::CrashLoop, "{fault}");
         }
     }
 }

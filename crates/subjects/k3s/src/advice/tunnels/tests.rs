@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::decision::classify::tests::bench::well;
-use crate::log::Tally;
+use crate::log::ErrorTally;
 use crate::probes::sample::Probe;
 use std::ops::Range;
 
@@ -19,11 +19,11 @@ const QUOTED: &str =
 
 /// The seconds, of 1000, in which there is a warning. `line` gives what k3s logs in each.
 fn warned(api_down: Range<u64>, line: impl Fn(u64) -> &'static str) -> Option<Range<u64>> {
-    let mut tunnels = Tunnels::new(&K3sConfig::new(Role::Agent));
-    let mut tally = Tally::default();
+    let mut tunnels = TunnelMonitor::new(&K3sConfig::new(NodeRole::Agent));
+    let mut tally = ErrorTally::default();
     let warns = |second: &u64| {
         let now = Duration::from_secs(*second);
-        tally.push(line(*second), now, None);
+        tally.add_line(line(*second), now, None);
 
         let sample = Sample {
             at: Timestamp::ZERO + now,

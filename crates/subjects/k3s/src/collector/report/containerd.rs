@@ -11,7 +11,7 @@ use zeta_bft_untrusted as untrusted;
 /// The result of asking containerd's CRI service for its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum ContainerdState {
     Ready,
     /// No process listens on the socket.
     Absent,
@@ -22,7 +22,7 @@ pub enum State {
     Unknown(String),
 }
 
-impl State {
+impl ContainerdState {
     /// Whether containerd passed the probe; `None` if the probe could not run.
     pub const fn passes(&self) -> Option<bool> {
         match self {
@@ -33,7 +33,7 @@ impl State {
     }
 }
 
-impl fmt::Display for State {
+impl fmt::Display for ContainerdState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ready => f.write_str("containerd answers"),
@@ -47,7 +47,7 @@ impl fmt::Display for State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+pub enum ContainerdFault {
     /// `io.containerd.metadata.v1.bolt/meta.db` is damaged.
     MetadataDamaged,
     /// The snapshotter's `metadata.db` is damaged.
@@ -58,34 +58,34 @@ pub enum Fault {
 
 /// Why containerd exited, or runs without its CRI service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    pub fault: Fault,
+pub struct ContainerdFailure {
+    pub fault: ContainerdFault,
     /// The line in containerd's log that reports the failure. It is untrusted text, with secrets masked.
     pub line: String,
 }
 
 /// The facts about containerd during one run of k3s.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Runtime {
-    pub state: State,
+pub struct ContainerdFacts {
+    pub state: ContainerdState,
     /// Whether containerd has been ready at any time since k3s started.
     pub was_ready: bool,
     /// How long probes have been failing without interruption.
     pub failing_for: Duration,
     /// The failure that containerd logged since k3s started. `None` while containerd is ready.
-    pub failure: Option<Failure>,
+    pub failure: Option<ContainerdFailure>,
     /// The name of the pause image, if containerd does not have it and could not pull it.
     #[serde(default)]
     pub missing_pause_image: Option<String>,
 }
 
 /// bbolt's errors for a file whose header is damaged or cut off.
-pub(crate) const DAMAGED_HEADER: [&str; 4] =
+pub(crate) const DAMAGED_HEADER_ERRORS: [&str; 4] =
     ["invalid database", "checksum error", "version mismatch", "file size too small"];
 
 /// Where the scanner is in the report of a Go panic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Panic {
+enum PanicPosition {
     #[default]
     Outside,
     /// In the panic message, before the stack trace of the goroutine that panicked.
@@ -99,82 +99,84 @@ enum Panic {
 
 /// Finds the failure of containerd's latest start in its log, line by line.
 #[derive(Debug, Default)]
-pub(crate) struct Scanner {
-    pub(crate) failure: Option<Failure>,
-    panic: Panic,
+pub(crate) struct ContainerdLogScanner {
+    pub(crate) failure: Option<ContainerdFailure>,
+    panic: PanicPosition,
 }
 
 /// If `line` is a logrus entry at `level`, returns its message and fields. Parsing starts at the beginning of the line,
 /// so an entry quoted inside another line cannot match.
-fn message<'a>(line: &'a str, level: &str) -> Option<&'a str> {
+fn logrus_message<'a>(line: &'a str, level: &str) -> Option<&'a str> {
     let (_, rest) = line.strip_prefix("time=\"")?.split_once("\" level=")?;
     rest.strip_prefix(level)?.strip_prefix(" msg=\"")
 }
 
-fn is_start(line: &str) -> bool {
-    message(line, "info").is_some_and(|message| message.starts_with("starting containerd\""))
+fn is_start_line(line: &str) -> bool {
+    logrus_message(line, "info").is_some_and(|message| message.starts_with("starting containerd\""))
 }
 
 /// Whether `line` is containerd's own fatal error. k3s's report of containerd's exit status or signal does not count.
-fn is_exit(line: &str) -> bool {
+fn is_exit_line(line: &str) -> bool {
     line.strip_prefix("containerd: ").is_some_and(|why| !why.starts_with("exit status") && !why.starts_with("signal"))
 }
 
-impl Scanner {
+impl ContainerdLogScanner {
     /// Whether `line` can be the first line of a containerd run: its start message or its exit error. The exit error
     /// counts because containerd logs nothing else if its configuration is invalid.
     pub(crate) fn begins_log(line: &str) -> bool {
-        is_start(line) || is_exit(line)
+        is_start_line(line) || is_exit_line(line)
     }
 
-    pub(crate) fn push(&mut self, line: &str) {
-        let failure = |fault| Some(Failure { fault, line: untrusted::line(line) });
+    /// Scans the next line of the log. A new start of containerd clears the failure that was found before.
+    pub(crate) fn scan_line(&mut self, line: &str) {
+        let failure = |fault| Some(ContainerdFailure { fault, line: untrusted::line(line) });
 
-        if is_start(line) {
+        if is_start_line(line) {
             *self = Self::default();
         } else if let Some(plugin) =
-            message(line, "warning").and_then(|text| text.strip_prefix("failed to load plugin"))
+            logrus_message(line, "warning").and_then(|text| text.strip_prefix("failed to load plugin"))
         {
-            if plugin.contains("io.containerd.metadata.v1") && DAMAGED_HEADER.iter().any(|error| plugin.contains(error))
-            {
-                self.failure = failure(Fault::MetadataDamaged);
-            } else if self.failure.is_none() && plugin.contains("io.containerd.grpc.v1") && plugin.contains("cri") {
-                self.failure = failure(Fault::Other);
+            let is_metadata_plugin = plugin.contains("io.containerd.metadata.v1");
+            let is_cri_plugin = plugin.contains("io.containerd.grpc.v1") && plugin.contains("cri");
+            if is_metadata_plugin && DAMAGED_HEADER_ERRORS.iter().any(|error| plugin.contains(error)) {
+                self.failure = failure(ContainerdFault::MetadataDamaged);
+            } else if is_cri_plugin && self.failure.is_none() {
+                self.failure = failure(ContainerdFault::Other);
             }
         } else if line.starts_with("panic: ") || line.starts_with("fatal error: ") {
-            self.failure = failure(Fault::Other);
-            self.panic = Panic::Message;
-        } else if is_exit(line) || message(line, "fatal").is_some() {
+            self.failure = failure(ContainerdFault::Other);
+            self.panic = PanicPosition::Message;
+        } else if is_exit_line(line) || logrus_message(line, "fatal").is_some() {
             // Keep a database failure that was already found. Newer containerd versions repeat the failed plugin's
-            // error as they exit, which would otherwise replace it with `Fault::Other`.
-            let is_damage = DAMAGED_HEADER.iter().any(|error| line.contains(error));
+            // error as they exit, which would otherwise replace it with `ContainerdFault::Other`.
+            let is_damage = DAMAGED_HEADER_ERRORS.iter().any(|error| line.contains(error));
             if !is_damage || self.failure.is_none() {
-                self.failure = failure(Fault::Other);
+                self.failure = failure(ContainerdFault::Other);
             }
         } else if !line.is_empty() && !line.starts_with(char::is_whitespace) {
-            self.stack_line(line);
+            self.scan_stack_line(line);
         }
     }
 
     /// Parses one line of a Go panic's stack trace, to detect damage to containerd's bbolt database. Only a panic
     /// raised by bbolt itself counts, so the first non-runtime frame must be in bbolt. Deeper bbolt frames appear in
     /// any panic during a transaction.
-    fn stack_line(&mut self, line: &str) {
+    fn scan_stack_line(&mut self, line: &str) {
         let Some(failure) = &mut self.failure else { return };
         self.panic = match self.panic {
-            Panic::Message if line.starts_with("goroutine ") => Panic::Top,
-            Panic::Top if line.starts_with("runtime.") || line.starts_with("panic(") => Panic::Top,
-            Panic::Top if line.contains("go.etcd.io/bbolt") => {
-                failure.fault = Fault::MetadataDamaged;
-                Panic::BelowBolt
+            PanicPosition::Message if line.starts_with("goroutine ") => PanicPosition::Top,
+            PanicPosition::Top if line.starts_with("runtime.") || line.starts_with("panic(") => PanicPosition::Top,
+            PanicPosition::Top if line.contains("go.etcd.io/bbolt") => {
+                failure.fault = ContainerdFault::MetadataDamaged;
+                PanicPosition::BelowBolt
             }
-            Panic::BelowBolt if line.contains("/snapshots/storage.") => {
-                failure.fault = Fault::SnapshotsDamaged;
-                Panic::Outside
+            PanicPosition::BelowBolt if line.contains("/snapshots/storage.") => {
+                failure.fault = ContainerdFault::SnapshotsDamaged;
+                PanicPosition::Outside
             }
-            Panic::BelowBolt if !line.starts_with("goroutine ") => Panic::BelowBolt,
-            Panic::Message => Panic::Message,
-            Panic::Outside | Panic::Top | Panic::BelowBolt => Panic::Outside,
+            PanicPosition::BelowBolt if !line.starts_with("goroutine ") => PanicPosition::BelowBolt,
+            PanicPosition::Message => PanicPosition::Message,
+            PanicPosition::Outside | PanicPosition::Top | PanicPosition::BelowBolt => PanicPosition::Outside,
         };
     }
 }
@@ -189,20 +191,20 @@ mod tests {
         };
     }
 
-    fn scan(logs: &[&str]) -> Option<Failure> {
-        let mut scanner = Scanner::default();
-        logs.iter().flat_map(|log| log.lines()).for_each(|line| scanner.push(line));
+    fn scan(logs: &[&str]) -> Option<ContainerdFailure> {
+        let mut scanner = ContainerdLogScanner::default();
+        logs.iter().flat_map(|log| log.lines()).for_each(|line| scanner.scan_line(line));
         scanner.failure
     }
 
     #[test]
     fn each_recorded_failure_is_found_until_a_later_start_succeeds() {
         for (log, fault, quoted) in [
-            (recorded!("header-zeroed"), Fault::MetadataDamaged, "invalid database"),
-            (recorded!("pages-random"), Fault::MetadataDamaged, "index out of range"),
-            (recorded!("truncated"), Fault::MetadataDamaged, "invalid freelist page"),
-            (recorded!("invalid-toml"), Fault::Other, "failed to load TOML"),
-            (recorded!("unknown-snapshotter"), Fault::Other, "failed to find snapshotter"),
+            (recorded!("header-zeroed"), ContainerdFault::MetadataDamaged, "invalid database"),
+            (recorded!("pages-random"), ContainerdFault::MetadataDamaged, "index out of range"),
+            (recorded!("truncated"), ContainerdFault::MetadataDamaged, "invalid freelist page"),
+            (recorded!("invalid-toml"), ContainerdFault::Other, "failed to load TOML"),
+            (recorded!("unknown-snapshotter"), ContainerdFault::Other, "failed to find snapshotter"),
         ] {
             let found = scan(&[recorded!("healthy"), log]).expect(quoted);
             assert!(found.fault == fault && found.line.contains(quoted), "{found:?}");
@@ -215,9 +217,9 @@ mod tests {
         let fault = |frames: &str| scan(&["panic: x\n\ngoroutine 1 [running]:", frames]).unwrap().fault;
         let bolt = "go.etcd.io/bbolt.(*DB).View()\n\tdb.go:1\n";
         let other = "github.com/containerd/containerd/metadata.f()\n";
-        assert_eq!(fault(&format!("{other}{bolt}")), Fault::Other);
-        assert_eq!(fault(&format!("runtime.throw()\n{bolt}{other}")), Fault::MetadataDamaged);
-        assert_eq!(fault(&format!("{bolt}containerd/snapshots/storage.GetInfo()")), Fault::SnapshotsDamaged);
+        assert_eq!(fault(&format!("{other}{bolt}")), ContainerdFault::Other);
+        assert_eq!(fault(&format!("runtime.throw()\n{bolt}{other}")), ContainerdFault::MetadataDamaged);
+        assert_eq!(fault(&format!("{bolt}containerd/snapshots/storage.GetInfo()")), ContainerdFault::SnapshotsDamaged);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Identifies the binary, configuration, kernel, NixOS generation and host that k3s runs with.
 
-use super::network::Network;
+use super::network::HostNetwork;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -26,19 +26,20 @@ pub struct Fingerprint {
     /// fingerprints can be compared only if this field is equal.
     pub key: Option<String>,
     pub kernel: Option<String>,
-    pub generation: Option<Generation>,
+    pub generation: Option<NixosGeneration>,
     /// The host as it is now.
-    #[serde(skip_serializing_if = "Host::is_unknown")]
-    pub(crate) host: Host,
+    #[serde(skip_serializing_if = "HostFacts::is_unknown")]
+    pub(crate) host: HostFacts,
     /// The host as it was when this invocation was first seen.
-    #[serde(skip_serializing_if = "Host::is_unknown")]
-    pub(crate) host_at_start: Host,
+    #[serde(skip_serializing_if = "HostFacts::is_unknown")]
+    pub(crate) host_at_start: HostFacts,
 }
 
 impl Fingerprint {
-    /// The host with which to compare that of `later`. k3s reads its name and address only when it starts, so a run that
-    /// outlived a change of them does not show that the next run can work with it.
-    pub(crate) fn host_for(&self, later: &Self) -> &Host {
+    /// The host facts to compare with those of `later`: the latest within one run of k3s, and otherwise those at its
+    /// start. k3s reads the host's name and address only when it starts, so a run that outlived a change of them does
+    /// not show that the next run can work with that change.
+    pub(crate) fn baseline_host_for(&self, later: &Self) -> &HostFacts {
         if self.run == later.run { &self.host } else { &self.host_at_start }
     }
 }
@@ -54,7 +55,7 @@ pub struct FileHashes {
 
 /// The active NixOS system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Generation {
+pub struct NixosGeneration {
     /// The system's path in the Nix store.
     pub system: String,
     /// The NixOS generation number. `None` if the system was activated without creating a generation, as by
@@ -62,7 +63,7 @@ pub struct Generation {
     pub number: Option<u32>,
 }
 
-impl Generation {
+impl NixosGeneration {
     /// The shell command that activates this NixOS generation and makes it the boot default.
     pub(crate) fn switch_command(&self) -> String {
         match self.number {
@@ -76,17 +77,17 @@ impl Generation {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Host {
+pub(crate) struct HostFacts {
     pub(crate) name: Option<String>,
     /// The file system of the data directory and of the datastore, by their paths.
     pub(crate) volumes: BTreeMap<String, Volume>,
     /// The back end of the `iptables` that k3s would run.
     pub(crate) iptables: Option<String>,
     /// Each agent adds this, because the collector has no access to the host's network.
-    pub(crate) network: Option<Network>,
+    pub(crate) network: Option<HostNetwork>,
 }
 
-impl Host {
+impl HostFacts {
     pub(crate) fn is_unknown(&self) -> bool {
         *self == Self::default()
     }

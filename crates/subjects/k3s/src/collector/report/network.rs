@@ -8,18 +8,18 @@ use zeta_bft_host::files;
 
 /// Maximum size of one of the kernel's tables, in bytes.
 const MAX_TABLE: u64 = 1024 * 1024;
-/// How the names of the links begin that come and go with k3s, its network plugin or another container engine.
+/// The name prefixes of the links that come and go with k3s, its network plugin or another container engine.
 const CONTAINER_LINKS: [&str; 9] = ["cni", "flannel", "cilium", "cali", "vxlan.", "tunl", "kube-", "docker", "br-"];
 /// k3s's default networks for pods and Services. Some of their addresses have no route.
 const CLUSTER_NETWORKS: (u32, u32) = (0x0a2a_0000, 0xfffe_0000);
 /// The flag of an IPv6 privacy address, which the kernel replaces daily.
-const TEMPORARY: u8 = 0x01;
+const IPV6_TEMPORARY_FLAG: u8 = 0x01;
 /// The flags of an ARP entry that is complete and permanent.
 const PERMANENT: &str = "0x6";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Network {
-    /// Without those of loopback and of containers' networks.
+pub(crate) struct HostNetwork {
+    /// The host's own addresses, without those of loopback and of containers' networks.
     pub(crate) addresses: BTreeSet<IpAddr>,
     /// Such as `via 192.0.2.254 on eth0`.
     pub(crate) default_route: Option<String>,
@@ -49,8 +49,9 @@ impl<'a> Route<'a> {
     }
 }
 
-impl Network {
-    /// `None` if the IPv4 tables cannot be read. A kernel may have no IPv6.
+impl HostNetwork {
+    /// Reads the host's addresses and default route. Returns `None` if the IPv4 tables cannot be read. The IPv6 tables
+    /// are optional, because a kernel may have no IPv6.
     pub(crate) fn read() -> Option<Self> {
         let table = |name| files::read_text(&Path::new("/proc/self/net").join(name), MAX_TABLE).ok();
         let ipv6 = |name| table(name).unwrap_or_default();
@@ -59,9 +60,9 @@ impl Network {
 
     fn parse(route: &str, fib_trie: &str, ipv6_route: &str, if_inet6: &str) -> Self {
         let routes: Vec<_> = route.lines().filter_map(Route::parse).collect();
-        let of_containers = routes.iter().filter(|route| is_of_containers(route.link) && route.mask != 0);
+        let container_routes = routes.iter().filter(|route| is_container_link(route.link) && route.mask != 0);
         let excluded: Vec<_> =
-            of_containers.map(|route| (route.destination, route.mask)).chain([CLUSTER_NETWORKS]).collect();
+            container_routes.map(|route| (route.destination, route.mask)).chain([CLUSTER_NETWORKS]).collect();
         let is_own = |address: &Ipv4Addr| {
             let is_excluded = excluded.iter().any(|(network, mask)| address.to_bits() & mask == *network);
             !(is_excluded || address.is_loopback() || address.is_link_local())
@@ -94,13 +95,13 @@ pub(crate) fn unrouted_neighbour(tables: &Path, link: &str) -> Option<Ipv4Addr> 
 }
 
 /// The networks that are routed through `link`. `None` if the table cannot be read.
-pub(crate) fn routed_through(tables: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
+pub(crate) fn networks_routed_through(tables: &Path, link: &str) -> Option<BTreeSet<Ipv4Addr>> {
     let table = files::read_text(&tables.join("route"), MAX_TABLE).ok()?;
     let routes = table.lines().filter_map(Route::parse).filter(|route| route.link == link);
     Some(routes.map(|route| Ipv4Addr::from_bits(route.destination)).collect())
 }
 
-fn is_of_containers(link: &str) -> bool {
+fn is_container_link(link: &str) -> bool {
     CONTAINER_LINKS.iter().any(|start| link.starts_with(start))
 }
 
@@ -111,16 +112,25 @@ pub fn local_addresses(fib_trie: &str) -> impl Iterator<Item = Ipv4Addr> {
     leaves.filter_map(|leaf| leaf.lines().next()?.trim().parse().ok())
 }
 
+/// The address in a line of `if_inet6`, if it is global, not temporary and not on a container's link.
 fn lasting_ipv6_address(line: &str) -> Option<IpAddr> {
     let [address, _, _, scope, flags, link] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    let is_lasting = scope == "00" && u8::from_str_radix(flags, 16).ok()? & TEMPORARY == 0 && !is_of_containers(link);
-    is_lasting.then_some(Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?).into())
+    let is_lasting =
+        scope == "00" && u8::from_str_radix(flags, 16).ok()? & IPV6_TEMPORARY_FLAG == 0 && !is_container_link(link);
+    if !is_lasting {
+        return None;
+    }
+
+    let bits = u128::from_str_radix(address, 16).ok()?;
+    Some(Ipv6Addr::from_bits(bits).into())
 }
 
-/// IPv6 always lists a default route through `lo`, which rejects every packet.
+/// Describes the route in a line of `ipv6_route` if it is a default route. The one through `lo` does not count: it is
+/// always listed, and rejects every packet.
 fn ipv6_default_route(line: &str) -> Option<String> {
     let [_, prefix_length, .., link] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
-    (prefix_length == "00" && link != "lo").then(|| format!("on {link}"))
+    let is_usable_default = prefix_length == "00" && link != "lo";
+    is_usable_default.then(|| format!("on {link}"))
 }
 
 #[cfg(test)]
@@ -135,7 +145,7 @@ mod tests {
 
     #[test]
     fn only_the_preferred_usable_default_route_counts() {
-        let default = |ipv4: &str, ipv6: &str| Network::parse(ipv4, "", ipv6, "").default_route;
+        let default = |ipv4: &str, ipv6: &str| HostNetwork::parse(ipv4, "", ipv6, "").default_route;
         let ipv6 = |link| format!("{0} 00 {0} 00 {0} ffffffff 00000001 00000000 00200200 {link:>8}\n", "0".repeat(32));
         let two = route("wlan0", [[0; 4]; 3], 600) + &route("eth0", [[0; 4], [192, 0, 2, 254], [0; 4]], 100);
 
@@ -153,7 +163,7 @@ mod tests {
         let ipv6 = [(1, "00 80 eth0"), (2, "00 01 eth0"), (3, "20 80 eth0"), (4, "00 80 flannel-v6.1")]
             .map(|(last, rest)| format!("20010db8{last:024x} 02 40 {rest}\n"));
 
-        let found = Network::parse(&routes, &trie, "", &ipv6.concat()).addresses;
+        let found = HostNetwork::parse(&routes, &trie, "", &ipv6.concat()).addresses;
         assert_eq!(found.iter().map(IpAddr::to_string).collect::<Vec<_>>(), ["192.0.2.1", "2001:db8::1"]);
     }
 }

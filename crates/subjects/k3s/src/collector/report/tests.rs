@@ -69,7 +69,7 @@ impl Fixture {
         owned_by(CollectedFile::new(self.path(), subject()), me())
     }
 
-    fn believed(&self) -> Result<RootFacts, Disbelief> {
+    fn believed(&self) -> Result<RootFacts, ReportRejection> {
         self.lookout().believed(self.at)
     }
 
@@ -98,13 +98,13 @@ fn a_collector_report_older_than_four_sample_intervals_is_stale() {
     let fixture = Fixture::new();
     assert!(fixture.lookout().believed(fixture.at + FRESH).is_ok());
     let late = fixture.at + FRESH + Duration::from_millis(1);
-    assert!(matches!(fixture.lookout().believed(late), Err(Disbelief::Stale { age }) if age > FRESH));
+    assert!(matches!(fixture.lookout().believed(late), Err(ReportRejection::Stale { age }) if age > FRESH));
     fixture.unseen(&fixture.lookout(), late, "20.001s old");
     // Accept a report dated slightly ahead, since it may be written just after the clock is read. Reject a report dated
     // far ahead, which would otherwise stay valid too long.
     assert!(fixture.lookout().believed(fixture.at - Duration::from_millis(1)).is_ok());
     let early = fixture.at - (FRESH + Duration::from_millis(1));
-    assert!(matches!(fixture.lookout().believed(early), Err(Disbelief::Ahead { .. })));
+    assert!(matches!(fixture.lookout().believed(early), Err(ReportRejection::Ahead { .. })));
 }
 
 #[test]
@@ -118,11 +118,11 @@ fn a_report_from_another_boot_is_rejected() {
 fn a_report_that_another_user_could_have_written_is_rejected() {
     let fixture = Fixture::new();
     let of_another = owned_by(fixture.lookout(), me() + 1);
-    assert!(matches!(of_another.believed(fixture.at), Err(Disbelief::NotRoots(uid)) if uid == me()));
+    assert!(matches!(of_another.believed(fixture.at), Err(ReportRejection::NotRoots(uid)) if uid == me()));
     fixture.unseen(&of_another, fixture.at, "not by root");
     for mode in [0o664, 0o646, 0o666] {
         fs::set_permissions(fixture.path(), fs::Permissions::from_mode(mode)).unwrap();
-        assert!(matches!(fixture.believed(), Err(Disbelief::Writable(found)) if found == mode));
+        assert!(matches!(fixture.believed(), Err(ReportRejection::Writable(found)) if found == mode));
     }
     fixture.unseen(&fixture.lookout(), fixture.at, "0666");
 }
@@ -133,12 +133,12 @@ fn a_truncated_or_oversized_report_is_rejected() {
     let whole = fs::read(fixture.path()).unwrap();
     for length in 0..whole.len() {
         fs::write(fixture.path(), &whole[..length]).unwrap();
-        assert!(matches!(fixture.believed(), Err(Disbelief::Malformed(_))), "{length} bytes of it");
+        assert!(matches!(fixture.believed(), Err(ReportRejection::Malformed(_))), "{length} bytes of it");
     }
     fixture.unseen(&fixture.lookout(), fixture.at, "malformed");
     let file = fs::File::create(fixture.path()).unwrap();
     file.set_len(1 << 40).unwrap();
-    assert!(matches!(fixture.believed(), Err(Disbelief::TooLong)));
+    assert!(matches!(fixture.believed(), Err(ReportRejection::TooLong)));
     fixture.unseen(&fixture.lookout(), fixture.at, "larger than 262144 bytes");
 }
 
@@ -146,23 +146,23 @@ fn a_truncated_or_oversized_report_is_rejected() {
 fn a_missing_report_a_symlink_and_a_pipe_are_rejected_without_blocking() {
     let fixture = Fixture::new();
     fs::remove_file(fixture.path()).unwrap();
-    assert!(matches!(fixture.believed(), Err(Disbelief::Missing)));
+    assert!(matches!(fixture.believed(), Err(ReportRejection::Missing)));
     fixture.unseen(&fixture.lookout(), fixture.at, "systemctl status zeta-bft-lookout");
     let other = fixture.dir.path().join("other");
     fs::write(&other, "{}").unwrap();
     std::os::unix::fs::symlink(&other, fixture.path()).unwrap();
-    assert!(matches!(fixture.believed(), Err(Disbelief::Unreadable(_))), "a link");
+    assert!(matches!(fixture.believed(), Err(ReportRejection::Unreadable(_))), "a link");
     fs::remove_file(fixture.path()).unwrap();
     let mode = rustix::fs::Mode::from_raw_mode(0o600);
     rustix::fs::mknodat(rustix::fs::CWD, fixture.path(), rustix::fs::FileType::Fifo, mode, 0).unwrap();
-    assert!(matches!(fixture.believed(), Err(Disbelief::Unreadable(_))), "a pipe");
+    assert!(matches!(fixture.believed(), Err(ReportRejection::Unreadable(_))), "a pipe");
 }
 
 #[test]
 fn a_report_for_another_subject_or_with_invalid_fields_is_rejected() {
     let fixture = Fixture::new();
     fixture.edit(|text| text["subject"] = "otto".into());
-    assert!(matches!(fixture.believed(), Err(Disbelief::OtherSubject(other)) if other == "otto"));
+    assert!(matches!(fixture.believed(), Err(ReportRejection::OtherSubject(other)) if other == "otto"));
     for change in [
         |text: &mut serde_json::Value| text["version"] = 2.into(),
         |text: &mut serde_json::Value| text["more"] = 1.into(),
@@ -173,7 +173,7 @@ fn a_report_for_another_subject_or_with_invalid_fields_is_rejected() {
     ] {
         let fixture = Fixture::new();
         fixture.edit(change);
-        assert!(matches!(fixture.believed(), Err(Disbelief::Malformed(_))));
+        assert!(matches!(fixture.believed(), Err(ReportRejection::Malformed(_))));
     }
 }
 

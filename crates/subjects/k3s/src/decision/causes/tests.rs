@@ -1,28 +1,28 @@
 use super::*;
 use crate::decision::classify::Finding;
-use crate::diagnose::{State, diagnose, input};
-use crate::settings::Role;
+use crate::diagnose::{AssumedState, diagnose, input};
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
-use crate::settings::rules::Act;
+use crate::settings::rules::RuleAction;
 
 const DNS: &str = "FATA[0001] new step: dial tcp: lookup db: no such host";
 const SLOW: &str = "INFO[0001] Slow SQL (started: 2026-01-02) (total time: 9s): INSERT INTO kine : [[104 117 110]]";
 
-fn found(state: State, log: &str) -> Finding {
-    let config = K3sConfig { failed_looks: 1, ..K3sConfig::new(Role::Server) };
-    diagnose(&config, state, &input::read(log.as_bytes()).unwrap().runs)
+fn found(state: AssumedState, log: &str) -> Finding {
+    let config = K3sConfig { failed_looks: 1, ..K3sConfig::new(NodeRole::Server) };
+    diagnose(&config, state, &input::read_saved_log(log.as_bytes()).unwrap().runs)
 }
 
 #[test]
 fn every_cause_is_named_for_its_example() {
     let examples =
         include_str!("../../../../../../tests/fixtures/k3s/causes.txt").lines().filter(|line| !line.starts_with('#'));
-    assert_eq!(examples.clone().count(), entries().len());
-    for (example, entry) in examples.zip(entries()) {
+    assert_eq!(examples.clone().count(), known_causes().len());
+    for (example, entry) in examples.zip(known_causes()) {
         let finding = match entry.only_for.last().map(String::as_str) {
-            None => found(State::CrashLoop, &format!("FATA[0001] {example}")),
-            Some("node-not-ready") => found(State::Unready, &format!("ERRO[0001] {example}")),
-            Some(_) => found(State::Starting, &format!("ERRO[0001] {example}")),
+            None => found(AssumedState::CrashLoop, &format!("FATA[0001] {example}")),
+            Some("node-not-ready") => found(AssumedState::Unready, &format!("ERRO[0001] {example}")),
+            Some(_) => found(AssumedState::Starting, &format!("ERRO[0001] {example}")),
         };
         assert!(finding.says.ends_with(&entry.says) && entry.says.len() <= 200, "{example}\n{finding}");
     }
@@ -34,32 +34,32 @@ fn every_pattern_compiles_and_every_named_rule_exists() {
     for text in
         file["cause"].as_array().unwrap().iter().flat_map(|entry| [entry.get("fatal"), entry.get("log")]).flatten()
     {
-        assert!(!Pattern::compile(text.as_str().unwrap()).unwrap().is_match(""));
+        assert!(!LogRegex::compile(text.as_str().unwrap()).unwrap().is_match(""));
     }
-    for name in entries().iter().flat_map(|entry| &entry.only_for).map(String::as_str).chain(SYMPTOMS) {
-        assert!(Table::built_in().row(name).is_some(), "{name}");
+    for name in known_causes().iter().flat_map(|entry| &entry.only_for).map(String::as_str).chain(SYMPTOM_RULES) {
+        assert!(RuleTable::built_in().row(name).is_some(), "{name}");
     }
 }
 
 #[test]
 fn a_first_exit_is_explained_and_still_restarted() {
-    let finding = found(State::Failed, "FATA[0001] listen tcp :6443: bind: address already in use");
-    assert!(finding.act == Act::Restart && finding.says.contains("ss -ltnp"), "{finding}");
+    let finding = found(AssumedState::Failed, "FATA[0001] listen tcp :6443: bind: address already in use");
+    assert!(finding.act == RuleAction::Restart && finding.says.contains("ss -ltnp"), "{finding}");
 }
 
 #[test]
 fn a_known_fatal_error_is_also_recognised_in_a_retry_loop_but_not_in_an_unrelated_line() {
     let names_it =
-        |start| found(State::Starting, &format!("INFO[0001] {start}: yaml: line 3: x")).says.contains("YAML");
+        |start| found(AssumedState::Starting, &format!("INFO[0001] {start}: yaml: line 3: x")).says.contains("YAML");
     assert!(names_it("Waiting to retrieve agent configuration; server is not ready"));
     assert!(!names_it("Failed to process a manifest"));
 }
 
 #[test]
 fn a_slow_query_explains_only_a_related_exit_and_its_arguments_are_not_kept() {
-    let lost = found(State::CrashLoop, &format!("{SLOW}\nFATA[0002] leaderelection lost"));
+    let lost = found(AssumedState::CrashLoop, &format!("{SLOW}\nFATA[0002] leaderelection lost"));
     assert!(lost.says.contains("slow queries") && !lost.detail.contains("104"), "{lost}");
-    assert!(found(State::CrashLoop, &format!("{SLOW}\n{DNS}")).says.contains("does not resolve"));
+    assert!(found(AssumedState::CrashLoop, &format!("{SLOW}\n{DNS}")).says.contains("does not resolve"));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_log_is_understood_behind_the_prefixes_of_other_tools() {
         .map(|start| format!("{start}{DNS}"));
     let others = [format!(r#"{{"log":"{DNS}\n","stream":"stderr"}}"#), r#"level=fatal msg="no such host""#.to_owned()];
     for log in prefixed.iter().chain(&others) {
-        assert!(input::read(log.as_bytes()).unwrap().runs[0].fatal.is_some(), "{log}");
+        assert!(input::read_saved_log(log.as_bytes()).unwrap().runs[0].fatal.is_some(), "{log}");
     }
 }
 
@@ -80,14 +80,14 @@ fn a_wrapped_line_is_joined_but_a_truncated_one_does_not_swallow_the_next() {
         "level=fatal msg=\"listen tcp: bind: address\nalready in use\"",
         "level=info msg=\"cut off by the pager>\npanic: bind: address already in use",
     ] {
-        assert_eq!(found(State::CrashLoop, log).row, "port-taken", "{log}");
+        assert_eq!(found(AssumedState::CrashLoop, log).row, "port-taken", "{log}");
     }
 }
 
 #[test]
 fn a_rejected_flag_is_found_above_the_usage_text() {
     let log = "Incorrect Usage: flag provided but not defined: -disable\nNAME:\n   k3s agent - Run node agent";
-    assert_eq!(found(State::CrashLoop, log).row, "configuration-refused");
+    assert_eq!(found(AssumedState::CrashLoop, log).row, "configuration-refused");
 }
 
 /// The line is constructed from k3s's `pkg/agent/netpol/netpol.go`.
@@ -95,15 +95,15 @@ fn a_rejected_flag_is_found_above_the_usage_text() {
 fn a_node_that_stays_unready_is_not_simply_blamed_on_a_cloud_controller() {
     let exit = "FATA[0900] network policy controller failed to wait for node.cloudprovider.kubernetes.io/uninitialized \
         taint to be removed from Node a: context deadline exceeded";
-    let says = |earlier| found(State::CrashLoop, &format!("{earlier}\n{exit}")).says;
+    let says = |earlier| found(AssumedState::CrashLoop, &format!("{earlier}\n{exit}")).says;
 
     assert!(says("").contains("did not become Ready"));
     assert!(says("ERRO[0899] iptables: missing kernel module?").contains("netfilter"));
 }
 
 fn all_advice() -> Vec<String> {
-    let table = Table::built_in();
-    table.rows().iter().map(|rule| &rule.says).chain(entries().iter().map(|entry| &entry.says)).cloned().collect()
+    let table = RuleTable::built_in();
+    table.rows().iter().map(|rule| &rule.says).chain(known_causes().iter().map(|entry| &entry.says)).cloned().collect()
 }
 
 #[test]
@@ -125,9 +125,9 @@ fn advice_that_can_lose_data_first_gives_its_condition_and_says_what_to_copy() {
 
 #[test]
 fn no_advice_is_shortened_or_masked_in_a_page() {
-    let table = Table::built_in();
+    let table = RuleTable::built_in();
     let explained = table.rows().iter().filter(|rule| is_symptom(&table, rule));
-    let longest = explained.map(|rule| symptom(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
+    let longest = explained.map(|rule| first_sentence(&rule.says)).max_by_key(|symptom| symptom.len()).unwrap();
 
     for says in all_advice() {
         let text = format!("{longest}. {says}");
@@ -137,23 +137,23 @@ fn no_advice_is_shortened_or_masked_in_a_page() {
 
 #[test]
 fn a_rule_that_explains_another_gives_no_advice_on_restarting() {
-    let table = Table::built_in();
+    let table = RuleTable::built_in();
     assert!(table.row("sqlite-damaged").unwrap().says.ends_with(". A restart will not help."));
 
     for rule in table.rows().iter().filter(|rule| table.is_specific(rule)) {
-        assert!(!table.as_cause(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
+        assert!(!table.cause_text(rule).contains(" A restart "), "{}: use `restart_advice`", rule.name);
     }
 }
 
 #[test]
 fn only_a_server_is_told_to_turn_its_network_policy_controller_off() {
     let log = "FATA[0001] error getting node subnet: failed to find interface with specified node ip";
-    let runs = input::read(log.as_bytes()).unwrap().runs;
+    let runs = input::read_saved_log(log.as_bytes()).unwrap().runs;
 
-    for role in [Role::Server, Role::Agent] {
-        for state in [State::CrashLoop, State::Failed] {
+    for role in [NodeRole::Server, NodeRole::Agent] {
+        for state in [AssumedState::CrashLoop, AssumedState::Failed] {
             let says = diagnose(&K3sConfig::new(role), state, &runs).says;
-            assert_eq!(says.contains("disable-network-policy"), role == Role::Server, "{says}");
+            assert_eq!(says.contains("disable-network-policy"), role == NodeRole::Server, "{says}");
             assert!(!says.contains("worker"), "{says}");
         }
     }

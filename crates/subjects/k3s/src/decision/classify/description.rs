@@ -1,15 +1,17 @@
-//! Words the finding of the chosen rule: its advice, and the log lines that it quotes. Nothing here changes the response.
+//! Writes the text of the chosen rule's finding: its advice, and the log lines that it quotes. Nothing here changes the
+//! response.
 
-use super::choice::{Match, Matches};
+use super::choice::{RuleMatch, RuleMatcher};
 use super::recency;
-use crate::decision::causes::{Explanation, explain, explain_newer};
-use crate::decision::conditions::Facts;
-use crate::settings::rules::pattern::Quote;
-use crate::settings::rules::words::{Detected, UnitWord};
-use crate::settings::rules::{Rule, Table};
+use crate::decision::causes::{CauseExplanation, explain_newer_errors, explain_symptom};
+use crate::decision::conditions::RuleFacts;
+use crate::settings::rules::pattern::MatchedLine;
+use crate::settings::rules::words::{DetectedCondition, UnitWord};
+use crate::settings::rules::{Rule, RuleTable};
 use zeta_bft_core::protocol::evidence::FaultClass;
 
-pub(super) struct Description<'f> {
+/// The advice, the observations and the log lines of a finding.
+pub(super) struct FindingText<'f> {
     pub(super) says: String,
     pub(super) has_hint: bool,
     pub(super) detail: String,
@@ -23,27 +25,42 @@ pub(super) struct Description<'f> {
     pub(super) is_outdated: bool,
 }
 
-impl<'f> Description<'f> {
-    pub(super) fn of(chosen: &Match<'_, 'f>, matches: &Matches<'_, 'f>) -> Self {
-        let Matches { table, facts, history, .. } = matches;
-        let Match { rule, quote, .. } = *chosen;
-        let detected = table.detected(rule);
+impl<'f> FindingText<'f> {
+    pub(super) fn new(chosen: &RuleMatch<'_, 'f>, matches: &RuleMatcher<'_, 'f>) -> Self {
+        let RuleMatcher { table, facts, history, .. } = matches;
+        let RuleMatch { rule, quote, .. } = *chosen;
+        let detected = table.detected_condition(rule);
 
-        let crash_line = history.last_crash_line(facts.sample.at).filter(|_| detected == Some(Detected::CrashLoop));
+        let is_crash_loop = detected == Some(DetectedCondition::CrashLoop);
+        let crash_line = if is_crash_loop { history.last_crash_line(facts.sample.at) } else { None };
         let exit_line = matches.exit_line().or(crash_line);
-        let rule_line = quote.map(Quote::line).or(detected.and_then(|detected| detected.log_line(facts.sample)));
-        let is_of_earlier_run = matches!(quote, Some(Quote::Fatal(_))) && facts.is_of_before();
-        let earlier_line = if is_of_earlier_run { rule_line } else { crash_line.filter(|_| !facts.unit.has_exited()) };
+        let rule_line = match quote {
+            Some(quote) => Some(quote.line()),
+            None => detected.and_then(|detected| detected.log_line(facts.sample)),
+        };
+        let is_of_earlier_run = matches!(quote, Some(MatchedLine::Fatal(_))) && facts.is_fatal_from_earlier_run();
+        let earlier_line = if is_of_earlier_run {
+            rule_line
+        } else if facts.unit.has_exited() {
+            None
+        } else {
+            crash_line
+        };
 
         let is_superseded = matches.is_superseded(chosen);
-        let newer = is_superseded.then(|| newer_cause(rule, matches)).flatten();
+        let newer = if is_superseded { newer_cause(rule, matches) } else { None };
         let mut detail = if newer.is_some() { Vec::new() } else { chosen.observed.clone() };
-        let own_line = rule_line.or(exit_line).filter(|_| newer.is_none());
-        let cause = newer.or_else(|| explain(table, rule, own_line, facts));
-        let log_line = cause.as_ref().map(|cause| cause.line).or(own_line).or_else(|| dominant_error(rule, facts));
+        let own_line = if newer.is_some() { None } else { rule_line.or(exit_line) };
+        let cause = newer.or_else(|| explain_symptom(table, rule, own_line, facts));
+        let log_line = match &cause {
+            Some(cause) => Some(cause.line),
+            None => own_line.or_else(|| dominant_error(rule, facts)),
+        };
 
-        let quoted = |line: &str| recency::dated(line, Some(line) == earlier_line, facts);
-        detail.extend(own_line.filter(|_| own_line != log_line).map(quoted));
+        let quoted = |line: &str| recency::quote_with_age(line, Some(line) == earlier_line, facts);
+        if own_line != log_line {
+            detail.extend(own_line.map(quoted));
+        }
         // Pages truncate the detail, so put the log line before the probe results.
         if let Some(line) = log_line {
             detail.insert(usize::from(detected.is_some()), quoted(line));
@@ -56,36 +73,42 @@ impl<'f> Description<'f> {
             log_line,
             exit_line,
             is_of_earlier_run,
-            is_outdated: is_superseded && matches.is_settled(),
+            is_outdated: is_superseded && matches.is_grace_over(),
         }
     }
 }
 
 /// Explains the errors that k3s logs now. Any start logs some, so during the grace period only a known cause counts.
-fn newer_cause<'f>(rule: &Rule, matches: &Matches<'_, 'f>) -> Option<Explanation<'f>> {
-    if matches.is_settled() {
-        return explain_newer(matches.table, rule, &matches.facts);
+fn newer_cause<'f>(rule: &Rule, matches: &RuleMatcher<'_, 'f>) -> Option<CauseExplanation<'f>> {
+    if matches.is_grace_over() {
+        return explain_newer_errors(matches.table, rule, &matches.facts);
     }
 
-    let known = matches.current(Table::is_specific)?;
-    Some(Explanation { says: known.rule.says.clone(), line: known.quote?.line() })
+    let known = matches.first_current_match(RuleTable::is_specific)?;
+    Some(CauseExplanation { says: known.rule.says.clone(), line: known.quote?.line() })
 }
 
 /// The most significant error of a k3s that fails.
-fn dominant_error<'f>(rule: &Rule, facts: &Facts<'f>) -> Option<&'f str> {
+fn dominant_error<'f>(rule: &Rule, facts: &RuleFacts<'f>) -> Option<&'f str> {
     // k3s exits with 0 when a component dies, which looks like a stop.
     if facts.unit == UnitWord::Stopped {
-        return facts.fatal();
+        return facts.fatal_line();
     }
 
     let sample = facts.sample;
-    let is_failing = !facts.is_well() || sample.is_degraded() || sample.lost_link.is_some();
+    let is_failing = !facts.is_healthy() || sample.is_degraded() || sample.lost_link.is_some();
     if !is_failing || rule.class.is_none_or(|class| class == FaultClass::Operator) {
         return None;
     }
 
-    let current = facts.errors().iter().find(|error| error.is_current());
-    let of_start = || facts.errors().first().filter(|_| facts.unit == UnitWord::Activating);
-    let minor = || sample.run_log()?.minor.as_ref();
-    current.or_else(of_start).or_else(minor).map(|error| error.line.as_str())
+    if let Some(current) = facts.errors().iter().find(|error| error.is_current()) {
+        return Some(current.line.as_str());
+    }
+    if facts.unit == UnitWord::Activating
+        && let Some(first) = facts.errors().first()
+    {
+        return Some(first.line.as_str());
+    }
+    let minor = sample.run_log()?.minor.as_ref()?;
+    Some(minor.line.as_str())
 }

@@ -1,17 +1,17 @@
 //! Ties the cause in a page to the present outage, which began after the last healthy sample.
 //!
-//! * An error that k3s has since worked through explains nothing.
-//! * A cause that a page has named stays until k3s is healthy, or the log shows one that is at least as exact. Like a
-//!   crash loop's, it also ends with a start by hand or by a repair.
+//! * An error after which k3s has worked again does not explain this outage.
+//! * A cause that a page has named is kept until k3s is healthy, or until the log shows one that is at least as exact.
+//!   It is also dropped when an operator or a repair starts k3s, as the cause of a crash loop is.
 //!
-//! Only the words change. The class, the page, the repair and the vetoes are those of the whole log.
+//! Only the wording changes. The class, the page, the repair and the vetoes are still decided from the whole log.
 
 use super::{Finding, NO_RULE};
-use crate::decision::causes::{is_symptom, symptom};
-use crate::decision::conditions::quoted;
+use crate::decision::causes::{first_sentence, is_symptom};
+use crate::decision::conditions::quote_log_line;
 use crate::log::ErrorLine;
 use crate::probes::sample::Sample;
-use crate::settings::rules::{Rule, Table};
+use crate::settings::rules::{Rule, RuleTable};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
 use zeta_bft_core::protocol::types::Timestamp;
@@ -21,15 +21,15 @@ const PROBE_LAG: Duration = Duration::from_secs(15);
 
 /// How much a finding knows of the fault's cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Insight {
+enum CauseInsight {
     Symptom,
     /// A symptom with a likely cause, from the log or from the state of the host.
     Hint,
     Cause,
 }
 
-impl Insight {
-    fn of(finding: &Finding, table: &Table) -> Self {
+impl CauseInsight {
+    fn for_finding(finding: &Finding, table: &RuleTable) -> Self {
         match table.row(&finding.row) {
             Some(rule) if finding.has_hint || rule.frozen => Self::Hint,
             Some(rule) if is_symptom(table, rule) => Self::Symptom,
@@ -40,50 +40,67 @@ impl Insight {
 
 /// A finding that has paged with an error line as its cause.
 #[derive(Debug)]
-struct Named {
+struct PagedCause {
     finding: Finding,
     /// The error as of `seen_at`.
     error: ErrorLine,
     seen_at: Timestamp,
 }
 
-impl Named {
-    /// k3s has got past an error that it kept repeating, and has not logged since its last start or progress.
+impl PagedCause {
+    /// The cause that `finding` names, if it quotes an error line of `sample` and may be kept for the whole outage.
+    fn from_finding(finding: &Finding, sample: &Sample, table: &RuleTable) -> Option<Self> {
+        let rule = table.row(&finding.row)?;
+        let names_cause = finding.has_hint || table.is_specific(rule);
+        if !names_cause || !depends_on_outage(table, rule) {
+            return None;
+        }
+
+        let error = sample.run_log()?.find_error(finding.log_line.as_deref()?)?.clone();
+        Some(Self { finding: finding.clone(), error, seen_at: sample.at })
+    }
+
+    /// Whether k3s has got past this error. It used to repeat the error, but has not logged it since it last started or
+    /// made progress.
     fn is_over(&self, sample: &Sample) -> bool {
-        let is_gone = || sample.run_log().is_some_and(|log| log.error(&self.error.line).is_none());
+        let is_gone = || sample.run_log().is_some_and(|log| log.find_error(&self.error.line).is_none());
         self.error.is_recurring() && is_gone()
     }
 
-    /// The cause, with the observations of `present`.
-    fn recalled(&self, present: &Finding, table: &Table, now: Timestamp) -> Finding {
+    /// The paged finding, with the age of its error and the observations of `present` as its detail.
+    fn recall(&self, present: &Finding, table: &RuleTable, now: Timestamp) -> Finding {
         let minutes = (self.error.age + now.saturating_since(self.seen_at)).as_secs() / 60;
-        let detail = format!("{minutes} min ago, {}; now: {}", quoted(&self.error.line), present.detail);
+        let detail = format!("{minutes} min ago, {}; now: {}", quote_log_line(&self.error.line), present.detail);
 
         // The rule's veto has expired, and with it its advice on restarting.
-        let rule = table.row(&self.finding.row).filter(|_| !self.finding.has_hint);
-        let says = rule.map_or(&*self.finding.says, |rule| table.as_cause(rule)).to_owned();
+        let says = match table.row(&self.finding.row) {
+            Some(rule) if !self.finding.has_hint => table.cause_text(rule).to_owned(),
+            _ => self.finding.says.clone(),
+        };
         Finding { says, detail, ..self.finding.clone() }
     }
 }
 
+/// Remembers when the present outage began, and the cause that a page has named for it.
 #[derive(Debug, Default)]
-pub(crate) struct Outage {
+pub(crate) struct OutageCause {
     /// The time of the last healthy sample.
     worked_at: Option<Timestamp>,
-    named: Option<Named>,
+    named: Option<PagedCause>,
 }
 
-impl Outage {
+impl OutageCause {
     pub(crate) fn forget_cause(&mut self) {
         self.named = None;
     }
 
-    /// `finding` in the words of this outage. `classify` is the function that gave it for `sample`.
+    /// Rewords `finding` so that the cause it names belongs to the present outage. `classify` is the function that
+    /// produced `finding` from `sample`.
     pub(crate) fn reword(
         &mut self,
         finding: &Finding,
         sample: &Sample,
-        table: &Table,
+        table: &RuleTable,
         classify: impl FnOnce(&Sample) -> Finding,
     ) -> Finding {
         if finding.verdict == Verdict::Up {
@@ -92,74 +109,84 @@ impl Outage {
         }
 
         let rule = table.row(&finding.row).filter(|rule| depends_on_outage(table, rule));
-        let of_outage = rule.and_then(|rule| self.without_history(sample, finding, table.is_general(rule)));
-        let present = match of_outage.as_ref().map(classify).filter(|it| it.class.is_some() && it.row != NO_RULE) {
-            Some(other) if other.row != finding.row && repairs(&other, table) => vetoed(&other, finding),
-            Some(other) => in_words_of(other, finding),
+        let trimmed_sample = rule.and_then(|rule| self.without_old_errors(sample, finding, table.is_general(rule)));
+        let reclassified = trimmed_sample.as_ref().map(classify);
+        let present = match reclassified.filter(|other| other.class.is_some() && other.row != NO_RULE) {
+            Some(other) if other.row != finding.row && has_repair_step(&other, table) => {
+                describe_vetoed_repair(&other, finding)
+            }
+            Some(other) => with_wording(other, finding),
             None => finding.clone(),
         };
-        self.keep_cause(present, sample, table)
+        self.keep_best_cause(present, sample, table)
     }
 
-    /// A copy of `sample` without the errors that k3s has worked through. `None` if it has no such errors.
-    fn without_history(&self, sample: &Sample, finding: &Finding, is_general: bool) -> Option<Sample> {
+    /// A copy of `sample` without the errors that k3s has since got past. `None` if it has no such errors.
+    fn without_old_errors(&self, sample: &Sample, finding: &Finding, is_general: bool) -> Option<Sample> {
         let longest_age = self.worked_at.map_or(Duration::MAX, |at| sample.at.saturating_since(at) + PROBE_LAG);
         // k3s retries whatever a general rule matches, so it would have logged that again.
         let was_retried = |error: &ErrorLine| {
             is_general && !finding.has_hint && !error.is_current() && finding.log_line.as_ref() == Some(&error.line)
         };
-        let is_history = |error: &ErrorLine| error.age > longest_age || was_retried(error);
+        let is_old = |error: &ErrorLine| error.age > longest_age || was_retried(error);
 
         let log = sample.run_log()?;
-        let mut sample = log.errors.iter().chain(&log.minor).any(is_history).then(|| sample.clone())?;
+        if !log.errors.iter().chain(&log.minor).any(is_old) {
+            return None;
+        }
+
+        let mut sample = sample.clone();
         let (_, log) = sample.log.as_mut()?;
-        log.errors.retain(|error| !is_history(error));
-        log.minor.take_if(|error| is_history(error));
+        log.errors.retain(|error| !is_old(error));
+        log.minor.take_if(|error| is_old(error));
         Some(sample)
     }
 
-    fn keep_cause(&mut self, present: Finding, sample: &Sample, table: &Table) -> Finding {
+    /// Returns `present`, reworded with the cause of an earlier page if that is more exact and still applies.
+    /// Otherwise, if `present` pages, remembers its cause in place of the earlier one.
+    fn keep_best_cause(&mut self, present: Finding, sample: &Sample, table: &RuleTable) -> Finding {
         // An exit has its own last line, and a repair must say what it is for.
-        if present.ended || present.is_inherited || repairs(&present, table) {
+        if present.ended || present.is_inherited || has_repair_step(&present, table) {
             return present;
         }
 
-        let insight = Insight::of(&present, table);
-        let better = self.named.as_ref().filter(|named| Insight::of(&named.finding, table) > insight);
-        if let Some(named) = better.filter(|named| !named.is_over(sample)) {
-            return in_words_of(named.recalled(&present, table, sample.at), &present);
+        let insight = CauseInsight::for_finding(&present, table);
+        if let Some(named) = &self.named
+            && CauseInsight::for_finding(&named.finding, table) > insight
+            && !named.is_over(sample)
+        {
+            return with_wording(named.recall(&present, table, sample.at), &present);
         }
 
         if present.page {
-            let may_stay = |rule: &&Rule| present.has_hint || table.is_specific(rule);
-            let rule = table.row(&present.row).filter(may_stay).filter(|rule| depends_on_outage(table, rule));
-            let error = rule.and_then(|_| sample.run_log()?.error(present.log_line.as_deref()?)).cloned();
-            self.named = error.map(|error| Named { finding: present.clone(), error, seen_at: sample.at });
+            self.named = PagedCause::from_finding(&present, sample, table);
         }
         present
     }
 }
 
-/// The operator's rules keep their words, and passing probes say nothing about an `even_if_healthy` error.
-fn depends_on_outage(table: &Table, rule: &Rule) -> bool {
+/// Whether a finding of `rule` may be reworded to fit the outage. That excludes the operator's own rules, OPERATOR
+/// rules, and rules for an `even_if_healthy` error, which passing probes do not disprove.
+fn depends_on_outage(table: &RuleTable, rule: &Rule) -> bool {
     let is_unprobed = rule.when.fatal.as_ref().is_some_and(|pattern| pattern.even_if_healthy);
     table.is_built_in(&rule.name) && !is_unprobed && rule.class != Some(FaultClass::Operator)
 }
 
-fn repairs(finding: &Finding, table: &Table) -> bool {
+fn has_repair_step(finding: &Finding, table: &RuleTable) -> bool {
     table.row(&finding.row).is_some_and(Rule::moves)
 }
 
 /// Says what fails, and that an error from before the outage holds back its repair.
-fn vetoed(repair: &Finding, veto: &Finding) -> Finding {
-    let failure = symptom(&repair.says);
+fn describe_vetoed_repair(repair: &Finding, veto: &Finding) -> Finding {
+    let failure = first_sentence(&repair.says);
     let says = format!("{failure}. It is not restarted yet, because of an earlier error that may be unrelated.");
     Finding { says, ..veto.clone() }
 }
 
-fn in_words_of(words: Finding, response: &Finding) -> Finding {
+/// Combines the rule name and texts of `words` with the class, repair and page of `response`.
+fn with_wording(words: Finding, response: &Finding) -> Finding {
     // In other classes, the reason also selects the response.
-    let are_environment = [&words, response].iter().all(|it| it.class == Some(FaultClass::Environment));
+    let are_environment = [&words, response].iter().all(|finding| finding.class == Some(FaultClass::Environment));
 
     Finding {
         row: words.row,

@@ -1,43 +1,45 @@
 //! Keeps the cause of a crash loop in view between its exits.
 //!
 //! After each exit and each start, the last sample is out of date for a moment, and a new run has not failed yet. The
-//! finding of the last exit stands in for such findings. It never asks for a step, which needs a sample of the run.
+//! finding of the last exit is shown in place of such findings. It never requests a repair step, because that needs a
+//! sample of the current run.
 //!
-//! It also stands in for the first exit with a new fatal line that no rule explains yet. Many rules match only a line
-//! that repeats, and a page about a bare crash loop would be outdated by the next exit. The same goes for a single exit
+//! It is also shown in place of the first exit with a new fatal line that no rule explains yet. Many rules match only a
+//! line that repeats, so a page that names no cause would be outdated by the next exit. The same goes for a single exit
 //! with no fatal line, because a busy journal can miss the last lines of a run.
 
 use super::Finding;
 use crate::probes::COLLECTOR_WAIT;
-use crate::settings::rules::Act;
+use crate::settings::rules::RuleAction;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
+/// Remembers the finding that explained the last exit of a crash loop.
 #[derive(Debug)]
-pub(crate) struct SteadyCause {
+pub(crate) struct CrashLoopCause {
     /// How long a run may take to fail again.
     patience: Duration,
     last_exit: Option<(Finding, Timestamp)>,
     /// The signature of the first new fatal line since `last_exit`.
     new_fatal: Option<String>,
-    /// A run that has ended without one, unless a later exit had one.
+    /// A run that has exited without a fatal line. A later exit that has a fatal line clears this.
     silent_run: Option<Incarnation>,
 }
 
-impl SteadyCause {
+impl CrashLoopCause {
     pub(crate) fn new(grace: Duration) -> Self {
         Self { patience: grace.max(COLLECTOR_WAIT), last_exit: None, new_fatal: None, silent_run: None }
     }
 
-    /// Call this when the crash loop is broken.
+    /// Forgets the last exit. Call this when the crash loop is broken.
     pub(crate) fn forget(&mut self) {
         self.last_exit = None;
     }
 
     /// The finding to show and to sign in place of `finding`. `is_outdated` says that its sample was taken before the
     /// unit entered its present state.
-    pub(crate) fn apply(&mut self, now: Timestamp, finding: &Finding, is_outdated: bool) -> Finding {
+    pub(crate) fn finding_to_show(&mut self, now: Timestamp, finding: &Finding, is_outdated: bool) -> Finding {
         let is_inconclusive = is_outdated
             || (finding.verdict == Verdict::Unknown && !finding.page && !finding.ended)
             || self.awaits_repeat(finding);
@@ -52,14 +54,15 @@ impl SteadyCause {
 
         match &self.last_exit {
             Some((exit, at)) if now < *at + self.patience => {
-                let reason = if exit.act == Act::CopyAside { Reason::Datastore } else { exit.reason };
-                Finding { act: Act::None, reason, ended: false, is_inherited: true, ..exit.clone() }
+                let reason = if exit.act == RuleAction::CopyAside { Reason::Datastore } else { exit.reason };
+                Finding { act: RuleAction::None, reason, ended: false, is_inherited: true, ..exit.clone() }
             }
             _ => finding.clone(),
         }
     }
 
-    /// Whether `finding` should wait for the next exit. Only one line is waited for, because every exit may log another.
+    /// Whether `finding` should not be shown until the next exit confirms it. Only the first new fatal line or silent
+    /// run is delayed, and this remembers which, because every exit may log a different line.
     fn awaits_repeat(&mut self, finding: &Finding) -> bool {
         let Some((exit, _)) = &self.last_exit else { return false };
         if let Some(run) = finding.silent_run {
@@ -73,6 +76,7 @@ impl SteadyCause {
 }
 
 impl Finding {
+    /// Whether this finding pages about an exit of k3s, in a class that has no repair.
     fn explains_exit(&self) -> bool {
         let only_pages = self.page && matches!(self.class, Some(FaultClass::Environment | FaultClass::Unknown));
         only_pages && (self.ended || self.is_inherited)

@@ -1,11 +1,11 @@
 use super::*;
-use crate::advice::changes::Changes;
-use crate::collector::etcd_files::Membership;
+use crate::advice::changes::ChangeSummary;
+use crate::collector::etcd_files::EtcdMembership;
 use crate::decision::classify::tests::bench::{silent, unit, well};
-use crate::diagnose::{Scene, State, diagnose, input};
-use crate::settings::Role;
+use crate::diagnose::{AssumedState, DiagnosisScenario, diagnose, input};
+use crate::settings::NodeRole;
 use crate::settings::discovery::EtcdOptions;
-use crate::settings::rules::Act;
+use crate::settings::rules::RuleAction;
 use crate::settings::rules::words::UnitWord;
 use serde_json::json;
 
@@ -16,7 +16,7 @@ fn recorded(name: &str) -> String {
 }
 
 /// Diagnoses `log`, and checks that the collector would find the same fatal line in systemd's journal.
-fn found(state: State, log: &str) -> Finding {
+fn found(state: AssumedState, log: &str) -> Finding {
     let entry = |line| {
         let entry = json!({
             "MESSAGE": line, "_PID": "7", "_SYSTEMD_UNIT": "k3s.service", "__MONOTONIC_TIMESTAMP": "1",
@@ -27,9 +27,9 @@ fn found(state: State, log: &str) -> Finding {
     let journal: String = log.lines().rev().map(entry).collect();
     let live = crate::log::fatal::last_fatal(journal.as_bytes(), "k3s.service", None).unwrap();
 
-    let runs = input::read(log.as_bytes()).unwrap().runs;
+    let runs = input::read_saved_log(log.as_bytes()).unwrap().runs;
     assert_eq!(live.map(|fatal| fatal.line), runs[0].fatal);
-    diagnose(&K3sConfig::new(Role::Server), state, &runs)
+    diagnose(&K3sConfig::new(NodeRole::Server), state, &runs)
 }
 
 /// Constructs k3s's log from etcd's: k3s has other module paths, and itself logs an error that etcd returns.
@@ -52,13 +52,18 @@ fn every_recorded_corruption_is_recognised_and_gets_no_rollback_or_blind_restore
 
     for path in logs {
         let log = std::fs::read_to_string(&path).unwrap();
-        let inferred = Scene::infer(None, None, &input::read(log.as_bytes()).unwrap()).state;
-        for finding in [found(inferred, &log), found(State::Failed, &as_k3s(&log))] {
-            assert_eq!((&*finding.row, finding.act), (ETCD_DAMAGED, Act::CopyAside), "{}: {finding}", path.display());
+        let inferred = DiagnosisScenario::infer(None, None, &input::read_saved_log(log.as_bytes()).unwrap()).state;
+        for finding in [found(inferred, &log), found(AssumedState::Failed, &as_k3s(&log))] {
+            assert_eq!(
+                (&*finding.row, finding.act),
+                (ETCD_DAMAGED_RULE, RuleAction::CopyAside),
+                "{}: {finding}",
+                path.display()
+            );
             assert!(!finding.says.contains("version") && !finding.says.contains("restore"), "{finding}");
 
-            let upgrade = Changes { what: String::new(), way_back: "Reinstall".into(), has_new_binary: true };
-            assert!(!upgrade.weigh_upgrades(&finding.row).way_back.contains("Reinstall"));
+            let upgrade = ChangeSummary { what: String::new(), way_back: "Reinstall".into(), has_new_binary: true };
+            assert!(!upgrade.discount_unrelated_upgrades(&finding.row).way_back.contains("Reinstall"));
         }
     }
 }
@@ -78,8 +83,8 @@ fn a_panic_counts_as_damage_by_where_it_happened_and_by_its_error() {
         (&unopened, "invalid database", "cannot allocate memory", false),
         (&unopened, "invalid database", "no space left on device", false),
     ] {
-        let finding = found(State::CrashLoop, &log.replace(from, to));
-        assert_eq!(finding.row == ETCD_DAMAGED, is_damaged, "{to}: {finding}");
+        let finding = found(AssumedState::CrashLoop, &log.replace(from, to));
+        assert_eq!(finding.row == ETCD_DAMAGED_RULE, is_damaged, "{to}: {finding}");
     }
 }
 
@@ -92,8 +97,8 @@ fn advice(files: &[(&str, &str)], options: &EtcdOptions) -> String {
         std::fs::write(path, content).unwrap();
     }
 
-    let mut finding = found(State::Failed, "panic: walpb: crc mismatch");
-    advise(&mut finding, &Survey::new(data.path(), options, Membership::read(data.path())));
+    let mut finding = found(AssumedState::Failed, "panic: walpb: crc mismatch");
+    advise_on_damaged_etcd(&mut finding, &EtcdSurvey::new(data.path(), options, EtcdMembership::read(data.path())));
     finding.says.replace(data.path().to_str().unwrap(), "DATA")
 }
 
@@ -131,24 +136,27 @@ fn no_restore_is_advised_if_there_may_be_another_member() {
     let across_chunks = "\0".repeat(256 * 1024 - 20) + r#"{\"peerURLs\":[\"https://[2001:db8::2]:2380\"]}"#;
     let peer = ("etcd/member/snap/1.snap", across_chunks.as_str());
 
-    assert_eq!(advice(&[OWN, peer, SNAPSHOT], &EtcdOptions::default()), REJOIN);
-    assert_eq!(advice(&[OWN, SNAPSHOT], &EtcdOptions { joins: true, ..EtcdOptions::default() }), REJOIN);
+    assert_eq!(advice(&[OWN, peer, SNAPSHOT], &EtcdOptions::default()), REJOIN_ADVICE);
+    assert_eq!(advice(&[OWN, SNAPSHOT], &EtcdOptions { joins: true, ..EtcdOptions::default() }), REJOIN_ADVICE);
     assert!(!advice(&[SNAPSHOT], &EtcdOptions::default()).contains("restore"));
 }
 
 #[test]
 fn the_advice_outlasts_the_stop_of_k3s_but_not_its_recovery() {
-    let mut adviser = Adviser::new(&K3sConfig::new(Role::Server));
+    let mut adviser = DamageAdviser::new(&K3sConfig::new(NodeRole::Server));
     let mut shown = |mut finding: Finding, sample: &Sample, word| {
-        adviser.complete(&mut finding, sample, &unit(word));
+        adviser.add_advice(&mut finding, sample, &unit(word));
         finding.says
     };
-    let down = Sample { age: None, etcd: Some(Survey::Shared), ..silent() };
+    let down = Sample { age: None, etcd: Some(EtcdSurvey::Shared), ..silent() };
     let mut stopped = Finding::unknown();
     stopped.class = Some(FaultClass::Operator);
 
-    assert_eq!(shown(found(State::Failed, "panic: walpb: crc mismatch"), &down, UnitWord::Failed), REJOIN);
-    assert_eq!(shown(stopped.clone(), &down, UnitWord::Stopped), REJOIN);
+    assert_eq!(
+        shown(found(AssumedState::Failed, "panic: walpb: crc mismatch"), &down, UnitWord::Failed),
+        REJOIN_ADVICE
+    );
+    assert_eq!(shown(stopped.clone(), &down, UnitWord::Stopped), REJOIN_ADVICE);
 
     shown(Finding::unknown(), &well(), UnitWord::Active);
     assert_eq!(shown(stopped.clone(), &down, UnitWord::Stopped), stopped.says);
@@ -161,12 +169,12 @@ fn an_external_datastore_is_a_suspect_unless_another_cause_is_known() {
         ("FATA[0001] leaderelection lost", true),
         ("FATA[0001] flag provided but not defined: -x", false),
     ] {
-        let mut finding = found(State::CrashLoop, line);
-        let symptom = crate::decision::causes::symptom(&finding.says).to_owned();
-        suspect_external(&mut finding, &silent(), "db:2379");
+        let mut finding = found(AssumedState::CrashLoop, line);
+        let symptom = crate::decision::causes::first_sentence(&finding.says).to_owned();
+        suspect_external_datastore(&mut finding, &silent(), "db:2379");
 
         assert!(finding.says.starts_with(&symptom), "{finding}");
         assert_eq!(finding.says.contains("external datastore at db:2379"), is_suspect, "{finding}");
     }
-    assert!(SUSPECTING_RULES.iter().all(|name| Table::built_in().row(name).is_some()));
+    assert!(SUSPECTING_RULES.iter().all(|name| RuleTable::built_in().row(name).is_some()));
 }

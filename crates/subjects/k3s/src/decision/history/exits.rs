@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::types::{Incarnation, InvocationId};
 const MAX_OUTDATED: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Exits {
+pub(super) struct CrashLoopRuns {
     /// The current run, and systemd's count of automatic restarts when it began.
     current: Option<(Incarnation, u32)>,
     /// The last run that systemd did not start by itself.
@@ -21,13 +21,13 @@ pub(super) struct Exits {
     outdated: VecDeque<InvocationId>,
 }
 
-impl Exits {
+impl CrashLoopRuns {
     pub(super) fn current_run(&self) -> Option<Incarnation> {
         self.current.map(|(run, _)| run)
     }
 
     /// Follows the unit. Returns whether it has a new run that systemd did not start by itself.
-    pub(super) fn follow(&mut self, unit: &UnitState) -> bool {
+    pub(super) fn follow_unit(&mut self, unit: &UnitState) -> bool {
         if self.current_run() == Some(unit.incarnation) {
             return false;
         }
@@ -40,16 +40,18 @@ impl Exits {
 
         self.first_run = Some(unit.incarnation);
         if let Some((run, _)) = previous {
-            self.outdate(run.invocation);
+            self.mark_outdated(run.invocation);
         }
         true
     }
 
-    pub(super) fn is_first(&self, run: Option<Incarnation>) -> bool {
+    /// Whether `run` began the current series, because systemd did not start it by itself.
+    pub(super) fn is_first_run(&self, run: Option<Incarnation>) -> bool {
         run.is_some() && run == self.first_run
     }
 
-    pub(super) fn outdate(&mut self, run: InvocationId) {
+    /// Records that the fatal line of `run` no longer explains k3s's state.
+    pub(super) fn mark_outdated(&mut self, run: InvocationId) {
         if self.outdated.contains(&run) {
             return;
         }
@@ -61,6 +63,6 @@ impl Exits {
 
     /// Whether `fatal`, which an earlier run logged, is from the same crash loop as `run`.
     pub(super) fn is_same_loop(&self, fatal: &Fatal, run: Incarnation) -> bool {
-        !self.is_first(Some(run)) && !self.outdated.contains(&fatal.run)
+        !self.is_first_run(Some(run)) && !self.outdated.contains(&fatal.run)
     }
 }

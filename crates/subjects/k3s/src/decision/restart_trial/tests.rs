@@ -1,16 +1,16 @@
 //! Tests the restart for a fault without a repair rule, on constructed samples and default timings.
 
 use super::*;
-use crate::collector::report::containerd::{Runtime, State};
+use crate::collector::report::containerd::{ContainerdFacts, ContainerdState};
 use crate::decision::classify::tests::bench::{decide, unit, well};
 use crate::decision::{Decider, Decision};
 use crate::diagnose::input;
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use crate::settings::rules::words::UnitWord;
 
-const WORKER: Restartable = Restartable { has_peers: false, is_server: false };
-const SOLE: Restartable = Restartable { has_peers: false, is_server: true };
-const MEMBER: Restartable = Restartable { has_peers: true, is_server: true };
+const WORKER: RestartFacts = RestartFacts { has_peers: false, is_server: false };
+const SOLE: RestartFacts = RestartFacts { has_peers: false, is_server: true };
+const MEMBER: RestartFacts = RestartFacts { has_peers: true, is_server: true };
 /// From k3s issue 8059.
 const NO_ADDRESS: &str = r#"time="x" level=error msg="Failed to configure agent: invalid node-ip ""#;
 
@@ -18,13 +18,13 @@ struct Case {
     config: K3sConfig,
     has_fleet: bool,
     word: UnitWord,
-    restartable: Result<Restartable, Objection>,
+    restartable: Result<RestartFacts, Objection>,
     restores_cni_file: bool,
 }
 
 impl Case {
-    fn of(restartable: Restartable) -> Self {
-        let config = K3sConfig::new(if restartable.is_server { Role::Server } else { Role::Agent });
+    fn of(restartable: RestartFacts) -> Self {
+        let config = K3sConfig::new(if restartable.is_server { NodeRole::Server } else { NodeRole::Agent });
         Self {
             config,
             has_fleet: false,
@@ -37,9 +37,9 @@ impl Case {
     /// Decides on a sample every 5 s for 14 min.
     fn decisions(&self, sample_at: impl Fn(u64) -> Sample) -> impl Iterator<Item = (u64, Decision)> {
         let mut decider =
-            Decider::new(&self.config, Policy { wait: Duration::from_mins(5), has_fleet: self.has_fleet });
+            Decider::new(&self.config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: self.has_fleet });
         let Self { restartable, restores_cni_file, word, .. } = *self;
-        let prospects = Prospects { restartable, restores_cni_file, own_address: Some([127, 0, 0, 1].into()) };
+        let prospects = RestartProspects { restartable, restores_cni_file, own_address: Some([127, 0, 0, 1].into()) };
 
         (0..840).step_by(5).map(move |second| {
             let mut sample = sample_at(second);
@@ -70,7 +70,7 @@ fn worker(base: Sample) -> Sample {
 }
 
 fn repeating(line: &str, base: Sample) -> Sample {
-    let log = input::read(format!("{line}\n").repeat(3).as_bytes()).unwrap().runs.remove(0).log;
+    let log = input::read_saved_log(format!("{line}\n").repeat(3).as_bytes()).unwrap().runs.remove(0).log;
     Sample { log: Some((base.run.unwrap().invocation, log)), ..base }
 }
 
@@ -148,12 +148,13 @@ fn a_restart_that_helped_is_not_the_plan_for_a_later_start() {
 
 #[test]
 fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_period() {
-    let mut decider = Decider::new(&Case::of(SOLE).config, Policy { wait: Duration::from_mins(5), has_fleet: false });
+    let mut decider =
+        Decider::new(&Case::of(SOLE).config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
 
     let samples = [(0, well(), Ok(SOLE)), (200, well(), Err(Objection::NoNetwork)), (205, not_ready(), Ok(SOLE))];
     let plans = samples.map(|(second, sample, restartable)| {
         let sample = Sample { at: sample.at + Duration::from_secs(second), ..sample };
-        let prospects = Prospects { restartable, restores_cni_file: true, own_address: None };
+        let prospects = RestartProspects { restartable, restores_cni_file: true, own_address: None };
         decide(&mut decider, &sample, &unit(UnitWord::Active), prospects).forecast.restart
     });
     assert_eq!(plans, [None, None, planned(325, true)]);
@@ -161,8 +162,9 @@ fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_per
 
 #[test]
 fn the_job_of_a_requested_restart_does_not_block_its_plan() {
-    let mut decider = Decider::new(&Case::of(SOLE).config, Policy { wait: Duration::from_mins(5), has_fleet: false });
-    let prospects = Prospects { restartable: Ok(SOLE), restores_cni_file: true, own_address: None };
+    let mut decider =
+        Decider::new(&Case::of(SOLE).config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let prospects = RestartProspects { restartable: Ok(SOLE), restores_cni_file: true, own_address: None };
 
     let plans = [(0, false), (5, false), (120, false), (121, true)].map(|(second, job_pending)| {
         let sample = Sample { at: well().at + Duration::from_secs(second), ..not_ready() };
@@ -212,7 +214,7 @@ fn nothing_may_speak_against_the_restart() {
 
     let rule = "[[faults]]\nname = 'ours'\nwhen = { node_ready = false }\nclass = 'UNKNOWN'\npage = true\nsays = 'x'";
     let mut own_rule = Case::of(SOLE);
-    own_rule.config.faults.push(crate::settings::rules::parse::file(rule, "rules").unwrap().remove(0).0);
+    own_rule.config.faults.push(crate::settings::rules::parse::parse_rules_file(rule, "rules").unwrap().remove(0).0);
     assert_eq!(own_rule.restart(|_| not_ready()), None);
 }
 
@@ -241,7 +243,7 @@ fn the_turns_of_servers_are_a_minute_apart() {
     let whose_turn = |unix| {
         let has_turn = |own: &&SocketAddr| {
             let others: Vec<_> = all.into_iter().filter(|other| other != *own).collect();
-            wait_for_turn(own.ip(), &others, unix).is_zero()
+            time_until_turn(own.ip(), &others, unix).is_zero()
         };
         all.iter().filter(has_turn).map(|server| server.ip().to_string()).collect::<String>()
     };
@@ -253,8 +255,8 @@ fn the_turns_of_servers_are_a_minute_apart() {
 #[test]
 fn a_missing_pause_image_gets_a_restart_which_may_import_it() {
     let missing_pause_image = Some("rancher/mirrored-pause:3.6".to_owned());
-    let runtime = Runtime {
-        state: State::Ready,
+    let runtime = ContainerdFacts {
+        state: ContainerdState::Ready,
         was_ready: true,
         failing_for: Duration::ZERO,
         failure: None,

@@ -1,8 +1,8 @@
 //! The lines are constructed, unless they name a source.
 
 use super::*;
-use crate::log::Tally;
-use crate::settings::pods::Ignored;
+use crate::log::ErrorTally;
+use crate::settings::pods::IgnoredWorkload;
 use proptest::prelude::*;
 
 const HEADER: &str = "E0102 03:04:05.678901 1 kuberuntime_manager.go:790]";
@@ -16,8 +16,8 @@ fn watching() -> PodSettings {
 }
 
 fn read(settings: PodSettings, log: &str) -> Option<SandboxFailures> {
-    let mut tally = Tally::new(settings);
-    log.lines().for_each(|line| tally.push(line, Duration::ZERO, None));
+    let mut tally = ErrorTally::new(settings);
+    log.lines().for_each(|line| tally.add_line(line, Duration::ZERO, None));
     tally.summary(Duration::ZERO).sandboxes
 }
 
@@ -57,23 +57,26 @@ fn errors_about_containers_and_what_the_operator_turned_off_are_not_counted() {
     let quoted = format!("{HEADER} \"Error syncing pod, skipping\" err={line:?} pod=\"dev/web\"");
 
     assert_eq!(read(watching(), &quoted), None);
-    assert_eq!(read(PodSettings { ignored: vec![Ignored::Namespace("dev".into())], ..watching() }, &line), None);
+    assert_eq!(
+        read(PodSettings { ignored: vec![IgnoredWorkload::Namespace("dev".into())], ..watching() }, &line),
+        None
+    );
     assert_eq!(read(PodSettings { warns_of_sandboxes: false, ..watching() }, &line), None);
 }
 
 #[test]
 fn the_count_outlasts_a_restart_of_k3s_and_ends_after_ten_quiet_minutes() {
     let line = failed("no IP", "dev/web");
-    let count = |tally: &Tally, minute| tally.summary(Duration::from_mins(minute)).sandboxes.map(|it| it.count);
-    let mut tally = Tally::default();
+    let count = |tally: &ErrorTally, minute| tally.summary(Duration::from_mins(minute)).sandboxes.map(|it| it.count);
+    let mut tally = ErrorTally::default();
 
-    tally.push(&line, Duration::ZERO, None);
+    tally.add_line(&line, Duration::ZERO, None);
     tally.begin_run();
-    tally.push(r#"level=info msg="Starting k3s v1.34.3+k3s1""#, Duration::from_mins(1), None);
-    tally.push(&line, Duration::from_mins(9), None);
+    tally.add_line(r#"level=info msg="Starting k3s v1.34.3+k3s1""#, Duration::from_mins(1), None);
+    tally.add_line(&line, Duration::from_mins(9), None);
     assert_eq!([18, 19].map(|minute| count(&tally, minute)), [Some(2), None]);
 
-    tally.push(&line, Duration::from_mins(19), None);
+    tally.add_line(&line, Duration::from_mins(19), None);
     assert_eq!(count(&tally, 19), Some(1));
 }
 

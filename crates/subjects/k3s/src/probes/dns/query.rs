@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use zeta_bft_host::clock;
 
-const LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const HEADER_BYTES: usize = 12;
 /// The header after its id: recursion desired, and one question.
 const ONE_QUESTION: [u8; 10] = [1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
@@ -15,7 +15,7 @@ const TYPE_AAAA: u8 = 28;
 const CLASS_IN: u8 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum DnsFailure {
     #[error("times out")]
     TimedOut,
     #[error("is refused")]
@@ -28,7 +28,7 @@ pub enum Failure {
     Other(ErrorKind),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for DnsFailure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::ConnectionRefused => Self::Refused,
@@ -40,40 +40,47 @@ impl From<io::Error> for Failure {
 
 /// Asks `server` for the address of `name`. Each query needs a new port, because the kernel keeps translating a known
 /// flow after its rule is gone.
-pub(super) async fn ask(server: SocketAddr, name: &str) -> Result<(), Failure> {
+pub(super) async fn resolve_once(server: SocketAddr, name: &str) -> Result<(), DnsFailure> {
     let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
 
     let id = clock::now().as_nanos() as u16;
     // kube-proxy's REJECT fails the send as a DROP does. Only the ICMP error that follows tells them apart.
-    let sent = socket.send(&question(id, name, if server.is_ipv4() { TYPE_A } else { TYPE_AAAA })).await;
-    let without_response = sent.map_or_else(Failure::from, |_| Failure::TimedOut);
+    let sent = socket.send(&encode_query(id, name, if server.is_ipv4() { TYPE_A } else { TYPE_AAAA })).await;
+    let without_response = match sent {
+        Ok(_) => DnsFailure::TimedOut,
+        Err(error) => DnsFailure::from(error),
+    };
 
-    tokio::time::timeout(LIMIT, receive(&socket, id)).await.unwrap_or(Err(without_response))
+    tokio::time::timeout(RESPONSE_TIMEOUT, receive_response(&socket, id)).await.unwrap_or(Err(without_response))
 }
 
-fn question(id: u16, name: &str, record_type: u8) -> Vec<u8> {
+fn encode_query(id: u16, name: &str, record_type: u8) -> Vec<u8> {
     let labels = name.split('.').flat_map(|label| [label.len() as u8].into_iter().chain(label.bytes()));
     id.to_be_bytes().into_iter().chain(ONE_QUESTION).chain(labels).chain([0, 0, record_type, 0, CLASS_IN]).collect()
 }
 
-async fn receive(socket: &UdpSocket, id: u16) -> Result<(), Failure> {
+async fn receive_response(socket: &UdpSocket, id: u16) -> Result<(), DnsFailure> {
     let mut header = [0; HEADER_BYTES];
     loop {
         let length = socket.recv(&mut header).await?;
-        if let Some(result) = read_response(id, &header[..length]) {
+        if let Some(result) = parse_response(id, &header[..length]) {
             return result;
         }
     }
 }
 
-/// Whether `packet` has an answer. `None` if it is not the response to the query `id`.
-pub fn read_response(id: u16, packet: &[u8]) -> Option<Result<(), Failure>> {
+/// Checks that the DNS response in `packet` has an answer. Returns `None` if it is not the response to the query `id`.
+pub fn parse_response(id: u16, packet: &[u8]) -> Option<Result<(), DnsFailure>> {
     let header = packet.first_chunk::<HEADER_BYTES>()?;
     let is_response = header[..2] == id.to_be_bytes() && header[2] & 0x80 != 0;
+    if !is_response {
+        return None;
+    }
+
     let code = header[3] & 0x0f;
     let has_answer = code == 0 && header[6..8] != [0, 0];
 
-    is_response.then_some(if has_answer { Ok(()) } else { Err(Failure::NoAddress { code }) })
+    Some(if has_answer { Ok(()) } else { Err(DnsFailure::NoAddress { code }) })
 }

@@ -1,27 +1,27 @@
 //! Finds the addresses that the agents' sandbox must allow for the DNS probe. This needs root.
 
 use crate::collector::flannel::NET_CONF;
-use crate::probes::endpoint::{Endpoint, Get};
-use crate::probes::tls::Pins;
-use crate::settings::discovery::Setup;
+use crate::probes::endpoint::{Endpoint, GetRequest};
+use crate::probes::tls::IdentityLoader;
+use crate::settings::discovery::K3sSetup;
 use crate::settings::discovery::cluster_dns::ClusterDns;
-use crate::settings::{Credential, K3sSettings};
+use crate::settings::{ApiCredential, K3sSettings};
 use serde_json::Value;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_host::files;
 
-const LIMIT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_BODY: usize = 64 * 1024;
 
 /// The value of `IPAddressAllow=`: the pod network and the DNS address. systemd's filter sees CoreDNS's own address in
 /// the packets that leave, and that may be any pod's.
-pub async fn allow_list(setup: &Setup) -> Option<String> {
+pub async fn ip_allow_list(setup: &K3sSetup) -> Option<String> {
     let dns = ClusterDns::discover(Path::new("/"), &setup.data_dir, &setup.kubelet_arguments)?.address;
-    let networks = match of_flannel(&setup.data_dir) {
+    let networks = match read_flannel_networks(&setup.data_dir) {
         Some(networks) => networks,
-        None => of_server(setup).await?,
+        None => ask_server_for_networks(setup).await?,
     };
 
     // k3s writes a prefix length of 0 for an unused IP family.
@@ -30,7 +30,8 @@ pub async fn allow_list(setup: &Setup) -> Option<String> {
     Some(format!("{first}/{length} {dns}"))
 }
 
-fn of_flannel(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
+/// Reads the pod networks from flannel's configuration, each as its first address and prefix length.
+fn read_flannel_networks(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
     let text = files::read_regular(&data_dir.join(NET_CONF), files::SMALL_FILE).ok()?;
     let conf: Value = serde_json::from_slice(&text).ok()?;
 
@@ -42,15 +43,15 @@ fn of_flannel(data_dir: &Path) -> Option<Vec<(IpAddr, u32)>> {
 }
 
 /// Asks a server for its `cluster-cidr`, as k3s does when it starts.
-async fn of_server(setup: &Setup) -> Option<Vec<(IpAddr, u32)>> {
+async fn ask_server_for_networks(setup: &K3sSetup) -> Option<Vec<(IpAddr, u32)>> {
     let file = |name: &str| setup.data_dir.join("agent").join(name);
     let credential =
-        Credential::Certificate { certificate: file("client-kubelet.crt"), key: file("client-kubelet.key") };
+        ApiCredential::Certificate { certificate: file("client-kubelet.crt"), key: file("client-kubelet.key") };
     let settings = K3sSettings { credential, ..K3sSettings::with_data(setup.role(), &setup.data_dir) };
-    let identity = Pins::new(&settings).refresh().ok()?;
+    let identity = IdentityLoader::new(&settings).refresh().ok()?;
 
-    let request = Get { path: "/v1-k3s/config", keep: MAX_BODY, limit: LIMIT };
-    let response = Endpoint::new(setup.api, None, LIMIT).get(Some(&identity), request).await.ok()?;
+    let request = GetRequest { path: "/v1-k3s/config", keep: MAX_BODY, limit: TIMEOUT };
+    let response = Endpoint::new(setup.api, None, TIMEOUT).get(Some(&identity), request).await.ok()?;
     let config: Value = serde_json::from_slice(&response.body).ok()?;
 
     let network = |range: &Value| {

@@ -4,7 +4,7 @@ use super::*;
 use tokio::net::UdpSocket;
 
 /// Answers each query with the next of `headers`, which lack their ids.
-async fn resolved(headers: &[&[u8]]) -> Result<(), Failure> {
+async fn resolved(headers: &[&[u8]]) -> Result<(), DnsFailure> {
     let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let serve = async {
         for header in headers {
@@ -15,7 +15,7 @@ async fn resolved(headers: &[&[u8]]) -> Result<(), Failure> {
         }
     };
 
-    tokio::join!(resolve(server.local_addr().unwrap(), "svc.k".into(), headers.len() - 1), serve).0
+    tokio::join!(resolve_with_retries(server.local_addr().unwrap(), "svc.k".into(), headers.len() - 1), serve).0
 }
 
 #[tokio::test]
@@ -24,9 +24,9 @@ async fn only_a_response_with_an_answer_passes() {
 
     assert_eq!(resolved(&[&header(0x85, 0x80, 1)]).await, Ok(()));
     assert_eq!(resolved(&[&header(0x85, 2, 0), &header(0x85, 0, 1)]).await, Ok(()), "a retry");
-    assert_eq!(resolved(&[&header(0x85, 3, 0)]).await, Err(Failure::NoAddress { code: 3 }));
-    assert_eq!(resolved(&[&header(0x85, 0, 0)]).await, Err(Failure::NoAddress { code: 0 }));
-    assert_eq!(resolved(&[&header(0x01, 0, 1)]).await, Err(Failure::TimedOut), "no response");
+    assert_eq!(resolved(&[&header(0x85, 3, 0)]).await, Err(DnsFailure::NoAddress { code: 3 }));
+    assert_eq!(resolved(&[&header(0x85, 0, 0)]).await, Err(DnsFailure::NoAddress { code: 0 }));
+    assert_eq!(resolved(&[&header(0x01, 0, 1)]).await, Err(DnsFailure::TimedOut), "no response");
 }
 
 #[tokio::test]
@@ -36,5 +36,5 @@ async fn a_closed_port_is_a_refusal() {
     let address = server.local_addr().unwrap();
     server.connect(address).await.unwrap();
 
-    assert_eq!(query::ask(address, "k").await, Err(Failure::Refused));
+    assert_eq!(query::resolve_once(address, "k").await, Err(DnsFailure::Refused));
 }

@@ -18,7 +18,7 @@ fn expected(conf: &str, configured: Option<u64>, registered: Option<u64>) -> Vec
         std::fs::File::open(path).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(second)).unwrap();
     }
 
-    Created::read(root.path(), "k3s.service", root.path(), None).map(|created| created.links).unwrap_or_default()
+    FlannelSetup::read(root.path(), "k3s.service", root.path(), None).map(|created| created.links).unwrap_or_default()
 }
 
 #[test]
@@ -54,16 +54,16 @@ fn no_link_is_expected_unless_flannel_has_started_in_this_run() {
 fn a_link_is_lost_until_it_is_seen_again_and_obstacles_to_a_restart_are_named() {
     let mut watch = LinkWatch::default();
     let mut probe = |second, link: &str, parent: &str, invalid_file| {
-        let created = Created { links: vec![link.into()], parent: Some(parent.into()), ..Created::default() };
-        let lost = watch.probe(Timestamp::ZERO + Duration::from_secs(second), &created, invalid_file)?;
+        let created = FlannelSetup { links: vec![link.into()], parent: Some(parent.into()), ..FlannelSetup::default() };
+        let lost = watch.find_lost_link(Timestamp::ZERO + Duration::from_secs(second), &created, invalid_file)?;
         Some((lost.lasted.as_secs(), lost.obstacle))
     };
 
     assert_eq!(probe(10, "absent0", "lo", None), Some((0, None)));
-    assert_eq!(probe(15, "absent0", "absent1", None), Some((5, Some(Obstacle::ParentDown("absent1".into())))));
+    assert_eq!(probe(15, "absent0", "absent1", None), Some((5, Some(RestartObstacle::ParentDown("absent1".into())))));
     assert_eq!(probe(20, "lo", "lo", None), None);
     assert_eq!(
         probe(25, "absent0", "lo", Some("config.yaml")),
-        Some((0, Some(Obstacle::InvalidFile("config.yaml".into()))))
+        Some((0, Some(RestartObstacle::InvalidFile("config.yaml".into()))))
     );
 }

@@ -1,9 +1,9 @@
 //! Finds the Node's InternalIPs that the host had in this run of k3s, and now lacks.
 //!
-//! On an IPv4 cluster, k3s also lists the host's IPv6 address, whose prefix changes on many home lines. Such an address is
-//! *spare*: losing it is no fault.
+//! On an IPv4 cluster, k3s also lists the host's IPv6 address, whose prefix changes on many home internet connections.
+//! Such an address is *spare*: losing it is no fault.
 
-use super::{Facts, HostFault};
+use super::{HostFault, PodNetworkFacts};
 use crate::probes::sample::Sample;
 use crate::probes::source_address;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Incarnation;
 
-const WAIT: Duration = Duration::from_mins(1);
+const FAULT_WAIT: Duration = Duration::from_mins(1);
 
 /// The Node's InternalIPs that the host has had in one run of k3s.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +28,9 @@ pub(super) struct LostAddresses {
     pub(super) spare: Vec<IpAddr>,
 }
 
-/// Updates `held`, and returns the addresses that the host lacks now. A needed one counts only if it was held.
-pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldAddresses>) -> LostAddresses {
+/// Updates `held`, and returns the Node's addresses that the host lacks now. An address that the pods need counts only
+/// if the host had it earlier in this `run`.
+pub(super) fn find_lost(facts: &PodNetworkFacts, run: Incarnation, held: &mut Option<HeldAddresses>) -> LostAddresses {
     let run = run.invocation.to_string();
     held.take_if(|held| held.run != run);
     let Some(on_host) = &facts.host_addresses else { return LostAddresses::default() };
@@ -49,18 +50,19 @@ pub(super) fn find_lost(facts: &Facts, run: Incarnation, held: &mut Option<HeldA
 }
 
 /// Whether the host lacks an address that k3s's options name.
-pub(super) fn lacks_named(facts: &Facts) -> bool {
+pub(super) fn lacks_named_address(facts: &PodNetworkFacts) -> bool {
     let (Some(named), Some(on_host)) = (&facts.named_addresses, &facts.host_addresses) else { return false };
     named.iter().any(|address| !address.is_unspecified() && is_gone(*address, on_host))
 }
 
-/// The host's list leaves out an address that has moved to a bridge with a name like Docker's, so the kernel is asked too.
+/// Whether the host no longer has `address`. The kernel is asked too, because `on_host` leaves out an address that has
+/// moved to a bridge with a name like Docker's.
 fn is_gone(address: IpAddr, on_host: &BTreeSet<IpAddr>) -> bool {
     !on_host.contains(&address) && source_address(address) != Some(address)
 }
 
 /// Whether the pods are known not to need this InternalIP.
-fn is_spare(address: IpAddr, facts: &Facts) -> bool {
+fn is_spare(address: IpAddr, facts: &PodNetworkFacts) -> bool {
     let (Some(node), Some(named)) = (&facts.node, &facts.named_addresses) else { return false };
 
     let is_primary = node.internal_ips.first() == Some(&address);
@@ -69,10 +71,12 @@ fn is_spare(address: IpAddr, facts: &Facts) -> bool {
     !(is_primary || pods_may_use_family || named.contains(&address))
 }
 
-pub(super) fn fault(lost: IpAddr, facts: &Facts, sample: &Sample) -> Option<HostFault> {
+/// The fault for a `lost` address that the pods need. If k3s takes any address of the host, the address has merely
+/// changed, and a restart picks up the new one.
+pub(super) fn lost_address_fault(lost: IpAddr, facts: &PodNetworkFacts, sample: &Sample) -> Option<HostFault> {
     let evidence = format!("the host no longer has {lost}, the Node's InternalIP");
     if !facts.takes_any_address {
-        return Some(HostFault::new("node-address-lost", evidence, WAIT));
+        return Some(HostFault::new("node-address-lost", evidence, FAULT_WAIT));
     }
 
     // A lost link has a restart rule of its own.
@@ -82,11 +86,12 @@ pub(super) fn fault(lost: IpAddr, facts: &Facts, sample: &Sample) -> Option<Host
     Some(HostFault {
         is_restored_by_start: facts.flannel.is_some(),
         cuts_off_worker: true,
-        ..HostFault::new("node-address-changed", evidence, WAIT)
+        ..HostFault::new("node-address-changed", evidence, FAULT_WAIT)
     })
 }
 
-/// The kubelet keeps logging that a spare address is gone. That must not pass for the cause of another fault.
+/// Removes the kubelet's repeated errors about lost `spare` addresses from the sample, so that they are not mistaken
+/// for the cause of another fault.
 pub(super) fn drop_errors_about(spare: &[IpAddr], sample: &mut Sample) {
     let Some((_, log)) = &mut sample.log else { return };
 

@@ -9,19 +9,20 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-const WAIT: Duration = Duration::from_secs(20);
+const FAULT_WAIT: Duration = Duration::from_secs(20);
 
-/// The links that have been on the bridge, and have neither gone nor moved to another.
+/// The links that have been on the bridge, and have been neither deleted nor moved to another bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PodLinks(BTreeSet<String>);
 
 impl PodLinks {
-    /// Updates the links, and returns the fault if one has no master. The check begins with k3s's own flannel, and goes on
-    /// while k3s restarts.
-    pub(super) fn fault(&mut self, root: &Path, has_flannel: bool) -> Option<HostFault> {
+    /// Updates the links, and returns the fault if one has no master. The check starts once k3s's own flannel is seen,
+    /// and then continues while k3s restarts.
+    pub(super) fn find_fault(&mut self, root: &Path, has_flannel: bool) -> Option<HostFault> {
         if !has_flannel && self.0.is_empty() {
             return None;
         }
+
         let links = root.join("sys/class/net");
         let entries = std::fs::read_dir(links.join("cni0/brif")).into_iter().flatten().flatten();
         let attached: BTreeSet<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
@@ -32,6 +33,6 @@ impl PodLinks {
         self.0 = &attached | &detached;
 
         let evidence = format!("a pod's link, {}, is no longer on cni0", detached.first()?);
-        Some(HostFault::new("pod-bridge-lost", evidence, WAIT))
+        Some(HostFault::new("pod-bridge-lost", evidence, FAULT_WAIT))
     }
 }

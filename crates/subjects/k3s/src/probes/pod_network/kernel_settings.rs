@@ -3,7 +3,7 @@
 //! They count only with k3s's own flannel, because another plugin may not need them.
 
 use super::HostFault;
-use crate::collector::flannel::Created;
+use crate::collector::flannel::FlannelSetup;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -11,14 +11,15 @@ use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Incarnation;
 
-const WAIT: Duration = Duration::from_secs(20);
+const FAULT_WAIT: Duration = Duration::from_secs(20);
 
 /// A sysctl that must be 1.
 struct KernelSetting {
     name: &'static str,
     rule: &'static str,
     is_for_ipv6: bool,
-    /// The module that provides it. k3s may be unable to load that, so the setting counts only once it has been right.
+    /// The kernel module that provides the setting. k3s may be unable to load the module, so such a setting is checked
+    /// only after it has been seen turned on.
     module: Option<&'static str>,
 }
 
@@ -48,21 +49,23 @@ const SETTINGS: [KernelSetting; 4] = [
 /// What has been seen of each setting in one boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SettingsHistory {
+pub(super) struct KernelSettingsHistory {
     were_right: BTreeSet<String>,
-    /// The invocation id of the k3s under which each was lost until a restart.
+    /// For each setting that was turned off, the invocation id of k3s at that time. The entry is removed if the setting
+    /// comes back in the same invocation.
     lost_in: BTreeMap<String, String>,
 }
 
-impl SettingsHistory {
-    pub(super) fn faults(&mut self, root: &Path, flannel: &Created, run: Incarnation) -> Vec<HostFault> {
+impl KernelSettingsHistory {
+    pub(super) fn find_faults(&mut self, root: &Path, flannel: &FlannelSetup, run: Incarnation) -> Vec<HostFault> {
         let is_needed = |setting: &&KernelSetting| {
             if setting.is_for_ipv6 { flannel.has_ipv6_network } else { flannel.has_ipv4_network }
         };
-        SETTINGS.iter().filter(is_needed).filter_map(|setting| self.fault(setting, root, run)).collect()
+        SETTINGS.iter().filter(is_needed).filter_map(|setting| self.check_setting(setting, root, run)).collect()
     }
 
-    fn fault(&mut self, setting: &KernelSetting, root: &Path, run: Incarnation) -> Option<HostFault> {
+    /// Reads one setting, and returns the fault if it is off or its module is not loaded.
+    fn check_setting(&mut self, setting: &KernelSetting, root: &Path, run: Incarnation) -> Option<HostFault> {
         let KernelSetting { name, rule, module, .. } = *setting;
         let run = run.invocation.to_string();
 
@@ -78,14 +81,18 @@ impl SettingsHistory {
             Err(error) if error.kind() == ErrorKind::NotFound => format!("the module {} is not loaded", module?),
             Err(_) => return None,
         };
+
         let was_right = self.were_right.contains(name);
         if module.is_some() && !was_right {
             return None;
         }
 
-        if was_right && *self.lost_in.entry(name.to_owned()).or_insert_with(|| run.clone()) != run {
-            evidence.push_str(" again after a restart of k3s, so something keeps changing it");
+        if was_right {
+            let first_lost_in = self.lost_in.entry(name.to_owned()).or_insert_with(|| run.clone());
+            if *first_lost_in != run {
+                evidence.push_str(" again after a restart of k3s, so something keeps changing it");
+            }
         }
-        Some(HostFault { is_restored_by_start: true, ..HostFault::new(rule, evidence, WAIT) })
+        Some(HostFault { is_restored_by_start: true, ..HostFault::new(rule, evidence, FAULT_WAIT) })
     }
 }

@@ -6,15 +6,15 @@
 //!   link had routes in this run and now has none.
 
 use super::HostFault;
-use crate::collector::flannel::Created;
-use crate::collector::report::network::{routed_through, unrouted_neighbour};
-use crate::probes::dns::Reading;
+use crate::collector::flannel::FlannelSetup;
+use crate::collector::report::network::{networks_routed_through, unrouted_neighbour};
+use crate::probes::dns::DnsReading;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Incarnation;
 
-const WAIT: Duration = Duration::from_mins(1);
+const FAULT_WAIT: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
 pub(super) struct RouteWatch {
@@ -31,12 +31,13 @@ impl RouteWatch {
         Self { is_worker, run: None, routed_peer: None, has_route: false }
     }
 
-    pub(super) fn fault(
+    /// Returns the fault if the cluster's DNS times out and flannel's route to a peer is gone.
+    pub(super) fn find_fault(
         &mut self,
         root: &Path,
-        flannel: &Created,
+        flannel: &FlannelSetup,
         run: Incarnation,
-        dns: Option<&Reading>,
+        dns: Option<&DnsReading>,
     ) -> Option<HostFault> {
         let tables = root.join("proc/self/net");
         let link = flannel.links.first()?;
@@ -45,11 +46,11 @@ impl RouteWatch {
             self.routed_peer = None;
         }
         if self.is_worker && self.routed_peer.is_none() {
-            self.routed_peer = routed_through(&tables, link)?.pop_first();
+            self.routed_peer = networks_routed_through(&tables, link)?.pop_first();
         }
 
         let dns = dns.filter(|dns| dns.result != Some(Ok(())))?;
-        self.has_route = !routed_through(&tables, link)?.is_empty();
+        self.has_route = !networks_routed_through(&tables, link)?.is_empty();
         if !dns.may_time_out() {
             return None;
         }
@@ -60,7 +61,7 @@ impl RouteWatch {
             None => self.routed_peer?,
         };
         let evidence = format!("the route to the pod subnet {subnet} is gone, and cluster DNS times out");
-        Some(HostFault { is_restored_by_start: true, ..HostFault::new("flannel-routes-lost", evidence, WAIT) })
+        Some(HostFault { is_restored_by_start: true, ..HostFault::new("flannel-routes-lost", evidence, FAULT_WAIT) })
     }
 
     pub(super) const fn has_peers(&self) -> bool {

@@ -1,14 +1,14 @@
 //! Follows a fault from constructed kernel tables to the decision, on default timings.
 
 use super::*;
-use crate::collector::report::Restartable;
+use crate::collector::report::RestartFacts;
 use crate::decision::Decider;
 use crate::decision::classify::tests::bench::{decide, unit, well};
-use crate::decision::restart_trial::Policy;
+use crate::decision::restart_trial::TrialRestartPolicy;
 use crate::log::{ErrorLine, RunLog};
-use crate::probes::dns::query::Failure;
-use crate::probes::sample::{CutOff, Probe, Prospects};
-use crate::settings::Role;
+use crate::probes::dns::query::DnsFailure;
+use crate::probes::sample::{CutOff, Probe, RestartProspects};
+use crate::settings::NodeRole;
 use crate::settings::rules::words::UnitWord;
 use std::path::Path;
 use zeta_bft_core::protocol::evidence::FaultClass;
@@ -27,8 +27,8 @@ type Change = fn(&mut Node);
 
 struct Node {
     sample: Sample,
-    facts: Facts,
-    dns: Reading,
+    facts: PodNetworkFacts,
+    dns: DnsReading,
     /// Each sysctl that differs from 1, with its value. `None` if it does not exist.
     settings: BTreeMap<&'static str, Option<u8>>,
     /// The host's veth links, each with its master.
@@ -40,11 +40,12 @@ struct Node {
 
 impl Node {
     fn healthy() -> Self {
-        let flannel = Created { links: vec!["flannel.1".into()], has_ipv4_network: true, ..Created::default() };
+        let flannel =
+            FlannelSetup { links: vec!["flannel.1".into()], has_ipv4_network: true, ..FlannelSetup::default() };
         let dns = ClusterDns { address: [10, 43, 0, 10].into(), name: String::new() };
         Self {
             sample: Sample { ping: Probe::Off, livez: Probe::Off, readyz: Probe::Off, ..well() },
-            facts: Facts {
+            facts: PodNetworkFacts {
                 dns: None,
                 flannel: Some(flannel),
                 node: Some(NodeAddresses {
@@ -55,7 +56,7 @@ impl Node {
                 named_addresses: Some(Vec::new()),
                 takes_any_address: true,
             },
-            dns: Reading { dns, result: Some(Ok(())), has_ever_passed: true },
+            dns: DnsReading { dns, result: Some(Ok(())), has_ever_passed: true },
             settings: BTreeMap::new(),
             links: vec![("veth1", Some("cni0")), ("veth-of-another-program", None)],
             has_route: true,
@@ -66,7 +67,7 @@ impl Node {
 
     fn lose_route(&mut self) -> &mut Self {
         self.has_route = false;
-        self.dns.result = Some(Err(Failure::TimedOut));
+        self.dns.result = Some(Err(DnsFailure::TimedOut));
         self
     }
 
@@ -122,17 +123,17 @@ impl Node {
 /// An agent's watch, with what it stores.
 struct Watcher {
     root: tempfile::TempDir,
-    watch: Watch,
-    table: Table,
-    experience: Experience,
+    watch: PodNetworkWatch,
+    table: RuleTable,
+    experience: NodeExperience,
 }
 
 impl Watcher {
     fn new(is_worker: bool) -> Self {
         let root = tempfile::tempdir().unwrap();
-        let role = if is_worker { Role::Agent } else { Role::Server };
-        let watch = Watch { root: root.path().into(), ..Watch::new(&K3sConfig::new(role)) };
-        Self { root, watch, table: Table::built_in(), experience: Experience::default() }
+        let role = if is_worker { NodeRole::Agent } else { NodeRole::Server };
+        let watch = PodNetworkWatch { root: root.path().into(), ..PodNetworkWatch::new(&K3sConfig::new(role)) };
+        Self { root, watch, table: RuleTable::built_in(), experience: NodeExperience::default() }
     }
 
     /// A new process, with the stored state of this one.
@@ -144,7 +145,7 @@ impl Watcher {
     /// Returns the evidence of each fault.
     fn probe(&mut self, node: &mut Node) -> Vec<String> {
         node.write_tables(self.root.path());
-        self.watch.probe(&mut node.sample, &node.facts, Some(&node.dns), &self.table, &mut self.experience);
+        self.watch.add_host_faults(&mut node.sample, &node.facts, Some(&node.dns), &self.table, &mut self.experience);
         node.sample.host_faults.iter().map(|fault| fault.evidence.clone()).collect()
     }
 }
@@ -155,11 +156,11 @@ fn outcome(fault: impl Fn(&mut Node, u64)) -> String {
 }
 
 fn outcome_from(healthy: fn() -> Node, fault: impl Fn(&mut Node, u64)) -> String {
-    let config = K3sConfig::new(Role::Agent);
+    let config = K3sConfig::new(NodeRole::Agent);
     let mut watcher = Watcher::new(healthy().is_worker);
-    let mut decider = Decider::new(&config, Policy { wait: Duration::from_mins(5), has_fleet: false });
-    let restartable = Ok(Restartable { has_peers: false, is_server: false });
-    let prospects = Prospects { restartable, restores_cni_file: false, own_address: None };
+    let mut decider = Decider::new(&config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let restartable = Ok(RestartFacts { has_peers: false, is_server: false });
+    let prospects = RestartProspects { restartable, restores_cni_file: false, own_address: None };
     let mut last = String::new();
 
     for second in (0..=FAULT_AT + 600).step_by(5) {
@@ -242,7 +243,8 @@ fn each_fault_has_its_own_timer_and_an_ignored_one_hides_no_other() {
     });
     assert_eq!(one_after_another, "ip-forwarding-off restarts after 70 s");
 
-    let mut watcher = Watcher { table: Table::new(Vec::new(), &["ip-forwarding-off".into()]), ..Watcher::new(true) };
+    let mut watcher =
+        Watcher { table: RuleTable::new(Vec::new(), &["ip-forwarding-off".into()]), ..Watcher::new(true) };
     watcher.probe(&mut Node::healthy());
     let mut node = Node { settings: [(FORWARDING, Some(0)), (BRIDGE, Some(0))].into(), ..Node::healthy() };
     assert_eq!(watcher.probe(&mut node), ["net.bridge.bridge-nf-call-iptables is 0"]);
@@ -253,9 +255,9 @@ fn a_route_is_lost_only_with_vxlan_a_dns_time_out_and_a_peer() {
     assert_eq!(outcome(|node, _| _ = node.lose_route()), "flannel-routes-lost restarts after 60 s");
 
     assert_eq!(outcome(|node, _| node.lose_route().has_route = true), "well", "DNS alone");
-    assert_eq!(outcome(|node, _| node.lose_route().dns.result = Some(Err(Failure::Refused))), "well");
+    assert_eq!(outcome(|node, _| node.lose_route().dns.result = Some(Err(DnsFailure::Refused))), "well");
     assert_eq!(outcome(|node, _| node.lose_route().dns.has_ever_passed = false), "well");
-    assert_eq!(outcome(|node, _| node.lose_route().facts.flannel = Some(Created::default())), "well");
+    assert_eq!(outcome(|node, _| node.lose_route().facts.flannel = Some(FlannelSetup::default())), "well");
 }
 
 #[test]

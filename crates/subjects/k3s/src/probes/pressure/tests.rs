@@ -6,24 +6,24 @@ const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
 /// Samples a disk of 380 GiB with k3s's default threshold every 5 s. `free` gives the free bytes at each second.
-fn watch(seconds: u64, free: impl Fn(u64) -> u64) -> Vec<(u64, Level)> {
-    let mut trends = Trends::default();
+fn watch(seconds: u64, free: impl Fn(u64) -> u64) -> Vec<(u64, ResourceLevel)> {
+    let mut trends = ResourceTrends::default();
     let sample = |second| {
-        let usage = Usage {
+        let usage = ResourceUsage {
             place: "/".into(),
-            resource: Resource::Bytes,
+            resource: DiskResource::Bytes,
             free: free(second),
             capacity: 380 * GIB,
             threshold: 19 * GIB,
             setting: "nodefs.available<5%".into(),
         };
-        (second, trends.add(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
+        (second, trends.add_readings(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
     };
     (0..=seconds).step_by(5).map(sample).collect()
 }
 
 /// The times, in seconds, at which the warning is raised or cleared.
-fn changes(samples: &[(u64, Level)]) -> Vec<u64> {
+fn changes(samples: &[(u64, ResourceLevel)]) -> Vec<u64> {
     samples.windows(2).filter(|pair| pair[0].1.near != pair[1].1.near).map(|pair| pair[1].0).collect()
 }
 
@@ -80,14 +80,20 @@ fn the_start_of_evictions_warns_again_only_if_the_node_conditions_are_unknown() 
 }
 
 /// Simulates an hour of memory samples, 5 s apart, on a node with 16 GiB. `free` gives the free bytes at each second.
-fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec<(u64, Level)> {
-    let mut trends = Trends::default();
+fn watch_memory(threshold: u64, setting: &str, free: impl Fn(u64) -> u64) -> Vec<(u64, ResourceLevel)> {
+    let mut trends = ResourceTrends::default();
     let sample = |second| {
         let place = "memory".into();
         let setting = setting.into();
-        let usage =
-            Usage { place, resource: Resource::Memory, free: free(second), capacity: 16 * GIB, threshold, setting };
-        (second, trends.add(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
+        let usage = ResourceUsage {
+            place,
+            resource: DiskResource::Memory,
+            free: free(second),
+            capacity: 16 * GIB,
+            threshold,
+            setting,
+        };
+        (second, trends.add_readings(Timestamp::ZERO + Duration::from_secs(second), vec![usage]).remove(0))
     };
     (0..=3600).step_by(5).map(sample).collect()
 }

@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 
 closed_set!(
     /// One health check of k3s.
-    Check {
+    HealthCheck {
         /// k3s's supervisor endpoint, `/ping`.
         Ping = "ping",
         /// The API server's liveness.
@@ -29,24 +29,26 @@ closed_set!(
 
 impl Sample {
     /// Whether the check passes; `None` if unknown.
-    pub fn passes(&self, check: Check) -> Option<bool> {
+    pub fn passes(&self, check: HealthCheck) -> Option<bool> {
         let probe = |probe: &Probe| match probe {
             Probe::Status { code: 401 | 403 | 404, .. } | Probe::Off | Probe::Stranger | Probe::Unable(_) => None,
             Probe::Status { .. } | Probe::Refused | Probe::TimedOut => Some(probe.is_ok()),
         };
         match check {
-            Check::Ping => probe(&self.ping),
-            Check::Livez => probe(&self.livez),
-            Check::Readyz => probe(&self.readyz),
-            Check::Kubelet => probe(&self.kubelet),
-            Check::KubeProxy => probe(&self.kube_proxy),
-            Check::NodeReady => self.node_ready,
-            Check::Certificates if self.certificates.is_empty() => None,
-            Check::Certificates => Some(self.certificates.iter().all(|certificate| certificate.not_after > self.unix)),
+            HealthCheck::Ping => probe(&self.ping),
+            HealthCheck::Livez => probe(&self.livez),
+            HealthCheck::Readyz => probe(&self.readyz),
+            HealthCheck::Kubelet => probe(&self.kubelet),
+            HealthCheck::KubeProxy => probe(&self.kube_proxy),
+            HealthCheck::NodeReady => self.node_ready,
+            HealthCheck::Certificates if self.certificates.is_empty() => None,
+            HealthCheck::Certificates => {
+                Some(self.certificates.iter().all(|certificate| certificate.not_after > self.unix))
+            }
             // The result is unknown if the key directory was unreadable, because empty key files could not have been
             // found.
-            Check::KeyFiles => self.keys_seen.then_some(self.empty_files.is_empty()),
-            Check::Clock => self.clock_synchronised,
+            HealthCheck::KeyFiles => self.keys_seen.then_some(self.empty_files.is_empty()),
+            HealthCheck::Clock => self.clock_synchronised,
         }
     }
 }
@@ -62,15 +64,19 @@ mod tests {
         for (code, shown) in
             [(200, Some(true)), (401, None), (403, None), (404, None), (429, Some(false)), (500, Some(false))]
         {
-            assert_eq!(ping(code).passes(Check::Ping), shown, "{code}");
+            assert_eq!(ping(code).passes(HealthCheck::Ping), shown, "{code}");
         }
     }
 
     #[test]
     fn unreadable_key_files_neither_pass_nor_fail() {
         let empty_files = vec!["/x/client-kubelet.key".into()];
-        assert_eq!(well().passes(Check::KeyFiles), Some(true));
-        assert_eq!(Sample { empty_files, ..well() }.passes(Check::KeyFiles), Some(false));
-        assert_eq!(Sample { keys_seen: false, ..well() }.passes(Check::KeyFiles), None, "the directory was not read");
+        assert_eq!(well().passes(HealthCheck::KeyFiles), Some(true));
+        assert_eq!(Sample { empty_files, ..well() }.passes(HealthCheck::KeyFiles), Some(false));
+        assert_eq!(
+            Sample { keys_seen: false, ..well() }.passes(HealthCheck::KeyFiles),
+            None,
+            "the directory was not read"
+        );
     }
 }

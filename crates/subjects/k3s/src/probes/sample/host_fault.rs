@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-/// It carries all that the decision needs, so a new check adds only its rule to `faults.toml`.
+/// A fault of the host that breaks the pod network. It carries all that the decision needs, so a new check only has to
+/// add its rule to `faults.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostFault {
     /// The name of its rule, which has `detected = "host-fault"`.
     pub(crate) rule: &'static str,
     pub(crate) evidence: String,
-    /// How long it may be part of a change that is under way. Until then, there is no page or restart.
+    /// How long the fault must last before a page or restart. Until then, it may be part of a change that is under way.
     pub(crate) wait: Duration,
     pub(crate) lasted: Duration,
     /// Whether a start of k3s is known to restore what is lost.

@@ -5,22 +5,23 @@ use std::net::SocketAddr;
 use zeta_bft_host::dates::rfc3339_s;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Split {
+pub enum ClusterSplit {
     /// The server `other` is in an older cluster. Times are in Unix milliseconds.
     Younger { founded_ms: u64, other: SocketAddr, other_founded_ms: u64 },
     /// This server no longer shows the UID that it shared with another, and none confirms the change.
     Changed,
-    /// The agents have a right on that other server which they lack here, as in a cluster that has not applied their manifest.
+    /// The agents have a permission on that other server which they lack here, as in a new cluster that has not applied
+    /// their manifest.
     Denied(SocketAddr),
 }
 
-impl Split {
+impl ClusterSplit {
     pub(crate) const fn is_younger(&self) -> bool {
         matches!(self, Self::Younger { .. })
     }
 }
 
-impl fmt::Display for Split {
+impl fmt::Display for ClusterSplit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Younger { founded_ms, other, other_founded_ms } => write!(

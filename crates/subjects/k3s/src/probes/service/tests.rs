@@ -1,31 +1,31 @@
 //! Tests the verdict on Services with constructed rounds, on default timings.
 
 use super::*;
-use crate::collector::report::Restartable;
+use crate::collector::report::RestartFacts;
 use crate::decision::Decider;
 use crate::decision::classify::tests::bench::{decide, unit, well};
-use crate::decision::restart_trial::Policy;
-use crate::probes::sample::Prospects;
-use crate::settings::Role;
+use crate::decision::restart_trial::TrialRestartPolicy;
+use crate::probes::sample::RestartProspects;
+use crate::settings::NodeRole;
 use crate::settings::config::K3sConfig;
 use crate::settings::rules::words::UnitWord;
 use serde_json::json;
 use zeta_bft_core::protocol::evidence::Verdict;
 
-fn addresses() -> Addresses {
-    Addresses { cluster: "10.43.0.1:443".parse().unwrap(), endpoints: vec!["192.0.2.1:6443".parse().unwrap()] }
+fn addresses() -> ServiceAddresses {
+    ServiceAddresses { cluster: "10.43.0.1:443".parse().unwrap(), endpoints: vec!["192.0.2.1:6443".parse().unwrap()] }
 }
 
-fn passing() -> Round {
-    Round { answer: Some((addresses().cluster, well().ping)), doubt: None, has_cilium: false }
+fn passing() -> ServiceRound {
+    ServiceRound { answer: Some((addresses().cluster, well().ping)), doubt: None, has_cilium: false }
 }
 
-fn failing() -> Round {
-    Round { answer: Some((addresses().cluster, Probe::TimedOut)), ..passing() }
+fn failing() -> ServiceRound {
+    ServiceRound { answer: Some((addresses().cluster, Probe::TimedOut)), ..passing() }
 }
 
-fn with_silent_endpoint() -> Round {
-    Round { doubt: Some(Doubt::Silent(addresses().endpoints[0], addresses())), ..failing() }
+fn with_silent_endpoint() -> ServiceRound {
+    ServiceRound { doubt: Some(ServiceDoubt::Silent(addresses().endpoints[0], addresses())), ..failing() }
 }
 
 /// The first second of each event within 15 minutes.
@@ -37,20 +37,20 @@ struct Events {
     notice: Option<u64>,
 }
 
-fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Round) -> Events {
-    let config = K3sConfig::new(Role::Server);
+fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> ServiceRound) -> Events {
+    let config = K3sConfig::new(NodeRole::Server);
     let state = unit(UnitWord::Active);
-    let mut decider = Decider::new(&config, Policy { wait: Duration::from_mins(5), has_fleet: false });
-    let restartable = Ok(Restartable { has_peers: false, is_server: true });
-    let prospects = Prospects { restartable, restores_cni_file: false, own_address: None };
-    let mut monitor = Monitor::new(config.grace);
-    let mut experience = Experience { service: passed, ..Experience::default() };
+    let mut decider = Decider::new(&config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
+    let restartable = Ok(RestartFacts { has_peers: false, is_server: true });
+    let prospects = RestartProspects { restartable, restores_cni_file: false, own_address: None };
+    let mut monitor = ServiceMonitor::new(config.grace);
+    let mut experience = NodeExperience { service: passed, ..NodeExperience::default() };
     let mut events = Events::default();
 
     for second in (0..900).step_by(5) {
         let mut sample =
             Sample { at: well().at + Duration::from_secs(second), kube_proxy: kube_proxy.clone(), ..well() };
-        sample.service_outage = monitor.note(&sample, Some(round_at(second)), &mut experience);
+        sample.service_outage = monitor.record_round(&sample, Some(round_at(second)), &mut experience);
 
         let decision = decide(&mut decider, &sample, &state, prospects);
         let finding = decision.finding;
@@ -58,13 +58,14 @@ fn play(kube_proxy: &Probe, passed: Option<IpAddr>, round_at: impl Fn(u64) -> Ro
 
         events.restart = events.restart.or((decision.reading.verdict == Verdict::Down).then_some(second));
         events.recovery = events.recovery.or((events.page.is_some() && finding.class.is_none()).then_some(second));
-        events.notice = events.notice.or(monitor.notice(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
+        events.notice =
+            events.notice.or(monitor.blind_spot_warning(sample.at, config.data(), &BTreeSet::new()).map(|_| second));
         events.page = events.page.or(finding.page.then_some((second, finding.row)));
     }
     events
 }
 
-fn after_a_pass(round_at: impl Fn(u64) -> Round) -> Events {
+fn after_a_pass(round_at: impl Fn(u64) -> ServiceRound) -> Events {
     play(&well().kube_proxy, Some(addresses().cluster.ip()), round_at)
 }
 
@@ -83,13 +84,13 @@ fn doubtful_rounds_only_pause_the_wait() {
         _ => with_silent_endpoint(),
     };
     assert_eq!(after_a_pass(overloaded).restart, Some(320));
-    assert_eq!(after_a_pass(|second| Round { has_cilium: true, ..overloaded(second) }).restart, Some(640));
+    assert_eq!(after_a_pass(|second| ServiceRound { has_cilium: true, ..overloaded(second) }).restart, Some(640));
 }
 
 #[test]
 fn a_new_run_starts_the_wait_again_but_only_a_pass_shows_that_k3s_works() {
-    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
-    let mut monitor = Monitor::new(Duration::from_mins(2));
+    let mut experience = NodeExperience { service: Some(addresses().cluster.ip()), ..NodeExperience::default() };
+    let mut monitor = ServiceMonitor::new(Duration::from_mins(2));
     let new_run = Some(Incarnation::default());
 
     for (second, run, round, is_brief) in [
@@ -103,7 +104,7 @@ fn a_new_run_starts_the_wait_again_but_only_a_pass_shows_that_k3s_works() {
         (475, new_run, failing(), Some(true)),
     ] {
         let sample = Sample { at: well().at + Duration::from_secs(second), run, ..well() };
-        let outage = monitor.note(&sample, Some(round), &mut experience);
+        let outage = monitor.record_round(&sample, Some(round), &mut experience);
         assert_eq!(outage.map(|outage| outage.is_brief), is_brief, "second {second}");
         experience = serde_json::from_value(json!(experience)).unwrap();
     }
@@ -111,18 +112,18 @@ fn a_new_run_starts_the_wait_again_but_only_a_pass_shows_that_k3s_works() {
 
 #[test]
 fn beside_cilium_the_restart_keeps_its_long_wait() {
-    assert_eq!(after_a_pass(|_| Round { has_cilium: true, ..failing() }).restart, Some(360));
+    assert_eq!(after_a_pass(|_| ServiceRound { has_cilium: true, ..failing() }).restart, Some(360));
 }
 
 #[test]
 fn an_outage_is_dated_from_its_first_failed_probe() {
-    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
-    let mut monitor = Monitor::new(Duration::from_mins(2));
+    let mut experience = NodeExperience { service: Some(addresses().cluster.ip()), ..NodeExperience::default() };
+    let mut monitor = ServiceMonitor::new(Duration::from_mins(2));
 
     let starts =
         [(0, failing()), (60, failing()), (65, with_silent_endpoint()), (70, failing())].map(|(second, round)| {
             let sample = Sample { at: well().at + Duration::from_secs(second), ..well() };
-            monitor.note(&sample, Some(round), &mut experience)?.since
+            monitor.record_round(&sample, Some(round), &mut experience)?.since
         });
     assert_eq!(starts, [Some(well().at); 4]);
 }
@@ -154,29 +155,32 @@ fn a_server_that_fails_during_an_outage_prevents_the_restart_but_does_not_end_th
 
 #[test]
 fn an_outage_outlasts_a_restart_of_the_agent_until_the_probe_passes() {
-    let mut experience = Experience { service: Some(addresses().cluster.ip()), ..Experience::default() };
-    assert!(Monitor::new(Duration::ZERO).note(&well(), Some(failing()), &mut experience).is_some());
+    let mut experience = NodeExperience { service: Some(addresses().cluster.ip()), ..NodeExperience::default() };
+    assert!(ServiceMonitor::new(Duration::ZERO).record_round(&well(), Some(failing()), &mut experience).is_some());
 
-    let mut stored: Experience = serde_json::from_value(json!(experience)).unwrap();
-    let mut restarted = Monitor::new(Duration::from_mins(2));
-    let mut is_confirmed = |round| restarted.note(&well(), round, &mut stored).map(|outage| outage.is_confirmed);
+    let mut stored: NodeExperience = serde_json::from_value(json!(experience)).unwrap();
+    let mut restarted = ServiceMonitor::new(Duration::from_mins(2));
+    let mut is_confirmed =
+        |round| restarted.record_round(&well(), round, &mut stored).map(|outage| outage.is_confirmed);
     assert_eq!([None, Some(failing()), Some(passing())].map(&mut is_confirmed), [Some(false), Some(true), None]);
 }
 
 #[test]
 fn a_silent_endpoint_pages_if_it_was_this_hosts_own_address() {
-    let mut monitor = Monitor::new(Duration::ZERO);
+    let mut monitor = ServiceMonitor::new(Duration::ZERO);
     assert!(monitor.is_undecided(well().at));
-    assert_eq!(monitor.note(&well(), Some(with_silent_endpoint()), &mut Experience::default()), None);
+    assert_eq!(monitor.record_round(&well(), Some(with_silent_endpoint()), &mut NodeExperience::default()), None);
 
-    let pages = |lost: [u8; 4]| monitor.notice(well().at, Path::new("/"), &[lost.into()].into()).unwrap().page;
+    let pages =
+        |lost: [u8; 4]| monitor.blind_spot_warning(well().at, Path::new("/"), &[lost.into()].into()).unwrap().page;
     assert_eq!([[192, 0, 2, 1], [192, 0, 2, 9]].map(pages), [true, false]);
 }
 
 #[test]
 fn k3s_is_not_restarted_if_cilium_replaces_kube_proxy() {
     for health_port in [Probe::Off, Probe::Status { code: 404, said: String::new() }] {
-        let events = play(&health_port, Some(addresses().cluster.ip()), |_| Round { has_cilium: true, ..failing() });
+        let events =
+            play(&health_port, Some(addresses().cluster.ip()), |_| ServiceRound { has_cilium: true, ..failing() });
         let page = Some((60, "services-unreachable-without-kube-proxy".to_owned()));
         assert_eq!(events, Events { page, ..Events::default() });
     }
@@ -190,8 +194,8 @@ fn the_addresses_are_known_only_with_every_endpoint() {
         json!({ "items": [{ "endpoints": endpoints, "ports": [{ "port": 6443 }] }] })
     };
 
-    assert_eq!(prober::parse(&services, &slices(&["192.0.2.1"])), Some(addresses()));
+    assert_eq!(prober::parse_addresses(&services, &slices(&["192.0.2.1"])), Some(addresses()));
     assert_eq!(addresses().allow_list(), "10.43.0.1 192.0.2.1");
-    assert_eq!(prober::parse(&services, &slices(&["192.0.2.1", "any"])), None);
-    assert_eq!(prober::parse(&services, &slices(&[])), None);
+    assert_eq!(prober::parse_addresses(&services, &slices(&["192.0.2.1", "any"])), None);
+    assert_eq!(prober::parse_addresses(&services, &slices(&[])), None);
 }

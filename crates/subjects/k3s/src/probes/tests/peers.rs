@@ -3,7 +3,7 @@
 use super::authority::Authority;
 use super::server::{Server, answer};
 use super::{Place, status};
-use crate::probes::peers::Cluster;
+use crate::probes::peers::ClusterIdentity;
 use crate::probes::sample::Probe;
 
 const SERVICES: &str = r#"{"items":[{"metadata":{"uid":"a-1","creationTimestamp":"1970-01-01T00:00:05Z"}}]}"#;
@@ -23,6 +23,6 @@ async fn only_a_verified_server_can_name_its_cluster() {
     observer.identity = place.identity();
 
     let round = observer.ask_peers().await.unwrap();
-    assert_eq!(round.own, Ok(Cluster { uid: "a-1".into(), founded_ms: 5000 }));
+    assert_eq!(round.own, Ok(ClusterIdentity { uid: "a-1".into(), founded_ms: 5000 }));
     assert_eq!(round.others, [(empty.address, Err(status(200, ""))), (stranger.address, Err(Probe::Stranger))]);
 }

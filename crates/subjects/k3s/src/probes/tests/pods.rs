@@ -3,9 +3,9 @@
 use super::Place;
 use super::authority::Authority;
 use super::server::{Reply, Server, answer};
-use crate::advice::pods::{ReadError, Report, Sandboxes, Watcher};
-use crate::probes::Target;
-use crate::settings::Role;
+use crate::advice::pods::{PodReadError, PodReport, PodWatcher, SandboxHealth};
+use crate::probes::ApiTarget;
+use crate::settings::NodeRole;
 use crate::settings::pods::PodSettings;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -17,27 +17,27 @@ const EXPIRED: &str = include_str!("../../../../../../tests/fixtures/k3s/pods/ex
 const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"items":[]}"#;
 
 /// Watches one namespace until `done` accepts a report.
-async fn until(server: &Server, node: Option<&str>, done: impl Fn(&Report) -> bool) -> Report {
-    until_with(server, node, Role::Agent, |target| target, done).await
+async fn until(server: &Server, node: Option<&str>, done: impl Fn(&PodReport) -> bool) -> PodReport {
+    until_with(server, node, NodeRole::Agent, |target| target, done).await
 }
 
 async fn until_with(
     server: &Server,
     node: Option<&str>,
-    role: Role,
-    change: fn(Target) -> Target,
-    done: impl Fn(&Report) -> bool,
-) -> Report {
+    role: NodeRole,
+    change: fn(ApiTarget) -> ApiTarget,
+    done: impl Fn(&PodReport) -> bool,
+) -> PodReport {
     let place = Place::of(Authority::fixed());
     let node = node.map(str::to_owned);
-    let target = change(Target { address: server.address, node, identity: place.identity(), is_ready: true });
+    let target = change(ApiTarget { address: server.address, node, identity: place.identity(), is_ready: true });
     let (_targets, target) = watch::channel(Some(target));
     let persona = PersonaId::new("otto").unwrap();
     let subject = SubjectName::new("k3s").unwrap();
     let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
-    let (publish, mut reports) = watch::channel(Report::default());
+    let (publish, mut reports) = watch::channel(PodReport::default());
     let settings = PodSettings { namespaces: vec!["apps".to_owned()], ..PodSettings::default() };
-    let watching = Watcher::new(settings, role, target, watch::channel(Sandboxes::Quiet).1)
+    let watching = PodWatcher::new(settings, role, target, watch::channel(SandboxHealth::Quiet).1)
         .run(board, |report| drop(publish.send_replace(report)));
     tokio::select! {
         () = watching => unreachable!("the watcher never ends"),
@@ -84,7 +84,7 @@ async fn no_refusal_or_broken_list_looks_like_a_node_without_failing_pods() {
         error(answer(200, &EMPTY[..EMPTY.len() - 2]), node),
         error(answer(200, r#"{"kind":"Status","metadata":{}}"#), node),
     );
-    use ReadError::{Credential, Forbidden, NoNodeName, Response};
+    use PodReadError::{Credential, Forbidden, NoNodeName, Response};
     assert!(
         matches!(errors, (Forbidden, Forbidden, NoNodeName, Credential(_), Response(_), Response(_))),
         "{errors:?}"
@@ -94,10 +94,11 @@ async fn no_refusal_or_broken_list_looks_like_a_node_without_failing_pods() {
 #[tokio::test]
 async fn http_403_from_an_api_server_that_is_not_ready_is_no_missing_right() {
     let server = server(|_| answer(403, "")).await;
-    let starting = |target| Target { is_ready: false, ..target };
+    let starting = |target| ApiTarget { is_ready: false, ..target };
 
-    let report = until_with(&server, Some("n1"), Role::Agent, starting, |report| !report.unreadable.is_empty()).await;
-    assert_eq!(report.unreadable[0].error, ReadError::NotReady);
+    let report =
+        until_with(&server, Some("n1"), NodeRole::Agent, starting, |report| !report.unreadable.is_empty()).await;
+    assert_eq!(report.unreadable[0].error, PodReadError::NotReady);
 }
 
 #[tokio::test]
@@ -111,7 +112,7 @@ async fn while_nothing_fails_only_a_server_lists_events_and_a_refusal_changes_no
         .await;
 
         let complete = std::cell::Cell::new(0);
-        let is_third = |report: &Report| {
+        let is_third = |report: &PodReport| {
             complete.set(complete.get() + u32::from(report.is_complete && report.unreadable.is_empty()));
             complete.get() == 3
         };
@@ -119,7 +120,10 @@ async fn while_nothing_fails_only_a_server_lists_events_and_a_refusal_changes_no
         server.requests().iter().filter(|request| request.contains("/events?")).count()
     };
 
-    let counts =
-        tokio::join!(event_lists(Role::Agent, 200), event_lists(Role::Server, 200), event_lists(Role::Server, 403));
+    let counts = tokio::join!(
+        event_lists(NodeRole::Agent, 200),
+        event_lists(NodeRole::Server, 200),
+        event_lists(NodeRole::Server, 403)
+    );
     assert_eq!(counts, (0, 1, 1));
 }

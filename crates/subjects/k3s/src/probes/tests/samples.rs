@@ -6,9 +6,9 @@ use crate::collector::files::FileFacts;
 use crate::collector::report::{CollectedFile, RootDetails, RootFacts, SeenRun, owned_by, publish, publish_details};
 use crate::log::fatal::Fatal;
 use crate::probes::UnitRun;
-use crate::probes::supervisor::Supervisor;
+use crate::probes::supervisor::SupervisorProber;
 use crate::settings::config::K3sConfig;
-use crate::settings::discovery::Setup;
+use crate::settings::discovery::K3sSetup;
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -49,9 +49,9 @@ struct Root {
 }
 
 impl Root {
-    fn observer(&self, place: &Place, config: Option<K3sConfig>) -> Observer {
+    fn observer(&self, place: &Place, config: Option<K3sConfig>) -> K3sObserver {
         let report = owned_by(CollectedFile::new(self.published.clone(), self.subject.clone()), me());
-        Observer::start(place.settings.clone(), Some(report), config).unwrap()
+        K3sObserver::start(place.settings.clone(), Some(report), config).unwrap()
     }
 
     fn tells(&self, facts: &RootFacts) {
@@ -79,7 +79,7 @@ async fn a_healthy_node_is_fully_sampled_over_one_connection_per_port() {
 
     for _ in 0..3 {
         let before = clock::now();
-        let sample = observer.sample(|| Some(run(1))).await;
+        let sample = observer.take_sample(|| Some(run(1))).await;
         assert_eq!(sample.ping, status(200, "pong"));
         for probe in [&sample.livez, &sample.readyz, &sample.kubelet, &sample.kube_proxy] {
             assert!(probe.is_ok(), "{sample:?}");
@@ -109,7 +109,7 @@ async fn a_server_without_the_check_is_asked_only_once_to_exclude_it() {
     let mut observer = place.observer();
 
     for said in [WARNING, "ok", "ok"] {
-        assert_eq!(observer.sample(|| Some(run(1))).await.readyz, status(200, said));
+        assert_eq!(observer.take_sample(|| Some(run(1))).await.readyz, status(200, said));
     }
 }
 
@@ -124,7 +124,7 @@ async fn a_dead_datastore_shows_as_a_readyz_failure_not_a_hang() {
     };
     let api = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), without_etcd).await;
     let place = place(&api);
-    let sample = place.observer().sample(|| None).await;
+    let sample = place.observer().take_sample(|| None).await;
     assert_eq!((sample.livez, sample.readyz, sample.node_ready), (status(200, "ok"), status(500, says), None));
 }
 
@@ -138,7 +138,7 @@ async fn a_sample_is_unusable_if_k3s_restarts_during_it() {
         asked.set(asked.get() + 1);
         Some(run(asked.get()))
     };
-    let sample = observer.sample(restarted).await;
+    let sample = observer.take_sample(restarted).await;
     assert_eq!((sample.run, sample.age), (None, None));
 }
 
@@ -146,7 +146,7 @@ async fn a_sample_is_unusable_if_k3s_restarts_during_it() {
 async fn a_valid_collector_report_replaces_the_agents_own_file_checks() {
     let (_api, place, root) = watched().await;
     let mut observer = root.observer(&place, None);
-    let sample = observer.sample(|| Some(run(1))).await;
+    let sample = observer.take_sample(|| Some(run(1))).await;
     assert_eq!((sample.mounts.len(), sample.fatal, observer.is_behind()), (1, None, false), "it checks files itself");
     assert!(observer.unseen()[0].contains("has published nothing"), "{:?}", observer.unseen());
 
@@ -159,16 +159,16 @@ async fn a_valid_collector_report_replaces_the_agents_own_file_checks() {
         root.tells(&facts);
     };
     tell(run(1).run.invocation, true);
-    let sample = observer.sample(|| Some(run(1))).await;
+    let sample = observer.take_sample(|| Some(run(1))).await;
     assert_eq!((sample.mounts.len(), &sample.empty_files), (0, &vec![empty.clone()]));
     assert_eq!((&sample.fatal, observer.is_behind()), (&Some(fatal.clone()), false), "and whose line it is");
     assert!(observer.unseen().is_empty(), "{:?}", observer.unseen());
 
     // systemd reports a restart or an exit of k3s before the collector does, so the collector's report is behind.
-    observer.sample(|| Some(run(2))).await;
+    observer.take_sample(|| Some(run(2))).await;
     assert!(observer.is_behind());
     let ended = || Some(UnitRun { age: None, ..run(1) });
-    observer.sample(ended).await;
+    observer.take_sample(ended).await;
     assert!(observer.is_behind());
     // Update the collector's report while the ports are being probed. The observer must read the report again.
     let asked = Cell::new(0);
@@ -179,7 +179,7 @@ async fn a_valid_collector_report_replaces_the_agents_own_file_checks() {
         }
         ended()
     };
-    observer.sample(meanwhile).await;
+    observer.take_sample(meanwhile).await;
     assert!(!observer.is_behind());
 }
 
@@ -188,25 +188,25 @@ async fn an_exit_is_incomplete_until_the_collector_has_read_the_journal() {
     let (_api, place, root) = watched().await;
     let mut observer = root.observer(&place, None);
     let ended = || Some(UnitRun { age: None, ..run(1) });
-    observer.sample(ended).await;
+    observer.take_sample(ended).await;
     assert!(observer.is_behind(), "the collector is down");
     let tell = |journal, run| {
         let facts = RootFacts { journal, run, ..RootFacts::default() };
         root.tells(&facts);
     };
     tell(false, None);
-    observer.sample(ended).await;
+    observer.take_sample(ended).await;
     assert!(observer.is_behind(), "the journal does not answer");
-    observer.sample(|| Some(run(1))).await;
+    observer.take_sample(|| Some(run(1))).await;
     assert!(!observer.is_behind(), "an active run has no fatal line to wait for");
     tell(true, None);
-    observer.sample(ended).await;
+    observer.take_sample(ended).await;
     assert!(!observer.is_behind(), "it began after the end, and has read the journal");
     tell(true, Some(SeenRun { invocation: run(1).run.invocation, goes_on: false }));
-    observer.sample(ended).await;
+    observer.take_sample(ended).await;
     assert!(!observer.is_behind());
     let mut alone = place.observer();
-    alone.sample(ended).await;
+    alone.take_sample(ended).await;
     assert!(!alone.is_behind(), "there is no collector to wait for");
 }
 
@@ -215,18 +215,18 @@ async fn the_wait_for_the_collector_ends_even_in_a_crash_loop_and_starts_again_o
     let (_api, place, root) = watched().await;
     let mut observer = root.observer(&place, None);
     let ended = |number| Some(UnitRun { age: None, ..run(number) });
-    observer.sample(|| ended(1)).await;
+    observer.take_sample(|| ended(1)).await;
     assert!(observer.is_behind());
 
     observer.lags_since = observer.lags_since.map(|since| since - crate::probes::COLLECTOR_WAIT);
-    observer.sample(|| Some(run(2))).await;
-    observer.sample(|| ended(2)).await;
+    observer.take_sample(|| Some(run(2))).await;
+    observer.take_sample(|| ended(2)).await;
     assert!(!observer.is_behind());
 
     let seen = Some(SeenRun { invocation: run(3).run.invocation, goes_on: true });
     root.tells(&RootFacts { journal: true, run: seen, ..RootFacts::default() });
-    observer.sample(|| Some(run(3))).await;
-    observer.sample(|| ended(3)).await;
+    observer.take_sample(|| Some(run(3))).await;
+    observer.take_sample(|| ended(3)).await;
     assert!(observer.is_behind());
 }
 
@@ -241,9 +241,9 @@ async fn a_killed_run_has_no_fatal_line() {
     let facts = RootFacts { fatal: fatal.clone(), journal: true, ..RootFacts::default() };
     root.tells(&facts);
     let ended = |killed| Some(UnitRun { age: None, killed, ..run(1) });
-    assert_eq!(observer.sample(|| ended(false)).await.fatal, fatal, "it ended by itself");
-    assert_eq!(observer.sample(|| ended(true)).await.fatal, None);
-    assert_eq!(observer.sample(|| Some(run(2))).await.fatal, None, "nor is it held against the next run");
+    assert_eq!(observer.take_sample(|| ended(false)).await.fatal, fatal, "it ended by itself");
+    assert_eq!(observer.take_sample(|| ended(true)).await.fatal, None);
+    assert_eq!(observer.take_sample(|| Some(run(2))).await.fatal, None, "nor is it held against the next run");
 }
 
 #[tokio::test]
@@ -252,7 +252,7 @@ async fn a_killed_run_does_not_wait_for_the_collector() {
     let mut observer = root.observer(&place, None);
     let ended = |killed| Some(UnitRun { age: None, killed, ..run(1) });
     let mut is_behind = async |killed| {
-        observer.sample(|| ended(killed)).await;
+        observer.take_sample(|| ended(killed)).await;
         observer.is_behind()
     };
     assert_eq!((is_behind(false).await, is_behind(true).await), (true, false), "the collector is down");
@@ -264,8 +264,8 @@ async fn a_killed_run_does_not_wait_for_the_collector() {
 async fn a_worker_skips_the_api_probes_but_reads_its_ready_condition() {
     let api = server().await;
     let mut place = place(&api);
-    place.settings.role = Role::Agent;
-    let sample = place.observer().sample(|| None).await;
+    place.settings.role = NodeRole::Agent;
+    let sample = place.observer().take_sample(|| None).await;
     assert_eq!([sample.ping, sample.livez, sample.readyz, sample.kube_proxy], [const { Probe::Off }; 4]);
     assert_eq!(sample.node_ready, Some(true));
 }
@@ -292,13 +292,13 @@ async fn a_worker_whose_load_balancer_has_no_server_has_a_failed_query() {
             if with_certificate {
                 let certificate = place.write("client.pem", &leaf.pem);
                 let key = place.write("key.pem", &leaf.key_pem);
-                place = place.with(Credential::Certificate { certificate, key });
+                place = place.with(ApiCredential::Certificate { certificate, key });
             }
 
             let settings =
-                K3sSettings { role: Role::Agent, address, node: node.map(Into::into), ..place.settings.clone() };
-            let sample = Observer::start(settings, None, None).unwrap().sample(|| None).await;
-            assert_eq!(sample.failed_query().is_some(), fails, "{:?}", sample.api_query);
+                K3sSettings { role: NodeRole::Agent, address, node: node.map(Into::into), ..place.settings.clone() };
+            let sample = K3sObserver::start(settings, None, None).unwrap().take_sample(|| None).await;
+            assert_eq!(sample.failed_api_query().is_some(), fails, "{:?}", sample.api_query);
         }
     }
 }
@@ -308,7 +308,7 @@ async fn an_unreadable_ready_condition_is_unknown() {
     for reply in [answer(403, NODE), answer(404, ""), answer(200, "{}"), Reply::Say(b"no HTTP\r\n\r\n".to_vec())] {
         let api = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), move |_| reply.clone()).await;
         let place = place(&api);
-        let sample = place.observer().sample(|| None).await;
+        let sample = place.observer().take_sample(|| None).await;
         assert_eq!((sample.node_ready, matches!(sample.livez, Probe::Unable(_))), (None, false));
     }
 }
@@ -323,9 +323,9 @@ async fn other_servers_are_probed_only_after_a_failure_and_unverified_ones_do_no
     let mut place = place(&api);
     place.settings.others = [&well, &ill, &stranger].map(|server| server.address).to_vec();
     let mut observer = place.observer();
-    assert_eq!(observer.sample(|| None).await.others, (0, 0));
+    assert_eq!(observer.take_sample(|| None).await.others, (0, 0));
     assert_eq!([well.accepts(), ill.accepts(), stranger.accepts()], [0, 0, 0]);
-    assert_eq!(observer.sample(|| None).await.others, (2, 1));
+    assert_eq!(observer.take_sample(|| None).await.others, (2, 1));
 }
 
 #[tokio::test]
@@ -336,8 +336,8 @@ async fn other_servers_are_probed_when_a_certificate_is_about_to_expire() {
     place.settings.others = vec![other.address];
     place.write("client-kubelet.crt", &Authority::fixed().leaf_of(&["127.0.0.1"], (2020, 2021)).pem);
     let mut observer = place.observer();
-    observer.sample(|| None).await;
-    assert_eq!(observer.sample(|| None).await.others, (1, 0));
+    observer.take_sample(|| None).await;
+    assert_eq!(observer.take_sample(|| None).await.others, (1, 0));
 }
 
 #[tokio::test]
@@ -354,7 +354,7 @@ async fn a_node_that_lists_fifty_images_is_read() {
     place.settings.address = api.address;
     place.settings.node = Some("node-1".to_owned());
 
-    let sample = place.observer().sample(|| None).await;
+    let sample = place.observer().take_sample(|| None).await;
     assert!(sample.readyz.is_ok() && sample.node_ready == Some(true), "{sample:?}");
 }
 
@@ -372,7 +372,7 @@ async fn a_sample_finishes_in_time_when_every_port_hangs() {
     let mut observer = place.observer();
     for others in [(0, 0), (3, 3)] {
         let begun = clock::now();
-        let sample = observer.sample(|| None).await;
+        let sample = observer.take_sample(|| None).await;
         let took = clock::now().saturating_since(begun);
         assert_eq!([sample.ping, sample.livez, sample.readyz], [const { Probe::TimedOut }; 3]);
         assert_eq!([sample.kubelet, sample.kube_proxy], [const { Probe::TimedOut }; 2]);
@@ -388,10 +388,10 @@ async fn a_cancelled_sample_leaves_the_observer_usable() {
     let place = place(&api);
     let mut observer = place.observer();
     for _ in 0..20 {
-        let given_up = tokio::time::timeout(Duration::from_micros(300), observer.sample(|| None));
+        let given_up = tokio::time::timeout(Duration::from_micros(300), observer.take_sample(|| None));
         let _ = given_up.await;
     }
-    let sample = observer.sample(|| None).await;
+    let sample = observer.take_sample(|| None).await;
     assert!(sample.livez.is_ok() && sample.mounts.len() == 1, "{sample:?}");
 }
 
@@ -399,11 +399,11 @@ async fn a_cancelled_sample_leaves_the_observer_usable() {
 async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
     let (api, place, root) = watched().await;
     let moved = server().await;
-    let config = K3sConfig { api: Some(api.address), ..K3sConfig::new(Role::Server) };
+    let config = K3sConfig { api: Some(api.address), ..K3sConfig::new(NodeRole::Server) };
     let mut observer = root.observer(&place, Some(config));
 
     for (number, api, differs) in [(1, api.address, false), (1, moved.address, false), (2, moved.address, true)] {
-        let setup = Setup {
+        let setup = K3sSetup {
             server: true,
             api_server: true,
             api,
@@ -425,7 +425,7 @@ async fn an_edit_of_the_k3s_configuration_applies_only_after_k3s_restarts() {
         let details = RootDetails { run, setup: Some(setup), ..RootDetails::default() };
         publish_details(&root.published, clock::now(), details).unwrap();
 
-        let mismatches = observer.sample(|| None).await.mismatches;
+        let mismatches = observer.take_sample(|| None).await.mismatches;
         assert_eq!(!mismatches.is_empty(), differs, "run {number}: {mismatches:?}");
     }
 }
@@ -436,7 +436,7 @@ async fn a_supervisor_on_a_port_of_its_own_counts_once_it_has_passed() {
     let script = move |_: &str| answer([404, 200, 503][requests.fetch_add(1, Ordering::Relaxed)], "");
     let server = Server::tls(&Authority::fixed().leaf(&["127.0.0.1"]), script).await;
     let place = place(&server);
-    let supervisor = Supervisor::new(server.address, &place.settings);
+    let supervisor = SupervisorProber::new(server.address, &place.settings);
 
     for expected in [Probe::Off, status(200, ""), status(503, "")] {
         assert_eq!(supervisor.ping(&place.identity(), PATIENT).await, expected);

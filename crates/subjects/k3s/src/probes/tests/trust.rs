@@ -11,7 +11,7 @@ async fn judged(
 ) -> (Probe, Option<crate::collector::certificates::Certificate>) {
     let server = Server::configured(config, |_| answer(200, "ok")).await;
     let endpoint = endpoint(server.address);
-    (livez(&endpoint, place, PATIENT).await, endpoint.leaf())
+    (livez(&endpoint, place, PATIENT).await, endpoint.server_certificate())
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn a_renewed_ca_file_is_loaded_without_a_restart() {
     let server = Server::tls(&new.leaf(&["127.0.0.1"]), |_| answer(200, "ok")).await;
     place.settings.address = server.address;
     let mut observer = place.observer();
-    let mut livez = async || observer.sample(|| None).await.livez;
+    let mut livez = async || observer.take_sample(|| None).await.livez;
     assert_eq!(livez().await, Probe::Stranger);
     place.write("ca.crt", &new.pem);
     assert_eq!(livez().await, status(200, "ok"));
@@ -101,14 +101,14 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
     let authority = Authority::fixed();
     let place = Place::of(authority);
     let file = place.write("token", "first\n");
-    let mut place = place.with(Credential::Token { file });
+    let mut place = place.with(ApiCredential::Token { file });
     let server = Server::tls(&authority.leaf(&["127.0.0.1"]), |_| answer(200, "ok")).await;
     place.settings.address = server.address;
     let mut observer = place.observer();
-    observer.sample(|| None).await;
+    observer.take_sample(|| None).await;
     let longest = "x".repeat(16 * 1024);
     place.write("token", &longest);
-    observer.sample(|| None).await;
+    observer.take_sample(|| None).await;
     let sent: Vec<_> = server
         .requests()
         .iter()
@@ -119,7 +119,7 @@ async fn the_token_is_sent_and_reloaded_when_it_changes() {
     assert_eq!(sent, [["bearer first"; 3], [format!("bearer {longest}").as_str(); 3]].concat());
     for wrong in ["", "two words", "two\nlines", "caf\u{e9}", &(longest + "x")] {
         place.write("token", wrong);
-        let sample = observer.sample(|| None).await;
+        let sample = observer.take_sample(|| None).await;
         assert!(matches!(sample.readyz, Probe::Unable(reason) if reason.to_string().contains("token")), "{wrong:?}");
     }
 }
@@ -134,7 +134,7 @@ async fn a_client_certificate_is_presented_on_request() {
         let place = Place::of(authority);
         let certificate = place.write("client.pem", &leaf.pem);
         let key = place.write("client-key.pem", &leaf.key_pem);
-        place.with(Credential::Certificate { certificate, key })
+        place.with(ApiCredential::Certificate { certificate, key })
     };
     assert_eq!(judged(&shown(&clients.leaf(&["observer"])), config()).await.0, status(200, "ok"));
     // A rejected client certificate says nothing about k3s's health, so the probe must report `Unable`, not a failure.

@@ -16,7 +16,7 @@ async fn a_probe_reuses_its_connection_after_any_http_status() {
         let endpoint = endpoint(server.address);
         let identity = place.identity();
         for _ in 0..5 {
-            assert_eq!(request::https(&endpoint, &identity, "/livez", PATIENT).await, status(code, "as it is"));
+            assert_eq!(request::probe_https(&endpoint, &identity, "/livez", PATIENT).await, status(code, "as it is"));
         }
         assert_eq!(server.accepts(), 1, "{code}");
     }
@@ -31,7 +31,7 @@ async fn a_closed_port_is_reported_as_refused() {
         tokio::task::yield_now().await;
     }
     assert_eq!(livez(&endpoint(address), &place, PATIENT).await, Probe::Refused);
-    assert_eq!(request::http(Some(&endpoint(address)), "/healthz", PATIENT).await, Probe::Refused);
+    assert_eq!(request::probe_http(Some(&endpoint(address)), "/healthz", PATIENT).await, Probe::Refused);
 }
 
 #[tokio::test]
@@ -42,20 +42,20 @@ async fn a_silent_server_times_out_before_and_after_the_handshake() {
     let stopped = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = stopped.local_addr().unwrap();
     assert_eq!(livez(&endpoint(address), &place, SHORT).await, Probe::TimedOut);
-    assert_eq!(request::http(Some(&endpoint(address)), "/healthz", SHORT).await, Probe::TimedOut);
-    let another_uid = Endpoint::new(address, Some(Listeners::of(me() + 1)), SHORT);
+    assert_eq!(request::probe_http(Some(&endpoint(address)), "/healthz", SHORT).await, Probe::TimedOut);
+    let another_uid = Endpoint::new(address, Some(ListenerLookup::expecting_uid(me() + 1)), SHORT);
     assert_eq!(livez(&another_uid, &place, SHORT).await, Probe::Stranger, "another user owns the socket");
 }
 
 #[tokio::test]
 async fn a_port_without_tls_is_probed_only_if_the_expected_uid_owns_it() {
     let server = Server::plain(|_| answer(500, "not well")).await;
-    let another_uid = Endpoint::new(server.address, Some(Listeners::of(me() + 1)), PATIENT);
-    assert_eq!(request::http(Some(&another_uid), "/healthz", PATIENT).await, Probe::Stranger);
+    let another_uid = Endpoint::new(server.address, Some(ListenerLookup::expecting_uid(me() + 1)), PATIENT);
+    assert_eq!(request::probe_http(Some(&another_uid), "/healthz", PATIENT).await, Probe::Stranger);
     assert!(server.requests().is_empty());
     let expected = endpoint(server.address);
     for _ in 0..3 {
-        assert_eq!(request::http(Some(&expected), "/healthz", PATIENT).await, status(500, "not well"));
+        assert_eq!(request::probe_http(Some(&expected), "/healthz", PATIENT).await, status(500, "not well"));
     }
     assert_eq!(server.accepts(), 2);
     assert!(server.requests()[0].starts_with("GET /healthz HTTP/1.1\r\n"));
@@ -100,7 +100,7 @@ async fn a_non_http_response_is_not_accepted_as_k3s() {
         let what = String::from_utf8_lossy(first);
         assert_eq!(livez(&endpoint(server.address), &place, PATIENT).await, Probe::Stranger, "{what}");
         let plain = Server::plain(reply).await;
-        let probe = request::http(Some(&endpoint(plain.address)), "/livez", PATIENT).await;
+        let probe = request::probe_http(Some(&endpoint(plain.address)), "/livez", PATIENT).await;
         assert_eq!(probe, Probe::Stranger, "{what}");
     }
 }
@@ -139,7 +139,7 @@ async fn a_closed_idle_connection_is_reopened_and_a_truncated_response_fails() {
     let identity = place.identity();
     let asked = endpoint(server.address);
     for _ in 0..3 {
-        assert_eq!(request::https(&asked, &identity, "/livez", PATIENT).await, status(200, "ok"));
+        assert_eq!(request::probe_https(&asked, &identity, "/livez", PATIENT).await, status(200, "ok"));
     }
     assert_eq!(server.accepts(), 3);
     let (server, place) = tls(|_| Reply::SayAndClose(b"HTTP/1.1 2".to_vec())).await;
@@ -153,6 +153,6 @@ async fn a_hanging_ping_probe_does_not_block_the_livez_and_readyz_probes() {
     place.settings.address = server.address;
     place.settings.limit = SHORT;
     let mut observer = place.observer();
-    let sample = observer.sample(|| None).await;
+    let sample = observer.take_sample(|| None).await;
     assert_eq!((sample.ping, sample.livez, sample.readyz), (Probe::TimedOut, status(200, "ok"), status(200, "ok")));
 }

@@ -2,14 +2,14 @@
 //! own options do not show them.
 
 use super::eviction::KubeletArguments;
-use super::{Root, drop_ins};
+use super::{FileSystemRoot, drop_ins};
 use crate::settings::is_node_name;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::path::Path;
 
 /// containerd keeps each pod's `resolv.conf` below this directory, in k3s's data directory.
-const SANDBOXES: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
+const SANDBOXES_DIR: &str = "agent/containerd/io.containerd.grpc.v1.cri/sandboxes";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterDns {
@@ -21,16 +21,16 @@ pub(crate) struct ClusterDns {
 impl ClusterDns {
     /// Reads the kubelet's configuration. Before 1.32, k3s writes none, and only running pods show the settings.
     pub(crate) fn discover(root: &Path, data_dir: &Path, arguments: &KubeletArguments) -> Option<Self> {
-        let root = Root(root);
-        let directory = data_dir.join(drop_ins::KUBELET);
+        let root = FileSystemRoot(root);
+        let directory = data_dir.join(drop_ins::KUBELET_DIR);
         if !root.join(directory.join(drop_ins::K3S_DEFAULTS)).exists() {
-            return Self::of_pods(root, data_dir);
+            return Self::discover_from_pods(root, data_dir);
         }
 
         let mut address = None;
         let mut domain = None;
-        for path in drop_ins::of_kubelet(root, &directory) {
-            for (key, value) in root.yaml(path).ok()? {
+        for path in drop_ins::list_kubelet_files(root, &directory) {
+            for (key, value) in root.read_yaml(path).ok()? {
                 match key.as_str() {
                     "clusterDNS" => address = value.into_scalars().into_iter().next(),
                     "clusterDomain" => domain = value.into_scalars().into_iter().next(),
@@ -39,26 +39,33 @@ impl ClusterDns {
             }
         }
 
-        let addresses = arguments.all("cluster-dns").last().or(address.as_deref())?;
-        Self::new(addresses.split(',').next()?, arguments.all("cluster-domain").last().or(domain.as_deref())?)
+        let addresses = arguments.values("cluster-dns").last().or(address.as_deref())?;
+        let domain = arguments.values("cluster-domain").last().or(domain.as_deref())?;
+        Self::parse(addresses.split(',').next()?, domain)
     }
 
-    /// A pod can choose its own settings, so all that use a cluster domain must agree.
-    fn of_pods(root: Root<'_>, data_dir: &Path) -> Option<Self> {
-        let directory = data_dir.join(SANDBOXES);
-        let mut all = std::fs::read_dir(root.join(&directory)).ok()?.flatten().filter_map(|pod| {
-            let text = root.read(directory.join(pod.file_name()).join("resolv.conf")).ok()??;
+    /// Reads the settings from the `resolv.conf` of the running pods. A pod can choose its own settings, so this
+    /// returns `None` unless all pods that use a cluster domain agree.
+    fn discover_from_pods(root: FileSystemRoot<'_>, data_dir: &Path) -> Option<Self> {
+        let directory = data_dir.join(SANDBOXES_DIR);
+        let mut settings = std::fs::read_dir(root.join(&directory)).ok()?.flatten().filter_map(|pod| {
+            let text = root.read_text(directory.join(pod.file_name()).join("resolv.conf")).ok()??;
             let word = |key, index| text.lines().find_map(|line| line.strip_prefix(key)?.split(' ').nth(index));
-            Self::new(word("nameserver ", 0)?, word("search ", 1)?.strip_prefix("svc.")?)
+            Self::parse(word("nameserver ", 0)?, word("search ", 1)?.strip_prefix("svc.")?)
         });
 
-        all.next().filter(|first| all.all(|other| other == *first))
+        let first = settings.next()?;
+        let all_agree = settings.all(|other| other == first);
+        all_agree.then_some(first)
     }
 
-    fn new(address: &str, domain: &str) -> Option<Self> {
+    fn parse(address: &str, domain: &str) -> Option<Self> {
         let name = format!("kubernetes.default.svc.{}", domain.trim_end_matches('.').to_ascii_lowercase());
         let is_valid = is_node_name(&name) && name.split('.').all(|label| (1..64).contains(&label.len()));
-        is_valid.then_some(Self { address: address.parse().ok()?, name })
+        if !is_valid {
+            return None;
+        }
+        Some(Self { address: address.parse().ok()?, name })
     }
 }
 
@@ -69,10 +76,11 @@ mod tests {
     /// The files are constructed.
     #[test]
     fn the_settings_are_those_that_pods_get() {
-        let kubelet = |name, text: &str| (format!("{}/{name}", drop_ins::KUBELET), text.to_owned());
+        let kubelet = |name, text: &str| (format!("{}/{name}", drop_ins::KUBELET_DIR), text.to_owned());
         let defaults = || kubelet(drop_ins::K3S_DEFAULTS, "clusterDNS:\n- 10.96.0.10\n- fd00::a\nclusterDomain: k8s\n");
-        let pod =
-            |id, search| (format!("{SANDBOXES}/{id}/resolv.conf"), format!("search {search}\nnameserver fd00::a\n"));
+        let pod = |id, search| {
+            (format!("{SANDBOXES_DIR}/{id}/resolv.conf"), format!("search {search}\nnameserver fd00::a\n"))
+        };
         let in_cluster = || pod(1, "shop.svc.k8s svc.k8s k8s");
 
         for (case, files, argument, expected) in [
@@ -91,7 +99,7 @@ mod tests {
                 std::fs::write(path, text).unwrap();
             }
 
-            let found = ClusterDns::discover(root.path(), Path::new("/"), &KubeletArguments::of(&[argument.into()]));
+            let found = ClusterDns::discover(root.path(), Path::new("/"), &KubeletArguments::parse(&[argument.into()]));
             let found = found.map(|dns| format!("{} {}", dns.address, dns.name.replace("kubernetes.default.svc.", "")));
             assert_eq!(found.as_deref(), expected, "{case}");
         }

@@ -1,84 +1,103 @@
-//! Reads all of a service's settings, for the evidence document. The result holds secrets, so its types are not `Debug`.
+//! Reads all of a service's settings, for the evidence document. They hold secrets, so the types here are not `Debug`.
 
 use super::flags::{config_files, config_path};
-use super::inputs::{REGISTRIES, inputs};
-use super::unit::Service;
-use super::yaml::{self, InvalidLine, Value};
-use super::{DiscoveryError, Root};
+use super::inputs::{REGISTRIES_FILE, list_start_inputs};
+use super::unit::ServiceDefinition;
+use super::yaml::{self, InvalidLine, YamlValue};
+use super::{DiscoveryError, FileSystemRoot};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub struct Setting {
+pub struct ServiceSetting {
     pub name: String,
     /// Lowest priority first.
     pub values: Vec<String>,
 }
 
 #[derive(Default)]
-pub struct Effective {
+pub struct EffectiveSettings {
     pub program: Option<String>,
     /// The command line's flags and, for k3s, the keys of `config.yaml` and its drop-ins.
-    pub settings: Vec<Setting>,
-    pub environment: Vec<Setting>,
+    pub settings: Vec<ServiceSetting>,
+    pub environment: Vec<ServiceSetting>,
     /// Every `key: value` line of k3s's YAML files, even if it is overridden or the file is invalid. Only for masking.
-    pub raw_pairs: Vec<Setting>,
+    pub raw_pairs: Vec<ServiceSetting>,
     /// The program and the files that configure it. Some may not exist.
     pub files: Vec<PathBuf>,
     pub errors: Vec<DiscoveryError>,
 }
 
-/// Reads as much as it can. `k3s_data` is the data directory if `unit` runs k3s.
-pub fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Effective {
-    let service = match Service::load(Root(root), unit) {
+/// Reads the flags, environment and configuration files of `unit`. After an error, it records the error and reads on.
+/// `k3s_data` is the data directory if `unit` runs k3s.
+pub fn read_effective_settings(root: &Path, unit: &str, k3s_data: Option<&Path>) -> EffectiveSettings {
+    let service = match ServiceDefinition::load(FileSystemRoot(root), unit) {
         Ok(service) => service,
-        Err(error) => return Effective { errors: vec![error], ..Effective::default() },
+        Err(error) => return EffectiveSettings { errors: vec![error], ..EffectiveSettings::default() },
     };
-    let mut found = Effective { program: service.program(), ..Effective::default() };
+
+    let mut found = EffectiveSettings { program: service.program(), ..EffectiveSettings::default() };
     let mut settings = BTreeMap::new();
-    let k3s_arguments = k3s_data.and_then(|_| service.k3s_arguments());
-    let arguments = k3s_arguments.map_or_else(|| service.command(), |(_, arguments)| arguments);
+    let arguments = if k3s_data.is_some()
+        && let Some((_, arguments)) = service.k3s_arguments()
+    {
+        arguments
+    } else {
+        service.command()
+    };
 
     if let Some(data) = k3s_data {
-        let files = config_path(&arguments, &service.environment).and_then(|path| config_files(Root(root), &path));
-        for path in found.or_note(files) {
-            let text = found.read_yaml(Root(root), &path);
+        let files =
+            config_path(&arguments, &service.environment).and_then(|path| config_files(FileSystemRoot(root), &path));
+        for path in found.or_record_error(files) {
+            let text = found.read_yaml(FileSystemRoot(root), &path);
             let invalid = |InvalidLine(line)| DiscoveryError::Yaml { path: path.into(), line };
-            merge(&mut settings, found.or_note(yaml::parse(&text).map_err(invalid)));
+            merge_yaml_entries(&mut settings, found.or_record_error(yaml::parse(&text).map_err(invalid)));
         }
-        found.read_yaml(Root(root), REGISTRIES);
-        found.files.extend(inputs(root, unit, data).into_iter().flat_map(|it| [it.programs, it.files]).flatten());
+        found.read_yaml(FileSystemRoot(root), REGISTRIES_FILE);
+        if let Some(start_inputs) = list_start_inputs(root, unit, data) {
+            found.files.extend(start_inputs.programs);
+            found.files.extend(start_inputs.files);
+        }
     } else {
         let named = arguments.iter().filter_map(|word| word.rsplit('=').next()).filter(|word| word.starts_with('/'));
         found.files.extend(named.chain(service.files.iter().map(String::as_str)).map(PathBuf::from));
     }
 
-    for (name, value) in flags(&arguments, k3s_data.is_some()) {
+    for (name, value) in parse_long_flags(&arguments, k3s_data.is_some()) {
         settings.entry(name.to_owned()).or_default().push(value.to_owned());
     }
-    found.settings.extend(settings.into_iter().map(|(name, values)| Setting { name, values }));
+    found.settings.extend(settings.into_iter().map(|(name, values)| ServiceSetting { name, values }));
     found
         .environment
-        .extend(service.environment.into_iter().map(|(name, value)| Setting { name, values: vec![value] }));
+        .extend(service.environment.into_iter().map(|(name, value)| ServiceSetting { name, values: vec![value] }));
     found
 }
 
-impl Effective {
-    fn or_note<T: Default>(&mut self, result: Result<T, DiscoveryError>) -> T {
-        result.map_err(|error| self.errors.push(error)).unwrap_or_default()
+impl EffectiveSettings {
+    /// Returns the value of `result`. If it is an error, adds that to `errors` and returns the default value.
+    fn or_record_error<T: Default>(&mut self, result: Result<T, DiscoveryError>) -> T {
+        match result {
+            Ok(value) => value,
+            Err(error) => {
+                self.errors.push(error);
+                T::default()
+            }
+        }
     }
 
-    fn read_yaml(&mut self, root: Root<'_>, path: &str) -> String {
-        let text = self.or_note(root.yaml_text(path));
+    /// Returns the text of a YAML file, and adds each of its `key: value` lines to `raw_pairs`.
+    fn read_yaml(&mut self, root: FileSystemRoot<'_>, path: &str) -> String {
+        let text = self.or_record_error(root.read_yaml_text(path));
         for (name, value) in text.lines().filter_map(|line| line.split_once([':', '='])) {
             let value = value.split(" #").next().unwrap_or_default().trim().trim_matches(['"', '\'']);
-            self.raw_pairs.push(Setting { name: name.trim().to_owned(), values: vec![value.to_owned()] });
+            self.raw_pairs.push(ServiceSetting { name: name.trim().to_owned(), values: vec![value.to_owned()] });
         }
         text
     }
 }
 
-/// A later file replaces a key's values, or appends to them if the key ends in `+`.
-fn merge(settings: &mut BTreeMap<String, Vec<String>>, entries: Vec<(String, Value)>) {
+/// Adds one file's `entries` to `settings`. Each replaces its key's values, or appends to them if the key ends in `+`.
+fn merge_yaml_entries(settings: &mut BTreeMap<String, Vec<String>>, entries: Vec<(String, YamlValue)>) {
     for (key, value) in entries {
         let kept = settings.entry(key.trim_end_matches('+').to_owned()).or_default();
         if !key.ends_with('+') {
@@ -89,7 +108,7 @@ fn merge(settings: &mut BTreeMap<String, Vec<String>>, entries: Vec<(String, Val
 }
 
 /// The long flags and their values. Short ones are left out, because their value can follow without a separator.
-fn flags(arguments: &[String], is_k3s: bool) -> Vec<(&str, &str)> {
+fn parse_long_flags(arguments: &[String], is_k3s: bool) -> Vec<(&str, &str)> {
     let mut flags = Vec::new();
     let mut words = arguments.iter().map(String::as_str).peekable();
     while let Some(word) = words.next() {
@@ -99,8 +118,10 @@ fn flags(arguments: &[String], is_k3s: bool) -> Vec<(&str, &str)> {
             other => other,
         };
         let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) else { continue };
-        let with_next_word = || (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or_default());
-        flags.push(flag.split_once('=').unwrap_or_else(with_next_word));
+        flags.push(match flag.split_once('=') {
+            Some(name_and_value) => name_and_value,
+            None => (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or_default()),
+        });
     }
     flags
 }

@@ -10,14 +10,14 @@
 pub(crate) mod host;
 pub mod usage;
 
-use super::yaml::Value;
-use super::{DiscoveryError, Root, drop_ins};
+use super::yaml::YamlValue;
+use super::{DiscoveryError, FileSystemRoot, drop_ins};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use usage::{Resource, Usage};
+use usage::{DiskResource, ResourceUsage};
 
 const KEPT_ARGUMENTS: [&str; 7] =
     ["cluster-dns", "cluster-domain", "config", "config-dir", "eviction-hard", "eviction-soft", "root-dir"];
@@ -27,54 +27,66 @@ const KEPT_ARGUMENTS: [&str; 7] =
 pub(crate) struct KubeletArguments(Vec<(String, String)>);
 
 impl KubeletArguments {
-    pub(super) fn of(arguments: &[String]) -> Self {
+    pub(super) fn parse(arguments: &[String]) -> Self {
         let pairs = arguments.iter().filter_map(|pair| pair.trim_start_matches('-').split_once('='));
         let kept = pairs.filter(|(key, _)| KEPT_ARGUMENTS.contains(key));
         Self(kept.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
     /// The configuration files that the arguments name.
-    pub(crate) fn files(&self, root: &Path) -> Vec<PathBuf> {
-        let drop_ins =
-            self.all("config-dir").last().map(|directory| drop_ins::of_kubelet(Root(root), Path::new(directory)));
-        self.all("config").last().map(PathBuf::from).into_iter().chain(drop_ins.unwrap_or_default()).collect()
+    pub(crate) fn config_files(&self, root: &Path) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        if let Some(config) = self.values("config").last() {
+            files.push(PathBuf::from(config));
+        }
+        if let Some(directory) = self.values("config-dir").last() {
+            files.extend(drop_ins::list_kubelet_files(FileSystemRoot(root), Path::new(directory)));
+        }
+        files
     }
 
-    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    /// Every value of the argument `name`, in order.
+    pub(super) fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Threshold {
+pub(crate) struct EvictionThreshold {
     /// For a disk resource, a directory on the file system that the threshold applies to.
     directory: PathBuf,
-    resource: Resource,
-    amount: Amount,
+    resource: DiskResource,
+    amount: ThresholdAmount,
     setting: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Amount {
+enum ThresholdAmount {
     Percent(f64),
     Absolute(f64),
 }
 
-impl Amount {
+impl ThresholdAmount {
     /// Parses a percentage or a Kubernetes quantity.
     fn parse(text: &str) -> Option<Self> {
         let number = |text: &str| text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0);
         if let Some(percent) = text.strip_suffix('%') {
             return number(percent).filter(|percent| *percent <= 100.0).map(Self::Percent);
         }
+
         let units = [(["Ki", "Mi", "Gi", "Ti", "Pi"], 1024_f64), (["k", "M", "G", "T", "P"], 1000_f64)];
-        let scaled = units.iter().find_map(|(suffixes, base)| {
-            (1..).zip(suffixes).find_map(|(power, suffix)| Some(number(text.strip_suffix(suffix)?)? * base.powi(power)))
-        });
-        scaled.or_else(|| number(text)).map(Self::Absolute)
+        for (suffixes, base) in units {
+            for (power, suffix) in (1..).zip(suffixes) {
+                if let Some(count) = text.strip_suffix(suffix).and_then(number) {
+                    return Some(Self::Absolute(count * base.powi(power)));
+                }
+            }
+        }
+        number(text).map(Self::Absolute)
     }
 
-    fn of(self, capacity: u64) -> u64 {
+    /// The amount in the resource's own unit, for a resource with this `capacity`.
+    fn for_capacity(self, capacity: u64) -> u64 {
         match self {
             Self::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
             Self::Absolute(amount) => amount as u64,
@@ -83,43 +95,43 @@ impl Amount {
 }
 
 /// Adds the eviction thresholds from one section of a kubelet configuration file. A null value removes a threshold.
-fn merge(thresholds: &mut BTreeMap<String, String>, section: Value) {
-    let Value::Mapping(entries) = section else { return };
+fn merge_thresholds(thresholds: &mut BTreeMap<String, String>, section: YamlValue) {
+    let YamlValue::Mapping(entries) = section else { return };
     for (signal, value) in entries {
         match value {
-            Value::Scalar(value) => thresholds.insert(signal, value),
+            YamlValue::Scalar(value) => thresholds.insert(signal, value),
             _ => thresholds.remove(&signal),
         };
     }
 }
 
 /// Reads the kubelet's eviction thresholds for the k3s that uses `data_dir`. `root` is `/`, except in tests.
-pub(crate) fn thresholds(
+pub(crate) fn read_thresholds(
     root: &Path,
     data_dir: &Path,
     arguments: &KubeletArguments,
-) -> Result<Vec<Threshold>, DiscoveryError> {
-    let root = Root(root);
-    let managed = data_dir.join(drop_ins::KUBELET);
+) -> Result<Vec<EvictionThreshold>, DiscoveryError> {
+    let root = FileSystemRoot(root);
+    let managed = data_dir.join(drop_ins::KUBELET_DIR);
     let is_managed = root.join(managed.join(drop_ins::K3S_DEFAULTS)).exists();
-    let files = if is_managed { drop_ins::of_kubelet(root, &managed) } else { arguments.files(root.0) };
+    let files = if is_managed { drop_ins::list_kubelet_files(root, &managed) } else { arguments.config_files(root.0) };
 
     let defaults = ["imagefs.available", "nodefs.available"].map(|signal| (signal.to_owned(), "5%".to_owned()));
     let mut hard = BTreeMap::from(defaults);
     let mut soft = BTreeMap::new();
     for path in files {
-        for (key, section) in root.yaml(&path)? {
+        for (key, section) in root.read_yaml(&path)? {
             match key.as_str() {
-                "evictionSoft" => merge(&mut soft, section),
-                "evictionHard" if is_managed => merge(&mut hard, section),
+                "evictionSoft" => merge_thresholds(&mut soft, section),
+                "evictionHard" if is_managed => merge_thresholds(&mut hard, section),
                 _ => {}
             }
         }
     }
 
     for (flag, thresholds) in [("eviction-hard", &mut hard), ("eviction-soft", &mut soft)] {
-        if arguments.all(flag).next().is_some() {
-            let pairs = arguments.all(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('<'));
+        if arguments.values(flag).next().is_some() {
+            let pairs = arguments.values(flag).flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('<'));
             *thresholds = pairs.map(|(signal, value)| (signal.trim().to_owned(), value.trim().to_owned())).collect();
         }
     }
@@ -127,23 +139,23 @@ pub(crate) fn thresholds(
     let mut found = Vec::new();
     for (signal, value) in hard.into_iter().chain(soft) {
         let directory = match signal.split_once('.') {
-            Some(("nodefs", _)) => arguments.all("root-dir").last().unwrap_or("/var/lib/kubelet").into(),
+            Some(("nodefs", _)) => arguments.values("root-dir").last().unwrap_or("/var/lib/kubelet").into(),
             Some(("imagefs", _)) => data_dir.join("agent/containerd"),
             Some(("memory" | "pid", "available")) => PathBuf::new(),
             _ => continue,
         };
         let resource = match signal.split_once('.') {
-            Some(("memory", _)) => Resource::Memory,
-            Some(("pid", _)) => Resource::Pids,
-            Some((_, "available")) => Resource::Bytes,
-            Some((_, "inodesFree")) => Resource::Inodes,
+            Some(("memory", _)) => DiskResource::Memory,
+            Some(("pid", _)) => DiskResource::Pids,
+            Some((_, "available")) => DiskResource::Bytes,
+            Some((_, "inodesFree")) => DiskResource::Inodes,
             _ => continue,
         };
 
         // Skip 0% and 100%, because the kubelet treats both as a disabled threshold.
         if value != "0%" && value != "100%" {
-            let amount = Amount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;
-            found.push(Threshold {
+            let amount = ThresholdAmount::parse(&value).ok_or(DiscoveryError::Value("eviction threshold"))?;
+            found.push(EvictionThreshold {
                 directory: root.join(directory),
                 resource,
                 amount,
@@ -156,8 +168,8 @@ pub(crate) fn thresholds(
 
 /// Measures free space and inodes against the kubelet's eviction thresholds. If several thresholds cover the same file
 /// system and resource, the highest is used. A missing directory is skipped, because no kubelet uses it.
-pub(crate) fn measure(thresholds: &[Threshold]) -> Result<Vec<Usage>, String> {
-    let mut highest = BTreeMap::<_, Usage>::new();
+pub(crate) fn measure_disks(thresholds: &[EvictionThreshold]) -> Result<Vec<ResourceUsage>, String> {
+    let mut highest = BTreeMap::<_, ResourceUsage>::new();
     for threshold in thresholds.iter().filter(|threshold| threshold.resource.is_disk()) {
         match threshold.measure() {
             Ok(usage) if usage.capacity > 0 => {
@@ -177,38 +189,41 @@ pub(crate) fn measure(thresholds: &[Threshold]) -> Result<Vec<Usage>, String> {
 
 /// Measures the host's free memory and process IDs, and pairs each with the kubelet's highest eviction threshold for
 /// it. Process IDs and the memory that the kernel can still allocate are measured even if no threshold is set.
-pub(crate) fn measure_host(root: &Path, thresholds: &[Threshold]) -> Vec<Usage> {
-    let with_threshold = |usage: Usage| {
+pub(crate) fn measure_host(root: &Path, thresholds: &[EvictionThreshold]) -> Vec<ResourceUsage> {
+    let with_threshold = |usage: ResourceUsage| {
         let own = thresholds.iter().filter(|threshold| threshold.resource == usage.resource);
-        let highest = own.map(|threshold| (threshold.amount.of(usage.capacity), threshold.setting.clone())).max();
+        let highest =
+            own.map(|threshold| (threshold.amount.for_capacity(usage.capacity), threshold.setting.clone())).max();
         let (threshold, setting) = highest.unwrap_or_default();
-        Usage { threshold, setting, ..usage }
+        ResourceUsage { threshold, setting, ..usage }
     };
-    let mut found = vec![host::pids(root)];
-    if thresholds.iter().any(|threshold| threshold.resource == Resource::Memory) {
-        found.extend([host::kubelet_memory(root), host::pod_memory(root)]);
+
+    let mut found = vec![host::measure_pids(root)];
+    if thresholds.iter().any(|threshold| threshold.resource == DiskResource::Memory) {
+        found.extend([host::measure_kubelet_memory(root), host::measure_pod_memory(root)]);
     }
-    found.into_iter().flatten().map(with_threshold).chain(host::kernel_memory(root)).collect()
+    found.into_iter().flatten().map(with_threshold).chain(host::measure_kernel_memory(root)).collect()
 }
 
-impl Threshold {
-    fn measure(&self) -> io::Result<Usage> {
+impl EvictionThreshold {
+    fn measure(&self) -> io::Result<ResourceUsage> {
         let directory = std::fs::canonicalize(&self.directory)?;
         let device = std::fs::metadata(&directory)?.dev();
         let fs = rustix::fs::statvfs(&directory)?;
         let is_on_device = |path: &&Path| std::fs::metadata(path).is_ok_and(|found| found.dev() == device);
         let place = directory.ancestors().take_while(is_on_device).last().unwrap_or(&directory);
+
         // Like the kubelet, do not count blocks that are reserved for root as free.
         let (free, capacity) = match self.resource {
-            Resource::Inodes => (fs.f_ffree, fs.f_files),
+            DiskResource::Inodes => (fs.f_ffree, fs.f_files),
             _ => (fs.f_bavail.saturating_mul(fs.f_frsize), fs.f_blocks.saturating_mul(fs.f_frsize)),
         };
-        Ok(Usage {
+        Ok(ResourceUsage {
             place: place.to_string_lossy().into_owned(),
             resource: self.resource,
             free,
             capacity,
-            threshold: self.amount.of(capacity),
+            threshold: self.amount.for_capacity(capacity),
             setting: self.setting.clone(),
         })
     }
@@ -223,13 +238,17 @@ mod tests {
         "evictionHard:\n  imagefs.available: 5%\n  nodefs.available: 5%\n",
     );
 
-    fn found(root: &Path, arguments: &[&str], files: &[(&str, &str)]) -> Result<Vec<Threshold>, DiscoveryError> {
+    fn found(
+        root: &Path,
+        arguments: &[&str],
+        files: &[(&str, &str)],
+    ) -> Result<Vec<EvictionThreshold>, DiscoveryError> {
         for (path, text) in files {
             std::fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
             std::fs::write(root.join(path), text).unwrap();
         }
         let arguments: Vec<_> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        thresholds(root, Path::new("/data"), &KubeletArguments::of(&arguments))
+        read_thresholds(root, Path::new("/data"), &KubeletArguments::parse(&arguments))
     }
 
     fn settings(arguments: &[&str], files: &[(&str, &str)]) -> String {
@@ -282,9 +301,10 @@ mod tests {
 
     #[test]
     fn quantities_are_read_as_kubernetes_reads_them() {
-        let amounts = ["7.5%", "1.5Gi", "500M", "1e3", "12"].map(|text| Amount::parse(text).unwrap().of(1000));
+        let amounts =
+            ["7.5%", "1.5Gi", "500M", "1e3", "12"].map(|text| ThresholdAmount::parse(text).unwrap().for_capacity(1000));
         assert_eq!(amounts, [75, 3 << 29, 500_000_000, 1000, 12]);
-        assert_eq!(["", "%", "101%", "-1", "1GB", "inf"].map(Amount::parse), [None; 6]);
+        assert_eq!(["", "%", "101%", "-1", "1GB", "inf"].map(ThresholdAmount::parse), [None; 6]);
         assert!(found(tempfile::tempdir().unwrap().path(), &["eviction-hard=nodefs.available<much"], &[]).is_err());
     }
 
@@ -292,9 +312,11 @@ mod tests {
     fn a_shared_file_system_is_measured_once_against_its_highest_threshold() {
         let dir = tempfile::tempdir().unwrap();
         let arguments = ["root-dir=/kubelet", "eviction-soft=nodefs.available<20%"];
-        assert_eq!(measure(&found(dir.path(), &arguments, &[]).unwrap()).unwrap(), []);
+        assert_eq!(measure_disks(&found(dir.path(), &arguments, &[]).unwrap()).unwrap(), []);
         let files = [("kubelet/x", ""), ("data/agent/containerd/x", "")];
-        let [usage] = &measure(&found(dir.path(), &arguments, &files).unwrap()).unwrap()[..] else { panic!("not one") };
+        let [usage] = &measure_disks(&found(dir.path(), &arguments, &files).unwrap()).unwrap()[..] else {
+            panic!("not one")
+        };
         assert_eq!(usage.setting, "nodefs.available<20%");
         assert!(usage.threshold.abs_diff(usage.capacity / 5) <= 1, "{usage:?}");
         assert!(dir.path().canonicalize().unwrap().starts_with(&usage.place), "{usage:?}");

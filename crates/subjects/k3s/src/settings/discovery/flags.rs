@@ -1,7 +1,7 @@
 //! Merges k3s's settings as k3s does (`pkg/configfilearg/parser.go`): the command line wins over `config.yaml` and its
 //! drop-ins, which win over the environment. Only the flags in `SWITCHES` and `OPTIONS` are kept.
 
-use super::{DiscoveryError, Root};
+use super::{DiscoveryError, FileSystemRoot};
 use std::collections::BTreeMap;
 
 const DEFAULT_CONFIG: &str = "/etc/rancher/k3s/config.yaml";
@@ -26,8 +26,9 @@ const OPTIONS: [&str; 17] = [
     "private-registry",
     "server",
 ];
-const SHORT: [(&str, &str); 5] = [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log"), ("s", "server")];
-const VARIABLES: [(&str, &str); 6] = [
+const SHORT_NAMES: [(&str, &str); 5] =
+    [("c", "config"), ("d", "data-dir"), ("i", "node-ip"), ("l", "log"), ("s", "server")];
+const ENVIRONMENT_VARIABLES: [(&str, &str); 6] = [
     ("K3S_APISERVER_PORT", "apiserver-port"),
     ("K3S_DATA_DIR", "data-dir"),
     ("K3S_DATASTORE_ENDPOINT", "datastore-endpoint"),
@@ -38,33 +39,42 @@ const VARIABLES: [(&str, &str); 6] = [
 
 /// The values of each flag, lowest priority first.
 #[derive(Default)]
-pub(super) struct Flags(BTreeMap<&'static str, Vec<String>>);
+pub(super) struct K3sFlags(BTreeMap<&'static str, Vec<String>>);
 
-impl Flags {
+impl K3sFlags {
+    /// Merges the command line, the configuration files and the environment.
     pub(super) fn load(
-        root: Root<'_>,
+        root: FileSystemRoot<'_>,
         arguments: &[String],
         environment: &BTreeMap<String, String>,
     ) -> Result<Self, DiscoveryError> {
-        let command_line = Self::of_arguments(arguments);
-        let mut flags = Self::of_files(root, &config_path(arguments, environment)?)?;
+        let command_line = Self::from_arguments(arguments);
+        let mut flags = Self::read_files(root, &config_path(arguments, environment)?)?;
         for (name, values) in command_line.0 {
             flags.0.entry(name).or_default().extend(values);
         }
-        for (variable, name) in VARIABLES {
+        for (variable, name) in ENVIRONMENT_VARIABLES {
             flags.0.entry(name).or_insert_with(|| environment.get(variable).cloned().into_iter().collect());
         }
         Ok(flags)
     }
 
-    fn of_arguments(arguments: &[String]) -> Self {
+    fn from_arguments(arguments: &[String]) -> Self {
         let mut flags = Self::default();
         let mut words = arguments.iter().map(String::as_str);
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else { continue };
-            let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
-            let Some(name) = known(name) else { continue };
-            let value = value.or_else(|| if SWITCHES.contains(&name) { Some("true") } else { words.next() });
+            let (name, value) = match flag.split_once('=') {
+                Some((name, value)) => (name, Some(value)),
+                None => (flag, None),
+            };
+            let Some(name) = known_flag_name(name) else { continue };
+
+            let value = match value {
+                Some(value) => Some(value),
+                None if SWITCHES.contains(&name) => Some("true"),
+                None => words.next(),
+            };
             flags.0.entry(name).or_default().extend(value.map(str::to_owned));
         }
         flags
@@ -72,11 +82,11 @@ impl Flags {
 
     /// Merges the file `config` and its drop-ins. A later file replaces a key's values, or appends to them if the key
     /// ends in `+`.
-    fn of_files(root: Root<'_>, config: &str) -> Result<Self, DiscoveryError> {
+    fn read_files(root: FileSystemRoot<'_>, config: &str) -> Result<Self, DiscoveryError> {
         let mut flags = Self::default();
         for path in config_files(root, config)? {
-            for (key, value) in root.yaml(&path)? {
-                let Some(name) = known(key.trim_end_matches('+')) else { continue };
+            for (key, value) in root.read_yaml(&path)? {
+                let Some(name) = known_flag_name(key.trim_end_matches('+')) else { continue };
                 let kept = flags.0.entry(name).or_default();
                 if !key.ends_with('+') {
                     kept.clear();
@@ -87,47 +97,54 @@ impl Flags {
         Ok(flags)
     }
 
-    pub(super) fn all(&self, name: &str) -> &[String] {
+    pub(super) fn values(&self, name: &str) -> &[String] {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn last(&self, name: &str) -> Option<&str> {
-        self.all(name).last().map(String::as_str).filter(|value| !value.is_empty())
+    /// The value that takes effect. `None` if the flag is unset or that value is empty.
+    pub(super) fn last_value(&self, name: &str) -> Option<&str> {
+        self.values(name).last().map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// Whether a flag is true, in any spelling that Go or YAML 1.1 accepts.
     pub(super) fn is_set(&self, name: &str) -> bool {
-        self.last(name)
+        self.last_value(name)
             .is_some_and(|value| matches!(&*value.to_ascii_lowercase(), "true" | "t" | "1" | "yes" | "y" | "on"))
     }
 
     /// The port in a flag. `None` if it is unset or 0, which selects the default.
     pub(super) fn port(&self, name: &'static str) -> Result<Option<u16>, DiscoveryError> {
-        let port = self.last(name).map(str::parse).transpose().map_err(|_| DiscoveryError::Value(name))?;
-        Ok(port.filter(|port| *port != 0))
+        let Some(text) = self.last_value(name) else { return Ok(None) };
+        let port: u16 = text.parse().map_err(|_| DiscoveryError::Value(name))?;
+        Ok((port != 0).then_some(port))
     }
 }
 
+/// The path of k3s's `config.yaml`: from `K3S_CONFIG_FILE`, or else from `--config`, or else the default.
 pub(super) fn config_path(
     arguments: &[String],
     environment: &BTreeMap<String, String>,
 ) -> Result<String, DiscoveryError> {
-    let command_line = Flags::of_arguments(arguments);
-    let from_environment = environment.get("K3S_CONFIG_FILE").map(String::as_str).filter(|path| !path.is_empty());
-    let config = from_environment.or_else(|| command_line.last("config")).unwrap_or(DEFAULT_CONFIG);
+    let command_line = K3sFlags::from_arguments(arguments);
+    let config = match environment.get("K3S_CONFIG_FILE") {
+        Some(path) if !path.is_empty() => path.as_str(),
+        _ => command_line.last_value("config").unwrap_or(DEFAULT_CONFIG),
+    };
+
     // k3s also accepts a URL here, which the collector cannot fetch. Accept only an absolute path.
     if config.starts_with('/') { Ok(config.to_owned()) } else { Err(DiscoveryError::Value("config")) }
 }
 
 /// The file `config` and its drop-ins, in the order in which k3s reads them.
-pub(super) fn config_files(root: Root<'_>, config: &str) -> Result<Vec<String>, DiscoveryError> {
+pub(super) fn config_files(root: FileSystemRoot<'_>, config: &str) -> Result<Vec<String>, DiscoveryError> {
     let directory = format!("{config}.d");
     let is_yaml = |name: &String| [".yaml", ".yml"].iter().any(|end| name.to_ascii_lowercase().ends_with(end));
-    let drop_ins = root.list(&directory)?.into_iter().filter(is_yaml).map(|name| format!("{directory}/{name}"));
+    let drop_ins = root.list_files(&directory)?.into_iter().filter(is_yaml).map(|name| format!("{directory}/{name}"));
     Ok([config.to_owned()].into_iter().chain(drop_ins).collect())
 }
 
-fn known(name: &str) -> Option<&'static str> {
-    let name = SHORT.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long);
+/// The long name of a flag, if it is one of those that are kept.
+fn known_flag_name(name: &str) -> Option<&'static str> {
+    let name = SHORT_NAMES.iter().find(|(short, _)| *short == name).map_or(name, |(_, long)| long);
     SWITCHES.into_iter().chain(OPTIONS).find(|known| *known == name)
 }

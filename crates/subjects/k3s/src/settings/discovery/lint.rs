@@ -1,23 +1,23 @@
 //! Finds mistakes in the configuration files of a running k3s, which reads them only when it starts.
 
-use super::flags::{Flags, config_files, config_path};
-use super::inputs::REGISTRIES;
-use super::{DiscoveryError, Root, unit};
+use super::flags::{K3sFlags, config_files, config_path};
+use super::inputs::REGISTRIES_FILE;
+use super::{DiscoveryError, FileSystemRoot, unit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_published::warnings::Warning;
 
-/// Every user can read this, so it holds no value from the file.
+/// A mistake in one of k3s's configuration files. It holds no value from the file, because every user can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Mistake {
+pub(crate) enum ConfigMistake {
     Invalid { file: String, line: usize },
     UnknownKey { file: String, key: String, on_server: bool },
 }
 
-impl Mistake {
+impl ConfigMistake {
     pub(crate) fn warning(&self) -> Warning {
         match self {
             Self::Invalid { file, line } => Warning {
@@ -32,7 +32,7 @@ impl Mistake {
                 key: format!("{file}:{key}"),
                 text: format!("k3s ignores the unknown key `{key}` in {file}").into(),
                 next_step: "Correct the key and restart k3s, or remove the key.".to_owned(),
-                // Only a server skips a key. A worker exits on it, which `configuration-refused` pages.
+                // Only a server skips an unknown key. A worker exits, and the rule `configuration-refused` then pages.
                 page: *on_server,
                 ..Warning::default()
             },
@@ -42,8 +42,8 @@ impl Mistake {
 
 /// Checks the files of the k3s in `unit`, which has logged that it skips the keys in `skipped`. `None` if k3s is not
 /// running, or a file cannot be read.
-pub(crate) fn mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> Option<Vec<Mistake>> {
-    let root = Root(root);
+pub(crate) fn find_mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> Option<Vec<ConfigMistake>> {
+    let root = FileSystemRoot(root);
     let start = root.join(format!("/run/systemd/units/invocation:{unit}")).symlink_metadata().ok()?;
     // Only an edited file can be invalid: k3s has accepted the others.
     let is_edited = |file: &str| {
@@ -51,25 +51,34 @@ pub(crate) fn mistakes(root: &Path, unit: &str, skipped: &BTreeSet<String>) -> O
         found.is_ok_and(|found| (found.ctime(), found.ctime_nsec()) >= (start.mtime(), start.mtime_nsec()))
     };
 
-    let service = unit::Service::load(root, unit).ok()?;
+    let service = unit::ServiceDefinition::load(root, unit).ok()?;
     let (on_server, arguments) = service.k3s_arguments().unwrap_or_default();
     let config = config_files(root, &config_path(&arguments, &service.environment).ok()?).ok()?;
-    let flags = Flags::load(root, &arguments, &service.environment).unwrap_or_default();
-    let registries = flags.last("private-registry").unwrap_or(REGISTRIES);
+    let flags = K3sFlags::load(root, &arguments, &service.environment).unwrap_or_default();
+    let registries = flags.last_value("private-registry").unwrap_or(REGISTRIES_FILE);
 
     let mut mistakes = Vec::new();
     for file in config.iter().map(String::as_str).chain([registries]).filter(|file| is_edited(file)) {
-        match root.yaml(file) {
+        match root.read_yaml(file) {
             Ok(_) => {}
-            Err(DiscoveryError::Yaml { line, .. }) => mistakes.push(Mistake::Invalid { file: file.to_owned(), line }),
+            Err(DiscoveryError::Yaml { line, .. }) => {
+                mistakes.push(ConfigMistake::Invalid { file: file.to_owned(), line })
+            }
             Err(_) => return None,
         }
     }
 
-    for file in config.iter().filter(|_| !skipped.is_empty()) {
-        let entries = root.yaml(file).unwrap_or_default();
+    if skipped.is_empty() {
+        return Some(mistakes);
+    }
+    for file in &config {
+        let entries = root.read_yaml(file).unwrap_or_default();
         let present = skipped.iter().filter(|key| entries.iter().any(|(name, _)| name.trim_end_matches('+') == *key));
-        mistakes.extend(present.map(|key| Mistake::UnknownKey { file: file.clone(), key: key.clone(), on_server }));
+        mistakes.extend(present.map(|key| ConfigMistake::UnknownKey {
+            file: file.clone(),
+            key: key.clone(),
+            on_server,
+        }));
     }
     Some(mistakes)
 }

@@ -4,28 +4,33 @@ use proptest::prelude::*;
 const UNIT: &str = "/etc/systemd/system/k3s.service";
 const CONFIG: &str = "/etc/rancher/k3s/config.yaml";
 
-fn try_node(exec_start: &str, files: &[(&str, &str)]) -> Result<Setup, DiscoveryError> {
+fn try_node(exec_start: &str, files: &[(&str, &str)]) -> Result<K3sSetup, DiscoveryError> {
     let dir = tempfile::tempdir().unwrap();
     let unit =
         format!("[Service]\nEnvironmentFile=-/etc/default/%N\nExecStartPre=-/bin/k3s agent\nExecStart={exec_start}\n");
     for (path, text) in [(UNIT, &*unit), ("/proc/sys/kernel/hostname", "Node-1\n")].iter().chain(files) {
-        let path = Root(dir.path()).join(path);
+        let path = FileSystemRoot(dir.path()).join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     }
     discover(dir.path(), "k3s.service")
 }
 
-fn node(exec_start: &str, files: &[(&str, &str)]) -> Setup {
+fn node(exec_start: &str, files: &[(&str, &str)]) -> K3sSetup {
     try_node(exec_start, files).unwrap()
 }
 
 #[test]
 fn a_default_k3s_installation_gets_the_default_probe_targets() {
-    for (command, role) in [("/usr/local/bin/k3s server", Role::Server), ("/usr/local/bin/k3s agent", Role::Agent)] {
+    for (command, role) in
+        [("/usr/local/bin/k3s server", NodeRole::Server), ("/usr/local/bin/k3s agent", NodeRole::Agent)]
+    {
         let setup = node(command, &[]);
         let config = K3sConfig::new(role);
-        assert_eq!(setup.settings(&config), K3sSettings { node: Some("node-1".into()), ..K3sSettings::new(role) });
+        assert_eq!(
+            setup.probe_settings(&config),
+            K3sSettings { node: Some("node-1".into()), ..K3sSettings::new(role) }
+        );
         assert_eq!(setup.mismatches(&config), [""; 0]);
     }
 }
@@ -84,7 +89,7 @@ fn a_drop_in_replaces_a_list_unless_its_key_ends_in_a_plus() {
 #[test]
 fn disabled_components_and_other_addresses_change_the_probes() {
     let probes = |flags: &str| {
-        let settings = node(&format!("/bin/k3s server {flags}"), &[]).settings(&K3sConfig::new(Role::Server));
+        let settings = node(&format!("/bin/k3s server {flags}"), &[]).probe_settings(&K3sConfig::new(NodeRole::Server));
         let shown = |address: Option<SocketAddr>| address.map_or("-".into(), |address| address.to_string());
         format!("{:?} {} {} {}", settings.role, settings.address, shown(settings.kubelet), shown(settings.kube_proxy))
     };
@@ -102,15 +107,15 @@ fn with_a_bind_address_either_port_may_be_probed() {
     let setup = node("/bin/k3s server --bind-address 192.0.2.1", &[]);
     let main = "127.0.0.1:6443".parse().unwrap();
 
-    assert_eq!([setup.api, main].map(|probed| setup.supervisor(probed)), [Some(main), None]);
-    assert_eq!(setup.mismatches(&K3sConfig { api: Some(main), ..K3sConfig::new(Role::Server) }), [""; 0]);
+    assert_eq!([setup.api, main].map(|probed| setup.supervisor_address(probed)), [Some(main), None]);
+    assert_eq!(setup.mismatches(&K3sConfig { api: Some(main), ..K3sConfig::new(NodeRole::Server) }), [""; 0]);
 }
 
 #[test]
 fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
     let setup = node("/bin/k3s server --https-listen-port 7443 -d /srv/k3s", &[]);
     let config =
-        K3sConfig { api: "127.0.0.1:6443".parse().ok(), node: Some("other".into()), ..K3sConfig::new(Role::Agent) };
+        K3sConfig { api: "127.0.0.1:6443".parse().ok(), node: Some("other".into()), ..K3sConfig::new(NodeRole::Agent) };
     assert_eq!(
         setup.mismatches(&config),
         [
@@ -120,7 +125,7 @@ fn each_disagreement_with_node_toml_is_reported_with_its_fix() {
             "node_name is other but k3s registers as node-1: remove `node_name`",
         ]
     );
-    assert_eq!(node("/bin/k3s server --disable-apiserver", &[]).mismatches(&K3sConfig::new(Role::Agent)), [""; 0]);
+    assert_eq!(node("/bin/k3s server --disable-apiserver", &[]).mismatches(&K3sConfig::new(NodeRole::Agent)), [""; 0]);
 }
 
 #[test]
@@ -143,7 +148,7 @@ proptest! {
         config in "(node-name|kubelet-arg\\+?|[ :\n\\[\\]{}&*'\"-]|.){0,30}",
     ) {
         if let Ok(setup) = try_node(&format!("/bin/k3s server {flags}"), &[(CONFIG, &config)]) {
-            prop_assert!(setup.settings(&K3sConfig::new(Role::Server)).check().is_ok());
+            prop_assert!(setup.probe_settings(&K3sConfig::new(NodeRole::Server)).check().is_ok());
         }
     }
 }

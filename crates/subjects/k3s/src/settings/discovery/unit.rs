@@ -1,14 +1,15 @@
-//! Reads `ExecStart=` and the environment of a service from its unit file and drop-ins (systemd.unit(5), systemd.exec(5)).
+//! Reads `ExecStart=` and the environment of a service from its unit file and drop-ins (systemd.unit(5),
+//! systemd.exec(5)).
 //!
 //! The collector cannot ask systemd for these, because its sandbox hides D-Bus. With D-Bus access, a root process could
 //! control the host.
 
-use super::{DiscoveryError, Root};
+use super::{DiscoveryError, FileSystemRoot};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The unit search path, highest priority first.
-const DIRECTORIES: [&str; 8] = [
+const UNIT_DIRECTORIES: [&str; 8] = [
     "/run/systemd/transient",
     "/run/systemd/generator.early",
     "/etc/systemd/system",
@@ -20,7 +21,7 @@ const DIRECTORIES: [&str; 8] = [
 ];
 
 /// A service's command and environment. Not `Debug`, because the environment holds the cluster token.
-pub(super) struct Service {
+pub(super) struct ServiceDefinition {
     exec_start: String,
     pub(super) environment: BTreeMap<String, String>,
     pub(super) working_directory: PathBuf,
@@ -28,22 +29,25 @@ pub(super) struct Service {
     pub(super) files: Vec<String>,
 }
 
-impl Service {
-    pub(super) fn load(root: Root<'_>, unit: &str) -> Result<Self, DiscoveryError> {
-        let (files, texts): (Vec<String>, Vec<String>) = files(root, unit)?.into_iter().unzip();
+impl ServiceDefinition {
+    /// Reads the unit file of `unit`, its drop-ins and its environment files.
+    pub(super) fn load(root: FileSystemRoot<'_>, unit: &str) -> Result<Self, DiscoveryError> {
+        let (files, texts): (Vec<String>, Vec<String>) = read_unit_files(root, unit)?.into_iter().unzip();
         let mut service =
             Self { exec_start: String::new(), environment: BTreeMap::new(), working_directory: "/".into(), files };
         let mut environment_files = Vec::new();
 
         let stem = unit.strip_suffix(".service").unwrap_or(unit);
-        let host = root.read("/proc/sys/kernel/hostname").ok().flatten().unwrap_or_default();
-        for (key, value) in texts.iter().flat_map(|text| service_section(text)) {
+        let host = root.read_text("/proc/sys/kernel/hostname").ok().flatten().unwrap_or_default();
+        for (key, value) in texts.iter().flat_map(|text| parse_service_section(text)) {
             let value = value.replace("%N", stem).replace("%n", unit).replace("%p", stem).replace("%H", host.trim());
             match key.as_str() {
                 "ExecStart" => service.exec_start = value,
                 "WorkingDirectory" => service.working_directory = value.trim_start_matches('-').into(),
                 "Environment" if value.is_empty() => service.environment.clear(),
-                "Environment" => service.environment.extend(words(&value).iter().filter_map(|word| assignment(word))),
+                "Environment" => {
+                    service.environment.extend(split_words(&value).iter().filter_map(|word| parse_assignment(word)))
+                }
                 "EnvironmentFile" if value.is_empty() => environment_files.clear(),
                 "EnvironmentFile" => environment_files.push(value),
                 _ => {}
@@ -53,11 +57,11 @@ impl Service {
         for file in environment_files {
             let file = file.trim_start_matches('-');
             service.files.push(file.to_owned());
-            let text = root.read(file)?.unwrap_or_default();
-            let variables = logical_lines(&text).into_iter().filter_map(|line| assignment(&line));
+            let text = root.read_text(file)?.unwrap_or_default();
+            let variables = logical_lines(&text).into_iter().filter_map(|line| parse_assignment(&line));
             service.environment.extend(variables.map(|(name, value)| {
                 let quoted = value.starts_with(['"', '\'']);
-                (name, if quoted { words(&value).join(" ") } else { value })
+                (name, if quoted { split_words(&value).join(" ") } else { value })
             }));
         }
         Ok(service)
@@ -67,34 +71,38 @@ impl Service {
     /// `env` and `sh -c`. Returns `None` if the service does not run k3s.
     pub(super) fn k3s_arguments(&self) -> Option<(bool, Vec<String>)> {
         let find = |command: Vec<String>| {
-            let arguments = command[command.iter().position(|word| is_k3s(word))? + 1..].to_vec();
+            let program = command.iter().position(|word| is_k3s(word))?;
+            let arguments = command[program + 1..].to_vec();
             let role = arguments.iter().find(|word| matches!(word.as_str(), "server" | "agent"))?;
             Some((role == "server", arguments))
         };
-        let command = self.expand(&self.exec_start);
+
+        let command = self.expand_command(&self.exec_start);
+        // The word after an option such as `-c` or `-ec` is a shell script.
         let script = command.iter().skip_while(|word| !(word.starts_with('-') && word.ends_with('c'))).nth(1).cloned();
-        find(command).or_else(|| find(self.expand(&script?)))
+        find(command).or_else(|| find(self.expand_command(&script?)))
     }
 
     /// The words of `ExecStart=`.
     pub(super) fn command(&self) -> Vec<String> {
-        self.expand(&self.exec_start)
+        self.expand_command(&self.exec_start)
     }
 
     /// The k3s program in `ExecStart=`. If the command does not name k3s, returns its first word, such as a wrapper
     /// script.
     pub(super) fn program(&self) -> Option<String> {
-        let command = self.expand(&self.exec_start);
+        let command = self.expand_command(&self.exec_start);
         let k3s = command.iter().find(|word| is_k3s(word) && !word.contains([' ', '=']));
-        Some(k3s.or(command.first())?.trim_start_matches(['-', '@', '+', '!', ':']).to_owned())
+        let program = k3s.or(command.first())?;
+        Some(program.trim_start_matches(['-', '@', '+', '!', ':']).to_owned())
     }
 
     /// Splits `command` into words and expands variables as systemd does: `$NAME` becomes any number of words, and
     /// `${NAME}` is replaced within a word.
-    fn expand(&self, command: &str) -> Vec<String> {
+    fn expand_command(&self, command: &str) -> Vec<String> {
         let value = |name: &str| self.environment.get(name).map_or("", String::as_str);
         let expand = |word: String| match word.strip_prefix('$') {
-            Some(name) if !name.starts_with('{') => words(value(name)),
+            Some(name) if !name.starts_with('{') => split_words(value(name)),
             _ => {
                 let mut parts = word.split("${");
                 let start = parts.next().unwrap_or_default().to_owned();
@@ -102,7 +110,7 @@ impl Service {
                 vec![replaced.fold(start, |text, (name, rest)| text + value(name) + rest)]
             }
         };
-        words(command).into_iter().flat_map(expand).collect()
+        split_words(command).into_iter().flat_map(expand).collect()
     }
 }
 
@@ -111,37 +119,43 @@ fn is_k3s(word: &str) -> bool {
 }
 
 /// The path and text of the unit file, then of its drop-ins in the order of their names.
-fn files(root: Root<'_>, unit: &str) -> Result<Vec<(String, String)>, DiscoveryError> {
-    let read = |path: String| root.read(&path).map(|text| text.map(|text| (path.clone(), text)));
+fn read_unit_files(root: FileSystemRoot<'_>, unit: &str) -> Result<Vec<(String, String)>, DiscoveryError> {
+    let read = |path: String| root.read_text(&path).map(|text| text.map(|text| (path.clone(), text)));
     let mut main = None;
     let mut drop_ins = BTreeMap::new();
-    for directory in DIRECTORIES {
+    for directory in UNIT_DIRECTORIES {
         if main.is_none() {
             main = read(format!("{directory}/{unit}"))?;
         }
         let directory = format!("{directory}/{unit}.d");
-        for name in root.list(&directory)?.into_iter().filter(|name| name.ends_with(".conf")) {
+        for name in root.list_files(&directory)?.into_iter().filter(|name| name.ends_with(".conf")) {
             let path = format!("{directory}/{name}");
             drop_ins.entry(name).or_insert(path);
         }
     }
-    let mut texts =
-        vec![main.filter(|(_, text)| !text.is_empty()).ok_or_else(|| DiscoveryError::NoUnit(unit.to_owned()))?];
+
+    let Some(main) = main.filter(|(_, text)| !text.is_empty()) else {
+        return Err(DiscoveryError::NoUnit(unit.to_owned()));
+    };
+    let mut texts = vec![main];
     for path in drop_ins.into_values() {
         texts.extend(read(path)?);
     }
     Ok(texts)
 }
 
-fn service_section(text: &str) -> Vec<(String, String)> {
-    let mut inside = false;
-    let in_section = |line: &String| {
+fn parse_service_section(text: &str) -> Vec<(String, String)> {
+    let mut assignments = Vec::new();
+    let mut is_in_section = false;
+    for line in logical_lines(text) {
         if line.starts_with('[') {
-            inside = line == "[Service]";
+            is_in_section = line == "[Service]";
         }
-        inside
-    };
-    logical_lines(text).into_iter().filter(in_section).filter_map(|line| assignment(&line)).collect()
+        if is_in_section {
+            assignments.extend(parse_assignment(&line));
+        }
+    }
+    assignments
 }
 
 /// Splits `text` into lines and drops comments. A line that ends in a backslash is joined to the next.
@@ -159,12 +173,12 @@ fn logical_lines(text: &str) -> Vec<String> {
     lines
 }
 
-fn assignment(text: &str) -> Option<(String, String)> {
+fn parse_assignment(text: &str) -> Option<(String, String)> {
     text.split_once('=').map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// Splits at whitespace outside quotes, and removes quotes and backslashes.
-fn words(text: &str) -> Vec<String> {
+fn split_words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
     let mut quote = None;

@@ -16,14 +16,14 @@ const ENDPOINT_DEPTH: usize = 3;
 pub(super) struct InvalidLine(pub(super) usize);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Value {
+pub(super) enum YamlValue {
     Null,
     Scalar(String),
-    List(Vec<Value>),
-    Mapping(Vec<(String, Value)>),
+    List(Vec<YamlValue>),
+    Mapping(Vec<(String, YamlValue)>),
 }
 
-impl Value {
+impl YamlValue {
     /// All scalars in this value, nested keys included, in order. A null is an empty string.
     pub(super) fn into_scalars(self) -> Vec<String> {
         match self {
@@ -46,7 +46,9 @@ pub(super) fn decode(bytes: &[u8]) -> String {
             let mut text = String::new();
             for chunk in rest.utf8_chunks() {
                 text.push_str(chunk.valid());
-                text.extend(chunk.invalid().first().map(|_| UNDECODABLE));
+                if !chunk.invalid().is_empty() {
+                    text.push(UNDECODABLE);
+                }
             }
             text
         }
@@ -62,15 +64,15 @@ fn decode_utf16(bytes: &[u8], unit_of: fn([u8; 2]) -> u16) -> String {
 
 /// The entries of the mapping in `text`, in order. It is an error if the document is not a mapping, or if a mirror's
 /// `endpoint` is a scalar.
-pub(super) fn parse(text: &str) -> Result<Vec<(String, Value)>, InvalidLine> {
+pub(super) fn parse(text: &str) -> Result<Vec<(String, YamlValue)>, InvalidLine> {
     // The parser rejects these characters too, but gives no line.
     if let Some((before, _)) = text.split_once(is_forbidden) {
         return Err(InvalidLine(before.matches('\n').count() + 1));
     }
 
     let Some(document) = serde_norway::Deserializer::from_str(text).next() else { return Ok(Vec::new()) };
-    match (Position { depth: 0, allows_scalar: false }).deserialize(document) {
-        Ok(Value::Mapping(entries)) => Ok(entries),
+    match (ValueReader { depth: 0, allows_scalar: false }).deserialize(document) {
+        Ok(YamlValue::Mapping(entries)) => Ok(entries),
         Ok(_) => Ok(Vec::new()),
         Err(error) => Err(InvalidLine(error.location().map_or(1, |location| location.line()))),
     }
@@ -84,39 +86,40 @@ fn is_forbidden(character: char) -> bool {
 
 /// Reads the value at one place in the document. The library's own `Value` would reject a repeated key.
 #[derive(Clone, Copy)]
-struct Position {
+struct ValueReader {
     depth: usize,
     allows_scalar: bool,
 }
 
-impl Position {
+impl ValueReader {
     const fn child(self) -> Self {
         Self { depth: self.depth + 1, allows_scalar: true }
     }
 
-    fn scalar<E: de::Error>(self, value: impl ToString) -> Result<Value, E> {
-        if self.allows_scalar { Ok(Value::Scalar(value.to_string())) } else { Err(E::custom("unexpected scalar")) }
+    /// Converts a scalar to text, or fails if no scalar is allowed at this place.
+    fn accept_scalar<E: de::Error>(self, value: impl ToString) -> Result<YamlValue, E> {
+        if self.allows_scalar { Ok(YamlValue::Scalar(value.to_string())) } else { Err(E::custom("unexpected scalar")) }
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Position {
-    type Value = Value;
+impl<'de> DeserializeSeed<'de> for ValueReader {
+    type Value = YamlValue;
 
-    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<YamlValue, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 macro_rules! visit_scalars {
     ($($method:ident($type:ty)),*) => { $(
-        fn $method<E: de::Error>(self, value: $type) -> Result<Value, E> {
-            self.scalar(value)
+        fn $method<E: de::Error>(self, value: $type) -> Result<YamlValue, E> {
+            self.accept_scalar(value)
         }
     )* };
 }
 
-impl<'de> Visitor<'de> for Position {
-    type Value = Value;
+impl<'de> Visitor<'de> for ValueReader {
+    type Value = YamlValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a YAML value")
@@ -125,21 +128,21 @@ impl<'de> Visitor<'de> for Position {
     visit_scalars!(visit_str(&str), visit_bool(bool), visit_f64(f64));
     visit_scalars!(visit_i64(i64), visit_u64(u64), visit_i128(i128), visit_u128(u128));
 
-    fn visit_unit<E: de::Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_unit<E: de::Error>(self) -> Result<YamlValue, E> {
+        Ok(YamlValue::Null)
     }
 
-    fn visit_none<E: de::Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_none<E: de::Error>(self) -> Result<YamlValue, E> {
+        Ok(YamlValue::Null)
     }
 
     /// Reads a value with a tag, such as a password that begins with `!`.
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<YamlValue, A::Error> {
         let (IgnoredAny, value) = tagged.variant()?;
         value.newtype_variant_seed(self)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<YamlValue, A::Error> {
         if self.depth == 0 {
             return Err(de::Error::custom("unexpected list"));
         }
@@ -148,19 +151,19 @@ impl<'de> Visitor<'de> for Position {
         while let Some(item) = list.next_element_seed(self.child())? {
             items.push(item);
         }
-        Ok(Value::List(items))
+        Ok(YamlValue::List(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<YamlValue, A::Error> {
         let child = self.child();
         let mut entries = Vec::new();
 
         while let Some(key) = mapping.next_key_seed(child)? {
             let key = key.into_scalars().concat();
             let is_endpoint = child.depth == ENDPOINT_DEPTH && key == "endpoint";
-            entries.push((key, mapping.next_value_seed(Position { allows_scalar: !is_endpoint, ..child })?));
+            entries.push((key, mapping.next_value_seed(ValueReader { allows_scalar: !is_endpoint, ..child })?));
         }
-        Ok(Value::Mapping(entries))
+        Ok(YamlValue::Mapping(entries))
     }
 }
 
@@ -212,7 +215,7 @@ mod tests {
     fn every_encoding_that_k3s_accepts_gives_the_same_entries() {
         let text = "\u{feff}node-name: n1\r\nport: 0x10\r\n";
         let utf16 = |bytes_of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes_of).collect::<Vec<_>>();
-        let entry = |key: &str, value: &str| (key.to_owned(), Value::Scalar(value.to_owned()));
+        let entry = |key: &str, value: &str| (key.to_owned(), YamlValue::Scalar(value.to_owned()));
 
         for bytes in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(parse(&decode(&bytes)), Ok(vec![entry("node-name", "n1"), entry("port", "16")]));

@@ -1,10 +1,10 @@
 //! Parses and validates k3s fault rules, both the built-in ones and the operator's.
 
-use super::pattern::{LinePattern, Pattern};
-use super::when::{Checks, When};
-use super::words::{Answer, ClockWord, Detected, Port, UnitWord};
-use super::{Act, BuiltIn, Rule, Suspects};
-use crate::settings::Role;
+use super::pattern::{LinePattern, LogRegex};
+use super::when::{FailedChecks, RuleConditions};
+use super::words::{AnswerWord, ClockWord, DetectedCondition, EndpointWord, UnitWord};
+use super::{BuiltInKeys, Rule, RuleAction, SuspectedChanges};
+use crate::settings::NodeRole;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use zeta_bft_settings::toml_source::{Complaint, Place, Source, Written, from_tom
 /// A TOML file that contains only rules.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct RulesFile {
     faults: Vec<FaultFragment>,
 }
 
@@ -29,8 +29,8 @@ struct File {
 pub struct FaultFragment {
     pub name: Spanned<String>,
     pub when: Spanned<WhenFragment>,
-    pub class: Spanned<Word<ClassWord>>,
-    pub act: Written<Word<Act>>,
+    pub class: Spanned<Keyword<ClassWord>>,
+    pub act: Written<Keyword<RuleAction>>,
     pub page: Option<bool>,
     pub frozen: Written<bool>,
     pub veto: Written<bool>,
@@ -39,8 +39,8 @@ pub struct FaultFragment {
     general: Written<bool>,
     no_restart: Written<bool>,
     restart_advice: Written<String>,
-    suspects: Written<Suspects>,
-    pub reason: Written<Word<Reason>>,
+    suspects: Written<SuspectedChanges>,
+    pub reason: Written<Keyword<Reason>>,
     pub says: Spanned<String>,
 }
 
@@ -49,17 +49,17 @@ pub struct FaultFragment {
 #[serde(default, deny_unknown_fields)]
 pub struct WhenFragment {
     role: Option<RoleWord>,
-    unit: Words<UnitWord>,
+    unit: Keywords<UnitWord>,
     older_than: Option<Length>,
-    ping: Words<Answer>,
-    livez: Words<Answer>,
-    readyz: Words<Answer>,
-    kubelet: Words<Answer>,
-    kube_proxy: Words<Answer>,
-    any: Words<Answer>,
-    all: Words<Answer>,
-    api: Words<Answer>,
-    answered: Words<Port>,
+    ping: Keywords<AnswerWord>,
+    livez: Keywords<AnswerWord>,
+    readyz: Keywords<AnswerWord>,
+    kubelet: Keywords<AnswerWord>,
+    kube_proxy: Keywords<AnswerWord>,
+    any: Keywords<AnswerWord>,
+    all: Keywords<AnswerWord>,
+    api: Keywords<AnswerWord>,
+    answered: Keywords<EndpointWord>,
     checks_only: Option<Vec<String>>,
     checks_any: Option<Vec<String>>,
     checks_unnamed: Option<bool>,
@@ -67,17 +67,17 @@ pub struct WhenFragment {
     fatal: Written<String>,
     log: Written<String>,
     even_if_healthy: Option<bool>,
-    detected: Written<Detected>,
+    detected: Written<DetectedCondition>,
     fatal_line: Option<bool>,
     same_fatal: Option<u32>,
     ended_runs: Option<u32>,
-    free_bytes_below: Option<Size>,
+    free_bytes_below: Option<ByteSize>,
     free_inodes_below: Option<u64>,
     disk_read_only: Option<bool>,
     certificate_within: Option<Length>,
     ca_within: Option<Length>,
     in_window: Option<bool>,
-    clock: Words<ClockWord>,
+    clock: Keywords<ClockWord>,
     empty_files: Option<bool>,
     others_failing: Option<u8>,
     others_well: Option<bool>,
@@ -103,7 +103,7 @@ macro_rules! vocabulary {
         }
     )* };
 }
-vocabulary!(Act, Answer, ClockWord, Port, Reason, UnitWord);
+vocabulary!(RuleAction, AnswerWord, ClockWord, EndpointWord, Reason, UnitWord);
 
 /// The value of a rule's `class` key.
 #[derive(Clone, Copy, Debug)]
@@ -117,20 +117,21 @@ impl Vocabulary for ClassWord {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Word<T>(pub T);
+pub struct Keyword<T>(pub T);
 
-impl<'de, T: Vocabulary> Deserialize<'de> for Word<T> {
+impl<'de, T: Vocabulary> Deserialize<'de> for Keyword<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text<T>(PhantomData<T>);
         impl<T: Vocabulary> Visitor<'_> for Text<T> {
-            type Value = Word<T>;
+            type Value = Keyword<T>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(&T::expected())
             }
-            fn visit_str<E: Error>(self, text: &str) -> Result<Word<T>, E> {
+            fn visit_str<E: Error>(self, text: &str) -> Result<Keyword<T>, E> {
                 // Use serde's wording, from which the error report derives its "did you mean" hint.
                 let unknown = || E::custom(format!("unknown variant `{text}`, expected one of {}", T::expected()));
-                T::words().find(|(word, _)| *word == text).map(|(_, value)| Word(value)).ok_or_else(unknown)
+                let (_, value) = T::words().find(|(word, _)| *word == text).ok_or_else(unknown)?;
+                Ok(Keyword(value))
             }
         }
         deserializer.deserialize_str(Text(PhantomData))
@@ -139,35 +140,35 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Word<T> {
 
 /// One keyword, or a list of them. Empty only if the key is absent.
 #[derive(Clone, Debug)]
-pub(crate) struct Words<T>(Vec<T>);
+pub(crate) struct Keywords<T>(Vec<T>);
 
-impl<T> Default for Words<T> {
+impl<T> Default for Keywords<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<'de, T: Vocabulary> Deserialize<'de> for Words<T> {
+impl<'de, T: Vocabulary> Deserialize<'de> for Keywords<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct OneOrMany<T>(PhantomData<T>);
         impl<'de, T: Vocabulary> Visitor<'de> for OneOrMany<T> {
-            type Value = Words<T>;
+            type Value = Keywords<T>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "{}, or a list of them", T::expected())
             }
-            fn visit_str<E: Error>(self, text: &str) -> Result<Words<T>, E> {
-                let Word(word) = Word::<T>::deserialize(serde::de::value::StrDeserializer::new(text))?;
-                Ok(Words(vec![word]))
+            fn visit_str<E: Error>(self, text: &str) -> Result<Keywords<T>, E> {
+                let Keyword(word) = Keyword::<T>::deserialize(serde::de::value::StrDeserializer::new(text))?;
+                Ok(Keywords(vec![word]))
             }
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Words<T>, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Keywords<T>, A::Error> {
                 let mut words = Vec::new();
-                while let Some(Word(word)) = list.next_element()? {
+                while let Some(Keyword(word)) = list.next_element()? {
                     words.push(word);
                 }
                 if words.is_empty() {
                     return Err(A::Error::custom("the list is empty: add a value or remove the key"));
                 }
-                Ok(Words(words))
+                Ok(Keywords(words))
             }
         }
         deserializer.deserialize_any(OneOrMany(PhantomData))
@@ -176,32 +177,40 @@ impl<'de, T: Vocabulary> Deserialize<'de> for Words<T> {
 
 /// A size in bytes, written with a unit.
 #[derive(Clone, Copy, Debug)]
-struct Size(u64);
+struct ByteSize(u64);
 
-impl<'de> Deserialize<'de> for Size {
+impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-        let found = units.iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim(), *bytes)));
-        let size = found.and_then(|(number, bytes): (_, u64)| number.parse::<u64>().ok()?.checked_mul(bytes));
-        let wrong =
-            || D::Error::custom(format!("invalid size `{text}`: use a whole number and a unit, such as \"64MiB\""));
-        size.map(Size).ok_or_else(wrong)
+        match parse_bytes(&text) {
+            Some(bytes) => Ok(Self(bytes)),
+            None => Err(D::Error::custom(format!(
+                "invalid size `{text}`: use a whole number and a unit, such as \"64MiB\""
+            ))),
+        }
     }
+}
+
+/// Parses a size such as `64MiB` into bytes.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let units: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+    let (number, unit_bytes) = units.into_iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?, bytes)))?;
+    number.trim().parse::<u64>().ok()?.checked_mul(unit_bytes)
 }
 
 /// Parses a file that contains only rules. Returns each rule together with the keys that only built-in rules may set.
 /// `name` identifies the file in errors.
-pub(crate) fn file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltIn)>, Complaint> {
+pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltInKeys)>, Complaint> {
     let source = Arc::new(Source { name: name.into(), text: text.into() });
-    let file: File = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
+    let file: RulesFile = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
+
     let mut taken = BTreeSet::new();
-    let mut rules = Vec::<(Rule, BuiltIn)>::new();
+    let mut rules = Vec::<(Rule, BuiltInKeys)>::new();
     for fault in &file.faults {
-        let rule = rule(&source, fault, &mut taken, checked_pattern)?;
+        let rule = parse_rule(&source, fault, &mut taken, compile_pattern)?;
         let keys = built_in_keys(fault);
         let is_specific = rule.when.fatal.is_some() && !keys.general;
-        if let Some((general, _)) = rules.iter().find(|(_, earlier)| is_specific && earlier.general) {
+        if is_specific && let Some((general, _)) = rules.iter().find(|(_, earlier)| earlier.general) {
             let message = format!("move this rule above the general rule `{}`, or mark it `general`", general.name);
             return Err(Place { source, span: fault.name.span() }.complain(message));
         }
@@ -210,40 +219,40 @@ pub(crate) fn file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltIn)>, Compl
     Ok(rules)
 }
 
-fn flag(written: &Written<bool>) -> bool {
+fn is_true(written: &Written<bool>) -> bool {
     written.as_ref().is_some_and(|flag| *flag.get_ref())
 }
 
-fn built_in_keys(fault: &FaultFragment) -> BuiltIn {
-    BuiltIn {
+fn built_in_keys(fault: &FaultFragment) -> BuiltInKeys {
+    BuiltInKeys {
         detected: fault.when.get_ref().detected.as_ref().map(|detected| *detected.get_ref()),
-        general: flag(&fault.general),
-        no_restart: flag(&fault.no_restart),
+        general: is_true(&fault.general),
+        no_restart: is_true(&fault.no_restart),
         cause: fault.restart_advice.is_some().then(|| fault.says.get_ref().clone()),
         ignored_with: fault.ignored_with.as_ref().map(|name| name.get_ref().clone()),
-        suspects: fault.suspects.as_ref().map_or(Suspects::All, |suspects| *suspects.get_ref()),
+        suspects: fault.suspects.as_ref().map_or(SuspectedChanges::All, |suspects| *suspects.get_ref()),
     }
 }
 
 /// Parses the built-in rules, leaving their patterns to be compiled on first use. Rules are parsed one at a time to
 /// limit peak memory, which the allocator would not return to the system.
-pub(crate) fn built_in() -> impl Iterator<Item = (Rule, BuiltIn)> {
+pub(crate) fn built_in_rules() -> impl Iterator<Item = (Rule, BuiltInKeys)> {
     const VALID: &str = "a test reads the built-in rules";
-    super::BUILT_IN.split("\n[[faults]]\n").skip(1).map(|text| {
+    super::BUILT_IN_RULES.split("\n[[faults]]\n").skip(1).map(|text| {
         let source = Arc::new(Source { name: "faults.toml".into(), text: text.into() });
         let fault = toml::from_str(text).expect(VALID);
-        let rule = rule(&source, &fault, &mut BTreeSet::new(), |text, _| Ok(Pattern::lazy(text)));
+        let rule = parse_rule(&source, &fault, &mut BTreeSet::new(), |text, _| Ok(LogRegex::lazy(text)));
         (rule.expect(VALID), built_in_keys(&fault))
     })
 }
 
 /// The name of each built-in rule, and whether it may be ignored.
 pub(crate) fn built_in_names() -> Vec<(String, bool)> {
-    built_in().map(|(rule, _)| (rule.name, rule.ignorable)).collect()
+    built_in_rules().map(|(rule, _)| (rule.name, rule.ignorable)).collect()
 }
 
 /// Validates the operator's rules. They may not reuse the name of a built-in rule.
-pub(crate) fn rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result<Vec<Rule>, Complaint> {
+pub(crate) fn parse_operator_rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result<Vec<Rule>, Complaint> {
     let built_in = built_in_names();
     let mut taken = BTreeSet::new();
     let checked = |fault: &FaultFragment| {
@@ -270,8 +279,8 @@ pub(crate) fn rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result
             }
         }
 
-        let rule = rule(source, fault, &mut taken, checked_pattern)?;
-        if rule.veto && rule.act != Act::None {
+        let rule = parse_rule(source, fault, &mut taken, compile_pattern)?;
+        if rule.veto && rule.act != RuleAction::None {
             let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
             return Err(place.complain("a rule with `veto` cannot have an `act`: remove one of them"));
         }
@@ -281,16 +290,20 @@ pub(crate) fn rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result
     fragments.iter().map(checked).collect()
 }
 
-fn rule(
+/// Validates one `[[faults]]` entry and builds its rule. `taken` holds the names of the earlier rules, and gains this
+/// one's. `pattern` builds each of its regular expressions.
+fn parse_rule(
     source: &Arc<Source>,
     fault: &FaultFragment,
     taken: &mut BTreeSet<String>,
-    pattern: fn(&str, Place) -> Result<Pattern, Complaint>,
+    pattern: fn(&str, Place) -> Result<LogRegex, Complaint>,
 ) -> Result<Rule, Complaint> {
     let at = |span| Place { source: source.clone(), span };
     let name = fault.name.get_ref();
     let kebab = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    if name.is_empty() || name.len() > 64 || !name.bytes().all(kebab) || name.starts_with('-') || name == "none" {
+    let is_valid_name =
+        (1..=64).contains(&name.len()) && name.bytes().all(kebab) && !name.starts_with('-') && name != "none";
+    if !is_valid_name {
         let message =
             format!("invalid rule name `{name}`: use 1 to 64 characters from a-z, 0-9 and `-`, such as `api-silent`");
         return Err(at(fault.name.span()).complain(message));
@@ -298,6 +311,7 @@ fn rule(
     if !taken.insert(name.clone()) {
         return Err(at(fault.name.span()).complain(format!("two rules are named `{name}`")));
     }
+
     let says = match &fault.restart_advice {
         Some(advice) => format!("{} {}", fault.says.get_ref(), advice.get_ref()),
         None => fault.says.get_ref().clone(),
@@ -306,16 +320,20 @@ fn rule(
         return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
     }
 
-    let when = when(&at(fault.when.span()), fault.when.get_ref(), |text| pattern(text.get_ref(), at(text.span())))?;
+    let when = parse_conditions(&at(fault.when.span()), fault.when.get_ref(), |text| {
+        pattern(text.get_ref(), at(text.span()))
+    })?;
     let class = fault.class.get_ref().0.0;
-    let act = fault.act.as_ref().map_or(Act::None, |act| act.get_ref().0);
+    let act = fault.act.as_ref().map_or(RuleAction::None, |act| act.get_ref().0);
     let place_of = |written: Option<std::ops::Range<usize>>| at(written.unwrap_or_else(|| fault.class.span()));
 
-    let acts: &[Act] = match class {
-        Some(FaultClass::Crash) => &[Act::None, Act::Restart, Act::MoveAside],
-        Some(FaultClass::Broken) => &[Act::None, Act::Restart, Act::PlannedRestart, Act::MoveAside],
-        Some(FaultClass::Environment) => &[Act::None, Act::CopyAside],
-        _ => &[Act::None],
+    let acts: &[RuleAction] = match class {
+        Some(FaultClass::Crash) => &[RuleAction::None, RuleAction::Restart, RuleAction::MoveAside],
+        Some(FaultClass::Broken) => {
+            &[RuleAction::None, RuleAction::Restart, RuleAction::PlannedRestart, RuleAction::MoveAside]
+        }
+        Some(FaultClass::Environment) => &[RuleAction::None, RuleAction::CopyAside],
+        _ => &[RuleAction::None],
     };
     if !acts.contains(&act) {
         let words: Vec<_> = acts.iter().map(|act| act.as_str()).collect();
@@ -323,15 +341,16 @@ fn rule(
         let message = format!("act `{act}` cannot be used with class {class}: use {}", one_of(&words));
         return Err(place_of(fault.act.as_ref().map(Spanned::span)).complain(message));
     }
-    if class == Some(FaultClass::Crash) && (when.unit.is_empty() || !when.unit.iter().all(|word| word.has_exited())) {
+    let matches_only_exits = !when.unit.is_empty() && when.unit.iter().all(|word| word.has_exited());
+    if class == Some(FaultClass::Crash) && !matches_only_exits {
         let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
         return Err(at(fault.class.span()).complain(message));
     }
 
-    let frozen = flag(&fault.frozen);
-    let veto = flag(&fault.veto);
+    let frozen = is_true(&fault.frozen);
+    let veto = is_true(&fault.veto);
     let votable = class.is_some_and(FaultClass::is_votable);
-    if let Some(log) = fault.when.get_ref().log.as_ref().filter(|_| votable) {
+    if votable && let Some(log) = &fault.when.get_ref().log {
         let message =
             "`log` cannot be used with CRASH or BROKEN: pods can influence the log, so it must not cause a repair";
         return Err(at(log.span()).complain(message));
@@ -354,17 +373,18 @@ fn rule(
         page: fault.page.unwrap_or(false),
         frozen,
         veto,
-        ignorable: flag(&fault.ignorable),
+        ignorable: is_true(&fault.ignorable),
         reason,
         says,
     })
 }
 
-fn when(
+/// Validates a rule's `when` table and builds its conditions. Errors are reported at `place`.
+fn parse_conditions(
     place: &Place,
     written: &WhenFragment,
-    pattern: impl Fn(&Spanned<String>) -> Result<Pattern, Complaint>,
-) -> Result<When, Complaint> {
+    pattern: impl Fn(&Spanned<String>) -> Result<LogRegex, Complaint>,
+) -> Result<RuleConditions, Complaint> {
     let compiled = |text: &Written<String>| text.as_ref().map(&pattern).transpose();
     let exit = compiled(&written.fatal)?;
     let log = compiled(&written.log)?;
@@ -375,9 +395,9 @@ fn when(
     let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
 
     let checks: Vec<_> = [
-        written.checks_only.clone().map(Checks::Only),
-        written.checks_any.clone().map(Checks::Any),
-        written.checks_unnamed.filter(|unnamed| *unnamed).map(|_| Checks::Unnamed),
+        written.checks_only.clone().map(FailedChecks::Only),
+        written.checks_any.clone().map(FailedChecks::Any),
+        (written.checks_unnamed == Some(true)).then_some(FailedChecks::Unnamed),
     ]
     .into_iter()
     .flatten()
@@ -390,14 +410,14 @@ fn when(
     }
 
     let ports = [
-        (Port::Ping, &written.ping),
-        (Port::Livez, &written.livez),
-        (Port::Readyz, &written.readyz),
-        (Port::Kubelet, &written.kubelet),
-        (Port::KubeProxy, &written.kube_proxy),
+        (EndpointWord::Ping, &written.ping),
+        (EndpointWord::Livez, &written.livez),
+        (EndpointWord::Readyz, &written.readyz),
+        (EndpointWord::Kubelet, &written.kubelet),
+        (EndpointWord::KubeProxy, &written.kube_proxy),
     ];
-    let when = When {
-        role: written.role.map(RoleWord::role),
+    let when = RuleConditions {
+        role: written.role.map(RoleWord::to_role),
         unit: written.unit.0.clone(),
         older_than: written.older_than.map(|length| length.0),
         ports: ports
@@ -434,8 +454,9 @@ fn when(
     Ok(when)
 }
 
-fn checked_pattern(text: &str, place: Place) -> Result<Pattern, Complaint> {
-    let pattern = Pattern::compile(text).map_err(|error| {
+/// Compiles a pattern now, and refuses one that is invalid or matches every line.
+fn compile_pattern(text: &str, place: Place) -> Result<LogRegex, Complaint> {
+    let pattern = LogRegex::compile(text).map_err(|error| {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
         place.complain_with("invalid regular expression", why)
@@ -455,10 +476,10 @@ pub enum RoleWord {
 }
 
 impl RoleWord {
-    pub const fn role(self) -> Role {
+    pub const fn to_role(self) -> NodeRole {
         match self {
-            Self::Server => Role::Server,
-            Self::Agent => Role::Agent,
+            Self::Server => NodeRole::Server,
+            Self::Agent => NodeRole::Agent,
         }
     }
 }

@@ -1,14 +1,14 @@
 //! The conditions of a rule. [`crate::decision::conditions`] evaluates them.
 
 use super::pattern::LinePattern;
-use super::words::{Answer, ClockWord, Port, UnitWord};
-use crate::settings::Role;
+use super::words::{AnswerWord, ClockWord, EndpointWord, UnitWord};
+use crate::settings::NodeRole;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A condition on which checks `livez` or `readyz` reports as failed. A name that ends in `*` matches by prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Checks {
+pub enum FailedChecks {
     /// At least one check fails, and all that fail are in this list.
     Only(Vec<String>),
     /// At least one check in this list fails.
@@ -19,24 +19,24 @@ pub enum Checks {
 
 /// The conditions of a rule. All that are set must hold.
 #[derive(Clone, Debug, Default)]
-pub struct When {
-    pub role: Option<Role>,
+pub struct RuleConditions {
+    pub role: Option<NodeRole>,
     /// The unit is in one of these states.
     pub unit: Vec<UnitWord>,
     /// The unit has been starting or running for at least this long.
     pub older_than: Option<Duration>,
     /// Each listed port's probe has one of its listed results.
-    pub ports: BTreeMap<Port, Vec<Answer>>,
+    pub ports: BTreeMap<EndpointWord, Vec<AnswerWord>>,
     /// At least one probe has one of these results.
-    pub any: Vec<Answer>,
+    pub any: Vec<AnswerWord>,
     /// Every probe has one of these results.
-    pub all: Vec<Answer>,
+    pub all: Vec<AnswerWord>,
     /// At least one of `ping`, `livez` and `readyz` has one of these results.
-    pub api: Vec<Answer>,
+    pub api: Vec<AnswerWord>,
     /// Each of these ports has responded at least once since k3s last started.
-    pub answered: Vec<Port>,
+    pub answered: Vec<EndpointWord>,
     /// A condition on the checks that `livez` and `readyz` report as failed.
-    pub checks: Option<Checks>,
+    pub checks: Option<FailedChecks>,
     /// Matches if the Kubernetes node's Ready condition has this value.
     pub node_ready: Option<bool>,
     /// A pattern that a log line must match. Built from the rule's `fatal` and `log` keys.
@@ -56,8 +56,8 @@ pub struct When {
     /// Whether a file system is read-only.
     pub disk_read_only: Option<bool>,
     /// A leaf certificate has expired or expires within this time. If the rule also sets `in_window = true`, each node
-    /// subtracts its own offset (`Turn`) from the time. Nodes whose certificates expire together then restart k3s at
-    /// different times.
+    /// subtracts its own offset (`RestartTurn`) from the time. Nodes whose certificates expire together then restart
+    /// k3s at different times.
     pub certificate_within: Option<Duration>,
     /// A CA certificate has expired or expires within this time.
     pub ca_within: Option<Duration>,
@@ -76,26 +76,36 @@ pub struct When {
     pub datastore_well: Option<bool>,
 }
 
-impl When {
+impl RuleConditions {
     /// Whether the rule sets no condition, apart from the node's k3s role (server or worker).
     pub fn is_empty(&self) -> bool {
-        let lists = self.unit.is_empty() && self.clock.is_empty();
-        let counted = [self.same_fatal, self.ended_runs].iter().all(Option::is_none);
-        let flags =
+        let no_lists = self.unit.is_empty() && self.clock.is_empty();
+        let no_counts = [self.same_fatal, self.ended_runs].iter().all(Option::is_none);
+        let no_flags =
             [self.fatal_line, self.in_window, self.empty_files, self.disk_read_only].iter().all(Option::is_none);
-        let lengths = [self.older_than, self.certificate_within, self.ca_within].iter().all(Option::is_none);
-        let disk = self.free_bytes_below.is_none() && self.free_inodes_below.is_none();
-        let rest = self.fatal.is_none() && self.others_failing.is_none() && self.others_well.is_none();
-        lists && counted && flags && lengths && disk && rest && !self.is_soft()
+        let no_durations = [self.older_than, self.certificate_within, self.ca_within].iter().all(Option::is_none);
+        let no_disk = self.free_bytes_below.is_none() && self.free_inodes_below.is_none();
+        let no_others = self.others_failing.is_none() && self.others_well.is_none();
+        no_lists
+            && no_counts
+            && no_flags
+            && no_durations
+            && no_disk
+            && no_others
+            && self.fatal.is_none()
+            && !self.is_soft()
     }
 
     /// Whether any condition uses probe results. Such a rule applies only after the grace period, and only if several
     /// consecutive samples match.
     pub fn is_soft(&self) -> bool {
-        let ports = self.ports.is_empty() && self.answered.is_empty();
-        !(ports && self.any.is_empty() && self.all.is_empty() && self.api.is_empty())
+        let names_ports = !self.ports.is_empty() || !self.answered.is_empty();
+        let names_answers = !self.any.is_empty() || !self.all.is_empty() || !self.api.is_empty();
+        names_ports
+            || names_answers
             || self.checks.is_some()
-            || [self.node_ready, self.datastore_well].iter().any(Option::is_some)
+            || self.node_ready.is_some()
+            || self.datastore_well.is_some()
     }
 
     /// Whether any condition depends on the fatal line in k3s's log.
@@ -104,7 +114,7 @@ impl When {
     }
 
     /// Whether any condition depends on k3s's keys or certificates.
-    pub(crate) fn asks_key_files(&self) -> bool {
+    pub(crate) fn depends_on_key_files(&self) -> bool {
         self.empty_files == Some(true) || self.certificate_within.is_some() || self.ca_within.is_some()
     }
 }

@@ -4,7 +4,7 @@ use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitReading, UnitState
 
 closed_set!(
     /// A probed health endpoint.
-    Port {
+    EndpointWord {
         /// k3s's supervisor endpoint, `/ping`.
         Ping = "ping",
         /// The API server's liveness, excluding its datastore check.
@@ -20,7 +20,7 @@ closed_set!(
 
 closed_set!(
     /// A keyword that a rule uses to match a probe's result.
-    Answer {
+    AnswerWord {
         /// Status 200.
         Ok = "ok",
         /// The server responds, with any HTTP status.
@@ -73,6 +73,7 @@ impl UnitWord {
         matches!(self, Self::Failed | Self::AutoRestart)
     }
 
+    /// The keyword for a unit in this `state`, which `reading` classifies.
     pub fn of(state: &UnitState, reading: UnitReading) -> Self {
         if let UnitReading::Operator(reason) = reading {
             return match reason {
@@ -108,7 +109,7 @@ closed_set!(
 /// A situation that a built-in rule can match by naming it in its `detected` condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Detected {
+pub(crate) enum DetectedCondition {
     /// k3s crashed at least five times in the last 30 minutes, whether or not it was healthy between the crashes.
     CrashLoop,
     /// `node.toml` contradicts k3s's own configuration.
@@ -148,7 +149,7 @@ pub(crate) enum Detected {
     CutOff,
     /// This server's cluster is younger than that of another server.
     NewCluster,
-    /// There is lesser evidence that this server has left its cluster.
+    /// This server may have left its cluster, but the evidence is weaker than for `NewCluster`.
     ClusterUnconfirmed,
     /// A link that flannel created in this run has been missing for the whole grace period.
     LinkLost,
@@ -156,7 +157,7 @@ pub(crate) enum Detected {
     LinkRestorable,
     /// The `kubernetes` Service has stopped answering, and kube-proxy runs.
     ServicesUnreachable,
-    /// The same, on a node where something else does kube-proxy's job.
+    /// The `kubernetes` Service has stopped answering, on a node where something else does kube-proxy's job.
     ServicesUnreachableWithoutKubeProxy,
     /// The sample has a fault of the host that names this rule.
     HostFault,

@@ -81,14 +81,14 @@ fn the_quote_is_the_masked_error_or_the_last_line_of_a_failed_run() {
         (&["stdout F serving"], false, None),
         (&["error: this is another kind of file"], true, None),
     ] {
-        assert_eq!(error_in(records(lines).as_bytes(), has_failed).as_deref(), expected);
+        assert_eq!(quote_errors(records(lines).as_bytes(), has_failed).as_deref(), expected);
     }
 }
 
 proptest! {
     #[test]
     fn any_log_gives_one_short_line(log in r"(t std(out|err) [PF] |error |\n|.{0,60}){0,40}") {
-        let error = error_in(log.as_bytes(), true).unwrap_or_default();
+        let error = quote_errors(log.as_bytes(), true).unwrap_or_default();
         prop_assert!(error.chars().count() <= MAX_LINE && !error.contains(char::is_control), "{error:?}");
     }
 }

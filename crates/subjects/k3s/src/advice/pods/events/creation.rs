@@ -4,17 +4,19 @@
 //! fails again about 3, 5, 11 and 22 minutes after the first time, and then every 17 minutes.
 
 use super::KubernetesEvent;
-use crate::advice::pods::{FailingPod, Fault, Report, Workload};
-use crate::settings::pods::is_name;
+use crate::advice::pods::{FailingPod, PodFault, PodReport, Workload};
+use crate::settings::pods::is_object_name;
 use std::collections::BTreeMap;
 use zeta_bft_untrusted as untrusted;
 
-const WAIT: u64 = 5 * 60;
-/// For how long CoreDNS's failure must have recurred. Any other must recur after [`WAIT`], because a deleted controller
-/// just falls silent. That takes until the sixth minute, when the DNS warning would have paged in its place.
+/// For how many seconds a controller must have failed before it is reported.
+const REPORT_AFTER: u64 = 5 * 60;
+/// The minimum time between the first and the latest failure of CoreDNS's controller. Any other controller must fail
+/// again after [`REPORT_AFTER`], because a deleted controller just falls silent. That retry comes in the sixth minute,
+/// by when the less specific DNS warning would have paged for CoreDNS.
 const COREDNS_SPAN: u64 = 2 * 60;
 /// A failure that has not recurred for this long is over.
-const SILENCE: u64 = 20 * 60;
+const OVER_AFTER: u64 = 20 * 60;
 /// Maximum number of controllers that are kept for one namespace.
 const MAX_CONTROLLERS: usize = 1000;
 /// A CronJob reports the same reasons, but about its Jobs.
@@ -30,7 +32,7 @@ struct Controller {
 
 impl Controller {
     fn new(namespace: &str, kind: &str, name: &str) -> Option<Self> {
-        if !POD_CONTROLLERS.contains(&kind) || !is_name(namespace) || !is_name(name) {
+        if !POD_CONTROLLERS.contains(&kind) || !is_object_name(namespace) || !is_object_name(name) {
             return None;
         }
         Some(Self { namespace: namespace.to_owned(), kind: kind.to_owned(), name: name.to_owned() })
@@ -51,14 +53,14 @@ struct CreationFailure {
 
 /// The Events of one round of requests.
 #[derive(Debug, Default)]
-pub(super) struct Listed {
+pub(super) struct CreationEvents {
     /// The newest failure of each controller, and the first time of each of its Events.
     failures: BTreeMap<Controller, (CreationFailure, Vec<u64>)>,
     /// When each controller last created a pod, or was scaled to zero.
     ended_at: BTreeMap<Controller, u64>,
 }
 
-impl Listed {
+impl CreationEvents {
     pub(super) fn add_failure(&mut self, event: &KubernetesEvent) {
         let Some(controller) = Controller::involved_in(event) else { return };
         if self.failures.len() >= MAX_CONTROLLERS && !self.failures.contains_key(&controller) {
@@ -76,11 +78,12 @@ impl Listed {
 
     pub(super) fn add_success(&mut self, event: &KubernetesEvent) {
         if let Some(controller) = Controller::involved_in(event) {
-            self.end(controller, event.last_at());
+            self.note_failure_ended(controller, event.last_at());
         }
     }
 
-    /// Takes a Deployment's `ScalingReplicaSet`. A rollout scales the ReplicaSet that it replaces to zero.
+    /// Ends the failure of a ReplicaSet that a `ScalingReplicaSet` Event scales to zero, as a rollout does to the old
+    /// one.
     pub(super) fn add_scaling(&mut self, event: &KubernetesEvent) {
         let Some(rest) = event.text().strip_prefix("Scaled down replica set ") else { return };
         let words: Vec<_> = rest.split(' ').collect();
@@ -88,16 +91,17 @@ impl Listed {
         if let [name, "to", "0", ..] | [name, "from", _, "to", "0"] = words[..]
             && let Some(controller) = Controller::new(&event.involved_object.namespace, "ReplicaSet", name)
         {
-            self.end(controller, event.last_at());
+            self.note_failure_ended(controller, event.last_at());
         }
     }
 
-    fn end(&mut self, controller: Controller, at: u64) {
+    fn note_failure_ended(&mut self, controller: Controller, at: u64) {
         let latest = self.ended_at.entry(controller).or_default();
         *latest = at.max(*latest);
     }
 }
 
+/// The controllers of one namespace that currently fail to create a pod.
 #[derive(Debug, Default)]
 pub(super) struct CreationWatch {
     failures: BTreeMap<Controller, CreationFailure>,
@@ -115,49 +119,54 @@ impl CreationWatch {
     }
 
     /// Whether there is a failure that a success could end.
-    pub(super) fn needs_successes(&self, listed: &Listed, now: u64) -> bool {
-        self.has_failures() || listed.failures.values().any(|(newest, _)| now < newest.last_at + SILENCE)
+    pub(super) fn needs_success_events(&self, listed: &CreationEvents, now: u64) -> bool {
+        self.has_failures() || listed.failures.values().any(|(newest, _)| now < newest.last_at + OVER_AFTER)
     }
 
-    pub(super) fn update(&mut self, listed: Listed, now: u64) {
+    /// Adds the failures in `listed`, and forgets those that have ended or have not recurred for [`OVER_AFTER`].
+    pub(super) fn update(&mut self, listed: CreationEvents, now: u64) {
         let readable_since = *self.readable_since.get_or_insert(now);
         let ended_at = |controller: &Controller| listed.ended_at.get(controller).copied().unwrap_or(0);
 
         // A failure that a success has followed is over, even if another has begun since.
         self.failures.retain(|controller, known| {
-            ended_at(controller) <= known.since && now < known.last_at.max(readable_since) + SILENCE
+            ended_at(controller) <= known.since && now < known.last_at.max(readable_since) + OVER_AFTER
         });
 
         for (controller, (newest, first_times)) in &listed.failures {
             let ended = ended_at(controller);
             if ended >= newest.last_at {
                 self.failures.remove(controller);
-            } else if now < newest.last_at + SILENCE {
+            } else if now < newest.last_at + OVER_AFTER {
                 // An Event that began before the last success does not tell when this failure began.
                 let starts = first_times.iter().copied().filter(|first| *first >= ended);
-                let known_since = self.failures.get(controller).map(|known| known.since);
-                let since = known_since.or(starts.min()).unwrap_or(newest.last_at);
+                let since = match self.failures.get(controller) {
+                    Some(known) => known.since,
+                    None => starts.min().unwrap_or(newest.last_at),
+                };
                 self.failures.insert(controller.clone(), CreationFailure { since, ..newest.clone() });
             }
         }
     }
 
-    pub(super) fn add_to(&self, report: &mut Report, now: u64) {
+    /// Adds each failing controller to `report`: as failing if that has lasted long enough, and otherwise as undecided.
+    pub(super) fn add_to(&self, report: &mut PodReport, now: u64) {
         for (Controller { namespace, kind, name }, failure) in &self.failures {
             let workload = Workload::for_controller(namespace, kind, name);
             let is_coredns = workload.namespace == "kube-system" && workload.name == "coredns";
-            let span = if is_coredns { COREDNS_SPAN } else { WAIT };
-            if now < failure.since + WAIT || failure.last_at < failure.since + span {
+            let span = if is_coredns { COREDNS_SPAN } else { REPORT_AFTER };
+            let has_lasted = now >= failure.since + REPORT_AFTER && failure.last_at >= failure.since + span;
+            if !has_lasted {
                 report.undecided.push(workload);
                 continue;
             }
 
-            let detail = format!("its controller has been failing for over {} min (FailedCreate)", WAIT / 60);
+            let detail = format!("its controller has been failing for over {} min (FailedCreate)", REPORT_AFTER / 60);
             let pod = FailingPod {
                 message: Some(failure.message.clone()),
-                ..FailingPod::new(format!("{}/{name}", kind.to_lowercase()), Fault::NotCreated, detail.into())
+                ..FailingPod::new(format!("{}/{name}", kind.to_lowercase()), PodFault::NotCreated, detail.into())
             };
-            report.add(&workload, pod);
+            report.add_failing_pod(&workload, pod);
         }
     }
 }

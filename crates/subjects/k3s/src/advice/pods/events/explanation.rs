@@ -3,13 +3,14 @@
 //! A message can hold an expanded Secret or a probe's output, so only those of [`QUOTED_REASONS`] are kept, and masked.
 
 use super::KubernetesEvent;
-use crate::advice::pods::{FailingPod, Fault, Report, Workload};
-use crate::settings::pods::is_word;
+use crate::advice::pods::{FailingPod, PodFault, PodReport, Workload};
+use crate::settings::pods::is_alphanumeric_word;
 use std::collections::BTreeMap;
 use zeta_bft_published::sentence;
 use zeta_bft_untrusted as untrusted;
 
-/// These name volumes, Secrets or a network plugin's error. The kubelet has expanded no variable in them.
+/// The reasons whose messages are safe to quote. They name volumes, Secrets or a network plugin's error, and the
+/// kubelet has expanded no variable in them.
 const QUOTED_REASONS: [&str; 6] = [
     "FailedAttachVolume",
     "FailedCreatePodSandBox",
@@ -18,7 +19,7 @@ const QUOTED_REASONS: [&str; 6] = [
     "FailedToRetrieveImagePullSecret",
     "NetworkNotReady",
 ];
-/// The pod's status says the same as these, or they stop nothing.
+/// The reasons of Events that only repeat the pod's status, or that do not keep a pod from running.
 const UNINFORMATIVE_REASONS: [&str; 8] = [
     "BackOff",
     "DNSConfigForming",
@@ -45,27 +46,30 @@ struct PodExplanation {
 pub(super) struct Explanations(BTreeMap<String, PodExplanation>);
 
 /// The failing pods that an Event may explain.
-pub(super) fn wanted(report: &Report) -> impl Iterator<Item = (&Workload, &FailingPod)> {
+pub(super) fn explainable_pods(report: &PodReport) -> impl Iterator<Item = (&Workload, &FailingPod)> {
     let pods = report.failing.iter().flat_map(|failing| failing.pods.iter().map(|pod| (&failing.workload, pod)));
     pods.filter(|(_, pod)| pod.events_since.is_some())
 }
 
 impl Explanations {
     /// Keeps `event` if it is the newest that explains one of the failing pods.
-    pub(super) fn offer(&mut self, event: &KubernetesEvent, report: &Report) {
-        let Some((_, pod)) = wanted(report).find(|(_, pod)| pod.uid == event.involved_object.uid) else { return };
-        let Some(explanation) = explain(event, pod) else { return };
+    pub(super) fn keep_if_newest(&mut self, event: &KubernetesEvent, report: &PodReport) {
+        let Some((_, pod)) = explainable_pods(report).find(|(_, pod)| pod.uid == event.involved_object.uid) else {
+            return;
+        };
+        let Some(explanation) = explanation_from_event(event, pod) else { return };
 
         if self.0.get(&pod.uid).is_none_or(|known| known.at <= explanation.at) {
             self.0.insert(pod.uid.clone(), explanation);
         }
     }
 
-    pub(super) fn forget_all_but(&mut self, report: &Report) {
-        self.0.retain(|uid, _| wanted(report).any(|(_, pod)| pod.uid == *uid));
+    pub(super) fn retain_failing_pods(&mut self, report: &PodReport) {
+        self.0.retain(|uid, _| explainable_pods(report).any(|(_, pod)| pod.uid == *uid));
     }
 
-    pub(super) fn apply(&self, report: &mut Report) {
+    /// Adds to each failing pod in `report` its explanation, unless that predates the pod's current fault.
+    pub(super) fn annotate_pods(&self, report: &mut PodReport) {
         for pod in report.failing.iter_mut().flat_map(|failing| &mut failing.pods) {
             let Some(explanation) = self.0.get(&pod.uid) else { continue };
             if pod.events_since.is_none_or(|since| explanation.at < since) {
@@ -80,7 +84,8 @@ impl Explanations {
     }
 }
 
-fn explain(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> {
+/// What `event` adds to the description of `pod`. `None` if it is about an earlier or another fault, or adds nothing.
+fn explanation_from_event(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> {
     let at = event.last_at();
     if at < pod.events_since? || !is_about_fault(event, pod) {
         return None;
@@ -90,7 +95,7 @@ fn explain(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> 
     if reason == "Unhealthy" {
         let probe = PROBES.into_iter().find(|probe| event.text().starts_with(probe))?;
         // A container that keeps crashing is never ready, and is not restarted for that.
-        if probe == "Readiness" && pod.fault != Fault::NotReady {
+        if probe == "Readiness" && pod.fault != PodFault::NotReady {
             return None;
         }
         return Some(PodExplanation {
@@ -102,9 +107,9 @@ fn explain(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> 
 
     // Older kubelets leave the error out of the status while they back off.
     let lacks_pull_error =
-        pod.message.as_ref().is_some_and(|it| it.starts_with("Back-off pulling") && it.ends_with('"'));
+        pod.message.as_ref().is_some_and(|text| text.starts_with("Back-off pulling") && text.ends_with('"'));
     let is_pull_error = lacks_pull_error && reason == "Failed" && event.text().starts_with("Failed to pull image ");
-    if !is_word(reason) || (UNINFORMATIVE_REASONS.contains(&reason) && !is_pull_error) {
+    if !is_alphanumeric_word(reason) || (UNINFORMATIVE_REASONS.contains(&reason) && !is_pull_error) {
         return None;
     }
 
@@ -113,11 +118,12 @@ fn explain(event: &KubernetesEvent, pod: &FailingPod) -> Option<PodExplanation> 
     Some(PodExplanation { at, clause: format!("its last Event is {reason}"), message })
 }
 
-/// Once a container has run, the pod's volumes and sandbox are no longer the cause, and neither is another container.
+/// Whether `event` concerns the part of `pod` that fails. Once a container has run, the pod's volumes and sandbox are
+/// no longer the cause, and neither is another container.
 fn is_about_fault(event: &KubernetesEvent, pod: &FailingPod) -> bool {
     let path = &event.involved_object.field_path;
     if path.is_empty() {
-        return matches!(pod.fault, Fault::Pending | Fault::ImagePull);
+        return matches!(pod.fault, PodFault::Pending | PodFault::ImagePull);
     }
     pod.container.as_ref().is_some_and(|name| path.ends_with(&format!("{{{name}}}")))
 }

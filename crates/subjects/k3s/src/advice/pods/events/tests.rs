@@ -1,8 +1,8 @@
 //! The Events here are constructed, with the messages of Kubernetes 1.34.
 
-use super::creation::Listed;
+use super::creation::CreationEvents;
 use super::*;
-use crate::advice::pods::{FailingPod, Fault};
+use crate::advice::pods::{FailingPod, PodFault};
 use proptest::prelude::*;
 use serde_json::json;
 use std::ops::RangeInclusive;
@@ -43,7 +43,7 @@ fn changes_for(replica_set: &str, failures: &[u64], successes: &[u64], is_readab
 
     let is_change = |second: &u64| {
         let until_now = |all: &[u64]| Some(*all.first()?..=*all.iter().rfind(|at| *at <= second)?);
-        let mut listed = Listed::default();
+        let mut listed = CreationEvents::default();
         if let Some(seconds) = until_now(failures) {
             listed.add_failure(&event(&object, "FailedCreate", WEBHOOK, seconds));
         }
@@ -56,10 +56,10 @@ fn changes_for(replica_set: &str, failures: &[u64], successes: &[u64], is_readab
         } else {
             watch.note_unreadable();
         }
-        let mut report = Report::default();
+        let mut report = PodReport::default();
         watch.add_to(&mut report, START + second);
 
-        let is_failing = report.count(Fault::NotCreated) == Some(1);
+        let is_failing = report.count_workloads(PodFault::NotCreated) == Some(1);
         std::mem::replace(&mut was_failing, is_failing) != is_failing
     };
     (0..7200).step_by(60).filter(is_change).collect()
@@ -90,7 +90,7 @@ fn another_replica_sets_pod_ends_nothing_but_a_rollout_that_replaces_the_failing
         ("Scaled down replica set web-bcb864f48 from 1 to 0", false),
         ("Scaled down replica set web-bcb864f48 to 0 from 1", false),
     ] {
-        let mut listed = Listed::default();
+        let mut listed = CreationEvents::default();
         listed.add_failure(&event(&controller("ReplicaSet", "web-bcb864f48"), "FailedCreate", WEBHOOK, 0..=328));
         listed.add_success(&event(&controller("ReplicaSet", "web-5d4f6c7b9"), "SuccessfulCreate", "", 400..=400));
         listed.add_scaling(&event(&controller("Deployment", "web"), "ScalingReplicaSet", scaling, 410..=410));
@@ -115,7 +115,7 @@ fn the_time_for_which_k3s_was_down_does_not_end_a_failure() {
 
 #[test]
 fn only_controllers_of_pods_count_and_a_new_failure_keeps_its_page_undecided() {
-    let mut listed = Listed::default();
+    let mut listed = CreationEvents::default();
     for (kind, name) in [("Job", "backup-29971941"), ("CronJob", "other"), ("StatefulSet", "db; reboot")] {
         listed.add_failure(&event(&controller(kind, name), "FailedCreate", WEBHOOK, 0..=300));
     }
@@ -124,7 +124,7 @@ fn only_controllers_of_pods_count_and_a_new_failure_keeps_its_page_undecided() {
     watch.update(listed, START + 320);
 
     let [early, late] = [220, 300].map(|second| {
-        let mut report = Report::default();
+        let mut report = PodReport::default();
         watch.add_to(&mut report, START + second);
         report
     });
@@ -149,26 +149,26 @@ const fn about_web(reason: &'static str, message: &'static str) -> PodEvent {
 }
 
 /// The description and the quote of a pod whose container `web` has had `fault` since second 100.
-fn explained(fault: Fault, events: &[PodEvent]) -> String {
+fn explained(fault: PodFault, events: &[PodEvent]) -> String {
     let pod = FailingPod {
         uid: "1".into(),
         events_since: Some(START + 100),
         container: Some("web".into()),
-        message: Some(r#"Back-off pulling image "web""#.into()).filter(|_| fault == Fault::ImagePull),
+        message: Some(r#"Back-off pulling image "web""#.into()).filter(|_| fault == PodFault::ImagePull),
         ..FailingPod::new("web-1".into(), fault, "fails".into())
     };
-    let mut report = Report::default();
-    report.add(&Workload::for_controller("shop", "StatefulSet", "web"), pod);
+    let mut report = PodReport::default();
+    report.add_failing_pod(&Workload::for_controller("shop", "StatefulSet", "web"), pod);
 
     let mut explanations = Explanations::default();
     for PodEvent { reason, message, container, second } in events {
         let path = container.map(|name| format!("spec.containers{{{name}}}")).unwrap_or_default();
         let object = json!({ "kind": "Pod", "uid": "1", "fieldPath": path });
-        explanations.offer(&event(&object, reason, message, 0..=*second), &report);
+        explanations.keep_if_newest(&event(&object, reason, message, 0..=*second), &report);
     }
     assert!(!format!("{explanations:?}").contains("hunter2"));
 
-    explanations.apply(&mut report);
+    explanations.annotate_pods(&mut report);
     let FailingPod { detail, message, .. } = &report.failing[0].pods[0];
     format!("{detail}: {}", message.as_deref().unwrap_or("-"))
 }
@@ -182,19 +182,19 @@ fn a_pod_gets_its_newest_event_of_this_fault_that_says_more_than_its_status() {
     const PULL: PodEvent = about_web("Failed", r#"Failed to pull image "web": denied"#);
 
     for (fault, events, expected) in [
-        (Fault::Pending, &[MOUNT][..], r#"fails; its last Event is FailedMount: secret "keys" not found"#),
-        (Fault::Pending, &[PodEvent { second: 99, ..MOUNT }], "fails: -"),
-        (Fault::Pending, &[about_web("Failed", "Error: exec: mysql -phunter2")], "fails: -"),
-        (Fault::ImagePull, &[PULL], r#"fails; its last Event is Failed: Failed to pull image "web": denied"#),
-        (Fault::CrashLoop, &[LIVENESS, READINESS, BACK_OFF], "fails; it failed its liveness probe: -"),
-        (Fault::CrashLoop, &[MOUNT, PodEvent { container: Some("other"), ..LIVENESS }], "fails: -"),
+        (PodFault::Pending, &[MOUNT][..], r#"fails; its last Event is FailedMount: secret "keys" not found"#),
+        (PodFault::Pending, &[PodEvent { second: 99, ..MOUNT }], "fails: -"),
+        (PodFault::Pending, &[about_web("Failed", "Error: exec: mysql -phunter2")], "fails: -"),
+        (PodFault::ImagePull, &[PULL], r#"fails; its last Event is Failed: Failed to pull image "web": denied"#),
+        (PodFault::CrashLoop, &[LIVENESS, READINESS, BACK_OFF], "fails; it failed its liveness probe: -"),
+        (PodFault::CrashLoop, &[MOUNT, PodEvent { container: Some("other"), ..LIVENESS }], "fails: -"),
         (
-            Fault::CrashLoop,
+            PodFault::CrashLoop,
             &[about_web("FailedPostStartHook", "hunter2")],
             "fails; its last Event is FailedPostStartHook: -",
         ),
-        (Fault::CrashLoop, &[about_web("Run `reboot`", "")], "fails: -"),
-        (Fault::NotReady, &[READINESS, LIVENESS], "fails; it failed its readiness probe: -"),
+        (PodFault::CrashLoop, &[about_web("Run `reboot`", "")], "fails: -"),
+        (PodFault::NotReady, &[READINESS, LIVENESS], "fails; it failed its readiness probe: -"),
     ] {
         assert_eq!(explained(fault, events), expected);
     }
@@ -203,7 +203,7 @@ fn a_pod_gets_its_newest_event_of_this_fault_that_says_more_than_its_status() {
 #[test]
 fn a_quoted_message_is_masked() {
     let mount = about_pod("FailedMount", "mount -t cifs -o password=hunter2secret failed");
-    assert!(explained(Fault::Pending, &[mount]).contains("mount -t cifs"));
+    assert!(explained(PodFault::Pending, &[mount]).contains("mount -t cifs"));
 }
 
 proptest! {
@@ -217,12 +217,12 @@ proptest! {
             "firstTimestamp": first,
             "lastTimestamp": rfc3339_s(last),
         });
-        let mut listed = Listed::default();
+        let mut listed = CreationEvents::default();
         listed.add_failure(&serde_json::from_value(object).unwrap());
 
         let mut watch = CreationWatch::default();
         watch.update(listed, last);
-        let mut report = Report::default();
+        let mut report = PodReport::default();
         watch.add_to(&mut report, last + 600);
         for workload in report.undecided.iter().chain(report.failing.iter().map(|failing| &failing.workload)) {
             prop_assert!(!workload.to_string().contains([' ', ';', '`', '$', '\'']));

@@ -3,10 +3,10 @@
 use super::super::*;
 use crate::collector::certificates::Certificate;
 use crate::collector::files::Mount;
-use crate::decision::{Decider, Decision, Input};
+use crate::decision::{Decider, Decision, DecisionInput};
 use crate::log::fatal::Fatal;
-use crate::probes::sample::Prospects;
-use crate::settings::Role;
+use crate::probes::sample::RestartProspects;
+use crate::settings::NodeRole;
 use std::sync::{Arc, LazyLock};
 use zeta_bft_core::protocol::evidence::{Enablement, LastExit};
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId};
@@ -106,46 +106,50 @@ pub(crate) fn unit(word: UnitWord) -> UnitState {
 }
 
 /// A classifier for a k3s server, with only the built-in rules.
-pub(super) fn judge() -> Arc<Judge> {
-    judge_of(Role::Server)
+pub(super) fn judge() -> Arc<SampleClassifier> {
+    judge_of(NodeRole::Server)
 }
 
 /// A classifier with only the built-in rules. Cached, so that their patterns are compiled once.
-pub(super) fn judge_of(role: Role) -> Arc<Judge> {
-    static JUDGES: LazyLock<[Arc<Judge>; 2]> =
-        LazyLock::new(|| [Role::Server, Role::Agent].map(|role| Judge::new(&K3sConfig::new(role)).into()));
-    JUDGES[usize::from(role == Role::Agent)].clone()
+pub(super) fn judge_of(role: NodeRole) -> Arc<SampleClassifier> {
+    static JUDGES: LazyLock<[Arc<SampleClassifier>; 2]> = LazyLock::new(|| {
+        [NodeRole::Server, NodeRole::Agent].map(|role| SampleClassifier::new(&K3sConfig::new(role)).into())
+    });
+    JUDGES[usize::from(role == NodeRole::Agent)].clone()
 }
 
 /// A classifier for a k3s server, with the operator rules in `rows` added.
-pub(super) fn judge_with(rules: &str) -> Judge {
-    let faults =
-        crate::settings::rules::parse::file(rules, "rows").unwrap().into_iter().map(|(rule, _)| rule).collect();
-    Judge::new(&K3sConfig { faults, ..K3sConfig::new(Role::Server) })
+pub(super) fn judge_with(rules: &str) -> SampleClassifier {
+    let faults = crate::settings::rules::parse::parse_rules_file(rules, "rows")
+        .unwrap()
+        .into_iter()
+        .map(|(rule, _)| rule)
+        .collect();
+    SampleClassifier::new(&K3sConfig { faults, ..K3sConfig::new(NodeRole::Server) })
 }
 
 /// Feeds samples to a classifier 5 s apart and keeps their history.
 pub(super) struct Driver {
-    pub(super) judge: Arc<Judge>,
-    pub(super) history: History,
+    pub(super) judge: Arc<SampleClassifier>,
+    pub(super) history: SampleHistory,
     taken: u64,
 }
 
 impl Driver {
-    pub(super) fn new(judge: impl Into<Arc<Judge>>) -> Self {
-        Self { judge: judge.into(), history: History::default(), taken: 0 }
+    pub(super) fn new(judge: impl Into<Arc<SampleClassifier>>) -> Self {
+        Self { judge: judge.into(), history: SampleHistory::default(), taken: 0 }
     }
 
     /// Classifies and records one sample.
     pub(super) fn sample(&mut self, sample: &Sample, state: &UnitState) -> Finding {
         self.taken += 1;
         let sample = Sample { at: sample.at + Duration::from_secs(5 * self.taken), ..sample.clone() };
-        let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
-        let finding = self.judge.finding(sample.at, &sample, unit, &self.history);
-        let again = self.judge.finding(sample.at, &sample, unit, &self.history);
+        let unit = ObservedUnit { state, since: at(0), exit_zero: ExitZero::Operator };
+        let finding = self.judge.classify(sample.at, &sample, unit, &self.history);
+        let again = self.judge.classify(sample.at, &sample, unit, &self.history);
         assert_eq!(finding, again, "classification is deterministic");
-        record(&finding, &mut self.history, &sample, state);
-        let noted = self.judge.finding(sample.at, &sample, unit, &self.history);
+        record_finding(&finding, &mut self.history, &sample, state);
+        let noted = self.judge.classify(sample.at, &sample, unit, &self.history);
         assert_eq!(finding.verdict, noted.verdict, "a reclassified sample is not counted twice");
         finding
     }
@@ -166,13 +170,24 @@ pub(super) fn found(sample: &Sample) -> Finding {
 }
 
 /// Decides on one sample and records it, as the sampler does.
-pub(crate) fn decide(decider: &mut Decider, sample: &Sample, state: &UnitState, prospects: Prospects) -> Decision {
-    let unit = Unit { state, since: at(0), exit_zero: ExitZero::Operator };
+pub(crate) fn decide(
+    decider: &mut Decider,
+    sample: &Sample,
+    state: &UnitState,
+    prospects: RestartProspects,
+) -> Decision {
+    let unit = ObservedUnit { state, since: at(0), exit_zero: ExitZero::Operator };
     let prospects = Some(prospects);
 
-    let input =
-        Input { sample, unit, prospects, credential_fails: false, datastore_hosts: None, has_untried_volume: false };
+    let input = DecisionInput {
+        sample,
+        unit,
+        prospects,
+        credential_fails: false,
+        datastore_hosts: None,
+        has_untried_volume: false,
+    };
     let decision = decider.decide(sample.at, input);
-    decider.record(&decision.finding, sample, state);
+    decider.record_sample(&decision.finding, sample, state);
     decision
 }

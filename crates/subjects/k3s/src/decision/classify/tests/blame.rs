@@ -3,7 +3,7 @@
 use super::super::*;
 use super::bench::*;
 use super::logs::{ended, logged, of_run};
-use crate::decision::blame::Blame;
+use crate::decision::blame::BlameTracker;
 
 const EMPTY_TOKEN: &str = r#"time="2026-01-02T03:04:05Z" level=fatal msg="failed to normalize server token""#;
 const EMPTY_CACHE: &str = r#"time="2026-01-02T03:04:15Z" level=error msg="dynamiclistener [::]:6443: failed to update cert with connection local address: EOF""#;
@@ -20,14 +20,14 @@ fn a_crash_loop_does_not_count_against_a_run_that_is_starting() {
         for number in 1..=5 {
             let waiting = of_run(number, UnitWord::AutoRestart);
             let finding = driver.sample(&Sample { fatal: words(number, line), ..ended(number) }, &waiting);
-            assert!(number == 1 || Blame::default().has_failed(&finding, &waiting), "{finding}");
+            assert!(number == 1 || BlameTracker::default().has_current_run_failed(&finding, &waiting), "{finding}");
         }
 
         let unit = of_run(6, UnitWord::Activating);
         for age in [1, 500] {
             let finding = driver.sample(&starting(age, line), &unit);
             assert_eq!((&*finding.row, finding.page, finding.is_votable()), (rule, true, false));
-            assert!(!Blame::default().has_failed(&finding, &unit), "{finding}");
+            assert!(!BlameTracker::default().has_current_run_failed(&finding, &unit), "{finding}");
         }
     }
 }
@@ -37,12 +37,12 @@ fn an_exit_counts_against_the_next_run_only_if_systemd_left_no_time_to_vote() {
     // A restart by the operator does not raise the counter.
     for (wait, restarts, counts) in [(1, 1, true), (1, 0, false), (5, 1, false)] {
         let activity = Activity::AutoRestart { due: at(0), wait: Duration::from_secs(wait) };
-        let mut blame = Blame::default();
-        blame.note(&UnitState { activity, ..of_run(5, UnitWord::AutoRestart) });
+        let mut blame = BlameTracker::default();
+        blame.track_restart(&UnitState { activity, ..of_run(5, UnitWord::AutoRestart) });
 
         let unit = UnitState { restarts, ..of_run(6, UnitWord::Activating) };
         let finding = Driver::new(judge()).sample(&starting(1, EMPTY_TOKEN), &unit);
-        assert_eq!(blame.has_failed(&finding, &unit), counts, "{wait} s, {restarts} restarts");
+        assert_eq!(blame.has_current_run_failed(&finding, &unit), counts, "{wait} s, {restarts} restarts");
     }
 }
 
@@ -53,5 +53,5 @@ fn the_fatal_line_of_a_repaired_fault_does_not_hide_the_next_fault() {
 
     let finding = Driver::new(judge()).sample(&sample, &unit);
     assert_eq!(finding.row, "certificate-cache-damaged");
-    assert!(Blame::default().has_failed(&finding, &unit));
+    assert!(BlameTracker::default().has_current_run_failed(&finding, &unit));
 }

@@ -92,7 +92,11 @@ fn an_unknown_value_satisfies_no_condition() {
     let finding = found(&unable);
     assert_eq!((finding.row.as_str(), finding.verdict, finding.page), (NO_RULE, Verdict::Unknown, false), "{finding}");
     let certificates = vec![Certificate { place: "x.crt".into(), is_ca: false, not_after: UNIX + DAY }];
-    assert_eq!(found(&Sample { certificates, ..unable }).act, Act::None, "an incomplete sample plans no restart");
+    assert_eq!(
+        found(&Sample { certificates, ..unable }).act,
+        RuleAction::None,
+        "an incomplete sample plans no restart"
+    );
 }
 
 #[test]
@@ -142,7 +146,7 @@ fn a_fatal_log_line_keeps_matching_rules_until_k3s_is_seen_healthy() {
         },
     ] {
         let finding = found(&Sample { fatal: fatal.clone(), ..doubtful });
-        assert_eq!((finding.row.as_str(), finding.act), ("token-or-password", Act::None), "{finding}");
+        assert_eq!((finding.row.as_str(), finding.act), ("token-or-password", RuleAction::None), "{finding}");
     }
 
     // Once k3s is healthy, an operator's `same_fatal` rule must not match the earlier fatal line either.
@@ -224,7 +228,7 @@ fn a_pending_automatic_restart_is_left_to_systemd_however_long_it_waits() {
         let state = UnitState { activity: Activity::AutoRestart { due, wait }, ..unit(UnitWord::AutoRestart) };
         let finding = Driver::new(judge()).sample(&Sample { age: None, ..silent() }, &state);
         assert_eq!((finding.row.as_str(), finding.reason), ("systemd-restarts-it", Reason::AutoRestart), "{finding}");
-        assert_eq!((finding.act, finding.page), (Act::None, false), "{finding}");
+        assert_eq!((finding.act, finding.page), (RuleAction::None, false), "{finding}");
     }
 }
 

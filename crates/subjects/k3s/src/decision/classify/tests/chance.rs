@@ -68,8 +68,8 @@ fn any_state() -> impl Strategy<Value = UnitState> {
 }
 
 /// A classifier with operator-defined rules that call for a restart whatever the sample shows.
-fn reckless() -> Arc<Judge> {
-    static JUDGE: LazyLock<Arc<Judge>> = LazyLock::new(|| judge_with(RECKLESS).into());
+fn reckless() -> Arc<SampleClassifier> {
+    static JUDGE: LazyLock<Arc<SampleClassifier>> = LazyLock::new(|| judge_with(RECKLESS).into());
     JUDGE.clone()
 }
 
@@ -129,7 +129,7 @@ proptest! {
         sample.mounts.push(Mount { path: "/full".into(), free_bytes: free, bytes: 1 << 40, free_inodes: 1 << 20, inodes: 1 << 20, read_only: false });
         for judge in [judge(), reckless()] {
             let finding = Driver::new(judge).samples(4, &sample, &state);
-            prop_assert_eq!(finding.act, Act::None, "{}", finding);
+            prop_assert_eq!(finding.act, RuleAction::None, "{}", finding);
         }
     }
 }

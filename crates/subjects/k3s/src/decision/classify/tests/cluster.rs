@@ -2,14 +2,14 @@
 
 use super::bench::{Driver, at, found, judge, judge_of, ok, silent, unit, well};
 use super::logs::{fixture, logged};
-use crate::decision::classify::Judge;
-use crate::decision::peers::name_failing;
-use crate::probes::sample::split::Split;
+use crate::decision::classify::SampleClassifier;
+use crate::decision::peers::name_failing_servers;
+use crate::probes::sample::split::ClusterSplit;
 use crate::probes::sample::{Probe, Sample};
-use crate::probes::server_wait::ServerWait;
-use crate::settings::Role;
-use crate::settings::config::{GRACE, K3sConfig};
-use crate::settings::rules::Act;
+use crate::probes::server_wait::ServerRestartWait;
+use crate::settings::NodeRole;
+use crate::settings::config::{DEFAULT_GRACE, K3sConfig};
+use crate::settings::rules::RuleAction;
 use crate::settings::rules::words::UnitWord;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,11 +21,11 @@ fn server(number: u8) -> SocketAddr {
 
 #[test]
 fn a_server_that_has_left_its_cluster_only_pages() {
-    let younger = Split::Younger { founded_ms: 9000, other: server(2), other_founded_ms: 5000 };
-    for (split, rule) in [(younger, "new-cluster"), (Split::Changed, "cluster-unconfirmed")] {
+    let younger = ClusterSplit::Younger { founded_ms: 9000, other: server(2), other_founded_ms: 5000 };
+    for (split, rule) in [(younger, "new-cluster"), (ClusterSplit::Changed, "cluster-unconfirmed")] {
         let sample = Sample { split: Some(split), ..well() };
         let finding = Driver::new(judge()).samples(4, &sample, &unit(UnitWord::Active));
-        assert_eq!((&*finding.row, finding.act, finding.page), (rule, Act::None, true));
+        assert_eq!((&*finding.row, finding.act, finding.page), (rule, RuleAction::None, true));
         assert_eq!(finding.says.contains("Rejoin"), split == younger);
         assert!(judge().table().rules_out_restart(rule));
 
@@ -40,7 +40,7 @@ fn a_fault_names_the_other_servers_that_fail() {
         let sample = Sample { other_answers: vec![(server(2), second), (server(3), third)], ..silent() };
         let mut finding = found(&sample);
         finding.says.clear();
-        name_failing(&mut finding, &sample);
+        name_failing_servers(&mut finding, &sample);
         finding.says
     };
 
@@ -54,20 +54,21 @@ fn a_fault_names_the_other_servers_that_fail() {
 
 #[test]
 fn a_server_with_others_waits_out_an_election() {
-    let mut driver = Driver::new(Judge::new(&K3sConfig { others: vec![server(2)], ..K3sConfig::new(Role::Server) }));
+    let mut driver =
+        Driver::new(SampleClassifier::new(&K3sConfig { others: vec![server(2)], ..K3sConfig::new(NodeRole::Server) }));
     let sample =
         Sample { readyz: Probe::Status { code: 500, said: "[-]etcd failed: reason withheld".into() }, ..well() };
 
     for verdict in [Verdict::Unknown, Verdict::Unknown, Verdict::Down] {
         let finding = driver.sample(&sample, &unit(UnitWord::Active));
-        assert_eq!((&*finding.row, finding.verdict, finding.act), ("datastore-refuses", verdict, Act::None));
+        assert_eq!((&*finding.row, finding.verdict, finding.act), ("datastore-refuses", verdict, RuleAction::None));
     }
 }
 
 /// The second of a worker's first page. Its log has the errors of the fixture `log` for a minute longer than the server is down.
 fn first_page(log: &str, is_down: fn(u64) -> bool) -> Option<u64> {
-    let mut driver = Driver::new(judge_of(Role::Agent));
-    let mut wait = ServerWait::default();
+    let mut driver = Driver::new(judge_of(NodeRole::Agent));
+    let mut wait = ServerRestartWait::default();
     let lines = fixture(log);
 
     (0..300_u64).step_by(5).find(|&second| {
@@ -78,7 +79,7 @@ fn first_page(log: &str, is_down: fn(u64) -> bool) -> Option<u64> {
             sample = logged(&sample, 1, &lines, 3);
         }
 
-        sample.awaits_server = wait.note(&sample, GRACE);
+        sample.awaits_server = wait.record_sample(&sample, DEFAULT_GRACE);
         driver.sample(&sample, &unit(UnitWord::Active)).page
     })
 }

@@ -3,8 +3,8 @@
 use super::super::*;
 use super::bench::*;
 use super::logs::{ended, of_run};
-use crate::decision::classify::steady::SteadyCause;
-use crate::decision::verdict::reading;
+use crate::decision::classify::steady::CrashLoopCause;
+use crate::decision::verdict::reading_to_sign;
 use crate::log::fatal::Fatal;
 use zeta_bft_core::protocol::types::Digest;
 
@@ -16,7 +16,7 @@ const UNKNOWN: &str = "level=fatal msg=\"unheard of\"";
 /// Follows k3s through its runs, as the sampler does.
 struct Node {
     driver: Driver,
-    steady: SteadyCause,
+    steady: CrashLoopCause,
     run: u8,
     restarts: u32,
     /// The newest fatal line in the journal.
@@ -26,7 +26,7 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let steady = SteadyCause::new(Duration::from_secs(120));
+        let steady = CrashLoopCause::new(Duration::from_secs(120));
         let mut node = Self { driver: Driver::new(judge()), steady, run: 1, restarts: 0, fatal: None, last: well() };
         node.works(5);
         node
@@ -39,15 +39,15 @@ impl Node {
     /// Returns the findings for the outdated sample, and for a new one.
     fn enter(&mut self, word: UnitWord, sample: Sample) -> [Finding; 2] {
         let state = self.unit(word);
-        if self.driver.history.follow(&state) {
+        if self.driver.history.follow_unit(&state) {
             self.steady.forget();
         }
 
-        let unit = Unit { state: &state, since: at(20_000), exit_zero: ExitZero::Operator };
-        let outdated = self.driver.judge.finding(sample.at, &self.last, unit, &self.driver.history);
+        let unit = ObservedUnit { state: &state, since: at(20_000), exit_zero: ExitZero::Operator };
+        let outdated = self.driver.judge.classify(sample.at, &self.last, unit, &self.driver.history);
         self.last = Sample { run: Some(run(self.run)), fatal: self.fatal.clone(), ..sample };
         let new = self.driver.sample(&self.last, &state);
-        [self.steady.apply(at(0), &outdated, true), self.steady.apply(at(0), &new, false)]
+        [self.steady.finding_to_show(at(0), &outdated, true), self.steady.finding_to_show(at(0), &new, false)]
     }
 
     fn starts(&mut self, is_automatic: bool) -> [Finding; 2] {
@@ -72,7 +72,7 @@ impl Node {
     }
 
     fn digest(&self, finding: &Finding) -> Digest {
-        reading(finding, &self.last, &self.unit(UnitWord::AutoRestart), ExitZero::Operator, at(0)).digest
+        reading_to_sign(finding, &self.last, &self.unit(UnitWord::AutoRestart), ExitZero::Operator, at(0)).digest
     }
 }
 
@@ -160,7 +160,7 @@ fn within_a_crash_loop_the_cause_is_steady_and_only_an_exit_asks_for_a_step() {
             assert_eq!(node.digest(finding), node.digest(&first), "{finding}");
 
             let is_before_sample_of_exit = index % 4 == 2;
-            assert!(finding.act == Act::None || !is_before_sample_of_exit, "{finding}");
+            assert!(finding.act == RuleAction::None || !is_before_sample_of_exit, "{finding}");
         }
     }
 }
@@ -207,7 +207,7 @@ fn a_crash_loop_whose_line_never_repeats_keeps_its_old_cause_for_one_exit_only()
 #[test]
 fn agents_sign_the_same_digest_for_the_same_fault_only() {
     let digest = |sample: Sample| {
-        reading(&found(&sample), &sample, &unit(UnitWord::Active), ExitZero::Operator, sample.at).digest
+        reading_to_sign(&found(&sample), &sample, &unit(UnitWord::Active), ExitZero::Operator, sample.at).digest
     };
     assert_eq!(digest(silent()), digest(Sample { at: at(10_001), ..silent() }));
     assert_ne!(digest(silent()), digest(Sample { kubelet: Probe::TimedOut, ..well() }));

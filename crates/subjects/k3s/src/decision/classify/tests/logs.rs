@@ -2,10 +2,10 @@
 
 use super::super::*;
 use super::bench::*;
-use crate::decision::verdict::reading;
+use crate::decision::verdict::reading_to_sign;
 use crate::diagnose::input;
 use crate::log::{ErrorLine, RunLog};
-use crate::settings::Role;
+use crate::settings::NodeRole;
 use proptest::prelude::*;
 
 const LOGS: &str = include_str!("../../../../../../../tests/fixtures/k3s/logs.toml");
@@ -20,11 +20,11 @@ pub(super) fn fixture(name: &str) -> Vec<String> {
 /// invocation `number`.
 pub(super) fn logged(base: &Sample, number: u8, lines: &[String], times: usize) -> Sample {
     let text = (lines.join("\n") + "\n").repeat(times);
-    let log = input::read(text.as_bytes()).unwrap().runs.pop().unwrap().log;
+    let log = input::read_saved_log(text.as_bytes()).unwrap().runs.pop().unwrap().log;
     Sample { log: Some((run(number).invocation, log)), ..base.clone() }
 }
 
-fn driver(role: Role) -> Driver {
+fn driver(role: NodeRole) -> Driver {
     Driver::new(judge_of(role))
 }
 
@@ -42,7 +42,7 @@ pub(super) fn ended(number: u8) -> Sample {
 
 #[track_caller]
 fn assert_pages(finding: &Finding, rule: &str, quoted: &str) {
-    assert_eq!((&*finding.row, finding.act, finding.page), (rule, Act::None, true), "{finding}");
+    assert_eq!((&*finding.row, finding.act, finding.page), (rule, RuleAction::None, true), "{finding}");
     // A page shows only the start of the detail, so the quoted text must be in that part.
     assert!(zeta_bft_untrusted::line(&finding.detail).contains(quoted), "{finding}");
 }
@@ -53,17 +53,17 @@ fn a_stuck_k3s_start_pages_instead_of_restarting_if_the_log_repeats_a_known_erro
     let server = Sample { livez: not_ready.clone(), readyz: not_ready, others: (2, 0), ..well() };
     let agent = Sample { kubelet: Probe::Refused, others: (2, 0), ..worker() };
     for (name, role, sample, rule, quoted) in [
-        ("node-password-rejected", Role::Agent, &agent, "token-or-password", "Node password rejected"),
-        ("not-etcd-member", Role::Server, &server, "etcd-membership", "expect: node-1"),
-        ("etcd-quota-really-full", Role::Server, &server, "etcd-quota-used-up", "alarm:NOSPACE"),
-        ("etcd-does-not-start", Role::Server, &server, "datastore-unavailable", "connection refused"),
+        ("node-password-rejected", NodeRole::Agent, &agent, "token-or-password", "Node password rejected"),
+        ("not-etcd-member", NodeRole::Server, &server, "etcd-membership", "expect: node-1"),
+        ("etcd-quota-really-full", NodeRole::Server, &server, "etcd-quota-used-up", "alarm:NOSPACE"),
+        ("etcd-does-not-start", NodeRole::Server, &server, "datastore-unavailable", "connection refused"),
     ] {
         let starting = unit(UnitWord::Activating);
-        assert_eq!(driver(role).samples(4, sample, &starting).act, Act::Restart);
+        assert_eq!(driver(role).samples(4, sample, &starting).act, RuleAction::Restart);
         assert_pages(&driver(role).samples(4, &logged(sample, 1, &fixture(name), 5), &starting), rule, quoted);
         assert_eq!(
             driver(role).samples(4, &logged(sample, 2, &fixture(name), 5), &starting).act,
-            Act::Restart,
+            RuleAction::Restart,
             "another run"
         );
         let young = Sample { age: Some(Duration::from_secs(30)), ..sample.clone() };
@@ -80,7 +80,8 @@ fn a_start_gets_advice_for_an_error_that_it_keeps_repeating() {
     let young = Sample { age: Some(Duration::from_secs(200)), ..silent() };
 
     for (times, has_advice) in [(1, false), (10, true)] {
-        let finding = driver(Role::Server).samples(4, &logged(&young, 1, &line, times), &unit(UnitWord::Activating));
+        let finding =
+            driver(NodeRole::Server).samples(4, &logged(&young, 1, &line, times), &unit(UnitWord::Activating));
         assert_eq!((&*finding.row, finding.page), ("starting", false));
         assert_eq!(finding.says.contains("etcd cannot reach another member"), has_advice, "{finding}");
     }
@@ -89,7 +90,8 @@ fn a_start_gets_advice_for_an_error_that_it_keeps_repeating() {
 #[test]
 fn an_active_worker_that_has_not_joined_pages_with_its_error() {
     let sample = Sample { kubelet: Probe::Refused, kube_proxy: Probe::Refused, ..worker() };
-    let found = |name| driver(Role::Agent).samples(4, &logged(&sample, 1, &fixture(name), 1), &unit(UnitWord::Active));
+    let found =
+        |name| driver(NodeRole::Agent).samples(4, &logged(&sample, 1, &fixture(name), 1), &unit(UnitWord::Active));
     assert_pages(&found("agent-cannot-reach-server"), "servers-unreachable", "failed to get CA certs");
     assert_pages(&found("unknown-retry-loop"), "kubelet-refuses", "403 Forbidden");
 }
@@ -99,16 +101,17 @@ fn a_disconnected_worker_is_not_healthy() {
     let active = unit(UnitWord::Active);
     for probe in [Probe::Refused, Probe::TimedOut, Probe::Stranger, Probe::Status { code: 503, said: String::new() }] {
         let sample = Sample { api_query: Some(probe), ..worker() };
-        assert_pages(&driver(Role::Agent).samples(4, &sample, &active), "api-unreachable", "the API query");
+        assert_pages(&driver(NodeRole::Agent).samples(4, &sample, &active), "api-unreachable", "the API query");
     }
-    let by_log = driver(Role::Agent).samples(4, &logged(&worker(), 1, &fixture("worker-cut-off"), 3), &active);
+    let by_log = driver(NodeRole::Agent).samples(4, &logged(&worker(), 1, &fixture("worker-cut-off"), 3), &active);
     assert_pages(&by_log, "node-status-failing", "node status");
     assert_eq!(
-        driver(Role::Agent).samples(4, &logged(&worker(), 1, &fixture("worker-cut-off"), 1), &active).row,
+        driver(NodeRole::Agent).samples(4, &logged(&worker(), 1, &fixture("worker-cut-off"), 1), &active).row,
         "well"
     );
-    let hung_server = driver(Role::Server).samples(4, &logged(&silent(), 1, &fixture("worker-cut-off"), 3), &active);
-    assert_eq!(hung_server.act, Act::Restart);
+    let hung_server =
+        driver(NodeRole::Server).samples(4, &logged(&silent(), 1, &fixture("worker-cut-off"), 3), &active);
+    assert_eq!(hung_server.act, RuleAction::Restart);
     assert!(hung_server.detail.contains("node status"), "{hung_server}");
 }
 
@@ -120,7 +123,7 @@ fn an_etcd_quota_panic_gets_one_restart_and_then_a_page() {
         let sample = logged(&ended(number), number, std::slice::from_ref(&line), 1);
         driver.samples(2, &Sample { fatal: words(number, &line), ..sample }, &of_run(number, UnitWord::Failed))
     };
-    assert_eq!(crash(1).act, Act::Restart);
+    assert_eq!(crash(1).act, RuleAction::Restart);
     assert_pages(&crash(2), "etcd-quota-used-up", "database space exceeded");
 }
 
@@ -131,7 +134,7 @@ fn a_nospace_alarm_pages_although_every_probe_passes_and_clears_when_the_errors_
         let log =
             RunLog { errors: vec![ErrorLine { line, count: 9, age: Duration::from_secs(age) }], ..RunLog::default() };
         let sample = Sample { log: Some((run(1).invocation, log)), ..well() };
-        driver(Role::Server).samples(4, &sample, &unit(UnitWord::Active))
+        driver(NodeRole::Server).samples(4, &sample, &unit(UnitWord::Active))
     };
     assert_pages(&found(10), "etcd-quota-used-up", "database space exceeded");
     assert_eq!(found(61).row, "well");
@@ -165,7 +168,7 @@ fn healthy_periods_between_crashes_do_not_reset_the_crash_count() {
     assert_pages(&found[6].1, "crash-loop", "crashed 7 times in 4 min");
     let up = &found[6].0;
     assert_pages(up, "crashed-recently", "crashed 6 times");
-    assert!(reading(up, &well(), &unit(UnitWord::Active), ExitZero::Operator, at(0)).reason.calls_human());
+    assert!(reading_to_sign(up, &well(), &unit(UnitWord::Active), ExitZero::Operator, at(0)).reason.calls_human());
     assert!(crashes(7, 3600, &[]).iter().all(|(up, down)| !up.page && !down.page), "one crash an hour");
 }
 
@@ -201,9 +204,9 @@ fn crashes_that_no_sample_saw_are_counted_but_manual_restarts_are_not() {
 #[test]
 fn misconfigured_probes_cause_a_page_and_prevent_every_repair_except_that_of_a_crash() {
     let wrong = |base| Sample { mismatches: vec!["api is wrong".into()], ..base };
-    let found = driver(Role::Server).samples(4, &wrong(silent()), &unit(UnitWord::Active));
+    let found = driver(NodeRole::Server).samples(4, &wrong(silent()), &unit(UnitWord::Active));
     assert_pages(&found, "probe-config-mismatch", "api is wrong");
-    assert_eq!(driver(Role::Server).sample(&wrong(ended(1)), &unit(UnitWord::Failed)).act, Act::Restart);
+    assert_eq!(driver(NodeRole::Server).sample(&wrong(ended(1)), &unit(UnitWord::Failed)).act, RuleAction::Restart);
 }
 
 #[test]
@@ -213,14 +216,14 @@ fn a_closed_api_port_causes_a_restart_only_if_it_answered_before() {
     let active = unit(UnitWord::Active);
     assert_pages(&driver.samples(4, &refused, &active), "api-port-closed", "refused every connection");
     driver.sample(&well(), &active);
-    assert_eq!(driver.samples(4, &refused, &active).act, Act::Restart);
+    assert_eq!(driver.samples(4, &refused, &active).act, RuleAction::Restart);
 }
 
 #[test]
 fn an_empty_node_password_pages_and_vetoes_a_restart() {
     for sample in [well(), silent()] {
         let sample = Sample { empty_password: true, ..sample };
-        let found = driver(Role::Server).samples(4, &sample, &unit(UnitWord::Active));
+        let found = driver(NodeRole::Server).samples(4, &sample, &unit(UnitWord::Active));
         assert_pages(&found, "empty-node-password", "/etc/rancher/node/password");
     }
 }
@@ -238,7 +241,7 @@ fn an_operators_rule_that_matches_an_error_line_can_block_a_repair_but_not_start
     let on_exit = rule("unit = \"auto-restart\", fatal = 'proxy down'", "class = \"CRASH\"\nact = \"restart\"");
     assert_eq!(found(on_exit, &ended(1), UnitWord::AutoRestart).row, "systemd-restarts-it");
     let repairing = rule("log = 'proxy down'", "class = \"BROKEN\"\nact = \"restart\"");
-    let error = crate::settings::rules::parse::file(&repairing, "rules").unwrap_err();
+    let error = crate::settings::rules::parse::parse_rules_file(&repairing, "rules").unwrap_err();
     assert!(error.to_string().contains("must not cause a repair"), "{error}");
 }
 
@@ -260,7 +263,7 @@ proptest! {
         let errors = lines.iter().map(|line| ErrorLine { line: line.clone(), count: 5, age: Duration::ZERO }).collect();
         let log = RunLog { errors, last_error: lines.first().cloned(), ..RunLog::default() };
         let logging = Sample { log: Some((run(1).invocation, log)), ..sample.clone() };
-        let [with, without] = [logging, sample].map(|sample| driver(Role::Server).samples(4, &sample, &unit(word)));
-        prop_assert!(with.act == Act::None || with.act == without.act, "{with}");
+        let [with, without] = [logging, sample].map(|sample| driver(NodeRole::Server).samples(4, &sample, &unit(word)));
+        prop_assert!(with.act == RuleAction::None || with.act == without.act, "{with}");
     }
 }

@@ -3,10 +3,10 @@
 use super::super::*;
 use super::bench::*;
 use super::logs::{fixture, logged};
-use crate::collector::report::containerd::{Runtime, State};
-use crate::probes::flannel::{LostLink, Obstacle};
+use crate::collector::report::containerd::{ContainerdFacts, ContainerdState};
+use crate::probes::flannel::{LostLink, RestartObstacle};
 
-fn lost(seconds: u64, obstacle: Option<Obstacle>) -> Sample {
+fn lost(seconds: u64, obstacle: Option<RestartObstacle>) -> Sample {
     let link = LostLink { name: "flannel.1".into(), lasted: Duration::from_secs(seconds), obstacle };
     Sample { lost_link: Some(link), ..well() }
 }
@@ -17,19 +17,19 @@ fn a_lost_flannel_link_gets_a_restart_once_flannel_has_had_time_to_recreate_it()
     assert!(finding.row == "flannel-link-lost" && finding.is_votable(), "{finding}");
 
     assert_eq!(found(&lost(119, None)).row, "well");
-    assert_eq!(found(&Sample { age: Some(Duration::from_secs(5)), ..lost(120, None) }).act, Act::None);
+    assert_eq!(found(&Sample { age: Some(Duration::from_secs(5)), ..lost(120, None) }).act, RuleAction::None);
     assert_eq!(found(&logged(&well(), 1, &fixture("flannel-parent-recreated"), 9)).row, "well");
 }
 
 #[test]
 fn a_lost_flannel_link_only_pages_if_k3s_could_not_start_again() {
     for sample in [
-        lost(120, Some(Obstacle::NoDefaultRoute)),
+        lost(120, Some(RestartObstacle::NoDefaultRoute)),
         Sample { api_query: Some(Probe::TimedOut), ..lost(120, None) },
         Sample { empty_password: true, ..lost(120, None) },
     ] {
         let finding = found(&sample);
-        assert_eq!((finding.act, finding.page), (Act::None, true), "{finding}");
+        assert_eq!((finding.act, finding.page), (RuleAction::None, true), "{finding}");
     }
 }
 
@@ -52,14 +52,18 @@ fn a_server_that_lacks_its_node_ip_is_not_taken_for_one_that_has_moved() {
 fn an_agent_in_another_network_namespace_does_not_report_a_lost_link() {
     let refused = Sample { ping: Probe::Refused, livez: Probe::Refused, readyz: Probe::Refused, ..lost(120, None) };
     let finding = found(&Sample { kubelet: Probe::Refused, kube_proxy: Probe::Refused, ..refused });
-    assert!(finding.act == Act::None && !finding.row.starts_with("flannel"), "{finding}");
+    assert!(finding.act == RuleAction::None && !finding.row.starts_with("flannel"), "{finding}");
 }
 
 #[test]
 fn a_webhook_that_blocks_the_node_pages_although_every_probe_passes() {
     let lines = fixture("longhorn-webhook-deadlock");
     let finding = found(&logged(&well(), 1, &lines, 3));
-    assert_eq!((&*finding.row, finding.act, finding.page), ("webhook-blocks-node", Act::None, true), "{finding}");
+    assert_eq!(
+        (&*finding.row, finding.act, finding.page),
+        ("webhook-blocks-node", RuleAction::None, true),
+        "{finding}"
+    );
 
     assert_eq!(found(&logged(&well(), 1, &lines, 1)).row, "well");
     let of_pod = "E0102 1 x.go:9] failed to create pod on node w2: failed calling webhook".to_owned();
@@ -68,8 +72,8 @@ fn a_webhook_that_blocks_the_node_pages_although_every_probe_passes() {
 
 #[test]
 fn a_failing_webhook_does_not_veto_the_repair_of_what_may_make_it_fail() {
-    let hung = Runtime {
-        state: State::TimedOut,
+    let hung = ContainerdFacts {
+        state: ContainerdState::TimedOut,
         was_ready: true,
         failing_for: Duration::from_secs(120),
         failure: None,
@@ -82,7 +86,7 @@ fn a_failing_webhook_does_not_veto_the_repair_of_what_may_make_it_fail() {
         Sample { runtime: Some(hung), node_ready: Some(false), ..well() },
     ] {
         let finding = found(&logged(&sample, 1, &fixture("longhorn-webhook-deadlock"), 3));
-        assert_eq!(finding.act, Act::Restart, "{finding}");
+        assert_eq!(finding.act, RuleAction::Restart, "{finding}");
     }
 }
 
@@ -98,7 +102,7 @@ fn a_minor_line_is_quoted_only_if_k3s_fails_with_no_other_error_and_it_vetoes_no
         r#"time="2027-01-03T01:28:04Z" level=info msg="error in remotedialer server [400]: websocket: close 1006 (abnormal closure): unexpected EOF""#,
     ] {
         let alone = found(&logged(&silent(), 1, &[line.into()], 9));
-        assert_eq!((log_line(&alone), alone.act), (Some(line), Act::Restart));
+        assert_eq!((log_line(&alone), alone.act), (Some(line), RuleAction::Restart));
         assert_eq!(log_line(&found(&logged(&silent(), 1, &[ERROR.into(), line.into(), line.into()], 2))), Some(ERROR));
         assert_eq!(found(&logged(&well(), 1, &[line.into()], 9)), found(&well()));
     }

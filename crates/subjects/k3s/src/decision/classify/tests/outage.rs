@@ -4,13 +4,13 @@
 use super::super::*;
 use super::bench::*;
 use super::logs::of_run;
-use crate::collector::report::Restartable;
-use crate::decision::restart_trial::Policy;
+use crate::collector::report::RestartFacts;
+use crate::decision::restart_trial::TrialRestartPolicy;
 use crate::decision::{Decider, Decision};
-use crate::diagnose::{Scene, diagnose, input};
-use crate::log::Tally;
-use crate::probes::sample::Prospects;
-use crate::settings::Role;
+use crate::diagnose::{DiagnosisScenario, diagnose, input};
+use crate::log::ErrorTally;
+use crate::probes::sample::RestartProspects;
+use crate::settings::NodeRole;
 use std::collections::VecDeque;
 
 const REMOVED: &str = "ERRO[0001] the member has been permanently removed from the cluster";
@@ -37,18 +37,18 @@ struct Server {
     decider: Decider,
     unit: UnitState,
     unread: VecDeque<(u64, String)>,
-    tally: Tally,
+    tally: ErrorTally,
     now: u64,
 }
 
 impl Server {
     fn logging(lines: &[(u64, &str)]) -> Self {
-        let policy = Policy { wait: Duration::from_mins(5), has_fleet: false };
+        let policy = TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false };
         Self {
-            decider: Decider::new(&K3sConfig::new(Role::Server), policy),
+            decider: Decider::new(&K3sConfig::new(NodeRole::Server), policy),
             unit: unit(UnitWord::Active),
             unread: lines.iter().map(|(second, line)| (*second, (*line).to_owned())).collect(),
-            tally: Tally::default(),
+            tally: ErrorTally::default(),
             now: lines.first().map_or(0, |(second, _)| *second),
         }
     }
@@ -64,16 +64,16 @@ impl Server {
             self.now += 5;
             while self.unread.front().is_some_and(|(second, _)| *second <= self.now) {
                 let (second, line) = self.unread.pop_front().unwrap();
-                self.tally.push(&line, Duration::from_secs(second), None);
+                self.tally.add_line(&line, Duration::from_secs(second), None);
             }
 
             let run = self.unit.incarnation;
             let log = Some((run.invocation, self.tally.summary(Duration::from_secs(self.now))));
             let sample = Sample { at: at(self.now), run: Some(run), log, ..probes.clone() };
-            let restartable = Ok(Restartable { has_peers: false, is_server: true });
-            let prospects = Prospects { restartable, restores_cni_file: false, own_address: None };
+            let restartable = Ok(RestartFacts { has_peers: false, is_server: true });
+            let prospects = RestartProspects { restartable, restores_cni_file: false, own_address: None };
 
-            self.decider.follow(&self.unit);
+            self.decider.follow_unit(&self.unit);
             let decision = decide(&mut self.decider, &sample, &self.unit, prospects);
             let response = |finding: &Finding| (finding.verdict, finding.act, finding.page);
             assert_eq!(response(&decision.shown), response(&decision.finding), "only the words may change");
@@ -115,12 +115,12 @@ fn an_error_from_before_the_outage_keeps_its_veto() {
     server.until(60, &well());
 
     let shown = server.until(300, &failing("informer-sync")).shown;
-    assert_eq!(shown.act, Act::None);
+    assert_eq!(shown.act, RuleAction::None);
     assert!(
         shown.says.contains("fails /readyz. It is not restarted yet") && shown.detail.contains("locked"),
         "{shown}"
     );
-    assert_eq!(server.until(320, &failing("informer-sync")).shown.act, Act::Restart);
+    assert_eq!(server.until(320, &failing("informer-sync")).shown.act, RuleAction::Restart);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_named_cause_ends_with_its_outage_or_a_start_by_hand() {
 fn a_named_cause_does_not_prolong_its_veto() {
     let shown = Server::logging(&[(0, DISK)]).until(80, &silent()).shown;
 
-    assert_eq!((&*shown.row, shown.act), ("api-silent", Act::Restart));
+    assert_eq!((&*shown.row, shown.act), ("api-silent", RuleAction::Restart));
 }
 
 #[test]
@@ -221,8 +221,8 @@ fn a_slow_server_pages_about_its_own_port_only_if_requests_keep_failing() {
 }
 
 fn diagnosed(text: &str) -> Finding {
-    let log = input::read(text.as_bytes()).unwrap();
-    let scene = Scene::infer(None, None, &log);
+    let log = input::read_saved_log(text.as_bytes()).unwrap();
+    let scene = DiagnosisScenario::infer(None, None, &log);
     diagnose(&K3sConfig::new(scene.role), scene.state, &log.runs)
 }
 

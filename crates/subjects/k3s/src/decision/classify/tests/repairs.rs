@@ -13,9 +13,9 @@ const SHUTDOWN: &str =
 #[test]
 fn an_unsynchronised_clock_blocks_the_restart_of_a_hang_only_before_the_certificates_start() {
     for (certificates_start, rule, act) in [
-        (Some(UNIX), "api-silent", Act::Restart),
-        (Some(UNIX + 1), "clock-unsynchronised", Act::None),
-        (None, "clock-unsynchronised", Act::None),
+        (Some(UNIX), "api-silent", RuleAction::Restart),
+        (Some(UNIX + 1), "clock-unsynchronised", RuleAction::None),
+        (None, "clock-unsynchronised", RuleAction::None),
     ] {
         let finding = found(&Sample { clock_synchronised: Some(false), certificates_start, ..silent() });
         assert_eq!((&*finding.row, finding.act), (rule, act), "{certificates_start:?}");
@@ -24,7 +24,7 @@ fn an_unsynchronised_clock_blocks_the_restart_of_a_hang_only_before_the_certific
 
 #[test]
 fn a_planned_restart_needs_a_synchronised_clock() {
-    for (is_synchronised, act) in [(true, Act::PlannedRestart), (false, Act::None)] {
+    for (is_synchronised, act) in [(true, RuleAction::PlannedRestart), (false, RuleAction::None)] {
         let mut sample = Sample { clock_synchronised: Some(is_synchronised), certificates_start: Some(0), ..well() };
         sample.certificates[0].not_after = UNIX + DAY;
 
@@ -42,7 +42,7 @@ fn a_key_that_does_not_load_is_named_and_is_moved_aside_only_if_it_is_empty() {
         assert!(finding.row == "key-unreadable" && finding.page && finding.is_vetoed, "{finding}");
         assert!(zeta_bft_untrusted::line(&finding.detail).contains(KEY), "{finding}");
 
-        assert_eq!(Driver::new(judge()).samples(4, &empty, &unit(word)).act, Act::MoveAside);
+        assert_eq!(Driver::new(judge()).samples(4, &empty, &unit(word)).act, RuleAction::MoveAside);
     }
 }
 
@@ -51,9 +51,9 @@ fn an_exit_with_zero_quotes_the_shutdown_request_whether_or_not_it_is_repaired()
     let state = UnitState { activity: Activity::Inactive, last_exit: LastExit::Code(0), ..unit(UnitWord::Active) };
     let sample = Sample { age: None, fatal: words(1, SHUTDOWN), ..silent() };
 
-    for (exit_zero, act) in [(ExitZero::Operator, Act::None), (ExitZero::Fault, Act::Restart)] {
-        let unit = Unit { state: &state, since: at(0), exit_zero };
-        let finding = judge().finding(sample.at, &sample, unit, &History::default());
+    for (exit_zero, act) in [(ExitZero::Operator, RuleAction::None), (ExitZero::Fault, RuleAction::Restart)] {
+        let unit = ObservedUnit { state: &state, since: at(0), exit_zero };
+        let finding = judge().classify(sample.at, &sample, unit, &SampleHistory::default());
 
         assert_eq!(finding.act, act);
         assert!(finding.detail.contains("Shutdown request received: containerd exited"), "{finding}");

@@ -4,8 +4,8 @@ use super::super::*;
 use super::bench::*;
 use crate::collector::certificates::Certificate;
 use crate::decision::conditions::failed_checks;
-use crate::settings::Role;
-use crate::settings::rules::BUILT_IN;
+use crate::settings::NodeRole;
+use crate::settings::rules::BUILT_IN_RULES;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::cpu::Kept;
@@ -124,7 +124,7 @@ impl Recorded {
 fn every_sample_fixture_produces_the_expected_finding() {
     let Samples { sample: recorded } = toml::from_str(SAMPLES).unwrap();
     for recorded in recorded {
-        let role = if recorded.role == "agent" { Role::Agent } else { Role::Server };
+        let role = if recorded.role == "agent" { NodeRole::Agent } else { NodeRole::Server };
         let mut driver = Driver::new(judge_of(role));
         let finding = driver.samples(4, &recorded.sample(), &unit(recorded.word()));
         let class = finding.class.map(|class| class.as_str().to_owned());
@@ -222,7 +222,7 @@ fn a_known_fatal_line_vetoes_every_restart_rule() {
             assert_eq!(theirs.row, "ours", "{text}");
             continue;
         }
-        let act = if COPIED.contains(&rule.as_str()) { Act::CopyAside } else { Act::None };
+        let act = if COPIED.contains(&rule.as_str()) { RuleAction::CopyAside } else { RuleAction::None };
         for found in [ours, theirs] {
             assert_eq!((&found.row, found.act, found.page), (&rule, act, true), "{text}\n{found}");
             assert_eq!((found.class, found.withheld.as_ref()), (Some(FaultClass::Environment), None), "{text}");
@@ -306,7 +306,8 @@ fn a_start_is_restarted_after_15_minutes_only_if_the_datastore_is_healthy() {
 
 #[test]
 fn every_built_in_rule_is_valid_and_covered_by_a_test() {
-    let rules = crate::settings::rules::parse::file(BUILT_IN, "faults.toml").unwrap_or_else(|error| panic!("{error}"));
+    let rules = crate::settings::rules::parse::parse_rules_file(BUILT_IN_RULES, "faults.toml")
+        .unwrap_or_else(|error| panic!("{error}"));
     assert!(rules.len() > 30);
 
     let Samples { sample: samples } = toml::from_str(SAMPLES).unwrap();
@@ -358,7 +359,11 @@ fn every_built_in_rule_is_valid_and_covered_by_a_test() {
             "nothing reaches {}",
             rule.name
         );
-        assert!(rule.act == Act::None || !rule.page || rule.class == Some(FaultClass::Environment), "{}", rule.name);
+        assert!(
+            rule.act == RuleAction::None || !rule.page || rule.class == Some(FaultClass::Environment),
+            "{}",
+            rule.name
+        );
     }
 }
 
@@ -391,7 +396,7 @@ fn failed_checks_are_read_only_from_a_5xx_body() {
 fn a_failing_datastore_vetoes_a_restart_when_other_checks_fail_too() {
     let said = "[-]etcd failed: reason withheld\n[-]poststarthook/x failed: reason withheld\nreadyz check failed\n";
     let finding = found(&Sample { readyz: Probe::Status { code: 500, said: said.into() }, ..well() });
-    assert_eq!((finding.row.as_str(), finding.act), ("datastore-fails-too", Act::None), "{finding}");
+    assert_eq!((finding.row.as_str(), finding.act), ("datastore-fails-too", RuleAction::None), "{finding}");
 }
 
 fn refusal(code: u16, said: &str) -> Probe {
@@ -407,7 +412,7 @@ fn a_livez_failure_that_names_no_check_pages() {
             let finding = found(&Sample { livez: refused.clone(), readyz, ..well() });
             let class = Some(FaultClass::Unknown);
             assert_eq!((finding.row.as_str(), finding.class, finding.page), (rule, class, true), "{finding}");
-            assert_eq!((finding.act, finding.withheld.as_ref()), (Act::None, None), "{finding}");
+            assert_eq!((finding.act, finding.withheld.as_ref()), (RuleAction::None, None), "{finding}");
         }
     }
     assert!(!judge().table().row(rule).unwrap().ignorable, "without it the member would be restarted");
@@ -435,7 +440,7 @@ fn an_unreachable_kms_causes_no_restart() {
                 let finding = Driver::new(judge).samples(4, &sample, &unit(word));
                 let class = Some(FaultClass::Environment);
                 assert_eq!((finding.row.as_str(), finding.class, finding.page), ("kms-away", class, true), "{finding}");
-                assert_eq!((finding.act, finding.withheld.as_ref()), (Act::None, None), "{finding}");
+                assert_eq!((finding.act, finding.withheld.as_ref()), (RuleAction::None, None), "{finding}");
             }
 
             let ended = Driver::new(judge()).sample(&Sample { age: None, ..sample }, &unit(UnitWord::Failed));
@@ -449,13 +454,13 @@ fn an_unreachable_kms_causes_no_restart() {
 #[test]
 fn a_long_start_whose_probes_all_pass_is_not_restarted() {
     let off = || Sample { ping: Probe::Off, livez: Probe::Off, readyz: Probe::Off, ..well() };
-    for (role, sample) in [(Role::Server, well()), (Role::Agent, off())] {
+    for (role, sample) in [(NodeRole::Server, well()), (NodeRole::Agent, off())] {
         let starts = |sample| Driver::new(judge_of(role)).samples(4, &sample, &unit(UnitWord::Activating));
         let sample = Sample { others: (2, 0), ..sample };
         let finding = starts(sample.clone());
         assert_eq!((finding.row.as_str(), finding.page), ("starts-long", true), "{finding}");
         assert!(!finding.is_votable(), "{finding}");
         let fails = starts(Sample { kubelet: Probe::Refused, ..sample });
-        assert_eq!((fails.row.as_str(), fails.act), ("starts-for-ever", Act::Restart), "{fails}");
+        assert_eq!((fails.row.as_str(), fails.act), ("starts-for-ever", RuleAction::Restart), "{fails}");
     }
 }

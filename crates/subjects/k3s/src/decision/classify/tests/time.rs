@@ -3,9 +3,9 @@
 use super::super::*;
 use super::bench::*;
 use crate::collector::certificates::Certificate;
-use crate::decision::verdict::reading;
-use crate::settings::Role;
-use crate::settings::schedule::{Turn, Window};
+use crate::decision::verdict::reading_to_sign;
+use crate::settings::NodeRole;
+use crate::settings::schedule::{MaintenanceWindow, RestartTurn};
 use zeta_bft_core::protocol::types::Incarnation;
 
 #[test]
@@ -30,14 +30,14 @@ fn a_vote_needs_enough_consecutive_failed_samples() {
 fn a_probe_that_could_not_run_makes_the_verdict_unknown_and_is_named_as_the_reason() {
     // If a probe could not run, no restart may follow, even with an operator rule that restarts on any failure.
     let rules = "[[faults]]\nname = \"ours\"\nwhen = { any = \"fails\" }\nclass = \"BROKEN\"\nact = \"restart\"\nsays = \"Ours.\"";
-    for port in Port::ALL {
+    for port in EndpointWord::ALL {
         let mut sample = silent();
         let probe = match port {
-            Port::Ping => &mut sample.ping,
-            Port::Livez => &mut sample.livez,
-            Port::Readyz => &mut sample.readyz,
-            Port::Kubelet => &mut sample.kubelet,
-            Port::KubeProxy => &mut sample.kube_proxy,
+            EndpointWord::Ping => &mut sample.ping,
+            EndpointWord::Livez => &mut sample.livez,
+            EndpointWord::Readyz => &mut sample.readyz,
+            EndpointWord::Kubelet => &mut sample.kubelet,
+            EndpointWord::KubeProxy => &mut sample.kube_proxy,
         };
         *probe = Probe::Unable("no CA file".into());
         let finding = Driver::new(judge_with(rules)).samples(5, &sample, &unit(UnitWord::Active));
@@ -93,8 +93,8 @@ fn a_crash_is_reported_only_from_a_sample_taken_after_the_exit() {
     let state = unit(UnitWord::Failed);
     let sample = well();
     let judged = |since| {
-        let unit = Unit { state: &state, since, exit_zero: ExitZero::Operator };
-        judge().finding(sample.at + Duration::from_secs(9), &sample, unit, &History::default())
+        let unit = ObservedUnit { state: &state, since, exit_zero: ExitZero::Operator };
+        judge().classify(sample.at + Duration::from_secs(9), &sample, unit, &SampleHistory::default())
     };
     let too_old = judged(sample.at + Duration::from_millis(1));
     assert_eq!((too_old.withheld, too_old.reason), (Some(Withheld::TooOld), Reason::CannotSee));
@@ -110,12 +110,12 @@ fn a_fatal_looking_line_sampled_while_k3s_still_ran_is_ignored() {
     assert_eq!(found(&sample).row, "api-silent", "a hung k3s is still repaired");
     let state = unit(UnitWord::Failed);
     let judged = |since| {
-        let unit = Unit { state: &state, since, exit_zero: ExitZero::Operator };
-        judge().finding(sample.at + Duration::from_secs(9), &sample, unit, &History::default())
+        let unit = ObservedUnit { state: &state, since, exit_zero: ExitZero::Operator };
+        judge().classify(sample.at + Duration::from_secs(9), &sample, unit, &SampleHistory::default())
     };
     let too_old = judged(sample.at + Duration::from_millis(1));
-    assert_eq!((too_old.withheld, too_old.act), (Some(Withheld::TooOld), Act::None));
-    assert_eq!(judged(sample.at).act, Act::CopyAside, "a sample after the exit has the cause");
+    assert_eq!((too_old.withheld, too_old.act), (Some(Withheld::TooOld), RuleAction::None));
+    assert_eq!(judged(sample.at).act, RuleAction::CopyAside, "a sample after the exit has the cause");
 }
 
 #[test]
@@ -135,10 +135,14 @@ fn the_same_fatal_line_after_a_restart_stops_further_repairs() {
     };
     let (sample, state) = ended(1, 1);
     let first = driver.sample(&sample, &state);
-    assert_eq!((first.row.as_str(), first.act), ("ended", Act::Restart), "{first}");
+    assert_eq!((first.row.as_str(), first.act), ("ended", RuleAction::Restart), "{first}");
     let (sample, state) = ended(2, 9);
     let second = driver.sample(&sample, &state);
-    assert_eq!((second.row.as_str(), second.act, second.page), ("same-fatal-again", Act::None, true), "{second}");
+    assert_eq!(
+        (second.row.as_str(), second.act, second.page),
+        ("same-fatal-again", RuleAction::None, true),
+        "{second}"
+    );
     // A custom `[[faults]]` rule behaves the same: when k3s exits again with the same fatal line, it pages instead of
     // requesting another restart.
     let mut driver = Driver::new(judge_with(
@@ -164,7 +168,7 @@ fn a_failed_certificate_renewal_causes_no_second_restart() {
     let (sample, state) = soon(2, 20);
     let again = driver.samples(3, &sample, &state);
     assert!(matches!(again.withheld, Some(Withheld::CameBack { .. })), "{again}");
-    assert_eq!((again.class, again.act, again.page), (None, Act::None, true));
+    assert_eq!((again.class, again.act, again.page), (None, RuleAction::None, true));
     assert!(!again.is_votable() && again.noted().asked.is_none(), "{again}");
     let (sample, state) = soon(2, 10);
     assert!(driver.samples(3, &sample, &state).is_votable(), "another certificate is another cause");
@@ -178,7 +182,7 @@ fn an_agent_one_sample_behind_requests_no_second_renewal_restart() {
     let mut driver = Driver::new(judge());
     assert!(!driver.samples(2, &soon(1), &state(1)).is_votable());
     let again = driver.samples(3, &soon(2), &state(2));
-    assert_eq!((again.class, again.act, again.page), (None, Act::None, true), "{again}");
+    assert_eq!((again.class, again.act, again.page), (None, RuleAction::None, true), "{again}");
 }
 
 #[test]
@@ -187,7 +191,7 @@ fn a_certificate_that_a_restart_did_not_renew_pages_and_leaves_k3s_repairable() 
     let soon = |number, sample: Sample| Sample { certificates: certificates.clone(), run: Some(run(number)), ..sample };
     let state = |number| UnitState { incarnation: run(number), ..unit(UnitWord::Active) };
     let signed = |finding: &Finding, sample: &Sample| {
-        let reading = reading(finding, sample, &state(2), ExitZero::Operator, sample.at);
+        let reading = reading_to_sign(finding, sample, &state(2), ExitZero::Operator, sample.at);
         (reading.verdict, reading.class, reading.reason)
     };
     let mut driver = Driver::new(judge());
@@ -215,11 +219,11 @@ fn a_restarted_agent_requests_no_second_restart_for_one_certificate() {
     let idle = UnitState::never_started(Incarnation::default());
     driver.sample(&Sample { run: Some(Incarnation::default()), age: None, at: at(20 * DAY - 60), ..silent() }, &idle);
     let found = driver.samples(3, &sample, &began(9));
-    assert_eq!((found.class, found.act, found.page), (None, Act::None, true), "29 days before the end: {found}");
+    assert_eq!((found.class, found.act, found.page), (None, RuleAction::None, true), "29 days before the end: {found}");
     assert!(Driver::new(judge()).samples(3, &sample, &began(11)).is_votable(), "nothing was due when it began");
     let next = Sample { run: Some(run(2)), ..sample };
     let again = driver.samples(3, &next, &UnitState { incarnation: run(2), ..began(0) });
-    assert_eq!((again.class, again.act), (None, Act::None), "after a crash it is remembered: {again}");
+    assert_eq!((again.class, again.act), (None, RuleAction::None), "after a crash it is remembered: {again}");
 }
 
 #[test]
@@ -258,7 +262,7 @@ fn an_empty_key_file_that_reappears_is_not_moved_aside_twice() {
         let finding = driver.samples(3, &sample, &state);
         assert_eq!(
             (finding.row.as_str(), finding.act),
-            ("empty-key-ended", Act::MoveAside),
+            ("empty-key-ended", RuleAction::MoveAside),
             "the empty key was never moved aside: {finding}"
         );
     }
@@ -267,9 +271,9 @@ fn an_empty_key_file_that_reappears_is_not_moved_aside_twice() {
     let (sample, state) = empty(8, "client.key");
     let again = driver.sample(&sample, &state);
     assert!(matches!(again.withheld, Some(Withheld::CameBack { .. })) && again.page, "{again}");
-    assert_eq!((again.row.as_str(), again.act), ("empty-key-ended", Act::None));
+    assert_eq!((again.row.as_str(), again.act), ("empty-key-ended", RuleAction::None));
     let (sample, state) = empty(8, "other.key");
-    assert_eq!(driver.sample(&sample, &state).act, Act::MoveAside, "another file is another cause");
+    assert_eq!(driver.sample(&sample, &state).act, RuleAction::MoveAside, "another file is another cause");
 }
 
 #[test]
@@ -349,7 +353,7 @@ fn a_kubelet_port_that_has_not_answered_since_k3s_started_causes_no_restart() {
         "a response in the previous run does not count"
     );
     let ignored = vec!["kubelet-refuses".to_owned()];
-    let judge = Judge::new(&K3sConfig { ignored, ..K3sConfig::new(Role::Server) });
+    let judge = SampleClassifier::new(&K3sConfig { ignored, ..K3sConfig::new(NodeRole::Server) });
     assert!(!Driver::new(judge).samples(4, &sample, &state).is_votable(), "left out, it is no reason either");
 }
 
@@ -368,7 +372,11 @@ fn a_damaged_datastore_is_copied_despite_a_repeated_fatal_line() {
     for number in 1..=6 {
         let (sample, state) = ended_by(number, number.into(), "database disk image is malformed");
         let finding = driver.sample(&sample, &state);
-        assert_eq!((finding.row.as_str(), finding.act), ("sqlite-damaged", Act::CopyAside), "run {number}: {finding}");
+        assert_eq!(
+            (finding.row.as_str(), finding.act),
+            ("sqlite-damaged", RuleAction::CopyAside),
+            "run {number}: {finding}"
+        );
     }
 }
 
@@ -379,14 +387,14 @@ fn a_fatal_line_from_before_the_last_k3s_start_is_not_blamed_for_a_later_exit() 
     let state = UnitState { incarnation: run(2), ..unit(UnitWord::Failed) };
     let killed = Sample { age: None, run: Some(run(2)), fatal: words(1, MALFORMED), ..silent() };
     let finding = Driver::new(judge()).sample(&killed, &state);
-    assert_eq!((finding.row.as_str(), finding.act), ("ended", Act::Restart), "{finding}");
+    assert_eq!((finding.row.as_str(), finding.act), ("ended", RuleAction::Restart), "{finding}");
     // The earlier invocation's fatal line must also be ignored if systemd reports the exit while the latest sample
     // still shows k3s running.
     let young = Sample { age: Some(Duration::from_secs(5)), ..killed.clone() };
     let finding = Driver::new(judge()).sample(&young, &state);
     assert_eq!(finding.row, "ended", "{finding}");
     let own = Sample { fatal: words(2, MALFORMED), ..killed };
-    assert_eq!(Driver::new(judge()).sample(&own, &state).act, Act::CopyAside);
+    assert_eq!(Driver::new(judge()).sample(&own, &state).act, RuleAction::CopyAside);
 }
 
 #[test]
@@ -423,7 +431,7 @@ fn an_old_fatal_line_no_longer_blocks_a_restart_once_k3s_has_been_healthy() {
     assert_eq!(driver.samples(4, &of_run(silent()), &state).row, "sqlite-damaged", "not well yet");
     assert_eq!(driver.sample(&of_run(well()), &state).row, "well");
     let hangs = driver.samples(4, &of_run(silent()), &state);
-    assert_eq!((hangs.row.as_str(), hangs.act), ("api-silent", Act::Restart), "{hangs}");
+    assert_eq!((hangs.row.as_str(), hangs.act), ("api-silent", RuleAction::Restart), "{hangs}");
     // A new agent has not seen k3s recover from the earlier fatal line. It must still ignore that line, because k3s has
     // been running for a week.
     let old = Sample { age: Some(Duration::from_secs(7 * DAY)), ..of_run(silent()) };
@@ -440,7 +448,7 @@ fn a_stuck_start_after_a_repeated_fatal_line_is_not_restarted() {
     let young = driver.samples(4, &Sample { age: Some(Duration::from_secs(200)), ..sample.clone() }, &state);
     assert_eq!((young.row.as_str(), young.page, young.withheld), ("starting", false, None), "nothing was to be done");
     let stuck = driver.samples(4, &Sample { age: Some(Duration::from_secs(1000)), others: (2, 0), ..sample }, &state);
-    assert_eq!((stuck.row.as_str(), stuck.act, stuck.page), ("starts-for-ever", Act::None, true), "{stuck}");
+    assert_eq!((stuck.row.as_str(), stuck.act, stuck.page), ("starts-for-ever", RuleAction::None, true), "{stuck}");
 }
 
 #[test]
@@ -487,29 +495,29 @@ fn a_full_disk_overrides_even_a_rule_that_reports_broken_without_a_repair() {
 
 #[test]
 fn planned_restarts_wait_for_the_maintenance_window() {
-    let window = |text| Some(Window::parse(text).unwrap());
-    let judge = |text| Judge::new(&K3sConfig { window: window(text), ..K3sConfig::new(Role::Server) });
+    let window = |text| Some(MaintenanceWindow::parse(text).unwrap());
+    let judge = |text| SampleClassifier::new(&K3sConfig { window: window(text), ..K3sConfig::new(NodeRole::Server) });
     let certificates = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: UNIX + 20 * DAY }];
     // The sample is taken at midnight, so it falls inside a 23:00-01:00 window.
     let sample = Sample { certificates, ..well() };
     let inside = Driver::new(judge("23:00-01:00")).samples(4, &sample, &unit(UnitWord::Active));
-    assert_eq!(inside.act, Act::PlannedRestart, "{inside}");
+    assert_eq!(inside.act, RuleAction::PlannedRestart, "{inside}");
     let outside = Driver::new(judge("02:00-05:00")).samples(4, &sample, &unit(UnitWord::Active));
     assert_eq!((outside.row.as_str(), outside.verdict), ("well", Verdict::Up), "{outside}");
 }
 
 /// How many seconds before its certificate expires a node's planned restart becomes due.
-fn planned(turn: Turn, window: Option<&str>) -> u64 {
-    let window = window.map(|text| Window::parse(text).unwrap());
-    let judge = Judge::new(&K3sConfig { turn, window, ..K3sConfig::new(Role::Server) });
+fn planned(turn: RestartTurn, window: Option<&str>) -> u64 {
+    let window = window.map(|text| MaintenanceWindow::parse(text).unwrap());
+    let judge = SampleClassifier::new(&K3sConfig { turn, window, ..K3sConfig::new(NodeRole::Server) });
     let ends = UNIX + 60 * DAY;
     let certificates = vec![Certificate { place: "port 6443".into(), is_ca: false, not_after: ends }];
     let state = unit(UnitWord::Active);
     let sample = Sample { certificates, ..well() };
     let is_due = |before: &u64| {
         let sample = Sample { unix: ends - before, ..sample.clone() };
-        let unit = Unit { state: &state, since: at(0), exit_zero: ExitZero::Operator };
-        judge.finding(sample.at, &sample, unit, &History::default()).row == "certificate-renewal"
+        let unit = ObservedUnit { state: &state, since: at(0), exit_zero: ExitZero::Operator };
+        judge.classify(sample.at, &sample, unit, &SampleHistory::default()).row == "certificate-renewal"
     };
     (0..=31 * DAY).rev().step_by(1800).find(is_due).expect("before the certificate ends")
 }
@@ -517,9 +525,10 @@ fn planned(turn: Turn, window: Option<&str>) -> u64 {
 #[test]
 fn servers_whose_certificates_expire_together_are_not_restarted_together() {
     for window in [None, Some("02:00-05:00")] {
-        let first = planned(Turn::default(), window);
+        let first = planned(RestartTurn::default(), window);
         assert!((29 * DAY..=30 * DAY).contains(&first), "the first turn is a month before expiry");
-        let mut times = ["server-1", "server-2", "server-3"].map(|node| planned(Turn::of(node, Role::Server), window));
+        let mut times =
+            ["server-1", "server-2", "server-3"].map(|node| planned(RestartTurn::of(node, NodeRole::Server), window));
         times.sort_unstable();
         assert!(times[0] >= 14 * DAY, "there is time left for another try: {times:?}");
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] >= 1800), "{window:?}: {times:?}");
@@ -529,7 +538,7 @@ fn servers_whose_certificates_expire_together_are_not_restarted_together() {
 #[test]
 fn workers_renew_their_certificates_after_the_servers() {
     for node in ["worker-1", "worker-2", "worker-3"] {
-        let before = planned(Turn::of(node, Role::Agent), None);
+        let before = planned(RestartTurn::of(node, NodeRole::Agent), None);
         assert!((7 * DAY..=15 * DAY).contains(&before), "{node}: {before}");
     }
 }
@@ -540,7 +549,7 @@ fn an_operators_rule_wins_over_built_in_rules_except_those_that_forbid_repairs()
     let found = |sample: &Sample| Driver::new(judge_with(rules)).samples(4, sample, &unit(UnitWord::Active));
     let said = "[-]etcd failed: reason withheld\nreadyz check failed";
     let datastore = Sample { readyz: Probe::Status { code: 500, said: said.into() }, livez: Probe::TimedOut, ..well() };
-    assert_eq!((found(&silent()).row.as_str(), found(&silent()).act), ("ours", Act::Restart));
+    assert_eq!((found(&silent()).row.as_str(), found(&silent()).act), ("ours", RuleAction::Restart));
     assert_eq!(found(&datastore).row, "datastore-refuses");
     let mut full = silent();
     full.mounts[0].free_bytes = 0;
@@ -552,7 +561,7 @@ fn an_operators_rule_wins_over_built_in_rules_except_those_that_forbid_repairs()
 #[test]
 fn an_ignored_rule_does_not_match() {
     let ignored = vec!["clock-unsynchronised".to_owned(), "disk-full".to_owned()];
-    let judge = Judge::new(&K3sConfig { ignored, ..K3sConfig::new(Role::Server) });
+    let judge = SampleClassifier::new(&K3sConfig { ignored, ..K3sConfig::new(NodeRole::Server) });
     let sample = Sample { clock_synchronised: Some(false), ..silent() };
     assert_eq!(Driver::new(judge.clone()).samples(4, &sample, &unit(UnitWord::Active)).row, "api-silent");
     assert!(judge.table().row("disk-full").is_some(), "a veto cannot be ignored");
@@ -563,6 +572,6 @@ fn no_fault_is_reported_while_disk_usage_is_unknown_unless_no_mounts_are_configu
     let sample = Sample { mounts: Vec::new(), ..silent() };
     let finding = found(&sample);
     assert!(matches!(finding.withheld, Some(Withheld::Doubt(_))), "{finding}");
-    let judge = Judge::new(&K3sConfig { mounts: Some(Vec::new()), ..K3sConfig::new(Role::Server) });
+    let judge = SampleClassifier::new(&K3sConfig { mounts: Some(Vec::new()), ..K3sConfig::new(NodeRole::Server) });
     assert!(Driver::new(judge).samples(4, &sample, &unit(UnitWord::Active)).is_votable());
 }

@@ -1,4 +1,4 @@
-//! How much of a resource is free, beside the kubelet's threshold for it.
+//! How much of a resource is free, together with the kubelet's eviction threshold for it.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 closed_set!(
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    Resource {
+    DiskResource {
         Bytes = "bytes",
         Inodes = "inodes",
         Memory = "memory",
@@ -16,7 +16,7 @@ closed_set!(
     }
 );
 
-impl Resource {
+impl DiskResource {
     pub(crate) const fn is_disk(self) -> bool {
         matches!(self, Self::Bytes | Self::Inodes)
     }
@@ -24,11 +24,11 @@ impl Resource {
 
 /// The collector's reading of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// A file system's mount point. For other resources, a name for the measured pool, such as `the pods' memory`.
     #[serde(rename = "mount_point")]
     pub place: String,
-    pub resource: Resource,
+    pub resource: DiskResource,
     pub free: u64,
     pub capacity: u64,
     /// The kubelet evicts pods when `free` is below this.
@@ -38,17 +38,17 @@ pub struct Usage {
     pub setting: String,
 }
 
-impl Usage {
+impl ResourceUsage {
     const fn headroom(&self) -> u64 {
         self.free.saturating_sub(self.threshold)
     }
 
     /// The headroom below which a warning is due.
-    pub(crate) fn margin(&self) -> u64 {
+    pub(crate) fn warning_margin(&self) -> u64 {
         match self.resource {
-            Resource::Bytes | Resource::Inodes => self.threshold.min(self.capacity / 20),
-            Resource::Memory => (self.capacity / 20).min(1 << 30),
-            Resource::Pids => self.capacity / 10,
+            DiskResource::Bytes | DiskResource::Inodes => self.threshold.min(self.capacity / 20),
+            DiskResource::Memory => (self.capacity / 20).min(1 << 30),
+            DiskResource::Pids => self.capacity / 10,
         }
     }
 
@@ -60,7 +60,7 @@ impl Usage {
 
     /// The time until the eviction threshold is reached, if usage grows by `per_hour` each hour. `None` if that is
     /// zero.
-    pub fn lasts(&self, per_hour: u64) -> Option<Duration> {
+    pub fn time_until_eviction(&self, per_hour: u64) -> Option<Duration> {
         self.headroom().saturating_mul(3600).checked_div(per_hour).map(Duration::from_secs)
     }
 }
