@@ -23,7 +23,7 @@ use zeta_bft_net::keys;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::operator_service_client::OperatorServiceClient;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::slowness;
 
 /// Timeout for a query to a daemon.
@@ -137,10 +137,10 @@ where
 }
 
 /// Asks the warden for the committee's status and its list of problems.
-pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> Result<Overview, Silence> {
+pub(super) async fn ask_overview(paths: &Paths, request: v1::QuorumRequest) -> Result<NodeOverview, Silence> {
     let question = async |channel| {
-        let response = inspect_client(channel).quorum(Overview::request(request)).await?;
-        Ok(Response::new(Overview::of_response(response)))
+        let response = inspect_client(channel).quorum(NodeOverview::grpc_request(request)).await?;
+        Ok(Response::new(NodeOverview::from_grpc_response(response)))
     };
     query(&paths.inspect_socket(), question).await
 }

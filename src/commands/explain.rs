@@ -27,10 +27,10 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{ExplainRequest, Explanation, HistoryEntry, QuorumRequest, SubjectView};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::health::Health;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::Kind;
-use zeta_bft_status::results::{Followed, Results};
-use zeta_bft_status::runbooks::record::{JsonEntry, as_repair, is_checkpoint};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::ProblemKind;
+use zeta_bft_status::results::{RepairResults, SupersededSteps};
+use zeta_bft_status::runbooks::record::{JsonHistoryEntry, is_checkpoint, to_repair_entry};
 use zeta_bft_status::wording;
 
 /// Show what is wrong with a subject, what was tried, and what to do next.
@@ -114,7 +114,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn ask_explanation(paths: &Paths, about: &str) -> Result<(Explanation, Overview), Silence> {
+async fn ask_explanation(paths: &Paths, about: &str) -> Result<(Explanation, NodeOverview), Silence> {
     let socket = paths.inspect_socket();
     let request = ExplainRequest { about: about.to_owned() };
     tokio::try_join!(
@@ -147,7 +147,7 @@ async fn print_explanation(
     paths: &Paths,
     about: &str,
     mut explanation: Explanation,
-    Overview { view, results, problems: mut warnings, .. }: Overview,
+    NodeOverview { view, results, problems: mut warnings, .. }: NodeOverview,
     detail: HistoryDetail,
     json: bool,
 ) -> Result<(), Failure> {
@@ -159,7 +159,7 @@ async fn print_explanation(
     warnings.retain(|problem| {
         let is_in_headline = response.stated.as_ref() == Some(problem);
         let is_warning = problem.kind.is_node_warning()
-            || matches!(problem.kind, Kind::Credential | Kind::CheckFails | Kind::RolledBack);
+            || matches!(problem.kind, ProblemKind::Credential | ProblemKind::CheckFails | ProblemKind::RolledBack);
         is_warning && !is_in_headline && problem.subject.as_ref() == Some(&subject.name)
     });
     let warnings = warnings::with_logs(paths, warnings);
@@ -175,12 +175,12 @@ async fn print_explanation(
         explanation.receipts = recorded.actions;
     }
 
-    let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.for_text(entry.clone())).collect();
+    let named: Vec<_> = explanation.receipts.iter().map(|entry| actions.with_display_name(entry.clone())).collect();
     let skipped = if is_past_episode { 0 } else { past::count_older(&named) };
     past::extend_timeline(&mut explanation.timeline, &named[skipped..], &recorded.approvals);
     let named = with_results(named, &results);
 
-    let present = wording::summary(&response.summary, response.repair.clone());
+    let present = wording::summary_line(&response.summary, response.repair.clone());
     explanation.summary = if is_past_episode {
         format!("{} Now {present}", episode_summary(about, &subject.name, &named))
     } else {
@@ -195,7 +195,7 @@ async fn print_explanation(
 
     if !json {
         if let Some(last) = &mut subject.last_action
-            && let Some(named) = named.iter().rev().find_map(as_repair)
+            && let Some(named) = named.iter().rev().find_map(to_repair_entry)
             && last.at == named.at
         {
             last.action.clone_from(&named.action);
@@ -242,11 +242,11 @@ fn explain_recorded(
     json: bool,
 ) -> Result<(), Failure> {
     let actions = load_step_names(paths);
-    let named: Vec<_> = recorded.actions.iter().map(|entry| actions.for_text(entry.clone())).collect();
+    let named: Vec<_> = recorded.actions.iter().map(|entry| actions.with_display_name(entry.clone())).collect();
     let mut explanation = Explanation::default();
     past::extend_timeline(&mut explanation.timeline, &named, &recorded.approvals);
 
-    let named = with_results(named, &Results::load(paths));
+    let named = with_results(named, &RepairResults::load(paths));
     let subject = &named[0].subject;
     explanation.summary = if subject == about {
         format!("{subject}: present health unknown. These are its last repairs, from the journal.")
@@ -266,17 +266,17 @@ fn explain_recorded(
 }
 
 fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Value> {
-    receipts.iter().map(JsonEntry::new).map(serde_json::to_value).collect()
+    receipts.iter().map(JsonHistoryEntry::new).map(serde_json::to_value).collect()
 }
 
 /// Marks each executed step with whether it helped.
-fn with_results(actions: Vec<HistoryEntry>, results: &Results) -> Vec<HistoryEntry> {
-    let followed = Followed::among(actions.iter());
-    actions.into_iter().map(|entry| results.describe(entry, &followed)).collect()
+fn with_results(actions: Vec<HistoryEntry>, results: &RepairResults) -> Vec<HistoryEntry> {
+    let followed = SupersededSteps::from_history(actions.iter());
+    actions.into_iter().map(|entry| results.reword_outcome(entry, &followed)).collect()
 }
 
 fn episode_summary(episode: &str, subject: &str, actions: &[HistoryEntry]) -> String {
-    match actions.iter().rev().find_map(as_repair).map(|last| (last.action, last.outcome)) {
+    match actions.iter().rev().find_map(to_repair_entry).map(|last| (last.action, last.outcome)) {
         Some((action, Some(outcome))) => {
             format!("Episode {episode} of {subject} has ended: {action}, {outcome}.")
         }
@@ -385,10 +385,10 @@ fn render_section(title: &str, body: String, terminal: Terminal) -> String {
 mod tests {
     use super::*;
     use zeta_bft_net::v1::{LookView, QuorumView, TimelineEntry, VerdictView};
-    use zeta_bft_status::prospect::Prospect;
-    use zeta_bft_status::response::details::{Details, Run, Ticks};
-    use zeta_bft_status::response::{Situation, respond};
-    use zeta_bft_status::site::Site;
+    use zeta_bft_status::prospect::RepairProspect;
+    use zeta_bft_status::response::details::{RunDetails, SubjectDetails, TickDetails};
+    use zeta_bft_status::response::{SubjectSituation, respond};
+    use zeta_bft_status::site::LocalSetup;
 
     #[test]
     fn explain_prints_the_conclusion_before_the_evidence() {
@@ -415,30 +415,30 @@ mod tests {
             }],
             ..Explanation::default()
         };
-        let failure = Run {
+        let failure = RunDetails {
             error_line: Some("Cannot find module".into()),
             exit_code: Some(1),
             last_lines: vec!["loading plugins".into()],
-            ..Run::default()
+            ..RunDetails::default()
         };
-        let ticks = Ticks {
+        let ticks = TickDetails {
             last_good_age_ms: Some(1_500_000),
             running_age_ms: Some(4_000),
             has_last_failed: Some(true),
             failure: Some(failure),
             failing_since_ms: None,
         };
-        let situation = Situation {
+        let situation = SubjectSituation {
             view: &QuorumView { threshold: 2, ..QuorumView::default() },
             subject: &subject,
-            prospect: &Prospect::default(),
+            prospect: &RepairProspect::default(),
             problems: &[],
-            site: &Site::default(),
+            site: &LocalSetup::default(),
             span: None,
             page: None,
             now_ms: 0,
         };
-        let response = respond(situation, Some(&Details { ticks: Some(ticks), ..Details::default() }));
+        let response = respond(situation, Some(&SubjectDetails { ticks: Some(ticks), ..SubjectDetails::default() }));
         let report = SubjectReport {
             node: "node-1".into(),
             response,

@@ -27,9 +27,9 @@ use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, QuorumRequest};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::results::{Followed, Results};
-use zeta_bft_status::runbooks::record::{JsonEntry, LineParts, RunbookRecord, is_checkpoint};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::results::{RepairResults, SupersededSteps};
+use zeta_bft_status::runbooks::record::{JsonHistoryEntry, LineParts, RunbookRecord, is_checkpoint};
 
 /// The indent of an entry's continuation lines on a terminal.
 const CONTINUATION_INDENT: usize = 4;
@@ -178,9 +178,9 @@ async fn recent_actions(paths: &Paths, args: &Args) -> Result<Vec<HistoryEntry>,
 }
 
 /// Asks the warden which steps are running, and whether the latest ones helped.
-fn ask_for_results(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
+fn ask_for_results(paths: &Paths, args: &Args) -> Result<NodeOverview, Failure> {
     if args.offline || args.json {
-        return Ok(Overview { results: Results::load(paths), ..Overview::default() });
+        return Ok(NodeOverview { results: RepairResults::load(paths), ..NodeOverview::default() });
     }
     let overview = block_on(async { Ok(ask_overview(paths, QuorumRequest::default()).await) })?;
     Ok(overview.unwrap_or_default())
@@ -189,7 +189,7 @@ fn ask_for_results(paths: &Paths, args: &Args) -> Result<Overview, Failure> {
 /// The facts about an entry that only later entries show: whether its step helped, and whether it is part of a series
 /// of retries.
 struct Hindsight {
-    followed: Followed,
+    followed: SupersededSteps,
     retries: RetrySeries,
 }
 
@@ -202,7 +202,7 @@ impl Hindsight {
                 retries.add(entry);
             }
         });
-        Self { followed: Followed::among(entries), retries }
+        Self { followed: SupersededSteps::from_history(entries), retries }
     }
 }
 
@@ -213,7 +213,7 @@ fn print_events(
     hindsight: &Hindsight,
     paths: &Paths,
 ) -> Result<ExitCode, Failure> {
-    let Overview { view, results, .. } = ask_for_results(paths, args)?;
+    let NodeOverview { view, results, .. } = ask_for_results(paths, args)?;
     let mut printed = false;
     let mut gaps = Vec::new();
     let mut code = ExitCode::SUCCESS;
@@ -225,7 +225,7 @@ fn print_events(
             HistoryEvent::Action(entry) if !args.json && is_checkpoint(&entry) => continue,
             HistoryEvent::Action(entry) if args.selects(Some(&entry.subject), &entry.at) => {
                 if args.json {
-                    json_line(&JsonEntry::new(&entry))?
+                    json_line(&JsonHistoryEntry::new(&entry))?
                 } else {
                     let folded = match hindsight.retries.folding(&entry) {
                         Folding::Shown => String::new(),
@@ -233,7 +233,11 @@ fn print_events(
                         Folding::After(count) => terminal.fit(&retries::folded_line(&entry.subject, count)),
                     };
                     folded
-                        + &receipt_text(&results.describe(actions.for_text(entry), &hindsight.followed), terminal, "")
+                        + &receipt_text(
+                            &results.reword_outcome(actions.with_display_name(entry), &hindsight.followed),
+                            terminal,
+                            "",
+                        )
                 }
             }
             HistoryEvent::Order(entry) if args.operator && args.selects(entry.subject.as_deref(), &entry.at) => {
@@ -268,7 +272,7 @@ fn print_events(
     }
 
     for subject in view.subjects.iter().filter(|subject| args.subject().is_none_or(|wanted| wanted == subject.name)) {
-        let Some(step) = actions.running(subject) else { continue };
+        let Some(step) = actions.running_step(subject) else { continue };
         let class = subject.fault_class.as_deref().unwrap_or("a fault");
         let line = format!("{step} of {} after {class}: still running (episode {})", subject.name, subject.episode);
         printed = true;
@@ -333,7 +337,7 @@ pub(crate) fn repair_line(entry: &HistoryEntry) -> String {
 }
 
 fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
-    let line = match RunbookRecord::of(entry) {
+    let line = match RunbookRecord::from_history_entry(entry) {
         Some(record) => record.line_parts(),
         None => step_line_parts(entry),
     };
@@ -359,7 +363,7 @@ fn step_line_parts(entry: &HistoryEntry) -> LineParts {
 pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &str) -> String {
     let line = coloured_line(entry, terminal);
     let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUATION_INDENT) + "\n";
-    for detail in RunbookRecord::of(entry).iter().flat_map(RunbookRecord::details) {
+    for detail in RunbookRecord::from_history_entry(entry).iter().flat_map(RunbookRecord::detail_lines) {
         text += &terminal.fit(&format!("{indent}{:width$}{}\n", "", plain(&detail), width = CONTINUATION_INDENT));
     }
     text

@@ -17,7 +17,7 @@ use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::outside::{self, PolkitRuleFile};
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 use zeta_bft_setup::{self as setup, SetupError, activation};
-use zeta_bft_status::problems::{Kind, Severity};
+use zeta_bft_status::problems::{ProblemKind, Severity};
 use zeta_bft_status::tracker;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -203,10 +203,10 @@ fn await_start(paths: &Paths) -> Result<(), Failure> {
             // Wait only for start-up problems above notice severity. A mere notice, such as a persona's unfinished
             // first tick, can last for minutes.
             let is_starting =
-                overview.problems.iter().any(|p| p.kind == Kind::Starting && p.severity > Severity::Notice);
+                overview.problems.iter().any(|p| p.kind == ProblemKind::Starting && p.severity > Severity::Notice);
             if !is_starting || clock::is_past(deadline) {
                 let more = if overview.problems.is_empty() { "" } else { "; see `zeta-bft status`" };
-                say!("\n{}: {}{more}", plain(overview.word()), overview.totals());
+                say!("\n{}: {}{more}", plain(overview.status_text()), overview.totals_text());
                 break;
             }
             tokio::time::sleep(START_POLL).await;

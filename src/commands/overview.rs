@@ -8,14 +8,14 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 use zeta_bft_status::Status;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 /// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
 /// marks the result as unverified, and returns that agent too.
 pub(super) async fn ask_this_node(
     paths: &Paths,
     request: &QuorumRequest,
-) -> Result<(Overview, Option<Holder>), Failure> {
+) -> Result<(NodeOverview, Option<Holder>), Failure> {
     let silence = match ask_overview(paths, request.clone()).await {
         Ok(overview) => return Ok((overview, None)),
         Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
@@ -42,11 +42,11 @@ pub(super) async fn ask_this_node(
 /// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
 /// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
 /// result has no problem list, because only the warden is trusted to report problems.
-pub(super) fn unverified_overview(agent: &Holder, mut view: QuorumView) -> Overview {
+pub(super) fn unverified_overview(agent: &Holder, mut view: QuorumView) -> NodeOverview {
     view.verified = false;
     view.problem_list = None;
     view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));
-    Overview { view, ..Overview::default() }
+    NodeOverview { view, ..NodeOverview::default() }
 }
 
 /// The personas whose agents have a socket on this node.

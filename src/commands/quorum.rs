@@ -22,7 +22,7 @@ use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 /// Show the health of every subject, each agent's verdict, and how many votes can be lost.
 ///
@@ -86,7 +86,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 /// Formats `overview` as text or JSON. `agent` is the agent that answered instead of the warden, if any.
 async fn render_overview(
     source: &ViewSource<'_>,
-    mut overview: Overview,
+    mut overview: NodeOverview,
     agent: Option<Holder>,
     json: bool,
 ) -> Result<String, Failure> {
@@ -113,7 +113,7 @@ async fn render_overview(
     Ok(text::render(&overview, staffing.map(|staffing| staffing.to_string()).as_deref(), Terminal::stdout()))
 }
 
-fn to_json(overview: &Overview) -> Result<serde_json::Value, Failure> {
+fn to_json(overview: &NodeOverview) -> Result<serde_json::Value, Failure> {
     let view = &overview.view;
     let mut json = serde_json::to_value(view)?;
     let subjects = view.subjects.iter().take(MAX_ATTESTATIONS);
@@ -135,7 +135,10 @@ pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<s
 }
 
 /// Asks `source` for the committee's status. Also returns the agent that answered, unless the warden did.
-async fn ask_source(source: &ViewSource<'_>, request: &QuorumRequest) -> Result<(Overview, Option<Holder>), Failure> {
+async fn ask_source(
+    source: &ViewSource<'_>,
+    request: &QuorumRequest,
+) -> Result<(NodeOverview, Option<Holder>), Failure> {
     match source {
         ViewSource::Local(paths) => ask_this_node(paths, request).await,
         ViewSource::Remote(remote) => {
@@ -159,7 +162,8 @@ async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> 
         let watch_request = request.clone();
         let is_local = matches!(source, ViewSource::Local(_));
         let question = async |channel| {
-            let request = if is_local { Overview::request(watch_request) } else { tonic::Request::new(watch_request) };
+            let request =
+                if is_local { NodeOverview::grpc_request(watch_request) } else { tonic::Request::new(watch_request) };
             Ok(tonic::Response::new(Responses::new(inspect_client(channel).watch(request).await?)))
         };
         let stream = match source {
@@ -172,7 +176,7 @@ async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> 
                 while let Ok(Some(view)) = views.message().await {
                     let overview = match &agent {
                         Some(agent) => unverified_overview(agent, view),
-                        None => Overview::decode(view),
+                        None => NodeOverview::decode(view),
                     };
                     backoff.reset();
                     shown = true;

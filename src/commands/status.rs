@@ -19,9 +19,9 @@ use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::{Overview, off_personas};
+use zeta_bft_status::overview::{NodeOverview, off_personas_line};
 use zeta_bft_status::problems::{Problem, Severity, slowness};
-use zeta_bft_status::response::{Label, error_text};
+use zeta_bft_status::response::{LineLabel, error_text};
 
 /// The exit code when the warden cannot be asked.
 const EXIT_UNKNOWN: u8 = 3;
@@ -78,7 +78,7 @@ async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8
     let everything = QuorumRequest::default();
     let loaded = zeta_bft_config::load(paths);
     let settings = loaded.as_ref().ok();
-    let too_slow = settings.and_then(|settings| slowness::problem(paths, &settings.policy));
+    let too_slow = settings.and_then(|settings| slowness::too_slow_problem(paths, &settings.policy));
 
     let (overview, fleet) = tokio::join!(ask_this_node(paths, &everything), super::fleet::read_troubles(paths));
     let (mut answer, code) = match overview {
@@ -101,7 +101,8 @@ async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8
     if let Some(wanted) = subject {
         let has_other_subject =
             |problem: &mut Problem| problem.subject.as_deref().is_some_and(|subject| subject != wanted);
-        let hidden = answer.problems.extract_if(.., has_other_subject).filter(|problem| !problem.is_off()).count();
+        let hidden =
+            answer.problems.extract_if(.., has_other_subject).filter(|problem| !problem.is_persona_off()).count();
         match hidden {
             0 => {}
             1 => answer.notes.push("1 problem of another subject is not shown; run `zeta-bft status`".to_owned()),
@@ -115,7 +116,7 @@ async fn collect_status(paths: &Paths, subject: Option<&str>) -> (NodeStatus, u8
 async fn status_from_overview(
     paths: &Paths,
     settings: Option<&Settings>,
-    overview: &Overview,
+    overview: &NodeOverview,
     wanted: Option<&str>,
 ) -> NodeStatus {
     let view = &overview.view;
@@ -125,7 +126,7 @@ async fn status_from_overview(
     {
         let listed = ListedSubject { view, problems: &overview.problems, subject };
         let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, PATIENCE).await.response;
-        let ticks = response.evidence.ticks().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
+        let ticks = response.evidence.ticks_text().map(|ticks| format!("; ticks: {ticks}")).unwrap_or_default();
         notes.push(response.summary + &ticks);
     }
 
@@ -144,7 +145,7 @@ async fn status_from_overview(
         starting: overview.is_starting(),
         node: Some(view.node.clone()),
         mode: Some(view.mode.to_string()),
-        summary: overview.totals() + &staffing.unwrap_or_default(),
+        summary: overview.totals_text() + &staffing.unwrap_or_default(),
         problems: problems::with_details(paths, overview).await,
         notes,
         view: view.clone(),
@@ -183,16 +184,17 @@ fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
         text += &terminal.fit(&format!("{}\n", plain(note)));
     }
 
-    if let Some(line) = off_personas(&answer.problems) {
+    if let Some(line) = off_personas_line(&answer.problems) {
         text += &terminal.fit(&format!("{}\n", plain(&line)));
     }
 
-    for problem in fold::merge_missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_off())
+    for problem in
+        fold::merge_missing_agents(&answer.problems, &answer.view).iter().filter(|problem| !problem.is_persona_off())
     {
         let tone = if problem.shown_severity() == Severity::Error { Tone::Bad } else { Tone::Warning };
         text += &format!("\n{}\n", terminal.paint(tone, &terminal.wrap(&plain(&problem.text), 2)));
 
-        let since = problem.span().map(|span| span.text(now_ms));
+        let since = problem.span().map(|span| span.since_text(now_ms));
         let action = match problem.attention() {
             Attention::NotNeeded => None,
             attention => Some(attention.text().to_owned()),
@@ -200,9 +202,9 @@ fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
         let error = error_text(problem.error.as_deref(), problem.is_error_unread);
         let details = [
             ("Since", &since),
-            (Label::for_quote(problem.is_last_line).as_str(), &error),
-            (Label::Log.as_str(), &problem.log),
-            (Label::Port.as_str(), &problem.port_holder),
+            (LineLabel::for_quote(problem.is_last_line).as_str(), &error),
+            (LineLabel::Log.as_str(), &problem.log),
+            (LineLabel::Port.as_str(), &problem.port_holder),
             ("Tried", &problem.tried),
             ("Repair", &problem.repair),
             ("Action", &action),

@@ -24,7 +24,7 @@ use zeta_bft_paging::courier::Courier;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_settings::manual;
 use zeta_bft_status::problems::journal;
-use zeta_bft_status::problems::warden::{Fault, LastError};
+use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
 use zeta_bft_warden::succession::SuccessionError;
 use zeta_bft_warden::{self as warden, OpenJournal, WardenError};
 
@@ -43,15 +43,16 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let (mut settings, roster) = load_settings_and_roster(paths).inspect_err(|_| {
         // Do not publish the parser's error: it could quote a line with a secret URL.
         let line = "cannot load the configuration or the roster; run `zeta-bft check-config`".to_owned();
-        LastError { fault: Fault::Other, line }.publish(paths);
+        WardenExitError { fault: WardenFault::Other, line }.publish(paths);
     })?;
     let mode_changed = follow_written_mode(&mut settings);
     let key = daemon::load_key(paths, paths.warden_key()).inspect_err(|error| {
         let is_lost = !matches!(error, KeyFileError::Exposed { .. } | KeyFileError::Io { .. });
-        LastError { fault: if is_lost { Fault::Key } else { Fault::Other }, line: error.to_string() }.publish(paths);
+        WardenExitError { fault: if is_lost { WardenFault::Key } else { WardenFault::Other }, line: error.to_string() }
+            .publish(paths);
     })?;
     let journal = OpenJournal::open(paths, &key).map_err(|error| publish_failure(paths, error))?;
-    LastError::clear(paths);
+    WardenExitError::clear(paths);
 
     daemon::block_on(args.parent, |shutdown| async move {
         let shutdown = async {
@@ -146,17 +147,17 @@ fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + us
 /// Saves `error` for `status` and for the page about a warden that stays down, and converts it to a failure.
 fn publish_failure(paths: &Paths, error: WardenError) -> Failure {
     let fault = match error {
-        WardenError::Journal(JournalError::Missing { .. }) => Fault::JournalMissing,
+        WardenError::Journal(JournalError::Missing { .. }) => WardenFault::JournalMissing,
         // Do not save this error, because the file of the last error belongs to the warden that is running.
         WardenError::Journal(JournalError::InUse { .. }) => return with_hint(error),
-        WardenError::NotTheRosters { .. } => Fault::Key,
-        _ => Fault::Other,
+        WardenError::NotTheRosters { .. } => WardenFault::Key,
+        _ => WardenFault::Other,
     };
     let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-    LastError { fault, line: format!("{error}{source}") }.publish(paths);
+    WardenExitError { fault, line: format!("{error}{source}") }.publish(paths);
 
-    if fault == Fault::JournalMissing && Manager::of(paths) == Manager::Systemd {
-        return Failure::new(error).hint(journal::replace_step(paths));
+    if fault == WardenFault::JournalMissing && Manager::of(paths) == Manager::Systemd {
+        return Failure::new(error).hint(journal::missing_journal_advice(paths));
     }
     with_hint(error)
 }

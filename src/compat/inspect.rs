@@ -26,9 +26,9 @@ pub struct Background<'a> {
 }
 
 impl Background<'_> {
-    fn with_current<T>(self, call: impl FnOnce(current::Background<'_>) -> T) -> T {
+    fn with_current<T>(self, call: impl FnOnce(current::ViewContext<'_>) -> T) -> T {
         let Self { roster, policy, isolation, disk_trouble, now } = self;
-        call(current::Background { roster, policy: &current_policy(policy), isolation, disk_trouble, now })
+        call(current::ViewContext { roster, policy: &current_policy(policy), isolation, disk_trouble, now })
     }
 }
 
@@ -39,7 +39,7 @@ pub fn quorum(
     last_action: impl Fn(&SubjectName) -> Option<ActionView>,
 ) -> QuorumView {
     let last_action = |subject: &SubjectName| last_action(subject).as_ref().map(recode);
-    recode(&background.with_current(|background| current::quorum(view, background, subject, last_action)))
+    recode(&background.with_current(|background| current::quorum_view(view, background, subject, last_action)))
 }
 
 pub fn subject_view(
@@ -60,5 +60,5 @@ pub fn without_ages(view: &QuorumView) -> QuorumView {
 }
 
 pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
-    background.with_current(|background| current::summary(status, background))
+    background.with_current(|background| current::subject_summary(status, background))
 }

@@ -64,7 +64,7 @@ fn verdict_line(subject: &SubjectView, view: &VerdictView) -> String {
     };
     let reason = match &view.reason {
         Known(Reason::NotFound) if subject.kind == KindName::Persona => wording::NO_WRAPPER,
-        Known(reason) => wording::subject_cause(subject, *reason),
+        Known(reason) => wording::subject_reason_text(subject, *reason),
         other => other,
     };
     format!("{}{class}, {reason}", view.verdict)

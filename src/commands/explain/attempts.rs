@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::wire::Known;
 use zeta_bft_net::v1::HistoryEntry;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord, as_repair};
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord, to_repair_entry};
 use zeta_bft_untrusted as untrusted;
 
 pub(super) const TITLE: &str = "Repairs, and who voted for them";
@@ -31,9 +31,11 @@ pub(super) fn lines(entries: &[HistoryEntry], limit: usize) -> Vec<String> {
 fn collect_attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
     let mut attempts: Vec<HistoryEntry> = Vec::new();
     for entry in entries {
-        let Some(mut repair) = as_repair(entry) else { continue };
-        let record = RunbookRecord::of(entry);
-        let is_verdict = record.as_ref().is_some_and(|record| matches!(record.event, Kind::Kept | Kind::Left));
+        let Some(mut repair) = to_repair_entry(entry) else { continue };
+        let record = RunbookRecord::from_history_entry(entry);
+        let is_verdict = record
+            .as_ref()
+            .is_some_and(|record| matches!(record.event, RunbookEventKind::Kept | RunbookEventKind::Left));
         let is_unconfirmed = entry.outcome == Some(Known(Outcome::Unconfirmed)) && entry.voters.is_empty();
         if record.is_some_and(|record| record.operator.is_some()) {
             repair.voters.push("the operator".to_owned());

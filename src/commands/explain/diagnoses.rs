@@ -9,7 +9,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::diagnoses as posts;
 use zeta_bft_posts::state::IncidentDiagnosis;
-use zeta_bft_status::health::{Assessment, Health};
+use zeta_bft_status::health::{Health, HealthAssessment};
 
 /// The models' diagnoses of one subject.
 pub(super) struct Diagnoses {
@@ -28,7 +28,7 @@ impl Diagnoses {
         paths: &Paths,
         subject: &str,
         episode: &str,
-        present: Option<Assessment>,
+        present: Option<HealthAssessment>,
         since_ms: Option<u64>,
     ) -> Self {
         let mut summaries = store::read(paths);
@@ -82,7 +82,7 @@ pub(super) fn render_block(title: &str, lines: &[String], terminal: Terminal) ->
     format!("{title}\n{body}")
 }
 
-fn why_not_asked(subject: &str, found: Assessment) -> Option<String> {
+fn why_not_asked(subject: &str, found: HealthAssessment) -> Option<String> {
     match (found.health, found.reason) {
         (Health::Ok | Health::Stopped | Health::Unknown, _) => None,
         (_, Some(Reason::Quota | Reason::Auth)) => Some("No model is asked about a quota or a login.".to_owned()),

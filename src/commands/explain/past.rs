@@ -9,7 +9,7 @@ use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{HistoryEntry, TimelineEntry};
 use zeta_bft_status::history_fields::decode_receipt;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord, is_checkpoint};
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord, is_checkpoint};
 use zeta_bft_status::wording;
 
 /// How many of the latest repairs `explain SUBJECT` shows. `explain EPISODE` shows all of that episode's repairs.
@@ -58,8 +58,10 @@ pub(super) fn read(paths: &Paths, about: &str) -> io::Result<RecordedRepairs> {
 /// How many of `entries` to skip so that only the last `RECENT_REPAIRS` repairs remain. A runbook's answers, verdict
 /// and undo do not count as separate repairs.
 pub(super) fn count_older(entries: &[HistoryEntry]) -> usize {
-    let begins_repair =
-        |entry| RunbookRecord::of(entry).is_none_or(|record| matches!(record.event, Kind::Question | Kind::Step));
+    let begins_repair = |entry| {
+        RunbookRecord::from_history_entry(entry)
+            .is_none_or(|record| matches!(record.event, RunbookEventKind::Question | RunbookEventKind::Step))
+    };
     (0..entries.len()).rev().filter(|at| begins_repair(&entries[*at])).nth(RECENT_REPAIRS - 1).unwrap_or(0)
 }
 
@@ -106,7 +108,7 @@ struct RepairEntries {
 
 /// Rebuilds the timeline entries of one repair. Returns `None` if its receipt cannot be decoded.
 fn repair_entries(action: &HistoryEntry) -> Option<RepairEntries> {
-    if let Some(record) = RunbookRecord::of(action) {
+    if let Some(record) = RunbookRecord::from_history_entry(action) {
         let progress = vec![TimelineEntry { at: action.at.clone(), text: record.headline() }];
         return Some(RepairEntries { votes: Vec::new(), certificate: None, progress });
     }
@@ -135,7 +137,7 @@ fn repair_entries(action: &HistoryEntry) -> Option<RepairEntries> {
     if start.kind == ReceiptKind::Intent {
         progress.push(entry(start.wall_ms, format!("{name} started")));
     }
-    let outcome = action.outcome.as_deref().map_or("no outcome is recorded yet", wording::outcome);
+    let outcome = action.outcome.as_deref().map_or("no outcome is recorded yet", wording::outcome_text);
     let restart = match (start.boot == end.boot, start.warden == end.warden) {
         (false, _) => " (recorded after a reboot)",
         (true, false) => " (recorded after a restart of the warden)",
@@ -155,7 +157,7 @@ fn describe_votes(receipt: &Receipt) -> Vec<(u64, String)> {
         // clocks.
         let age = u64::try_from(receipt.at.saturating_since(vote.header.observed_at).as_millis()).unwrap_or(u64::MAX);
         let challenged = if vote.challenge.is_some() { ", confirmed after the challenge" } else { "" };
-        let cause = wording::cause(vote.attestation.reason);
+        let cause = wording::reason_text(vote.attestation.reason);
         let text = format!("{} votes {}: {}, {cause}{challenged}", vote.header.persona, vote.choice, vote.class);
         (receipt.wall_ms.saturating_sub(age), text)
     };

@@ -2,7 +2,7 @@
 
 use zeta_bft_host::paths::Paths;
 use zeta_bft_report::crash::workloads;
-use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::problems::{Problem, ProblemKind};
 
 pub(super) struct SubjectWarning {
     problem: Problem,
@@ -11,7 +11,7 @@ pub(super) struct SubjectWarning {
 
 /// Turns `problems` into warnings. If root is asking, adds each failing workload's last error line.
 pub(super) fn with_logs(paths: &Paths, problems: Vec<Problem>) -> Vec<SubjectWarning> {
-    let has_workload = problems.iter().any(|problem| problem.kind == Kind::Workload);
+    let has_workload = problems.iter().any(|problem| problem.kind == ProblemKind::Workload);
     let may_have_logs = has_workload && rustix::process::geteuid().is_root();
     let settings = if may_have_logs { zeta_bft_config::load(paths).ok() } else { None };
     let mut errors = settings.as_ref().map(workloads::last_errors).unwrap_or_default();

@@ -206,7 +206,7 @@ impl SubjectOutage<'_> {
         let outage = &self.outage;
         let times = if outage.merged > 0 { format!(" in {} outages", outage.count()) } else { String::new() };
         let reason = outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason));
-        let cause = reason.map_or("no cause was confirmed", wording::cause);
+        let cause = reason.map_or("no cause was confirmed", wording::reason_text);
 
         format!("{} down for {}{times}: {cause}", self.name, duration_text(outage.down_ms))
     }

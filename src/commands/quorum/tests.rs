@@ -6,10 +6,10 @@ use super::*;
 use crate::commands::overview::local_agents;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_net::v1::{ActionView, PersonaView, VerdictView, VoteView};
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 fn render(view: &QuorumView) -> String {
-    text::render(&Overview { view: view.clone(), ..Overview::default() }, None, Terminal::PIPE)
+    text::render(&NodeOverview { view: view.clone(), ..NodeOverview::default() }, None, Terminal::PIPE)
 }
 
 fn verdict(persona: &str, verdict: &str, class: Option<&str>) -> VerdictView {
@@ -119,7 +119,7 @@ fn a_subject_keeps_one_row_in_80_columns_with_the_widest_words() {
     view.subjects[1].pid = Some(4_194_304);
     view.subjects[1].verdicts = ["lior", "otto", "vera"].map(|name| verdict(name, "DOWN", Some("ENVIRONMENT"))).into();
 
-    let text = text::render(&Overview { view, ..Overview::default() }, None, Terminal::plain(80));
+    let text = text::render(&NodeOverview { view, ..NodeOverview::default() }, None, Terminal::plain(80));
     let wanted = "\
 SUBJECT             HEALTH   REPAIR             LIOR     OTTO     VERA
 lior                unknown  held               -        CRASH    -
@@ -136,7 +136,7 @@ fn without_a_quorum_the_first_line_says_that_nothing_can_be_repaired() {
 
 #[test]
 fn without_the_warden_no_agent_is_blamed() {
-    let outage = Problem::new(Kind::WardenDown, Severity::Error, "the warden is down", "Start it.");
+    let outage = Problem::new(ProblemKind::WardenDown, Severity::Error, "the warden is down", "Start it.");
     let agent = Holder::Agent(PersonaId::new("otto").unwrap());
     let text = text::render_without_warden(&view(), &agent, &outage, Terminal::PIPE);
 

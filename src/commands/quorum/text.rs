@@ -10,9 +10,9 @@ use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
 use zeta_bft_net::grpc::tls::Holder;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem};
-use zeta_bft_status::results::Results;
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::{votes_missing, wording};
 
 /// The columns before the agents' verdicts.
@@ -20,14 +20,14 @@ const COLUMN_TITLES: [&str; 5] = ["SUBJECT", "HEALTH", "REPAIR", "PID", "BUDGET"
 /// The index of the column PID. That column, and then BUDGET, is left out if this keeps each subject on one row.
 const FIRST_OPTIONAL: usize = 3;
 
-pub(super) fn render(overview: &Overview, staffing: Option<&str>, terminal: Terminal) -> String {
+pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: Terminal) -> String {
     let view = &overview.view;
     let vendors: BTreeSet<_> = view.personas.iter().map(|persona| &persona.vendor).collect();
     let unverified = if view.verified { "" } else { " (unverified)" };
 
     let mut head = format!(
         "{}{unverified}: {} of {} vendors can vote, {} must agree; {}\n",
-        terminal.word(&plain(overview.word())),
+        terminal.word(&plain(overview.status_text())),
         view.vendors_live,
         vendors.len(),
         view.threshold,
@@ -64,7 +64,7 @@ pub(super) fn render_without_warden(view: &QuorumView, agent: &Holder, outage: &
     text + &terminal.fit(&format!("\nThis view comes from {agent} alone:\n")) + &render_table(view, terminal)
 }
 
-fn note_lines(overview: &Overview) -> Vec<String> {
+fn note_lines(overview: &NodeOverview) -> Vec<String> {
     let view = &overview.view;
     // A view that comes from an agent has notes, but no list of problems.
     if overview.problems.is_empty() {
@@ -72,7 +72,7 @@ fn note_lines(overview: &Overview) -> Vec<String> {
     }
 
     let problems = fold::merge_missing_agents(&overview.problems, view);
-    let mut notes = Overview::new(view.clone(), problems, Results::default()).view.notes;
+    let mut notes = NodeOverview::new(view.clone(), problems, RepairResults::default()).view.notes;
     notes.push("`zeta-bft status` has the details and next steps.".to_owned());
     notes
 }
@@ -83,22 +83,24 @@ fn render_paragraph(lines: &[String], terminal: Terminal) -> String {
 }
 
 /// Describes whether a failure would be repaired now.
-fn repairability_text(overview: &Overview) -> String {
+fn repairability_text(overview: &NodeOverview) -> String {
     let view = &overview.view;
-    let has = |kinds: &[Kind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
+    let has = |kinds: &[ProblemKind]| overview.problems.iter().any(|problem| kinds.contains(&problem.kind));
     let is_all_held = view.holds.iter().any(|hold| hold.subject.is_none());
     let lacks_quorum = view.vendors_live < view.threshold;
     match view.spare_votes() {
-        _ if lacks_quorum || is_all_held || has(&[Kind::Journal, Kind::ExecutorDown]) => {
+        _ if lacks_quorum || is_all_held || has(&[ProblemKind::Journal, ProblemKind::ExecutorDown]) => {
             "nothing can be repaired".to_owned()
         }
         n if n < 0 => format!("some subjects cannot be repaired: {}", votes_missing(n)),
         _ if !view.verified => "only the warden can tell whether a failure would be repaired".to_owned(),
         _ if view.mode == Mode::Observe => "observe mode repairs nothing".to_owned(),
-        _ if has(&[Kind::Budget, Kind::Hold]) || view.subjects.iter().any(|subject| subject.held_by.is_some()) => {
+        _ if has(&[ProblemKind::Budget, ProblemKind::Hold])
+            || view.subjects.iter().any(|subject| subject.held_by.is_some()) =>
+        {
             "repairs of some subjects are paused".to_owned()
         }
-        _ if has(&[Kind::Freeze]) => "only a crash can be repaired".to_owned(),
+        _ if has(&[ProblemKind::Freeze]) => "only a crash can be repaired".to_owned(),
         0 if view.margin < 0 => "all but the agents can be repaired, using every remaining vote".to_owned(),
         0 => "a failure can be repaired, using every remaining vote".to_owned(),
         1 => "a failure can be repaired, with 1 vote to spare".to_owned(),
@@ -133,17 +135,17 @@ fn subject_row(view: &QuorumView, subject: &SubjectView, personas: &[&str]) -> V
         let Some(verdict) = subject.verdicts.iter().find(|verdict| verdict.persona == persona && !is_gone) else {
             return "-";
         };
-        match health::reported(subject, verdict) {
+        match health::reported_health(subject, verdict) {
             // Show `blocked` instead of its fault class, ENVIRONMENT, which is too wide for three agents' columns.
             Health::Blocked => Health::Blocked.as_str(),
-            reported => wording::verdict(reported, verdict),
+            reported => wording::verdict_cell(reported, verdict),
         }
     };
 
     let mut cells = vec![
         safe_cell(&subject.name),
         health::assess(view, subject).health.as_str().to_owned(),
-        safe_cell(wording::repair_state(subject)),
+        safe_cell(wording::repair_state_cell(subject)),
         subject.pid.map_or("-".to_owned(), |pid| pid.to_string()),
         subject.budget.to_string(),
     ];
@@ -161,13 +163,13 @@ pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
             vote.persona, vote.vendor, vote.fault_class, vote.age_ms
         ));
     }
-    lines.extend(last_repair_line(subject, &Results::default()));
+    lines.extend(last_repair_line(subject, &RepairResults::default()));
     lines.iter().map(|line| plain(line)).collect()
 }
 
-fn last_repair_line(subject: &SubjectView, results: &Results) -> Option<String> {
+fn last_repair_line(subject: &SubjectView, results: &RepairResults) -> Option<String> {
     let last = subject.last_action.as_ref()?;
     let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
-    let outcome = wording::outcome(results.last_outcome(last));
+    let outcome = wording::outcome_text(results.last_outcome_text(last));
     Some(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode))
 }

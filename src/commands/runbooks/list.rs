@@ -123,7 +123,7 @@ fn assess(node: &WardenSnapshot<'_>, current: &RunbookStatus, as_root: bool) -> 
     let WardenSnapshot { view, status, .. } = node;
     let Runbook { name, subject, .. } = &current.runbook;
     if let Some(open) = status.transactions.iter().find(|open| open.runbook.name == *name) {
-        return (RunbookState::InProgress, progress::phase(open));
+        return (RunbookState::InProgress, progress::phase_text(open));
     }
     let mut on_subject = status.transactions.iter().filter(|open| open.runbook.subject == *subject);
     if let Some(open) = on_subject.find(|open| !open.runbook.preventive && open.failure.is_none()) {
@@ -133,7 +133,7 @@ fn assess(node: &WardenSnapshot<'_>, current: &RunbookStatus, as_root: bool) -> 
         return assess_applicable(node, current);
     }
     if let Some(left) = time_until_start(current) {
-        return (RunbookState::Planned, format!("it is due {}", progress::due_in(left)));
+        return (RunbookState::Planned, format!("it is due {}", progress::due_in_text(left)));
     }
 
     let shown = view.subjects.iter().find(|shown| shown.name == subject.as_str());

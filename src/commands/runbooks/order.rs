@@ -19,7 +19,7 @@ use zeta_bft_runbooks::command;
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The extra time to wait for an order's receipt, beyond twice the runbook's own time limit. It covers the wait for a
@@ -160,7 +160,10 @@ async fn find_receipt(
         let is_later = record.receipt.intent.is_none_or(|intent| intent > after);
         is_later && record.operator.is_some() && record.name.as_ref() == Some(&runbook.name)
     };
-    Ok((warden, entries.iter().filter(|entry| entry.seq > after).filter_map(RunbookRecord::of).find(ends_order)))
+    Ok((
+        warden,
+        entries.iter().filter(|entry| entry.seq > after).filter_map(RunbookRecord::from_history_entry).find(ends_order),
+    ))
 }
 
 /// Prints the order's outcome and what happens next. Fails unless its command succeeded.
@@ -168,7 +171,7 @@ fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failu
     let Runbook { name, subject, .. } = runbook;
     let line = plain(&record.line());
     let next = match (record.receipt.outcome, record.event) {
-        (Some(Outcome::Ok), Kind::Undo) => {
+        (Some(Outcome::Ok), RunbookEventKind::Undo) => {
             format!("It will not start by itself until you run `zeta-bft runbooks run {name}`.")
         }
         (Some(Outcome::Ok), _) => {

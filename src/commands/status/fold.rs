@@ -2,7 +2,7 @@
 //! it blocks.
 
 use zeta_bft_net::v1::{PersonaView, QuorumView};
-use zeta_bft_status::problems::{self, Kind, Problem};
+use zeta_bft_status::problems::{self, Problem, ProblemKind};
 
 /// Merges the problems that each missing agent causes. If the state of the agent's unit is known, that problem supplies
 /// the text and the next step, because it is more specific than the missing vote.
@@ -10,30 +10,32 @@ pub(in crate::commands) fn merge_missing_agents(listed: &[Problem], view: &Quoru
     // A quarantine or a wrong configuration needs a step of its own, even once the agent runs again.
     let is_only_missing =
         |agent: &&PersonaView| !agent.live && !agent.quarantined && agent.policy_matches != Some(false);
-    let is_sole_cause = listed.iter().filter(|problem| problem.kind == Kind::Agent).count() == 1;
+    let is_sole_cause = listed.iter().filter(|problem| problem.kind == ProblemKind::Agent).count() == 1;
 
     let mut shown = listed.to_vec();
     for agent in view.personas.iter().filter(is_only_missing) {
         let name = format!("{}/agent", agent.persona);
         let is_silence =
-            |problem: &Problem| problem.kind == Kind::Agent && problem.key.as_ref() == Some(&agent.persona);
+            |problem: &Problem| problem.kind == ProblemKind::Agent && problem.key.as_ref() == Some(&agent.persona);
         let Some(silence) = take_first(&mut shown, is_silence) else { continue };
 
         let unit =
             take_first(&mut shown, |problem| problem.kind.is_health() && problem.subject.as_ref() == Some(&name));
         let mut merged = match unit {
-            Some(unit) if unit.kind != Kind::Unknown => {
+            Some(unit) if unit.kind != ProblemKind::Unknown => {
                 Problem { severity: unit.severity.max(silence.severity), ..unit }
             }
             _ => silence,
         };
-        if let Some(effect) = take_first(&mut shown, |problem| is_sole_cause && problem.kind == Kind::TooFewVotes) {
+        if let Some(effect) =
+            take_first(&mut shown, |problem| is_sole_cause && problem.kind == ProblemKind::TooFewVotes)
+        {
             merged.text = format!("{}. {}", merged.text.trim_end_matches('.'), effect.text);
         }
         shown.push(merged);
     }
 
-    problems::sort(&mut shown);
+    problems::sort_by_importance(&mut shown);
     shown
 }
 
@@ -48,12 +50,12 @@ mod tests {
     use zeta_bft_status::problems::Severity;
 
     /// The texts and next steps that are shown while otto's agent is missing, and its unit's problem is of this kind.
-    fn shown(unit: Kind, quarantined: bool) -> Vec<(String, String)> {
+    fn shown(unit: ProblemKind, quarantined: bool) -> Vec<(String, String)> {
         let problem = |kind, text: &str| Problem::new(kind, Severity::Warning, text, format!("fix {text}"));
         let listed = [
-            Problem { key: Some("otto".into()), ..problem(Kind::Agent, "vote") },
-            problem(unit, "unit").about("otto/agent"),
-            problem(Kind::TooFewVotes, "repairs"),
+            Problem { key: Some("otto".into()), ..problem(ProblemKind::Agent, "vote") },
+            problem(unit, "unit").with_subject("otto/agent"),
+            problem(ProblemKind::TooFewVotes, "repairs"),
         ];
         let otto = PersonaView { persona: "otto".into(), quarantined, ..PersonaView::default() };
         let view = QuorumView { personas: vec![otto], ..QuorumView::default() };
@@ -63,14 +65,14 @@ mod tests {
 
     #[test]
     fn a_missing_agent_is_one_problem_with_one_next_step() {
-        for unit in [Kind::Stopped, Kind::Failing] {
+        for unit in [ProblemKind::Stopped, ProblemKind::Failing] {
             assert_eq!(shown(unit, false), [("unit. repairs".into(), "fix unit".into())]);
         }
-        assert_eq!(shown(Kind::Unknown, false), [("vote. repairs".into(), "fix vote".into())]);
+        assert_eq!(shown(ProblemKind::Unknown, false), [("vote. repairs".into(), "fix vote".into())]);
     }
 
     #[test]
     fn a_stop_does_not_hide_a_quarantine() {
-        assert_eq!(shown(Kind::Stopped, true).len(), 3);
+        assert_eq!(shown(ProblemKind::Stopped, true).len(), 3);
     }
 }

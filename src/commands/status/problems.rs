@@ -13,16 +13,16 @@ use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_posts as posts;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, unit_down_since};
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::warden::Absence;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::warden::WardenAbsence;
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 use zeta_bft_status::wording;
 
 /// How many reports are collected at once. Each opens two connections to the warden, which allows each user 24.
 const REPORTS_AT_ONCE: usize = 8;
 
 /// Adds error lines and more exact start times to the overview's problems, keeping their order.
-pub(super) async fn with_details(paths: &Paths, overview: &Overview) -> Vec<Problem> {
+pub(super) async fn with_details(paths: &Paths, overview: &NodeOverview) -> Vec<Problem> {
     let shared = Arc::new(overview.clone());
     let details = |problem: &Problem| add_details(paths.clone(), Arc::clone(&shared), problem.clone());
     let mut detailed = Vec::new();
@@ -36,8 +36,8 @@ pub(super) async fn with_details(paths: &Paths, overview: &Overview) -> Vec<Prob
 }
 
 /// Adds the error line, start time and next step to one problem.
-async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) -> Problem {
-    let Overview { view, problems, .. } = &*overview;
+async fn add_details(paths: Paths, overview: Arc<NodeOverview>, problem: Problem) -> Problem {
+    let NodeOverview { view, problems, .. } = &*overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
 
     match (problem.kind, subject) {
@@ -53,13 +53,13 @@ async fn add_details(paths: Paths, overview: Arc<Overview>, problem: Problem) ->
                 Some(changes) => format!("{}. {changes}", problem.text.trim_end_matches('.')),
                 None => problem.text.clone(),
             };
-            report.response.in_problem(Problem { text, ..problem })
+            report.response.apply_to_problem(Problem { text, ..problem })
         }
-        (Kind::Hold, _) => {
+        (ProblemKind::Hold, _) => {
             // The journal has start times only for this node's own holds, not for fleet holds.
             let is_fleet_hold = view.holds.iter().any(wording::is_fleet_hold) && problem.subject.is_none();
             let placed = if is_fleet_hold { None } else { since::hold_start_ms(&paths, problem.subject.as_deref()) };
-            problem.since(placed)
+            problem.with_start(placed)
         }
         _ => problem,
     }
@@ -70,16 +70,16 @@ pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
     // Count every agent's last verdict, live or not. While the warden is down, the view does not mark the other agents
     // as live, but their verdicts are still the best evidence.
     let problem = |subject: &SubjectView| {
-        let found = health::tally(subject, 1, |_| true);
+        let found = health::tally_verdicts(subject, 1, |_| true);
         let kind = match found.health {
             Health::Ok | Health::Unknown => return None,
-            Health::Failing => Kind::Failing,
-            Health::Blocked => Kind::Blocked,
-            Health::Stopped => Kind::Stopped,
+            Health::Failing => ProblemKind::Failing,
+            Health::Blocked => ProblemKind::Blocked,
+            Health::Stopped => ProblemKind::Stopped,
         };
-        let cause = found.reason.map_or("no cause given", wording::cause);
+        let cause = found.reason.map_or("no cause given", wording::reason_text);
         let text = format!("{}: {}: {cause} (unverified, from one agent's view)", subject.name, kind.as_str());
-        Some(Problem { next_step: None, ..Problem::new(kind, Severity::Warning, text, "").about(&subject.name) })
+        Some(Problem { next_step: None, ..Problem::new(kind, Severity::Warning, text, "").with_subject(&subject.name) })
     };
     view.subjects.iter().take(zeta_bft_core::wire::MAX_ATTESTATIONS).filter_map(problem).collect()
 }
@@ -94,22 +94,24 @@ pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option
         {
             let text = format!("this user may not connect to {}", paths.inspect_socket().display());
             let next_step = "Run this as root, or as the user that started `zeta-bft up`.";
-            return Problem::new(Kind::NoAccess, Severity::Warning, text, next_step);
+            return Problem::new(ProblemKind::NoAccess, Severity::Warning, text, next_step);
         }
         _ if paths.node_toml().try_exists().is_ok_and(|exists| !exists) => {
             let text = format!("zeta-bft is not set up: {} does not exist", paths.node_toml().display());
             let next_step = "Try it with `zeta-bft up`, or set up a node with `zeta-bft init`.";
-            return Problem::new(Kind::NotSetUp, Severity::Warning, text, next_step);
+            return Problem::new(ProblemKind::NotSetUp, Severity::Warning, text, next_step);
         }
-        (Some(Silence::NoConnection(_)), Some(_)) => Absence::NotRunning { start_step: None },
+        (Some(Silence::NoConnection(_)), Some(_)) => WardenAbsence::NotRunning { start_step: None },
         (Some(Silence::NoConnection(_)), None) => {
-            Absence::NotRunning { start_step: Some(StartAdvice::load(paths, PATIENCE).await.for_warden()) }
+            WardenAbsence::NotRunning { start_step: Some(StartAdvice::load(paths, PATIENCE).await.for_warden()) }
         }
-        _ => Absence::NoAnswer,
+        _ => WardenAbsence::NoAnswer,
     };
 
     let config_error = bad_config.and_then(|error| error.to_string().lines().next().map(str::to_owned));
-    absence.problem(paths, config_error).since(unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await)
+    absence
+        .into_problem(paths, config_error)
+        .with_start(unit_down_since(paths, "zeta-bft-warden.service", PATIENCE).await)
 }
 
 /// Lists holds on personas that are not committee members. The warden does not know these personas.
@@ -120,7 +122,7 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
         guests.map(|persona| persona.name.as_str()).filter(|name| posts::holds::is_held(paths, name, clock::unix_ms()));
     let problem = |name: &str| {
         let next_step = format!("When the work is done, run `zeta-bft release {name}`.");
-        Problem::new(Kind::Hold, Severity::Notice, format!("{name} is held"), next_step).about(name)
+        Problem::new(ProblemKind::Hold, Severity::Notice, format!("{name} is held"), next_step).with_subject(name)
     };
     held.map(problem).collect()
 }
@@ -129,7 +131,7 @@ pub(super) fn guest_holds(paths: &Paths, settings: Option<&Settings>) -> Vec<Pro
 pub(super) fn from_fleet_troubles(troubles: Vec<FleetProblem>, listed: &[Problem]) -> Vec<Problem> {
     let is_listed = |kind| listed.iter().any(|problem| problem.kind == kind && problem.subject.is_none());
     let to_problem = |trouble: FleetProblem| {
-        Problem::new(Kind::Fleet, Severity::Notice, trouble.text, trouble.next_step).since(trouble.since_ms)
+        Problem::new(ProblemKind::Fleet, Severity::Notice, trouble.text, trouble.next_step).with_start(trouble.since_ms)
     };
     troubles.into_iter().filter(|trouble| !trouble.listed_as.is_some_and(is_listed)).map(to_problem).collect()
 }

@@ -177,7 +177,7 @@ fn runbook_matches(line: &[u8], entry: &HistoryEntry) -> bool {
     }
 
     let Ok(part) = serde_json::from_slice::<RunbookPart>(line) else { return false };
-    let signed = serde_json::json!(RunbookRecord::of(entry));
+    let signed = serde_json::json!(RunbookRecord::from_history_entry(entry));
     part.runbook.iter().flatten().all(|(key, value)| signed.get(key) == Some(value))
 }
 

@@ -16,8 +16,8 @@ use zeta_bft_net::compat::{recode_request, recode_response};
 use zeta_bft_net::grpc::older_peers::{self, ListForm, ReadHeaders, Responses, WriteHeaders};
 use zeta_bft_net::v1;
 use zeta_bft_status::attention::Attention;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 const WITH_LIST: [(&str, &str); 1] = [("zeta-bft-problems", "1")];
 const LIST: &str = concat!(
@@ -113,8 +113,8 @@ fn view_with(list: &str) -> old::QuorumView {
     old::QuorumView { status: "degraded".into(), notes: vec!["a note".into(), list.into()], ..Default::default() }
 }
 
-fn overview_of(list: &str) -> Overview {
-    Overview::of_response(recode_response(response(view_with(list), &WITH_LIST)))
+fn overview_of(list: &str) -> NodeOverview {
+    NodeOverview::from_grpc_response(recode_response(response(view_with(list), &WITH_LIST)))
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn an_older_client_gets_the_problem_list_byte_for_byte() {
 #[test]
 fn a_list_may_lack_later_keys_and_an_invalid_one_falls_back_to_the_notes() {
     let short = r#"[[{"kind":"Hold","severity":"Warning","text":"held"}],{"episodes":[]}]"#;
-    for (list, expected) in [(short, (Kind::Hold, "held")), ("[", (Kind::Other, "a note"))] {
+    for (list, expected) in [(short, (ProblemKind::Hold, "held")), ("[", (ProblemKind::Other, "a note"))] {
         let overview = overview_of(list);
         let found: Vec<_> = overview.problems.iter().map(|problem| (problem.kind, problem.text.as_str())).collect();
         assert_eq!(found, [expected]);
@@ -174,8 +174,8 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
     let _server = serve(&socket, 0o600, [], &[], routes).unwrap();
 
     let mut client = v1::inspect_service_client::InspectServiceClient::new(connect(&socket).await.unwrap().channel);
-    let request = || Overview::request(v1::QuorumRequest::default());
-    let queried = Overview::of_response(client.quorum(request()).await.unwrap());
+    let request = || NodeOverview::grpc_request(v1::QuorumRequest::default());
+    let queried = NodeOverview::from_grpc_response(client.quorum(request()).await.unwrap());
     let watched = Responses::new(client.watch(request()).await.unwrap()).message().await.unwrap().unwrap();
 
     let full = Problem {
@@ -183,16 +183,19 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
         repair: Some("repair".into()),
         attention: Some(Attention::IfItLasts),
         is_explained: true,
-        ..Problem::new(Kind::Journal, Severity::Error, "text", "next step").about("otto").since(Some(7))
+        ..Problem::new(ProblemKind::Journal, Severity::Error, "text", "next step")
+            .with_subject("otto")
+            .with_start(Some(7))
     };
-    let expected = [full, Problem { next_step: None, ..Problem::new(Kind::Freeze, Severity::Notice, "bare", "") }];
-    for Overview { view, problems, results, .. } in [queried, Overview::decode(watched)] {
+    let expected =
+        [full, Problem { next_step: None, ..Problem::new(ProblemKind::Freeze, Severity::Notice, "bare", "") }];
+    for NodeOverview { view, problems, results, .. } in [queried, NodeOverview::decode(watched)] {
         assert_eq!(view.notes, ["a note"]);
         assert_eq!(problems, expected);
         assert_eq!(results.newest_runbook_receipt, 9);
 
         let ok = "ok".into();
-        let outcomes = ["1.1", "1.2", "1.3"].map(|episode| results.outcome(episode, &ok));
+        let outcomes = ["1.1", "1.2", "1.3"].map(|episode| results.outcome_text(episode, &ok));
         assert_eq!(outcomes, ["ran and helped", "ran but did not help", "ran, result pending"]);
     }
 }

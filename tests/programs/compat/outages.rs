@@ -12,9 +12,9 @@ use zeta_bft_host::systemd::Ending;
 use zeta_bft_k3s::collector::report::fingerprint::Fingerprint;
 use zeta_bft_k3s::settings::discovery::K3sSetup;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_status::problems::disk::growth::Growth;
-use zeta_bft_status::problems::warden::{Fault, LastError};
-use zeta_bft_status::results::Results;
+use zeta_bft_status::problems::disk::growth::DiskGrowth;
+use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
+use zeta_bft_status::results::RepairResults;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
@@ -94,7 +94,7 @@ fn an_upgraded_node_still_knows_which_repairs_helped() {
     let file = "state/warden/repair-results.json";
     let released = node.read(file);
 
-    let results = Results::load(&paths);
+    let results = RepairResults::load(&paths);
     fs::remove_file(node.path(file)).unwrap();
     results.save(&paths).unwrap();
     assert_whole(&json(&node.read(file)), &released);
@@ -138,13 +138,13 @@ fn the_wardens_last_error_is_read_whole() {
     fs::create_dir_all(paths.run().join("warden")).unwrap();
     fs::write(paths.run().join("warden/last-error.json"), &released).unwrap();
 
-    let error = LastError::read(&paths).unwrap();
+    let error = WardenExitError::read(&paths).unwrap();
     assert_whole(&error, &released);
-    assert_eq!(error.fault, Fault::Key);
+    assert_eq!(error.fault, WardenFault::Key);
 }
 
 #[test]
 fn the_growth_of_a_personas_files_is_read_whole() {
-    let growth: Growth = read_whole(&V0_4.read("files/disk-growth.json"));
+    let growth: DiskGrowth = read_whole(&V0_4.read("files/disk-growth.json"));
     assert_eq!((growth.bytes, growth.mostly_in.as_str()), (32 << 20, "/var/tmp/dump"));
 }

@@ -4,7 +4,7 @@ use crate::node::{Node, connected};
 use zeta_bft::commands::ask;
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 const HEADER: &str = "zeta-bft-problems";
 
@@ -20,7 +20,8 @@ async fn the_list_is_a_field_on_request_and_a_note_for_an_older_client() {
     let mut client = InspectServiceClient::new(connected(&socket).await.channel);
     assert_eq!(client.quorum(QuorumRequest::default()).await.unwrap().into_inner().problem_list, None);
 
-    let (headers, view, _) = client.quorum(Overview::request(QuorumRequest::default())).await.unwrap().into_parts();
+    let (headers, view, _) =
+        client.quorum(NodeOverview::grpc_request(QuorumRequest::default())).await.unwrap().into_parts();
     assert!(!headers.contains_key(HEADER) && !view.notes.iter().any(|note| note.starts_with('[')), "{view:?}");
     let hold = view.problem_list.unwrap().problems.into_iter().find(|problem| problem.kind == "Hold").unwrap();
 

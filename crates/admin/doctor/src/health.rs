@@ -9,11 +9,11 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport};
 use zeta_bft_status::health;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 /// The kinds of problem that mean that a subject tries to work and cannot.
-const NOT_WORKING_KINDS: [Kind; 3] = [Kind::Failing, Kind::NoGoodTick, Kind::Blocked];
-const DISK_KINDS: [Kind; 3] = [Kind::Disk, Kind::DiskLow, Kind::DiskReadOnly];
+const NOT_WORKING_KINDS: [ProblemKind; 3] = [ProblemKind::Failing, ProblemKind::NoGoodTick, ProblemKind::Blocked];
+const DISK_KINDS: [ProblemKind; 3] = [ProblemKind::Disk, ProblemKind::DiskLow, ProblemKind::DiskReadOnly];
 
 /// Adds findings for the warden's `listed_problems`, and for each other subject whose last tick failed. The personas in
 /// `without_cli` already have a finding about their missing CLI, so they get no second one while they wait for it.
@@ -34,7 +34,7 @@ pub(super) async fn check(
         let listed = ListedSubject { view, problems: listed_problems, subject };
         let response = SubjectReport::collect(ReportAudience::Operator, paths, listed, ANSWER_LIMIT).await.response;
         if let Some(problem) = problems.iter_mut().find(|problem| is_health_problem_of(problem, subject)) {
-            *problem = response.in_problem(problem.clone());
+            *problem = response.apply_to_problem(problem.clone());
         } else if response.evidence.has_last_tick_failed() {
             let text = append_error_line("the last tick failed", response.evidence.error_line.as_deref());
             section.warning("tick-failed", &subject.name, text, explain_hint(&subject.name));
@@ -42,7 +42,8 @@ pub(super) async fn check(
     }
 
     // `runtime::check_sessions` reports the agents' problems, each under an ID of its own.
-    let others = problems.iter().filter(|problem| problem.kind != Kind::Agent && !DISK_KINDS.contains(&problem.kind));
+    let others =
+        problems.iter().filter(|problem| problem.kind != ProblemKind::Agent && !DISK_KINDS.contains(&problem.kind));
     others.for_each(|problem| report_problem(problem, section));
     view.subjects.iter().for_each(|subject| report_exhausted_repairs(subject, section));
     report_if_no_persona_works(view, &problems, section);
@@ -78,18 +79,20 @@ fn report_problem(problem: &Problem, section: &mut ReportSection) {
     };
 
     let (id, subject) = match problem.kind {
-        Kind::Starting => return section.skipped("starting", subject, text),
-        Kind::Failing => ("subject-failing", subject),
-        Kind::NoGoodTick => ("tick-failed", subject),
-        Kind::Blocked => ("subject-blocked", subject),
-        Kind::Stopped => ("subject-stopped", subject),
-        Kind::Unknown => ("subject-unknown", subject),
-        Kind::Hold => ("repairs-paused", subject),
-        Kind::Journal => ("repairs-paused", "warden"),
-        Kind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
-        Kind::CollectorDown => ("collector-down", subject),
-        Kind::Unchecked => ("subject-unchecked", subject),
-        Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed if problem.severity < Severity::Error => {
+        ProblemKind::Starting => return section.skipped("starting", subject, text),
+        ProblemKind::Failing => ("subject-failing", subject),
+        ProblemKind::NoGoodTick => ("tick-failed", subject),
+        ProblemKind::Blocked => ("subject-blocked", subject),
+        ProblemKind::Stopped => ("subject-stopped", subject),
+        ProblemKind::Unknown => ("subject-unknown", subject),
+        ProblemKind::Hold => ("repairs-paused", subject),
+        ProblemKind::Journal => ("repairs-paused", "warden"),
+        ProblemKind::ExecutorDown => ("hand-away", "zeta-bft-hand.service"),
+        ProblemKind::CollectorDown => ("collector-down", subject),
+        ProblemKind::Unchecked => ("subject-unchecked", subject),
+        ProblemKind::DiskLow | ProblemKind::DiskReadOnly | ProblemKind::UnitFailed
+            if problem.severity < Severity::Error =>
+        {
             (NODE_WATCH_ID, subject)
         }
         _ => ("node-problem", subject),
@@ -102,13 +105,13 @@ fn report_problem(problem: &Problem, section: &mut ReportSection) {
 fn finding_level(problem: &Problem) -> FindingLevel {
     match (problem.kind, problem.shown_severity()) {
         // Crashes are still repaired without the collector, and earlier releases reported this as a warning.
-        (Kind::CollectorDown, _) => FindingLevel::Warning,
+        (ProblemKind::CollectorDown, _) => FindingLevel::Warning,
         (_, Severity::Error) => FindingLevel::Error,
-        (Kind::Unknown, _) => FindingLevel::Skipped,
+        (ProblemKind::Unknown, _) => FindingLevel::Skipped,
         // A probe that has never passed leaves the node healthy, but its set-up is incomplete.
-        (Kind::CheckFails, _) => FindingLevel::Warning,
-        (Kind::DiskLow | Kind::DiskReadOnly | Kind::UnitFailed, _) => FindingLevel::Warning,
-        (Kind::Hold | Kind::Repair, _) | (_, Severity::Notice) => FindingLevel::Ok,
+        (ProblemKind::CheckFails, _) => FindingLevel::Warning,
+        (ProblemKind::DiskLow | ProblemKind::DiskReadOnly | ProblemKind::UnitFailed, _) => FindingLevel::Warning,
+        (ProblemKind::Hold | ProblemKind::Repair, _) | (_, Severity::Notice) => FindingLevel::Ok,
         (_, Severity::Warning) => FindingLevel::Warning,
     }
 }
@@ -163,7 +166,9 @@ mod tests {
 
     #[test]
     fn a_listed_error_of_any_kind_is_an_error_with_its_next_step() {
-        for &kind in Kind::ALL.iter().filter(|kind| ![Kind::Starting, Kind::CollectorDown].contains(kind)) {
+        for &kind in
+            ProblemKind::ALL.iter().filter(|kind| ![ProblemKind::Starting, ProblemKind::CollectorDown].contains(kind))
+        {
             let mut section = ReportSection::new(CheckGroup::Runtime);
             report_problem(&Problem::new(kind, Severity::Error, "broken", "Mend it."), &mut section);
 
@@ -174,14 +179,17 @@ mod tests {
 
     #[test]
     fn a_subject_that_is_held_and_down_is_a_warning() {
-        let down = Problem::new(Kind::Failing, Severity::Error, "", "");
+        let down = Problem::new(ProblemKind::Failing, Severity::Error, "", "");
         assert_eq!(finding_level(&Problem { attention: Some(Attention::IfUnintended), ..down }), FindingLevel::Warning);
     }
 
     #[test]
     fn the_disks_are_not_called_ok_beside_a_full_volume() {
         let mut section = ReportSection::new(CheckGroup::Disk).summed_up("free: plenty");
-        check_disks(&[Problem::new(Kind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")], &mut section);
+        check_disks(
+            &[Problem::new(ProblemKind::DiskLow, Severity::Notice, "/srv is 100% full", "Free it.")],
+            &mut section,
+        );
 
         let report = crate::finding::DoctorReport::of(&[section]);
         assert!(report.render().starts_with("warning  disk: node: /srv is 100% full"), "{report:?}");
@@ -192,8 +200,8 @@ mod tests {
     fn a_hold_a_quota_and_a_lost_login_keep_their_released_exit_codes() {
         let of =
             |kind, attention| finding_level(&Problem { attention, ..Problem::new(kind, Severity::Warning, "", "") });
-        assert_eq!(of(Kind::Hold, None), FindingLevel::Ok);
-        assert_eq!(of(Kind::Blocked, Some(Attention::IfItLasts)), FindingLevel::Warning);
-        assert_eq!(of(Kind::Blocked, Some(Attention::Needed)), FindingLevel::Error);
+        assert_eq!(of(ProblemKind::Hold, None), FindingLevel::Ok);
+        assert_eq!(of(ProblemKind::Blocked, Some(Attention::IfItLasts)), FindingLevel::Warning);
+        assert_eq!(of(ProblemKind::Blocked, Some(Attention::Needed)), FindingLevel::Error);
     }
 }

@@ -51,7 +51,7 @@ use zeta_bft_published::warnings::Published;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
-use zeta_bft_status::site::Site;
+use zeta_bft_status::site::LocalSetup;
 
 /// The message shown when a check is skipped because it applies only to an installed node.
 const INSTALLED_NODES_ONLY: &str = "not used by `zeta-bft up` or with --dir";
@@ -72,10 +72,10 @@ pub struct WardenAnswers {
 /// Runs all checks, one section per group.
 pub async fn examine(paths: &Paths, asked: &WardenAnswers) -> Vec<ReportSection> {
     // `WardenAnswers` lacks the warden's list of problems, so derive the subjects' problems as the warden does.
-    let site = Site::default();
+    let site = LocalSetup::default();
     let mut problems = Vec::new();
     if let Ok(view) = &asked.view {
-        problems.extend(view.subjects.iter().filter_map(|subject| committee::of_subject(view, subject, &site)));
+        problems.extend(view.subjects.iter().filter_map(|subject| committee::subject_problem(view, subject, &site)));
     }
     examine_with_problems(paths, asked, &problems).await
 }

@@ -67,7 +67,9 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
 fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut ReportSection) {
     let switch = format!("to enable repairs, {}", platform().set_mode("zeta-bft", "act"));
     let entries = match history {
-        Ok(entries) => entries.iter().filter_map(zeta_bft_status::runbooks::record::as_repair).collect::<Vec<_>>(),
+        Ok(entries) => {
+            entries.iter().filter_map(zeta_bft_status::runbooks::record::to_repair_entry).collect::<Vec<_>>()
+        }
         Err(why) => {
             section.note("observe", "observe", "repairs are disabled", Some(switch));
             let text = format!("cannot read the history from the warden: {why}");

@@ -20,7 +20,7 @@ use zeta_bft_host::{files, permissions};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::health::is_absent_voter;
 use zeta_bft_status::problems::slowness;
-use zeta_bft_status::problems::warden::Fault;
+use zeta_bft_status::problems::warden::WardenFault;
 
 /// How long a local daemon may take to answer.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -248,7 +248,7 @@ fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvic
     };
 
     let command = start.command_for_silent_daemon(&daemon.unit);
-    let fix = match Fault::of_node(paths) {
+    let fix = match WardenFault::detect(paths) {
         Some(fault) if daemon.role == DaemonRole::Warden => fault.next_step(paths),
         _ => format!("check `systemctl status {0}` and `journalctl -u {0}`, then run `{command}`", daemon.unit),
     };

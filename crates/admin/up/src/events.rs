@@ -18,8 +18,8 @@ use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::grpc::older_peers::Responses;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 use zeta_bft_status::runbooks::{self, progress};
 use zeta_bft_status::wording;
 
@@ -71,7 +71,7 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
         if let Some(mut views) = subscribe_to_views(paths).await {
             while let Ok(Some(view)) = views.message().await {
                 backoff.reset();
-                let Overview { view, results, .. } = Overview::decode(view);
+                let NodeOverview { view, results, .. } = NodeOverview::decode(view);
                 if results.newest_runbook_receipt > reported.runbooks_until {
                     reported.update_runbooks(paths, results.newest_runbook_receipt).await;
                 }
@@ -88,7 +88,7 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
 
 async fn subscribe_to_views(paths: &Paths) -> Option<Responses<QuorumView>> {
     let mut warden = inspector(&paths.inspect_socket()).await?;
-    let views = warden.watch(Overview::request(QuorumRequest::default())).await.ok()?;
+    let views = warden.watch(NodeOverview::grpc_request(QuorumRequest::default())).await.ok()?;
     Some(Responses::new(views))
 }
 
@@ -171,12 +171,12 @@ impl EventTracker {
         let mut entries = warden.history(HistoryRequest::default()).await.ok()?.into_inner();
         while let Some(entry) = entries.message().await.ok()? {
             if entry.seq > self.runbooks_until
-                && let Some(record) = RunbookRecord::of(&entry)
+                && let Some(record) = RunbookRecord::from_history_entry(&entry)
                 && record.receipt.wall_ms >= self.since_ms
-                && record.event != Kind::Checkpoint
+                && record.event != RunbookEventKind::Checkpoint
             {
                 self.lines.push(record.line());
-                self.lines.extend(record.details().iter().map(|detail| format!("  {detail}")));
+                self.lines.extend(record.detail_lines().iter().map(|detail| format!("  {detail}")));
                 self.runbooks_until = entry.seq;
             }
         }
@@ -193,7 +193,7 @@ impl EventTracker {
                 let until = hold.until.as_deref().unwrap_or("released");
                 let line = format!(
                     "{name}: held by {} until {until}: {}",
-                    zeta_bft_status::wording::holder(hold),
+                    zeta_bft_status::wording::holder_name(hold),
                     hold.reason
                 );
                 // The line is logged whenever the state changes, so leave the hold's end time out of the state.
@@ -206,13 +206,13 @@ impl EventTracker {
 
     /// Queues a line for the subject's last repair, if it is new and was made in this run. Skips runbook steps.
     fn update_repair(&mut self, subject: &SubjectView) {
-        let Some(last) = subject.last_action.as_ref().filter(|last| !runbooks::is_step_number(last.rung)) else {
+        let Some(last) = subject.last_action.as_ref().filter(|last| !runbooks::is_runbook_step(last.rung)) else {
             return;
         };
         let at = last.at.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_millisecond()).ok());
         if at.is_some_and(|at| at >= self.since_ms) {
             let name = &subject.name;
-            let outcome = wording::outcome(&last.outcome);
+            let outcome = wording::outcome_text(&last.outcome);
             let line = format!("{name}: repair: {}, {outcome} (episode {})", last.action, last.episode);
             self.enter_state(Topic::Repair(name.clone()), &last.certificate, line);
         }
@@ -227,7 +227,7 @@ impl EventTracker {
             // Health is briefly unknown after every start, so do not report it.
             Health::Unknown => {}
             Health::Ok => self.return_to_normal(&topic, format!("{name}: healthy again")),
-            health => self.enter_state(topic, health.as_str(), wording::headline(subject, found)),
+            health => self.enter_state(topic, health.as_str(), wording::health_headline(subject, found)),
         }
     }
 
@@ -235,7 +235,7 @@ impl EventTracker {
     fn update_pause(&mut self, view: &QuorumView, subject: &SubjectView) {
         let name = &subject.name;
         let topic = Topic::Pause(subject.name.clone());
-        match (&subject.held_by, wording::repair(subject, view.threshold as usize, false, None)) {
+        match (&subject.held_by, wording::repair_text(subject, view.threshold as usize, false, None)) {
             (Some(cause @ Known(HeldBy::Ladder)), _) if self.with_runbooks.contains(name) => {
                 let line = format!("{name}: no repair step is left, but a runbook may follow. See `zeta-bft runbooks`");
                 self.enter_state(topic, cause, line);

@@ -21,7 +21,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::rate::Sparing;
 use zeta_bft_paging::pager::{PageChange, Pager};
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -49,7 +49,7 @@ pub struct DiagnosisCoordinator {
 
 impl DiagnosisCoordinator {
     /// Runs until `overview`, which reads the node's state, returns `None`.
-    pub async fn run<F: Future<Output = Option<Overview>>>(mut self, overview: impl Fn() -> F) {
+    pub async fn run<F: Future<Output = Option<NodeOverview>>>(mut self, overview: impl Fn() -> F) {
         let paths = self.paths.clone();
         let mut ledger = spawn_blocking(move || store::load(&paths)).await.unwrap_or_default();
         let (saved, to_save) = watch::channel(ledger.clone());

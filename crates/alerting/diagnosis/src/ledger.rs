@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_published::opinion::Reply;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 const HOUR_MS: u64 = 3600 * 1000;
 pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
@@ -39,7 +39,7 @@ const MAX_RUNNING: usize = 2;
 #[derive(Clone, Copy)]
 pub(crate) struct LedgerContext<'a> {
     pub settings: &'a DiagnosisSettings,
-    pub node: &'a Overview,
+    pub node: &'a NodeOverview,
     pub now_ms: u64,
 }
 
@@ -259,7 +259,7 @@ impl InquiryLedger {
     ///
     /// The line can be missing for a moment, as after a restart, so the fingerprint of the target's open page is
     /// reused. Without an open page, the fingerprint is that of the fault's class.
-    fn assumed_fingerprint(&self, target: &InquiryTarget, node: &Overview) -> u64 {
+    fn assumed_fingerprint(&self, target: &InquiryTarget, node: &NodeOverview) -> u64 {
         let mut open = self.inquiries.iter().filter(|it| it.target == *target && !it.pages.is_empty());
         if let Some(known) = open.find_map(|inquiry| inquiry.fingerprint) {
             return known;

@@ -10,8 +10,8 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::health::{self, FirstTick, Health};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{ProblemKind, Severity};
 use zeta_bft_status::wording::is_fleet_hold;
 
 /// How many vendors are asked.
@@ -27,16 +27,16 @@ pub(crate) enum Fitness {
     Untried,
 }
 
-pub(crate) fn find_subject<'a>(node: &'a Overview, name: &str) -> Option<&'a SubjectView> {
+pub(crate) fn find_subject<'a>(node: &'a NodeOverview, name: &str) -> Option<&'a SubjectView> {
     node.view.subjects.iter().find(|subject| subject.name == name)
 }
 
 /// The failing subject or workload that a page is about. `None` if the page needs no diagnosis.
-pub(crate) fn diagnosis_target(page: &Topic, node: &Overview) -> Option<InquiryTarget> {
+pub(crate) fn diagnosis_target(page: &Topic, node: &NodeOverview) -> Option<InquiryTarget> {
     let cause = page.known_cause()?;
     // The evidence for failed sandboxes would be containerd's log, which also names pods that are not watched.
     if cause == PageCause::Workload && !page.is_about_sandboxes() {
-        let problem = node.problems.iter().find(|it| it.kind == Kind::Workload && it.key == page.reason)?;
+        let problem = node.problems.iter().find(|it| it.kind == ProblemKind::Workload && it.key == page.reason)?;
         return Some(InquiryTarget { subject: problem.subject.clone()?, workload: page.reason.clone() });
     }
 
@@ -71,7 +71,7 @@ pub(crate) fn diagnosis_target(page: &Topic, node: &Overview) -> Option<InquiryT
 pub(crate) fn choose_personas(
     inquiry: &Inquiry,
     allowed: &[PersonaId],
-    node: &Overview,
+    node: &NodeOverview,
 ) -> Vec<(Fitness, ChosenPersona)> {
     let replied = inquiry.opinions.iter().filter(|opinion| has_responded(opinion));
     let mut vendors: BTreeSet<_> = replied.map(|opinion| opinion.vendor.clone()).collect();
@@ -90,13 +90,13 @@ pub(crate) fn choose_personas(
 }
 
 /// Whether a better choice may be possible in a moment, because the warden or a persona has only just started.
-pub(crate) fn is_settling(allowed: &[PersonaId], node: &Overview) -> bool {
+pub(crate) fn is_settling(allowed: &[PersonaId], node: &NodeOverview) -> bool {
     let mut personas = allowed.iter().filter_map(|name| find_subject(node, name.as_str()));
     node.is_starting() || personas.any(|persona| health::assess(&node.view, persona).health == Health::Unknown)
 }
 
 /// Whether a hold keeps `persona` from being asked. A hold on the whole node does not stop the operator's own question.
-fn is_held(persona: &str, inquiry: &Inquiry, node: &Overview) -> bool {
+fn is_held(persona: &str, inquiry: &Inquiry, node: &NodeOverview) -> bool {
     let mut holds = node.view.holds.iter().filter(|hold| !is_fleet_hold(hold));
     holds.any(|hold| match &hold.subject {
         Some(held) => held == persona,
@@ -105,7 +105,7 @@ fn is_held(persona: &str, inquiry: &Inquiry, node: &Overview) -> bool {
 }
 
 /// Rates how likely `persona` is to answer. `None` if it cannot be asked.
-fn rate_candidate(persona: &str, node: &Overview) -> Option<(Fitness, ChosenPersona)> {
+fn rate_candidate(persona: &str, node: &NodeOverview) -> Option<(Fitness, ChosenPersona)> {
     let agent = node.view.personas.iter().find(|agent| agent.persona == persona && health::can_vote(agent))?;
     let found = health::assess(&node.view, find_subject(node, persona)?);
     let has_warning =

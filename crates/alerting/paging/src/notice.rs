@@ -12,8 +12,8 @@ use std::time::Duration;
 use zeta_bft_alerter::Severity;
 use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::types::Digest;
-use zeta_bft_status::outage::Outage;
-use zeta_bft_status::page_text::{Field, PageText};
+use zeta_bft_status::outage::OutageHeadline;
+use zeta_bft_status::page_text::{PageField, PageText};
 use zeta_bft_untrusted as untrusted;
 
 pub use zeta_bft_alerter::Topic;
@@ -33,10 +33,10 @@ pub struct Notice {
     /// The headline while the notice is queued. `zeta-bft page` replaces it with the whole page.
     pub text: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub fields: Vec<Field>,
+    pub fields: Vec<PageField>,
     /// What the headline states, if the page is about a subject that does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outage: Option<Outage>,
+    pub outage: Option<OutageHeadline>,
     /// When the problem began, if the page has no `outage`. In Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,

@@ -46,7 +46,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::warnings::Reports;
+use zeta_bft_status::warnings::WarningReports;
 
 /// The name of the log event that records a page.
 pub const LOG_EVENT: &str = "page";
@@ -60,7 +60,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 enum PagerEvent {
     Surveyed(Box<NodeSurvey>),
     /// The agents' current warnings, by subject.
-    Warnings(BTreeMap<String, Reports>),
+    Warnings(BTreeMap<String, WarningReports>),
     Diagnosis(BTreeSet<Topic>, Option<String>),
     Test(TestKind, oneshot::Sender<Result<Vec<PageResult>, String>>),
     Ack(AckOrder, oneshot::Sender<Result<Vec<String>, String>>),
@@ -92,7 +92,7 @@ impl Pager {
     }
 
     /// Takes the agents' current warnings, by subject.
-    pub fn set_warnings(&self, reports: BTreeMap<String, Reports>) {
+    pub fn set_warnings(&self, reports: BTreeMap<String, WarningReports>) {
         self.send(PagerEvent::Warnings(reports));
     }
 
@@ -128,7 +128,7 @@ struct PagerTask<W> {
     routes: PageRoutes,
     alerter: Alerter,
     /// The agents' warnings, by subject. `None` until they are first read.
-    reports: Option<BTreeMap<String, Reports>>,
+    reports: Option<BTreeMap<String, WarningReports>>,
     /// The problems of the last survey.
     listed: Vec<Listed>,
     sent: SentAlerts,
@@ -299,7 +299,7 @@ impl<W: WardenLink> PagerTask<W> {
     fn dispatch_notice(&mut self, now: Now, notice: alerter::Notice, survey: &NodeSurvey) {
         match notice {
             alerter::Notice::Page(page) => {
-                let text = PageText::of_page(&page, &survey.overview, &survey.facts, now.unix_ms);
+                let text = PageText::from_due_page(&page, &survey.overview, &survey.facts, now.unix_ms);
                 log_page(&page.topic, &text);
                 self.warden.paged(&page.topic, &text.headline);
 

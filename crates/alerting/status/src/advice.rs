@@ -1,7 +1,7 @@
 //! Phrases that several next steps share. Each names only the affected unit, so following it starts no other.
 
 use super::rollout;
-use super::site::Site;
+use super::site::LocalSetup;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView};
@@ -21,26 +21,30 @@ pub(crate) fn release_command(hold: &HoldView) -> String {
 }
 
 /// The command that lifts a subject's spent ladder or budget.
-pub(crate) fn release_of_limit(subject: &str, is_at_shared_limit: bool) -> String {
+pub(crate) fn release_limit_command(subject: &str, is_at_shared_limit: bool) -> String {
     format!("`zeta-bft release {}`", if is_at_shared_limit { "--all" } else { subject })
 }
 
-pub(crate) fn for_stopped_agent(persona: &str, site: &Site) -> String {
-    format!("To start the agent of {persona}, {}.", systemctl("start", &format!("{persona}/agent"), site))
+pub(crate) fn stopped_agent_advice(persona: &str, site: &LocalSetup) -> String {
+    format!("To start the agent of {persona}, {}.", systemctl_phrase("start", &format!("{persona}/agent"), site))
 }
 
-/// The log of an agent that lacks its key says how to replace that.
-pub(crate) fn for_restarting_agent(agent: &str, site: &Site) -> String {
-    format!("Fix the cause in {}. The agent then starts by itself.", log(agent, site))
+/// Advice for an agent that keeps failing to start. It points to the log, which says how to replace a missing key.
+pub(crate) fn restarting_agent_advice(agent: &str, site: &LocalSetup) -> String {
+    format!("Fix the cause in {}. The agent then starts by itself.", log_location(agent, site))
 }
 
-/// As above, the log has the step for a key.
-pub(crate) fn for_silent_agent(persona: &str, site: &Site) -> String {
+/// Advice for an agent that does not report. It points to the log first, because a restart does not fix a bad key.
+pub(crate) fn silent_agent_advice(persona: &str, site: &LocalSetup) -> String {
     let subject = format!("{persona}/agent");
-    format!("See {}. If its key is not at fault, {}.", log(&subject, site), systemctl("restart", &subject, site))
+    format!(
+        "See {}. If its key is not at fault, {}.",
+        log_location(&subject, site),
+        systemctl_phrase("restart", &subject, site)
+    )
 }
 
-pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
+pub(crate) fn missing_unit_advice(subject: &SubjectView, site: &LocalSetup) -> String {
     let name = &subject.name;
     let unit = site.unit(name).unwrap_or("the unit");
 
@@ -65,7 +69,8 @@ pub(crate) fn for_missing_unit(subject: &SubjectView, site: &Site) -> String {
     }
 }
 
-pub(crate) fn log(subject: &str, site: &Site) -> String {
+/// Names the subject's log, to follow the word "See": a `journalctl` command if the unit is known.
+pub(crate) fn log_location(subject: &str, site: &LocalSetup) -> String {
     match site.unit(subject) {
         Some(unit) => format!("`journalctl -u {unit}`"),
         None if site.on_systemd => "the journal of its unit".to_owned(),
@@ -73,7 +78,8 @@ pub(crate) fn log(subject: &str, site: &Site) -> String {
     }
 }
 
-pub(crate) fn systemctl(verb: &str, subject: &str, site: &Site) -> String {
+/// The phrase that tells the operator to apply `verb`, such as `restart`, to the subject's unit.
+pub(crate) fn systemctl_phrase(verb: &str, subject: &str, site: &LocalSetup) -> String {
     match site.unit(subject) {
         Some(unit) => format!("run `systemctl {verb} {unit}`"),
         None if site.on_systemd => format!("{verb} its unit"),

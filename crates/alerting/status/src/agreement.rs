@@ -22,7 +22,7 @@ pub fn largest_group<V: Ord + Copy, T: Copy>(reports: &[(V, T)], alike: impl Fn(
 }
 
 /// The [`largest_group`], if its vendors form a quorum.
-pub fn agreed<V: Ord + Copy, T: Copy>(
+pub fn quorum_group<V: Ord + Copy, T: Copy>(
     reports: &[(V, T)],
     quorum: usize,
     alike: impl Fn(T, T) -> bool,
@@ -38,9 +38,9 @@ mod tests {
     #[test]
     fn any_number_of_personas_of_one_vendor_count_once() {
         let mut reports = vec![("a", "forged"), ("a", "forged"), ("a", "forged"), ("b", "true")];
-        assert_eq!(agreed(&reports, 2, |one, other| one == other), None);
+        assert_eq!(quorum_group(&reports, 2, |one, other| one == other), None);
 
         reports.push(("c", "true"));
-        assert_eq!(agreed(&reports, 2, |one, other| one == other), Some(vec![("b", "true"), ("c", "true")]));
+        assert_eq!(quorum_group(&reports, 2, |one, other| one == other), Some(vec![("b", "true"), ("c", "true")]));
     }
 }

@@ -13,12 +13,12 @@ impl Receipts {
         durable: u64,
         wanted: impl Fn(&Receipt) -> bool,
     ) -> impl Iterator<Item = v1::HistoryEntry> {
-        receipts::ended(self, after, durable, wanted).map(|entry| recode(&entry))
+        receipts::ended_entries(self, after, durable, wanted).map(|entry| recode(&entry))
     }
 
     /// The newest entries of [`Receipts::ended`] that fit into `room` bytes of a message.
     pub fn newest_ended(&self, durable: u64, room: usize, wanted: impl Fn(&Receipt) -> bool) -> Vec<v1::HistoryEntry> {
-        receipts::newest_ended(self, durable, room, wanted).iter().map(recode).collect()
+        receipts::newest_ended_entries(self, durable, room, wanted).iter().map(recode).collect()
     }
 
     /// A subject's last finished action.

@@ -36,7 +36,7 @@ closed_set!(
 
 /// A subject's health and the evidence for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Assessment {
+pub struct HealthAssessment {
     pub health: Health,
     /// The cause, if a quorum of vendors names the same one.
     pub reason: Option<Reason>,
@@ -55,33 +55,38 @@ pub enum FirstTick {
 }
 
 /// The health of one subject of `view`.
-pub fn assess(view: &QuorumView, subject: &SubjectView) -> Assessment {
+pub fn assess(view: &QuorumView, subject: &SubjectView) -> HealthAssessment {
     let voters = view.personas.iter().filter(|agent| can_vote(agent));
     let voters: BTreeSet<&str> = voters.map(|voter| voter.persona.as_str()).collect();
-    let found = tally(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()));
+    let assessment =
+        tally_verdicts(subject, view.threshold as usize, |verdict| voters.contains(verdict.persona.as_str()));
+
     // Only the warden remembers who stopped a unit. An agent that has restarted since can only guess.
     let is_left_alone = subject.state == StateName::Operator;
-    match (found.health, subject.reason.as_deref().and_then(Reason::from_word).filter(|_| subject.pid.is_none())) {
+    let down_reason = if subject.pid.is_none() { subject.reason.as_deref().and_then(Reason::from_word) } else { None };
+    match (assessment.health, down_reason) {
         (Health::Failing | Health::Blocked, reason @ Some(Reason::Stopped)) => {
-            return Assessment { health: Health::Stopped, reason, ..found };
+            return HealthAssessment { health: Health::Stopped, reason, ..assessment };
         }
         (Health::Stopped, reason @ Some(Reason::Exited)) if is_left_alone => {
-            return Assessment { health: Health::Failing, reason, ..found };
+            return HealthAssessment { health: Health::Failing, reason, ..assessment };
         }
         (Health::Stopped, reason @ Some(Reason::Dependency)) if is_left_alone => {
-            return Assessment { health: Health::Blocked, reason, ..found };
+            return HealthAssessment { health: Health::Blocked, reason, ..assessment };
         }
-        // systemd forgets the invocation of such a unit, so the agents' verdicts may be about one that the warden never saw.
+        // systemd forgets the invocation of a disabled or masked unit, so the agents' verdicts may be about an
+        // invocation that the warden never saw.
         (Health::Unknown, reason @ Some(Reason::Disabled | Reason::Masked)) if is_left_alone => {
-            return Assessment { health: Health::Stopped, reason, ..found };
+            return HealthAssessment { health: Health::Stopped, reason, ..assessment };
         }
         _ => {}
     }
+
     let is_frozen = is_left_alone && subject.reason.as_deref() == Some(Reason::FrozenUnit.as_str());
-    if is_frozen { found.of_frozen_unit() } else { found }
+    if is_frozen { assessment.with_frozen_unit() } else { assessment }
 }
 
-impl Assessment {
+impl HealthAssessment {
     /// Whether the subject is known not to work.
     pub fn is_down(self) -> bool {
         !matches!(self.health, Health::Ok | Health::Unknown) || self.first_tick == Some(FirstTick::Failed)
@@ -107,20 +112,20 @@ impl Assessment {
     }
 
     /// Whether the agents ask for a person, even if the subject works.
-    pub fn calls_human(self) -> bool {
+    pub fn asks_for_person(self) -> bool {
         self.reason.is_some_and(Reason::calls_human)
     }
 
     /// Whether the agents report a fault or ask for a person, or the persona's ticks have all failed.
     pub fn has_fault(self) -> bool {
         matches!(self.health, Health::Failing | Health::Blocked)
-            || self.calls_human()
+            || self.asks_for_person()
             || self.first_tick == Some(FirstTick::Failed)
     }
 
     /// Changes `Failing` to `Stopped`, for a unit that is known to be suspended with `systemctl freeze`. Agents can
     /// mistake such a unit for a failing one, because systemd before version 256 sends no D-Bus signal for a freeze.
-    pub fn of_frozen_unit(self) -> Self {
+    pub fn with_frozen_unit(self) -> Self {
         if self.health != Health::Failing {
             return self;
         }
@@ -134,35 +139,43 @@ pub fn can_vote(agent: &PersonaView) -> bool {
 }
 
 /// The health that at least `threshold` vendors agree on. Verdicts for which `counts` returns false are ignored.
-pub fn tally(subject: &SubjectView, threshold: usize, counts: impl Fn(&VerdictView) -> bool) -> Assessment {
-    let reports: Vec<_> = subject.verdicts.iter().filter(|v| counts(v)).map(|v| (report(subject, v), v)).collect();
-    let vendors = |test: &dyn Fn(Reported, &VerdictView) -> bool| {
+pub fn tally_verdicts(
+    subject: &SubjectView,
+    threshold: usize,
+    counts: impl Fn(&VerdictView) -> bool,
+) -> HealthAssessment {
+    let counted = subject.verdicts.iter().filter(|verdict| counts(verdict));
+    let reports: Vec<_> = counted.map(|verdict| (decode_verdict(subject, verdict), verdict)).collect();
+    let vendors_where = |test: &dyn Fn(Reported, &VerdictView) -> bool| {
         let matching = reports.iter().filter(|(health, verdict)| test(*health, verdict));
         matching.map(|(_, verdict)| &verdict.vendor).collect::<Vec<_>>()
     };
-    let quorum_finds = |test: &dyn Fn(Reported, &VerdictView) -> bool| agreement::is_quorum(vendors(test), threshold);
+    let quorum_finds =
+        |test: &dyn Fn(Reported, &VerdictView) -> bool| agreement::is_quorum(vendors_where(test), threshold);
 
     let agreed = Reported::by_quorum(|test| quorum_finds(&|report, _| test(report)));
-    let health = Health::of(agreed);
-    let named = |reason: &Reason| quorum_finds(&|report, v| Health::of(report) == health && v.reason == *reason);
-    let reason = Reason::ALL.iter().copied().find(named);
-    let vendors = agreement::count_vendors(vendors(&|report, _| Health::of(report) == health));
+    let health = Health::from_reported(agreed);
+    let quorum_names = |reason: &Reason| {
+        quorum_finds(&|report, verdict| Health::from_reported(report) == health && verdict.reason == *reason)
+    };
+    let reason = Reason::ALL.iter().copied().find(quorum_names);
+    let vendors = agreement::count_vendors(vendors_where(&|report, _| Health::from_reported(report) == health));
 
     let first_tick = match agreed {
         Reported::FirstTickRuns => FirstTick::Running,
         Reported::FirstTickFailed => FirstTick::Failed,
-        _ => return Assessment { health, reason, vendors, first_tick: None },
+        _ => return HealthAssessment { health, reason, vendors, first_tick: None },
     };
-    Assessment { health: Health::Unknown, reason, vendors, first_tick: Some(first_tick) }
+    HealthAssessment { health: Health::Unknown, reason, vendors, first_tick: Some(first_tick) }
 }
 
 /// The health that one agent's verdict implies.
-pub fn reported(subject: &SubjectView, verdict: &VerdictView) -> Health {
-    Health::of(report(subject, verdict))
+pub fn reported_health(subject: &SubjectView, verdict: &VerdictView) -> Health {
+    Health::from_reported(decode_verdict(subject, verdict))
 }
 
-/// A name that a later version has added is read as the plainest of its kind.
-fn report(subject: &SubjectView, verdict: &VerdictView) -> Reported {
+/// Decodes what one verdict says about the subject. A value that only a later version knows gets a neutral default.
+fn decode_verdict(subject: &SubjectView, verdict: &VerdictView) -> Reported {
     let meaning = Meaning::decode(
         subject.kind.known().unwrap_or(KindName::Unit),
         verdict.verdict.known().unwrap_or(Verdict::Unknown),
@@ -173,7 +186,7 @@ fn report(subject: &SubjectView, verdict: &VerdictView) -> Reported {
 }
 
 impl Health {
-    const fn of(report: Reported) -> Self {
+    const fn from_reported(report: Reported) -> Self {
         match report {
             Reported::Works | Reported::Runs | Reported::FirstTickRuns | Reported::FirstTickFailed => Self::Ok,
             Reported::Failing => Self::Failing,

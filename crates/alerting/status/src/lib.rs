@@ -33,8 +33,8 @@ pub mod wording;
 pub use wording::votes_missing;
 pub use zeta_bft_core::protocol::view::Status;
 
-use committee::Knowledge;
-use overview::Overview;
+use committee::WardenKnowledge;
+use overview::NodeOverview;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::markers;
@@ -50,7 +50,7 @@ use zeta_bft_host::dates::rfc3339_s;
 
 /// The inputs for building a status view, apart from the warden's state.
 #[derive(Clone, Copy, Debug)]
-pub struct Background<'a> {
+pub struct ViewContext<'a> {
     /// The agents that may vote.
     pub roster: &'a Roster,
     /// The subjects and their repair rules.
@@ -63,60 +63,60 @@ pub struct Background<'a> {
     pub now: Timestamp,
 }
 
-impl Background<'_> {
+impl ViewContext<'_> {
     fn vendor_of(&self, persona: &PersonaId) -> String {
         self.roster.member(persona).map(|member| member.vendor.to_string()).unwrap_or_default()
     }
 
     fn age_ms(&self, at: Timestamp) -> u64 {
-        millis(self.now.saturating_since(at))
+        saturating_millis(self.now.saturating_since(at))
     }
 }
 
 /// The warden's view of the committee, limited to `subject` if one is given.
 ///
 /// `last_action` returns a subject's last finished repair step.
-pub fn quorum(
+pub fn quorum_view(
     view: &WardenView,
-    background: Background<'_>,
+    background: ViewContext<'_>,
     subject: Option<&SubjectName>,
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
-    let shown = without_status(view, background, last_action);
-    let known = Knowledge {
+    let shown = view_without_status(view, background, last_action);
+    let known = WardenKnowledge {
         facts: &Facts::default(),
-        site: &site::Site::default(),
+        site: &site::LocalSetup::default(),
         others: &[],
         span_of: &|_| None,
         now_ms: 0,
     };
     let problems = committee::problems(&shown, view, background, known);
-    let mut shown = Overview::new(shown, problems, results::Results::default()).view;
-    keep_only(&mut shown, subject);
+    let mut shown = NodeOverview::new(shown, problems, results::RepairResults::default()).view;
+    keep_only_subject(&mut shown, subject);
     shown
 }
 
 /// If `subject` is given, removes all other subjects from the view.
-pub fn keep_only(view: &mut v1::QuorumView, subject: Option<&SubjectName>) {
+pub fn keep_only_subject(view: &mut v1::QuorumView, subject: Option<&SubjectName>) {
     view.subjects.retain(|shown| subject.is_none_or(|wanted| wanted.as_str() == shown.name));
 }
 
-/// Converts the warden's view to the status message. The overall status and the notes are left for [`Overview::new`] to
-/// set.
-pub fn without_status(
+/// Converts the warden's view to the status message. The overall status and the notes are left for
+/// [`NodeOverview::new`] to set.
+pub fn view_without_status(
     view: &WardenView,
-    background: Background<'_>,
+    background: ViewContext<'_>,
     last_action: impl Fn(&SubjectName) -> Option<v1::ActionView>,
 ) -> v1::QuorumView {
-    let Background { roster, policy, isolation, .. } = background;
+    let ViewContext { roster, policy, isolation, .. } = background;
     let subjects: Vec<_> =
         view.subjects.iter().map(|status| subject_view(status, background, last_action(&status.subject))).collect();
     let mut shown = v1::QuorumView {
         node: roster.node().to_string(),
         roster_epoch: roster.epoch(),
-        f: count(roster.f()),
-        threshold: count(roster.q()),
-        vendors_live: count(view.vendors_live),
+        f: saturating_u32(roster.f()),
+        threshold: saturating_u32(roster.q()),
+        vendors_live: saturating_u32(view.vendors_live),
         status: OpenEnum::default(),
         margin: view.subjects.iter().map(|status| status.margin).min().unwrap_or(0),
         holds: view.holds.iter().map(|hold| hold_view(hold, policy)).collect(),
@@ -132,30 +132,35 @@ pub fn without_status(
     };
 
     let assessments: Vec<_> = shown.subjects.iter().map(|subject| health::assess(&shown, subject)).collect();
-    for (subject, found) in shown.subjects.iter_mut().zip(assessments) {
-        subject.health = Some(found.health.to_string());
-        subject.health_reason = found.reason.map(|reason| reason.to_string());
+    for (subject, assessment) in shown.subjects.iter_mut().zip(assessments) {
+        subject.health = Some(assessment.health.to_string());
+        subject.health_reason = assessment.reason.map(|reason| reason.to_string());
     }
     shown
 }
 
 /// The agents' verdicts on the current invocation of the subject's unit, plus those of agents that cannot see the unit.
-fn current(status: &SubjectStatus) -> impl Iterator<Item = &(PersonaId, Attestation)> {
-    let unseen = |said: &Attestation| said.reason == Reason::CannotSee && said.verdict == Verdict::Unknown;
-    status.verdicts.iter().filter(move |(_, said)| said.incarnation == status.incarnation || unseen(said))
+fn current_verdicts(status: &SubjectStatus) -> impl Iterator<Item = &(PersonaId, Attestation)> {
+    let cannot_see =
+        |attestation: &Attestation| attestation.reason == Reason::CannotSee && attestation.verdict == Verdict::Unknown;
+    status
+        .verdicts
+        .iter()
+        .filter(move |(_, attestation)| attestation.incarnation == status.incarnation || cannot_see(attestation))
 }
 
 /// The most commonly reported quota reset time, in Unix seconds, among the agents that report an ENVIRONMENT fault.
-fn resume_at(status: &SubjectStatus) -> Option<u64> {
-    let blocked = current(status).filter(|(_, said)| said.class == Some(FaultClass::Environment));
-    let times: Vec<_> = blocked.map(|(_, said)| markers::resume_time(said)).collect();
+fn quota_reset_time(status: &SubjectStatus) -> Option<u64> {
+    let blocked =
+        current_verdicts(status).filter(|(_, attestation)| attestation.class == Some(FaultClass::Environment));
+    let times: Vec<_> = blocked.map(|(_, attestation)| markers::resume_time(attestation)).collect();
     *times.iter().max_by_key(|time| times.iter().filter(|other| other == time).count())?
 }
 
 /// The view of one subject, without its health, which depends on the agents that can vote.
 pub fn subject_view(
     status: &SubjectStatus,
-    background: Background<'_>,
+    background: ViewContext<'_>,
     last_action: Option<v1::ActionView>,
 ) -> v1::SubjectView {
     let policy = background.policy.subject(&status.subject);
@@ -168,8 +173,10 @@ pub fn subject_view(
         pid: status.pid,
         rung: status.rung.0,
         fault_class: status.class.map(Known),
-        verdicts: current(status)
-            .map(|(persona, said)| verdict_view(persona, &background.vendor_of(persona), said, background.now))
+        verdicts: current_verdicts(status)
+            .map(|(persona, attestation)| {
+                verdict_view(persona, &background.vendor_of(persona), attestation, background.now)
+            })
             .collect(),
         votes: status.votes.iter().map(|vote| vote_view(vote, background)).collect(),
         last_action,
@@ -179,27 +186,27 @@ pub fn subject_view(
         held_by: status.held_by.map(Known),
         reason: Some(status.reason.to_owned()).filter(|reason| !reason.is_empty()),
         margin: status.margin,
-        resume_at: resume_at(status).map(rfc3339_s),
-        deadline_ms: status.deadline.map(|at| millis(at.saturating_since(background.now))),
+        resume_at: quota_reset_time(status).map(rfc3339_s),
+        deadline_ms: status.deadline.map(|at| saturating_millis(at.saturating_since(background.now))),
         health: None,
         health_reason: None,
     }
 }
 
 /// The view of one agent's verdict on a subject.
-pub fn verdict_view(persona: &PersonaId, vendor: &str, said: &Attestation, now: Timestamp) -> v1::VerdictView {
+pub fn verdict_view(persona: &PersonaId, vendor: &str, attestation: &Attestation, now: Timestamp) -> v1::VerdictView {
     v1::VerdictView {
         persona: persona.to_string(),
         vendor: vendor.to_owned(),
-        verdict: Known(said.verdict),
-        fault_class: said.class.map(Known),
-        evidence: Known(said.evidence),
-        age_ms: millis(now.saturating_since(said.observed_at)),
-        reason: Known(said.reason),
+        verdict: Known(attestation.verdict),
+        fault_class: attestation.class.map(Known),
+        evidence: Known(attestation.evidence),
+        age_ms: saturating_millis(now.saturating_since(attestation.observed_at)),
+        reason: Known(attestation.reason),
     }
 }
 
-fn vote_view(vote: &Vote, background: Background<'_>) -> v1::VoteView {
+fn vote_view(vote: &Vote, background: ViewContext<'_>) -> v1::VoteView {
     let persona = &vote.header.persona;
     v1::VoteView {
         persona: persona.to_string(),
@@ -210,7 +217,7 @@ fn vote_view(vote: &Vote, background: Background<'_>) -> v1::VoteView {
     }
 }
 
-fn persona_view(status: &PersonaStatus, background: Background<'_>) -> v1::PersonaView {
+fn persona_view(status: &PersonaStatus, background: ViewContext<'_>) -> v1::PersonaView {
     v1::PersonaView {
         persona: status.persona.to_string(),
         vendor: status.vendor.to_string(),
@@ -234,18 +241,19 @@ fn hold_view(hold: &HoldStatus, policy: &Policy) -> v1::HoldView {
 }
 
 /// One line with a subject's health and repair state.
-pub fn summary(status: &SubjectStatus, background: Background<'_>) -> String {
-    let Background { roster, policy, .. } = background;
+pub fn subject_summary(status: &SubjectStatus, background: ViewContext<'_>) -> String {
+    let ViewContext { roster, policy, .. } = background;
     let subject = subject_view(status, background, None);
     // This function does not know which agents are still live. To keep a dead agent's last UP verdict from counting,
     // ignore UP verdicts that are older than a vote's lifetime.
     let ttl = if subject.is_probed() { policy.timing.broken_k3s.vote_ttl } else { policy.timing.broken.vote_ttl };
-    let found =
-        health::tally(&subject, roster.q(), |verdict| verdict.verdict != Verdict::Up || verdict.age_ms <= millis(ttl));
+    let assessment = health::tally_verdicts(&subject, roster.q(), |verdict| {
+        verdict.verdict != Verdict::Up || verdict.age_ms <= saturating_millis(ttl)
+    });
     let step = policy.subject(&status.subject).and_then(|own| own.ladder.get(status.rung.0 as usize));
     let action = step.map(|step| &step.action);
-    let repair = wording::repair(&subject, roster.q(), policy.mode == Mode::Observe, action);
-    wording::summary(&wording::headline(&subject, found), repair)
+    let repair = wording::repair_text(&subject, roster.q(), policy.mode == Mode::Observe, action);
+    wording::summary_line(&wording::health_headline(&subject, assessment), repair)
 }
 
 /// The view without the fields that change merely as time passes, for detecting real changes.
@@ -265,11 +273,11 @@ pub fn without_ages(view: &v1::QuorumView) -> v1::QuorumView {
     view
 }
 
-fn millis(duration: Duration) -> u64 {
+fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn count(n: usize) -> u32 {
+fn saturating_u32(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 

@@ -5,18 +5,17 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::v1::{PersonaView, QuorumView, SubjectView};
 
-/// Says which agents cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all
-/// can.
-pub(crate) fn absent_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
-    let absent = voters(view, subject).filter(|agent| !health::can_vote(agent));
-    join(absent.map(|agent| format!("{}'s agent {}", agent.persona, absence(view, agent))))
+/// Says which agents cannot vote on `subject`, such as `otto's agent is stopped`. `None` if all can.
+pub(crate) fn describe_absent_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
+    let absent = eligible_voters(view, subject).filter(|agent| !health::can_vote(agent));
+    join_with_and(absent.map(|agent| format!("{}'s agent {}", agent.persona, absence_reason(view, agent))))
 }
 
 /// Says which agents can vote on `subject`, but do not report a fault.
-pub(crate) fn dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
+pub(crate) fn describe_dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let dissent = |agent: &PersonaView| {
-        let said = subject.verdicts.iter().find(|said| said.persona == agent.persona);
-        let words = match said.map(|said| health::reported(subject, said)) {
+        let verdict = subject.verdicts.iter().find(|verdict| verdict.persona == agent.persona);
+        let words = match verdict.map(|verdict| health::reported_health(subject, verdict)) {
             Some(Health::Failing) => return None,
             Some(Health::Ok) => "reports it up",
             Some(Health::Blocked | Health::Stopped) => "reports another cause",
@@ -24,16 +23,17 @@ pub(crate) fn dissenting_agents(view: &QuorumView, subject: &SubjectView) -> Opt
         };
         Some(format!("{}'s agent {words}", agent.persona))
     };
-    join(voters(view, subject).filter(|agent| health::can_vote(agent)).filter_map(dissent))
+    join_with_and(eligible_voters(view, subject).filter(|agent| health::can_vote(agent)).filter_map(dissent))
 }
 
-fn voters<'a>(view: &'a QuorumView, subject: &'a SubjectView) -> impl Iterator<Item = &'a PersonaView> {
+/// The agents that are allowed to vote on `subject`. No agent votes on an agent of its own vendor.
+fn eligible_voters<'a>(view: &'a QuorumView, subject: &'a SubjectView) -> impl Iterator<Item = &'a PersonaView> {
     view.personas
         .iter()
         .filter(|agent| subject.kind != KindName::Agent || subject.vendor.as_ref() != Some(&agent.vendor))
 }
 
-fn absence(view: &QuorumView, agent: &PersonaView) -> &'static str {
+fn absence_reason(view: &QuorumView, agent: &PersonaView) -> &'static str {
     let name = format!("{}/agent", agent.persona);
     let unit = view.subjects.iter().find(|subject| subject.name == name);
 
@@ -48,6 +48,6 @@ fn absence(view: &QuorumView, agent: &PersonaView) -> &'static str {
     }
 }
 
-fn join(parts: impl Iterator<Item = String>) -> Option<String> {
+fn join_with_and(parts: impl Iterator<Item = String>) -> Option<String> {
     parts.reduce(|all, next| format!("{all} and {next}"))
 }

@@ -1,9 +1,9 @@
 //! The headline of a page about a subject: what is down, for how long, and why.
 
 use crate::attention::Attention;
-use crate::health::{self, Assessment, FirstTick, Health};
+use crate::health::{self, FirstTick, Health, HealthAssessment};
 use crate::problems::Problem;
-use crate::span::Span;
+use crate::span::OutageSpan;
 use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
 use zeta_bft_alerter::Spells;
@@ -15,7 +15,7 @@ use zeta_bft_untrusted as untrusted;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Outage {
+pub struct OutageHeadline {
     /// The subject and its state, such as `dep is down`.
     pub what: String,
     /// The agents that keep it from being repaired, such as `otto's agent is stopped`.
@@ -32,51 +32,61 @@ pub struct Outage {
     pub has_new_error: bool,
 }
 
-impl Outage {
+impl OutageHeadline {
     /// The outage of the subject that has `problem`. `None` if it works, and the page is only about its repair.
-    pub(crate) fn of_page(view: &QuorumView, problem: &Problem, cause: PageCause) -> Option<Self> {
+    pub(crate) fn for_problem(view: &QuorumView, problem: &Problem, cause: PageCause) -> Option<Self> {
         use PageCause::{FleetCertificate, RunbookApproval, RunbookFailed, RunbookUndoFailed, Unconfirmed};
 
         let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref())?;
-        let found = health::assess(view, subject);
-        let works = found.health == Health::Ok;
+        let assessment = health::assess(view, subject);
+        let works = assessment.health == Health::Ok;
         match cause {
             Unconfirmed | FleetCertificate => return None,
             RunbookApproval | RunbookFailed | RunbookUndoFailed if works => return None,
             _ => {}
         }
 
-        let shown = Self::of_subject(view, subject, found, cause);
-        let explanation =
-            problem.prospect.as_ref().and_then(|it| it.explanation.as_ref()).filter(|_| problem.is_explained);
+        let shown = Self::for_subject(view, subject, assessment, cause);
+        let explanation = match &problem.prospect {
+            Some(prospect) if problem.is_explained => prospect.explanation.as_ref(),
+            _ => None,
+        };
+        let only_needs_attention = works && cause == PageCause::WantsHuman;
         Some(Self {
-            why: explanation.map(|it| it.text.clone()).or(shown.why.clone()),
+            why: explanation.map(|explanation| explanation.text.clone()).or(shown.why.clone()),
             spells: problem.earlier,
-            since_ms: problem.since_ms.filter(|_| !(works && cause == PageCause::WantsHuman)),
+            since_ms: if only_needs_attention { None } else { problem.since_ms },
             needs_person: problem.attention() == Attention::Needed,
             ..shown
         })
     }
 
     /// Describes a subject's present state, for a page with this cause.
-    pub(crate) fn of_subject(view: &QuorumView, subject: &SubjectView, found: Assessment, cause: PageCause) -> Self {
-        let absent = || missing_votes::absent_agents(view, subject);
+    pub(crate) fn for_subject(
+        view: &QuorumView,
+        subject: &SubjectView,
+        assessment: HealthAssessment,
+        cause: PageCause,
+    ) -> Self {
+        let absent = || missing_votes::describe_absent_agents(view, subject);
         let missing_votes = if cause == PageCause::NoQuorum {
-            absent().or_else(|| missing_votes::dissenting_agents(view, subject))
+            absent().or_else(|| missing_votes::describe_dissenting_agents(view, subject))
+        } else if assessment.health == Health::Failing && subject.margin < 0 {
+            absent()
         } else {
-            absent().filter(|_| found.health == Health::Failing && subject.margin < 0)
+            None
         };
 
-        let what = format!("{} {}", subject.name, state(subject, found, cause));
-        Self { what, missing_votes, why: why(subject, found), ..Self::default() }
+        let what = format!("{} {}", subject.name, state_phrase(subject, assessment, cause));
+        Self { what, missing_votes, why: reason_text(subject, assessment), ..Self::default() }
     }
 
-    pub fn span(&self) -> Option<Span> {
-        Some(Span { since_ms: self.since_ms?, earlier: self.spells })
+    pub fn span(&self) -> Option<OutageSpan> {
+        Some(OutageSpan { since_ms: self.since_ms?, earlier: self.spells })
     }
 
-    /// Such as `dep is down for 3 min: the process exited`. `length` is from [`Span::in_headline`]. Without one, the
-    /// headline stays true.
+    /// Formats the headline, such as `dep is down for 3 min: the process exited`. `length` is from
+    /// [`OutageSpan::headline_suffix`], or empty for a headline that must stay true as time passes.
     pub(crate) fn headline(&self, length: &str, why: Option<&str>) -> String {
         let mut headline = format!("{}{length}", self.what);
         headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
@@ -85,38 +95,41 @@ impl Outage {
     }
 }
 
-fn state(subject: &SubjectView, found: Assessment, cause: PageCause) -> &'static str {
-    match (found.health, found.reason) {
+fn state_phrase(subject: &SubjectView, assessment: HealthAssessment, cause: PageCause) -> &'static str {
+    match (assessment.health, assessment.reason) {
         (Health::Ok | Health::Unknown, _) if cause == PageCause::CrashLoop => "keeps crashing",
         (Health::Ok, _) if cause == PageCause::WantsHuman => "needs attention",
         (Health::Failing, Some(Reason::AutoRestart)) => "keeps crashing",
         (Health::Failing, Some(Reason::PingSilent)) => "hangs",
         (Health::Stopped, _) => "is stopped",
-        _ if found.awaits_cli() => "waits for its CLI",
-        (Health::Failing, _) if found.is_from_probe(subject) => "is failing",
+        _ if assessment.awaits_cli() => "waits for its CLI",
+        (Health::Failing, _) if assessment.is_from_probe(subject) => "is failing",
         (Health::Failing | Health::Blocked, reason) if subject.pid.is_none() && reason != Some(Reason::ProbeFailed) => {
             "is down"
         }
         (Health::Blocked, _) if subject.kind == KindName::Persona => "is blocked",
         (Health::Failing | Health::Blocked, _) if subject.kind == KindName::K3s => "is not ready",
         (Health::Failing | Health::Blocked, _) => "is failing",
-        _ if found.first_tick == Some(FirstTick::Failed) => "is failing",
+        _ if assessment.first_tick == Some(FirstTick::Failed) => "is failing",
         _ if matches!(cause, PageCause::NoQuorum | PageCause::Unheard) => "is reported down",
         _ => "is not shown to work",
     }
 }
 
-/// `None` if the agents' reason adds nothing to [`state`].
-fn why(subject: &SubjectView, found: Assessment) -> Option<String> {
-    let reason = found.reason.filter(|_| found.health != Health::Ok && !found.awaits_cli())?;
+/// Why the agents find the subject down. `None` if their reason adds nothing to [`state_phrase`].
+fn reason_text(subject: &SubjectView, assessment: HealthAssessment) -> Option<String> {
+    if assessment.health == Health::Ok || assessment.awaits_cli() {
+        return None;
+    }
+
+    let reason = assessment.reason?;
     match reason {
         Reason::AutoRestart | Reason::PingSilent | Reason::Stopped | Reason::WantsHuman => None,
         Reason::NotFound if subject.kind == KindName::Persona => Some(wording::NO_WRAPPER.to_owned()),
-        Reason::CannotSee if found.health == Health::Failing => Some("the cause is unknown".to_owned()),
+        Reason::CannotSee if assessment.health == Health::Failing => Some("the cause is unknown".to_owned()),
         _ => {
-            let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
-            let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
-            Some(format!("{}{until}", wording::subject_cause(subject, reason)))
+            let until = wording::until_suffix(subject, assessment);
+            Some(format!("{}{until}", wording::subject_reason_text(subject, reason)))
         }
     }
 }
@@ -129,8 +142,9 @@ mod tests {
     fn a_busy_service_without_a_main_process_is_not_called_down() {
         let subject = SubjectView { kind: "unit".into(), pid: None, ..SubjectView::default() };
         for (reason, expected) in [(Reason::CannotSee, "is failing"), (Reason::Exited, "is down")] {
-            let found = Assessment { health: Health::Failing, reason: Some(reason), vendors: 2, first_tick: None };
-            assert_eq!(state(&subject, found, PageCause::StillDown), expected);
+            let found =
+                HealthAssessment { health: Health::Failing, reason: Some(reason), vendors: 2, first_tick: None };
+            assert_eq!(state_phrase(&subject, found, PageCause::StillDown), expected);
         }
     }
 }

@@ -4,47 +4,47 @@ mod headline;
 
 use super::Status;
 use super::health::{self, Health};
-use super::problems::{self, Kind, Problem, Severity};
-use super::results::Results;
+use super::problems::{self, Problem, ProblemKind, Severity};
+use super::results::RepairResults;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, ProblemList, QuorumRequest, QuorumView};
 use zeta_bft_net::grpc::older_peers;
 
 #[derive(Clone, Debug, Default)]
-pub struct Overview {
+pub struct NodeOverview {
     /// The view without its `problem_list`, which the other fields hold.
     pub view: QuorumView,
     /// The node's problems, most important first.
     pub problems: Vec<Problem>,
-    pub results: Results,
+    pub results: RepairResults,
     pub headline: Headline,
     pub counts: Counts,
 }
 
-impl Overview {
+impl NodeOverview {
     /// Sets the status and the notes of `view` from `problems`. Nothing else decides a node's status.
-    pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: Results) -> Self {
-        problems::sort(&mut problems);
+    pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: RepairResults) -> Self {
+        problems::sort_by_importance(&mut problems);
         let status = match problems.first() {
             _ if view.vendors_live < view.threshold => Status::Lost,
             Some(worst) if worst.severity > Severity::Notice => Status::Degraded,
             _ => Status::Healthy,
         };
         view.status = Known(status);
-        view.notes = problems.iter().flat_map(notes).chain(settings_notes(&view).map(str::to_owned)).collect();
-        Self::with_status(view, problems, results)
+        view.notes = problems.iter().flat_map(problem_notes).chain(settings_notes(&view).map(str::to_owned)).collect();
+        Self::from_decided_view(view, problems, results)
     }
 
     /// Decides the counts and the headline of a view that has its status, such as an older warden's or an agent's own.
-    pub fn with_status(view: QuorumView, problems: Vec<Problem>, results: Results) -> Self {
-        let counts = headline::counts(&view, &problems);
+    pub fn from_decided_view(view: QuorumView, problems: Vec<Problem>, results: RepairResults) -> Self {
+        let counts = headline::count_subjects(&view, &problems);
         let overview = Self { view, problems, results, counts, headline: Headline::default() };
-        Self { headline: headline::decide(&overview), ..overview }
+        Self { headline: headline::decide_headline(&overview), ..overview }
     }
 
     /// The counts in words, such as `5 of 6 subjects ok, 3 of 3 vendors can vote`.
-    pub fn totals(&self) -> String {
+    pub fn totals_text(&self) -> String {
         let Counts { subjects, ok, recovering, vendors, .. } = self.counts;
         let idle = if self.has_no_working_persona() { "no persona can work; " } else { "" };
         let recovering = if recovering == 0 { String::new() } else { format!("{recovering} recovering, ") };
@@ -55,19 +55,24 @@ impl Overview {
         )
     }
 
-    /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state does.
+    /// The warden's line in `systemctl status`. It contains no ages or countdowns, so it changes only when the state
+    /// does.
     pub fn status_line(&self, journal_trouble: bool) -> String {
         let view = &self.view;
-        let mut parts = vec![format!("{}: {}", self.word(), self.totals())];
-        parts.extend(journal_trouble.then(|| "repairs paused: the journal cannot be written".to_owned()));
-        parts.extend((view.mode == Mode::Observe).then(|| "observe mode".to_owned()));
+        let mut parts = vec![format!("{}: {}", self.status_text(), self.totals_text())];
+        if journal_trouble {
+            parts.push("repairs paused: the journal cannot be written".to_owned());
+        }
+        if view.mode == Mode::Observe {
+            parts.push("observe mode".to_owned());
+        }
+
         parts.extend(view.holds.iter().map(|hold| format!("{} held", hold.subject.as_deref().unwrap_or("everything"))));
         for subject in &view.subjects {
             let health = health::assess(view, subject).health;
-            parts.extend(
-                (!matches!(health, Health::Ok | Health::Unknown))
-                    .then(|| format!("{}: {}", subject.name, health.as_str())),
-            );
+            if !matches!(health, Health::Ok | Health::Unknown) {
+                parts.push(format!("{}: {}", subject.name, health.as_str()));
+            }
         }
         parts.join("; ")
     }
@@ -77,15 +82,17 @@ impl Overview {
     }
 
     /// The problem that lists a subject's health or repair, with the response to it.
-    pub fn of_subject(&self, name: &str) -> Option<&Problem> {
-        let is_of_state = |problem: &&Problem| problem.kind.is_of_state() && problem.subject.as_deref() == Some(name);
-        self.problems.iter().find(is_of_state)
+    pub fn state_problem(&self, name: &str) -> Option<&Problem> {
+        self.problems
+            .iter()
+            .find(|problem| problem.kind.is_health_or_repair() && problem.subject.as_deref() == Some(name))
     }
 
     /// The overview as it would be without the warnings that leave every subject working, except for the open page of
     /// `subject`.
     pub fn without_warnings(mut self, subject: &str) -> Self {
-        let is_its_page = |it: &Problem| it.kind == Kind::Recovering && it.subject.as_deref() == Some(subject);
+        let is_its_page =
+            |problem: &Problem| problem.kind == ProblemKind::Recovering && problem.subject.as_deref() == Some(subject);
         self.problems.retain(|problem| !is_mere_warning(problem) || is_its_page(problem));
         Self::new(self.view, self.problems, self.results)
     }
@@ -98,19 +105,19 @@ impl Overview {
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
     pub fn is_starting(&self) -> bool {
-        let is_start = |problem: &Problem| problem.kind == Kind::Starting;
+        let is_start = |problem: &Problem| problem.kind == ProblemKind::Starting;
         self.problems.iter().any(is_start)
             && self.problems.iter().all(|problem| is_start(problem) || problem.severity == Severity::Notice)
     }
 
     /// The status to show to a person: "starting" during startup, otherwise `view.status`. Machine-readable output uses
     /// `view.status`, which is never "starting".
-    pub fn word(&self) -> &str {
+    pub fn status_text(&self) -> &str {
         if self.is_starting() { "starting" } else { &self.view.status }
     }
 
     /// Builds a request for the view and the problem list.
-    pub fn request(request: QuorumRequest) -> tonic::Request<QuorumRequest> {
+    pub fn grpc_request(request: QuorumRequest) -> tonic::Request<QuorumRequest> {
         older_peers::request(QuorumRequest { with_problems: true, ..request })
     }
 
@@ -128,36 +135,39 @@ impl Overview {
     /// Reverses [`Self::encode`]. If the view has no problem list, problems are built from its plain-text notes.
     pub fn decode(mut view: QuorumView) -> Self {
         let Some(list) = view.problem_list.take() else {
-            let problems = problems_of_notes(&view);
-            return Self::with_status(view, problems, Results::default());
+            let problems = problems_from_notes(&view);
+            return Self::from_decided_view(view, problems, RepairResults::default());
         };
 
         let problems = list.problems.into_iter().map(Into::into).collect();
-        let results = Results::decode(&list.results, list.newest_runbook_receipt);
+        let results = RepairResults::decode(&list.results, list.newest_runbook_receipt);
         match list.headline.zip(list.counts) {
             Some((headline, counts)) => Self { view, problems, results, headline, counts },
-            None => Self::with_status(view, problems, results),
+            None => Self::from_decided_view(view, problems, results),
         }
     }
 
-    pub fn of_response(response: tonic::Response<QuorumView>) -> Self {
+    pub fn from_grpc_response(response: tonic::Response<QuorumView>) -> Self {
         Self::decode(older_peers::read_response(response))
     }
 }
 
-fn problems_of_notes(view: &QuorumView) -> Vec<Problem> {
+fn problems_from_notes(view: &QuorumView) -> Vec<Problem> {
     let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
     let notes = view.notes.iter().filter(|note| view.status != Status::Healthy && !is_setting(note));
-    notes.map(|note| Problem::new(Kind::Other, Severity::Warning, note, "See the warden's log.")).collect()
+    notes.map(|note| Problem::new(ProblemKind::Other, Severity::Warning, note, "See the warden's log.")).collect()
 }
 
-fn notes(problem: &Problem) -> impl Iterator<Item = String> {
+/// The lines that a problem adds to a view's plain-text `notes`.
+fn problem_notes(problem: &Problem) -> impl Iterator<Item = String> {
     let repair =
         problem.subject.as_ref().zip(problem.repair.as_ref()).map(|(name, repair)| format!("{name}: {repair}"));
-    let recovery = problem.next_step.clone().filter(|_| problem.kind == Kind::Journal);
-    // `Kind::Repair` means that the subject is healthy but its repair has not finished. Show only the note on the
-    // repair, and omit `text`, which describes the subject's health.
-    let text = Some(problem.text.clone()).filter(|_| problem.kind != Kind::Repair || repair.is_none());
+    let recovery = if problem.kind == ProblemKind::Journal { problem.next_step.clone() } else { None };
+
+    // `ProblemKind::Repair` means that the subject is healthy but its repair has not finished. Show only the note on
+    // the repair, and omit `text`, which describes the subject's health.
+    let is_only_repair = problem.kind == ProblemKind::Repair && repair.is_some();
+    let text = if is_only_repair { None } else { Some(problem.text.clone()) };
     [text, repair, recovery].into_iter().flatten()
 }
 
@@ -173,11 +183,15 @@ pub fn settings_notes(view: &QuorumView) -> impl Iterator<Item = &'static str> +
 
 /// Whether the problem leaves every subject and the committee working.
 fn is_mere_warning(problem: &Problem) -> bool {
-    problem.kind.is_node_warning() || matches!(problem.kind, Kind::RolledBack | Kind::Recovering)
+    problem.kind.is_node_warning() || matches!(problem.kind, ProblemKind::RolledBack | ProblemKind::Recovering)
 }
 
 /// One line for all personas that are off on purpose. `None` if `problems` has none.
-pub fn off_personas(problems: &[Problem]) -> Option<String> {
-    let names: Vec<_> = problems.iter().filter(|it| it.is_off()).filter_map(|it| it.subject.as_deref()).collect();
+pub fn off_personas_line(problems: &[Problem]) -> Option<String> {
+    let names: Vec<_> = problems
+        .iter()
+        .filter(|problem| problem.is_persona_off())
+        .filter_map(|problem| problem.subject.as_deref())
+        .collect();
     Some(format!("{}: stopped by the configuration; see `zeta-bft explain {}`", names.join(", "), names.first()?))
 }

@@ -1,14 +1,15 @@
-//! The text of a page: one headline, followed by labelled fields. A program gets them as one line, and a phone as [`lines`].
+//! The text of a page: one headline, followed by labelled fields. A program gets them as one line, and a phone as
+//! [`lines`].
 
+mod delivered;
 mod lines;
 mod markup;
-mod of_page;
-mod of_response;
+mod queued;
 mod steps;
 
-pub use lines::{HeadlineParts, Layout};
+pub use lines::{HeadlineParts, PageLayout};
 
-use crate::outage::Outage;
+use crate::outage::OutageHeadline;
 use crate::problems::Problem;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,17 +18,17 @@ use zeta_bft_untrusted as untrusted;
 /// Separates the fields of a page.
 pub const SEPARATOR: &str = " | ";
 /// Maximum length of a queued page, in characters.
-const MAX_TEXT: usize = 2048;
+const MAX_PAGE_CHARS: usize = 2048;
 /// A part that is cut keeps about this many characters.
-const MIN_PART: usize = 300;
+const MIN_PART_CHARS: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Field {
+pub struct PageField {
     pub label: String,
     pub text: String,
 }
 
-impl Field {
+impl PageField {
     const NOTICED: &str = "Noticed";
     const REPAIR: &str = "Repair";
     pub const RUNBOOK: &str = "Runbook";
@@ -38,11 +39,12 @@ impl Field {
     }
 
     /// The field that says when the problem began, or when it was first seen.
-    pub fn start(is_only_noticed: bool, time: String) -> Self {
+    pub fn start_time(is_only_noticed: bool, time: String) -> Self {
         Self::new(if is_only_noticed { Self::NOTICED } else { "Since" }, time)
     }
 
-    fn of_update(outage: &Outage) -> Option<Self> {
+    /// The field that says that the error line has changed, if it has.
+    fn for_new_error(outage: &OutageHeadline) -> Option<Self> {
         outage.has_new_error.then(|| Self::new("Update", "the error line has changed"))
     }
 }
@@ -53,10 +55,10 @@ pub struct PageText {
     #[serde(rename = "text")]
     pub headline: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub fields: Vec<Field>,
+    pub fields: Vec<PageField>,
     /// What the headline states, if the page is about a subject that does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outage: Option<Outage>,
+    pub outage: Option<OutageHeadline>,
     /// The start time in the fields, if the page is about a listed problem. In Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
@@ -69,15 +71,15 @@ pub struct PageText {
 }
 
 impl PageText {
-    /// The page about a listed problem. No text but the next step can add a field.
-    pub fn of_problem(problem: &Problem) -> Self {
+    /// The page about a listed problem. Its text and its error are escaped, so that they cannot add a field.
+    pub fn from_problem(problem: &Problem) -> Self {
         let is_only_noticed = !problem.is_start_known;
         let start = problem.span().map(|span| zeta_bft_host::dates::rfc3339_s(span.start_ms() / 1000));
         let fields = [
-            start.map(|start| Field::start(is_only_noticed, start)),
-            problem.error.as_ref().map(|error| Field::new("Error", untrusted::quoted(error))),
-            Some(Field::new("Action", problem.attention().text())),
-            problem.next_step.as_ref().map(|next_step| Field::new("Next step", next_step)),
+            start.map(|start| PageField::start_time(is_only_noticed, start)),
+            problem.error.as_ref().map(|error| PageField::new("Error", untrusted::quoted(error))),
+            Some(PageField::new("Action", problem.attention().text())),
+            problem.next_step.as_ref().map(|next_step| PageField::new("Next step", next_step)),
         ];
         let fields = fields.into_iter().flatten().collect();
         Self {
@@ -89,19 +91,19 @@ impl PageText {
         }
     }
 
-    /// Fits the page into [`MAX_TEXT`]. The longest part is cut first, so that the next step at the end stays.
+    /// Fits the page into [`MAX_PAGE_CHARS`]. The longest part is cut first, so that the next step at the end stays.
     #[must_use]
     pub fn shortened(mut self) -> Self {
         for _ in 0..=self.fields.len() {
-            let surplus = self.to_string().chars().count().saturating_sub(MAX_TEXT);
+            let surplus = self.to_string().chars().count().saturating_sub(MAX_PAGE_CHARS);
             let parts = self.fields.iter_mut().map(|field| &mut field.text).chain([&mut self.headline]);
             let longest = parts.max_by_key(|part| part.chars().count()).expect("there is a headline");
             let length = longest.chars().count();
-            if surplus == 0 || length <= MIN_PART {
+            if surplus == 0 || length <= MIN_PART_CHARS {
                 break;
             }
 
-            let kept = length.saturating_sub(surplus + 1).max(MIN_PART - 1);
+            let kept = length.saturating_sub(surplus + 1).max(MIN_PART_CHARS - 1);
             let end = longest.char_indices().nth(kept).map_or(0, |(at, _)| at);
             *longest = format!("{}…", untrusted::cut(longest, end));
         }
@@ -118,7 +120,7 @@ impl From<&str> for PageText {
 impl fmt::Display for PageText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.headline)?;
-        self.fields.iter().try_for_each(|Field { label, text }| write!(f, "{SEPARATOR}{label}: {text}"))
+        self.fields.iter().try_for_each(|PageField { label, text }| write!(f, "{SEPARATOR}{label}: {text}"))
     }
 }
 
@@ -129,10 +131,10 @@ mod tests {
     #[test]
     fn a_long_page_loses_the_ends_of_its_longest_parts_and_keeps_its_next_step() {
         let words = |count| "wörd ".repeat(count);
-        let fields = vec![Field::new("Error", words(900)), Field::new("Next step", "Free space.")];
+        let fields = vec![PageField::new("Error", words(900)), PageField::new("Next step", "Free space.")];
         let page = PageText { headline: words(1000), fields, ..PageText::default() }.shortened().to_string();
 
-        assert!((MAX_TEXT - 10..=MAX_TEXT).contains(&page.chars().count()), "{page}");
+        assert!((MAX_PAGE_CHARS - 10..=MAX_PAGE_CHARS).contains(&page.chars().count()), "{page}");
         assert!(page.ends_with("… | Next step: Free space."), "{page}");
     }
 }

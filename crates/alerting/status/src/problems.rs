@@ -1,26 +1,28 @@
 //! The node's list of problems, which alone decides whether the node is healthy.
 //!
-//! The warden builds the list ([`crate::tracker`]) and derives the node's status from it. `status`, `quorum`, `doctor`, the status
-//! page, the fleet process and the metrics read the result. None of them changes it.
+//! The warden builds the list ([`crate::tracker`]) and derives the node's status from it. `status`, `quorum`, `doctor`,
+//! the status page, the fleet process and the metrics read the result. None of them changes it.
 //!
 //! # Adding a source of problems
 //!
-//! 1. Write `fn problems(&Node) -> Vec<Problem>`. Call it from [`survey`]. If it needs another feature's crate, add it
-//!    instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own unprivileged
-//!    user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait for
-//!    another process.
-//! 2. Use a [`Kind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks whether it
-//!    pages, in [`Problem::page_cause`].
+//! 1. Write `fn problems(&SurveyedNode) -> Vec<Problem>`. Call it from [`survey`]. If it needs another feature's crate,
+//!    add it instead to the sources that `zeta-bft warden` passes in. The warden calls it every second as its own
+//!    unprivileged user. It may read small files, usually one that a daemon publishes under `/run`, and must not wait
+//!    for another process.
+//! 2. Use a [`ProblemKind`] that fits, or add one here and to the table in docs/commands.md. The compiler then asks
+//!    whether it pages, in [`Problem::page_cause`].
 //! 3. Give a next step that is safe to follow as written: it must not start a unit that the operator stopped.
 //!
 //! ```text
-//! Problem::new(Kind::Post, Severity::Warning, "guard post 2 is not staffed", "Run `zeta-bft posts`.").about("otto")
+//! Problem::new(ProblemKind::Post, Severity::Warning, "guard post 2 is not staffed", "Run `zeta-bft posts`.")
+//!     .with_subject("otto")
 //! ```
 //!
-//! A problem without a start time gets the time at which the warden first saw it, which its page calls `Noticed`. Pass text from another user's files
-//! through [`zeta_bft_untrusted::line`], and never build a next step from such text.
+//! A problem without a start time gets the time at which the warden first saw it, which its page calls `Noticed`. Pass
+//! text from another user's files through [`zeta_bft_untrusted::line`], and never build a next step from such text.
 //!
-//! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root can read.
+//! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root
+//! can read.
 
 pub mod boots;
 pub mod collectors;
@@ -48,8 +50,8 @@ pub mod wrappers;
 pub use zeta_bft_alerter::rules::AWAITS_APPLY;
 
 use crate::attention::Attention;
-use crate::prospect::Prospect;
-use crate::span::Span;
+use crate::prospect::RepairProspect;
+use crate::span::OutageSpan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use zeta_bft_alerter::Spells;
@@ -64,7 +66,7 @@ const CHECK_CONFIG: &str = "Run `zeta-bft check-config` and fix the error.";
 
 /// The facts about a node that the checks for problems can read.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct SurveyedNode {
     pub paths: Paths,
     /// The policy that the warden runs with.
     pub policy: Arc<Policy>,
@@ -89,7 +91,7 @@ closed_set!(
     /// The kind of problem, with its name in the output of `--json`. Problems of equal severity are listed in this
     /// order. gRPC carries the variant's own name, so a released variant keeps it.
     #[derive(Default, Serialize, Deserialize)]
-    Kind {
+    ProblemKind {
         NotSetUp = "not_set_up",
         NoAccess = "no_access",
         WardenDown = "warden_down",
@@ -179,19 +181,19 @@ closed_set!(
     }
 );
 
-impl Kind {
+impl ProblemKind {
     /// Whether this kind reports a subject's health.
     pub const fn is_health(self) -> bool {
         matches!(self, Self::Failing | Self::NoGoodTick | Self::Blocked | Self::Stopped | Self::Unknown)
     }
 
     /// Whether this kind reports a subject's health or its repair. A subject has at most one such problem.
-    pub const fn is_of_state(self) -> bool {
+    pub const fn is_health_or_repair(self) -> bool {
         self.is_health() || matches!(self, Self::Repair | Self::Starting)
     }
 
-    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods, files or network, as opposed to a
-    /// subject's fault.
+    /// Whether this kind is a [warning](crate::warnings) about a k3s node's resources, pods, files or network, as
+    /// opposed to a subject's fault.
     pub const fn is_node_warning(self) -> bool {
         matches!(self, Self::Pressure | Self::Workload | Self::K3sConfig | Self::ClusterDns | Self::K3sCluster)
     }
@@ -199,18 +201,18 @@ impl Kind {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problem {
-    pub kind: Kind,
+    pub kind: ProblemKind,
     pub severity: Severity,
     /// The affected subject, or `None` if the problem concerns the whole node.
     pub subject: Option<String>,
     pub text: String,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: Option<u64>,
-    /// Whether that is when the fault began, and not only when it was first seen. Only the warden has this and the next.
+    /// Whether `since_ms` is when the fault began, and not only when it was first seen. Set only in the warden.
     pub is_start_known: bool,
-    /// Whether it seems to be over, and is listed only until that has held.
+    /// Whether it seems to be over, and stays listed only until that is confirmed. Set only in the warden.
     pub is_ending: bool,
-    /// The subject's bad spells before that, if it comes and goes.
+    /// The subject's bad spells before `since_ms`, if it comes and goes.
     pub earlier: Option<Spells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
@@ -218,21 +220,23 @@ pub struct Problem {
     pub is_last_line: bool,
     /// Whether a reader ran out of time before it had the error.
     pub is_error_unread: bool,
-    /// What the journal adds to `error`. Only a reader with the subject's details has this and the next.
+    /// What the journal adds to `error`. Set only by a reader with the subject's details.
     pub log: Option<String>,
+    /// The process that holds the subject's port. Set only by a reader with the subject's details.
     pub port_holder: Option<String>,
     /// The repair state, as a sentence.
     pub repair: Option<String>,
     /// The repairs that have run for this problem.
     pub tried: Option<String>,
-    /// Whether a person must act, if that is not [as usual](Attention::usual).
+    /// Whether a person must act, if that is not [as usual](Attention::default_for).
     pub attention: Option<Attention>,
     pub next_step: Option<String>,
     /// Whether the text and the next step come from the warden's own knowledge of the unit, which a report cannot get
     /// elsewhere.
     pub is_explained: bool,
-    /// The facts from which the response to a subject's state was decided, so that a reader with details can decide again.
-    pub prospect: Option<Prospect>,
+    /// The facts from which the response to a subject's state was decided, so that a reader with details can decide
+    /// again.
+    pub prospect: Option<RepairProspect>,
     /// The cause of this problem's page, if its kind has several.
     pub cause: Option<PageCause>,
     /// Whether only the operator's hold causes this problem. It then sends no page, but keeps an earlier one open.
@@ -241,65 +245,66 @@ pub struct Problem {
     /// Distinguishes this problem from others of the same kind and subject, so that each has its own start time and
     /// page.
     pub key: Option<String>,
-    /// What the problem is about now, such as files or units. Another is news for an open page. Only the warden has it.
+    /// What the problem is about now, such as files or units. An additional part is news for an open page. Set only in
+    /// the warden.
     pub parts: Vec<String>,
     /// Whether the workload that `key` names is in a crash loop.
     pub is_crash_loop: bool,
 }
 
 impl Problem {
-    pub fn new(kind: Kind, severity: Severity, text: impl Into<String>, next_step: impl Into<String>) -> Self {
+    pub fn new(kind: ProblemKind, severity: Severity, text: impl Into<String>, next_step: impl Into<String>) -> Self {
         Self { kind, severity, text: text.into(), next_step: Some(next_step.into()), ..Self::default() }
     }
 
-    pub fn about(self, subject: impl Into<String>) -> Self {
+    pub fn with_subject(self, subject: impl Into<String>) -> Self {
         Self { subject: Some(subject.into()), ..self }
     }
 
     /// Sets the problem's start time to `unix_ms`, unless an earlier start is already known.
-    pub fn since(self, unix_ms: Option<u64>) -> Self {
+    pub fn with_start(self, unix_ms: Option<u64>) -> Self {
         Self { since_ms: self.since_ms.into_iter().chain(unix_ms).min(), ..self }
     }
 
     /// Sets whether this problem is expected while the warden starts. During startup, all such problems are replaced by
     /// one "starting" problem.
-    pub fn normal_at_start(self, is_normal: bool) -> Self {
+    pub fn with_normal_at_start(self, is_normal: bool) -> Self {
         Self { is_normal_at_start: is_normal, ..self }
     }
 
-    pub fn paged_as(self, cause: PageCause) -> Self {
+    pub fn with_page_cause(self, cause: PageCause) -> Self {
         Self { cause: Some(cause), ..self }
     }
 
-    pub fn span(&self) -> Option<Span> {
-        Some(Span { since_ms: self.since_ms?, earlier: self.earlier })
+    pub fn span(&self) -> Option<OutageSpan> {
+        Some(OutageSpan { since_ms: self.since_ms?, earlier: self.earlier })
     }
 
     /// Whether it only says that a persona is off on purpose.
-    pub fn is_off(&self) -> bool {
-        self.kind == Kind::Stopped && self.severity == Severity::Notice
+    pub fn is_persona_off(&self) -> bool {
+        self.kind == ProblemKind::Stopped && self.severity == Severity::Notice
     }
 
     /// Whether a subject's details can add to it. If the subject works, only the agents know why it needs attention.
     pub fn takes_details(&self) -> bool {
-        self.kind.is_health() || (self.kind == Kind::Repair && self.attention() == Attention::Needed)
+        self.kind.is_health() || (self.kind == ProblemKind::Repair && self.attention() == Attention::Needed)
     }
 
     pub fn attention(&self) -> Attention {
-        self.attention.unwrap_or(Attention::usual(self.kind, self.severity))
+        self.attention.unwrap_or(Attention::default_for(self.kind, self.severity))
     }
 
     /// Whether it says that a subject does not work while the operator holds it.
     pub fn is_held_down(&self) -> bool {
-        matches!(self.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked)
+        matches!(self.kind, ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked)
             && self.attention() == Attention::IfUnintended
     }
 
-    /// The severity that `status`, `doctor` and the status page show to a person. Programs get `severity`, as released.
+    /// The severity that `status`, `doctor` and the status page show to a person. Programs get `severity` unchanged.
     pub fn shown_severity(&self) -> Severity {
         if self.is_held_down() {
             Severity::Warning
-        } else if self.kind == Kind::Blocked && self.attention() == Attention::Needed {
+        } else if self.kind == ProblemKind::Blocked && self.attention() == Attention::Needed {
             Severity::Error
         } else {
             self.severity
@@ -327,21 +332,21 @@ impl Problem {
 }
 
 /// Puts the most important problem first.
-pub fn sort(problems: &mut [Problem]) {
+pub fn sort_by_importance(problems: &mut [Problem]) {
     problems.sort_by_key(|problem| (std::cmp::Reverse(problem.severity), problem.kind));
 }
 
-/// Collects problems with the executor, slow agents, page delivery and the wrappers. `found` are those of the other
-/// sources. Reads files, so it may block.
-pub fn survey(node: &Node, found: &[Problem]) -> Vec<Problem> {
-    let slowness = slowness::problem(&node.paths, &node.policy);
+/// Collects problems with slow agents, the fleet, disks, rollbacks, page delivery, the rollout and the wrappers.
+/// `found` are those of the other sources. Reads files, so it may block.
+pub fn survey(node: &SurveyedNode, found: &[Problem]) -> Vec<Problem> {
+    let slowness = slowness::too_slow_problem(&node.paths, &node.policy);
     slowness
         .into_iter()
-        .chain(fleet::problems(node))
+        .chain(fleet::member_down_problem(node))
         .chain(disk::problems(node))
         .chain(overrides::problems(node))
         .chain(pages::problems(node, found))
-        .chain(rollout::problem(node))
+        .chain(rollout::failed_rollout_problem(node))
         .chain(wrappers::problems(node))
         .collect()
 }

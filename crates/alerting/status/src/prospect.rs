@@ -11,10 +11,10 @@ mod unit_note;
 
 use crate::advice;
 use crate::attention::Attention;
-use crate::health::{Assessment, Health};
+use crate::health::{Health, HealthAssessment};
 use crate::runbooks::progress;
-use crate::site::Site;
-use crate::span::Span;
+use crate::site::LocalSetup;
+use crate::span::OutageSpan;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
@@ -28,11 +28,12 @@ use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 
 const RECOVER_DATASTORE: &str = "Recover the datastore, and only then start it.";
 /// After this long, an outage that a repair has not ended asks for a person if it lasts.
-const PATIENCE: Duration = Duration::from_mins(5);
+const REPAIR_OVERDUE_AFTER: Duration = Duration::from_mins(5);
 
+/// What zeta-bft will do about a subject's fault, and what the operator can do, in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prospect {
-    pub(crate) explanation: Option<Explanation>,
+pub struct RepairProspect {
+    pub(crate) explanation: Option<FaultExplanation>,
     /// The next repair and its time, or why there is none.
     pub(crate) repair: Option<String>,
     /// `None` without the core's facts.
@@ -43,14 +44,14 @@ pub struct Prospect {
 
 /// What is wrong, if the warden knows that better than the agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Explanation {
+pub(crate) struct FaultExplanation {
     /// Words that follow the subject's name.
     pub(crate) text: String,
     /// Whether they give the unit's exit status or signal.
     pub(crate) has_exit: bool,
 }
 
-fn followed_by(instruction: Instruction, more: &str) -> Instruction {
+fn append_sentence(instruction: Instruction, more: &str) -> Instruction {
     match instruction {
         Instruction::Only(text) => Instruction::Only(format!("{text} {more}")),
         Instruction::AfterCause(text) => Instruction::AfterCause(format!("{text} {more}")),
@@ -59,25 +60,27 @@ fn followed_by(instruction: Instruction, more: &str) -> Instruction {
 
 /// One subject as the warden shows it.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct SubjectContext<'a> {
     pub(crate) view: &'a QuorumView,
     pub(crate) subject: &'a SubjectView,
-    pub(crate) found: Assessment,
-    pub(crate) site: &'a Site,
-    pub(crate) span: Option<Span>,
+    pub(crate) assessment: HealthAssessment,
+    pub(crate) site: &'a LocalSetup,
+    pub(crate) span: Option<OutageSpan>,
     pub(crate) now: Timestamp,
     pub(crate) now_ms: u64,
 }
 
-impl Scene<'_> {
+impl SubjectContext<'_> {
     /// Whether the subject has a fault that its ladder would repair.
     fn needs_repair(self) -> bool {
-        self.found.health == Health::Failing && self.view.mode == Mode::Act
+        self.assessment.health == Health::Failing && self.view.mode == Mode::Act
     }
 
-    /// Whether it has failed after a repair within this span. The step that is being judged has not failed yet.
+    /// Whether a repair within this span has not helped. A first step that is still being judged does not count.
     fn has_failed_repair(self) -> bool {
-        let Some((last, span)) = self.subject.last_action.as_ref().zip(self.span) else { return false };
+        let Some(last) = &self.subject.last_action else { return false };
+        let Some(span) = self.span else { return false };
+
         let is_in_span = zeta_bft_host::dates::unix_ms(&last.at).is_some_and(|at| at >= span.start_ms());
         let is_judged = matches!(self.subject.state, Known(StateName::Settling | StateName::Unconfirmed));
         let is_first = self.subject.rung == 0 && span.earlier.is_none();
@@ -85,118 +88,128 @@ impl Scene<'_> {
         is_in_span && last.outcome != Outcome::Aborted && !(is_judged && is_first)
     }
 
-    fn is_overdue(self) -> bool {
-        self.has_failed_repair() && self.span.is_some_and(|span| span.length(self.now_ms) >= PATIENCE)
+    fn is_repair_overdue(self) -> bool {
+        self.has_failed_repair() && self.span.is_some_and(|span| span.length(self.now_ms) >= REPAIR_OVERDUE_AFTER)
     }
 }
 
-impl Prospect {
-    pub(crate) fn of(scene: Scene<'_>, facts: &SubjectFacts) -> Self {
+impl RepairProspect {
+    pub(crate) fn from_facts(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Self {
         let Self { explanation, repair, instruction, .. } = match &facts.plan {
             Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
-                plan::course(scene, facts, plan)
+                plan::plan_prospect(scene, facts, plan)
             }
-            _ => unit_note::restarting_agent(scene, facts)
-                .or_else(|| unit_note::slow_stop(scene, facts))
-                .or_else(|| unit_note::pending_job(scene, facts))
-                .unwrap_or_else(|| course(scene, facts)),
+            _ => unit_note::explain_restarting_agent(scene, facts)
+                .or_else(|| unit_note::explain_slow_stop(scene, facts))
+                .or_else(|| unit_note::explain_pending_job(scene, facts))
+                .unwrap_or_else(|| next_action_prospect(scene, facts)),
         };
 
-        let is_copied = facts.setbacks.iter().any(|it| matches!(it.kind, SetbackKind::Copied { .. }));
-        let instruction = if is_copied && !facts.health.is_up() {
+        let is_copied = facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::Copied { .. }));
+        let mut instruction = if is_copied && !facts.health.is_up() {
             Some(Instruction::Only(RECOVER_DATASTORE.to_owned()))
         } else {
-            first_instruction(scene, instruction)
+            prioritized_instruction(scene, instruction)
         };
-        let instruction = remarks(facts).fold(instruction, |instruction, remark| {
-            Some(instruction.map_or(Instruction::AfterCause(remark.clone()), |it| followed_by(it, &remark)))
-        });
+        for remark in closing_remarks(facts) {
+            instruction = Some(match instruction {
+                Some(earlier) => append_sentence(earlier, &remark),
+                None => Instruction::AfterCause(remark),
+            });
+        }
 
-        let events = facts.setbacks.iter().rev().filter_map(|setback| event(facts, &setback.kind));
+        let events = facts.setbacks.iter().rev().filter_map(|setback| setback_text(facts, &setback.kind));
         let repair = events.chain(repair).reduce(|all, next| format!("{all}; {next}"));
-        Self { explanation, repair, attention: Some(attention(scene, facts)), instruction }
+        Self { explanation, repair, attention: Some(needed_attention(scene, facts)), instruction }
     }
 
     /// What the view alone shows, for a subject that the warden has not listed with its prospect.
-    pub fn of_view(view: &QuorumView, subject: &SubjectView, site: &Site) -> Self {
-        let found = crate::health::assess(view, subject);
-        let scene = Scene { view, subject, found, site, span: None, now: Timestamp::ZERO, now_ms: 0 };
-        let prospect = ladder::of_view(scene);
-        Self { instruction: first_instruction(scene, prospect.instruction), ..prospect }
+    pub fn from_view(view: &QuorumView, subject: &SubjectView, site: &LocalSetup) -> Self {
+        let assessment = crate::health::assess(view, subject);
+        let scene = SubjectContext { view, subject, assessment, site, span: None, now: Timestamp::ZERO, now_ms: 0 };
+        let prospect = ladder::prospect_from_view(scene);
+        Self { instruction: prioritized_instruction(scene, prospect.instruction), ..prospect }
     }
 
-    fn repair(repair: impl Into<String>) -> Self {
+    fn from_repair_text(repair: impl Into<String>) -> Self {
         Self { repair: Some(repair.into()), ..Self::default() }
     }
 
-    fn only(self, step: impl Into<String>) -> Self {
+    /// Sets a next step that replaces the advice on the fault's cause.
+    fn with_sole_step(self, step: impl Into<String>) -> Self {
         Self { instruction: Some(Instruction::Only(step.into())), ..self }
     }
 
-    fn after_cause(self, step: impl Into<Option<String>>) -> Self {
+    /// Sets a next step that follows the advice on the fault's cause.
+    fn with_step_after_cause(self, step: impl Into<Option<String>>) -> Self {
         Self { instruction: step.into().map(Instruction::AfterCause), ..self }
     }
 }
 
-fn course(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
+/// Describes what the protocol core will do next for the subject.
+fn next_action_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
     let name = &facts.name;
     match &facts.next {
-        Next::Nothing => without_repair(scene, facts),
-        Next::Step => ladder::step(scene, facts.cool_down_left),
-        Next::Approval(_) => ladder::approval(scene),
-        Next::Paused { by, outlook } => ladder::pause(scene, facts, *by, *outlook),
-        Next::Votes { lacks_voters: true, .. } => ladder::state(scene),
-        Next::Votes { .. } => ladder::state(scene).only(format!(
+        Next::Nothing => no_repair_prospect(scene, facts),
+        Next::Step => ladder::step_prospect(scene, facts.cool_down_left),
+        Next::Approval(_) => ladder::approval_prospect(scene),
+        Next::Paused { by, outlook } => ladder::pause_prospect(scene, facts, *by, *outlook),
+        Next::Votes { lacks_voters: true, .. } => ladder::state_prospect(scene),
+        Next::Votes { .. } => ladder::state_prospect(scene).with_sole_step(format!(
             "If this lasts, repair it yourself. Compare the agents' reports in `zeta-bft explain {name}`."
         )),
-        Next::Unconfirmed => {
-            ladder::state(scene).only(format!("See the agents' reports in `zeta-bft explain {name}`."))
-        }
+        Next::Unconfirmed => ladder::state_prospect(scene)
+            .with_sole_step(format!("See the agents' reports in `zeta-bft explain {name}`.")),
         Next::Slot { blocker } => {
             let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
             let what = if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
             let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
-            Prospect::repair(format!("{what} is waiting for a fleet slot: {why}"))
-                .only("See `zeta-bft fleet`. To restart without a slot, run `zeta-bft fleet override --reason TEXT`.")
+            RepairProspect::from_repair_text(format!("{what} is waiting for a fleet slot: {why}")).with_sole_step(
+                "See `zeta-bft fleet`. To restart without a slot, run `zeta-bft fleet override --reason TEXT`.",
+            )
         }
-        Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => ladder::state(scene),
+        Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => ladder::state_prospect(scene),
         Next::Runbook => {
-            let coming = progress::repair(&scene.site.runbooks, scene.subject);
-            Prospect::repair(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
-                .only(progress::follow(name.as_str()))
+            let coming = progress::activity_text(&scene.site.runbooks, scene.subject);
+            RepairProspect::from_repair_text(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
+                .with_sole_step(progress::history_hint(name.as_str()))
         }
-        Next::RunbookApproval { names, because } => offer(scene, names, because.as_deref()),
-        Next::NoRepair(obstacle) => obstacles::course(scene, obstacle),
+        Next::RunbookApproval { names, because } => runbook_offer_prospect(scene, names, because.as_deref()),
+        Next::NoRepair(obstacle) => obstacles::obstacle_prospect(scene, obstacle),
     }
 }
 
-fn without_repair(scene: Scene<'_>, facts: &SubjectFacts) -> Prospect {
+fn no_repair_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
     if let Some(restarts) = facts.restarts.filter(|restarts| restarts.is_crash_loop) {
-        return Prospect::repair(format!("systemd has restarted it {} times", restarts.count));
+        return RepairProspect::from_repair_text(format!("systemd has restarted it {} times", restarts.count));
     }
 
     let is_own_stop = facts.health == (facts::Health::Stopped { is_own_stop: true }) && !facts.is_held;
     let keep_down = is_own_stop.then(|| "If it should stay down for over an hour, hold it or disable its unit.".into());
-    ladder::state(scene).after_cause(keep_down)
+    ladder::state_prospect(scene).with_step_after_cause(keep_down)
 }
 
-fn offer(scene: Scene<'_>, names: &[String], because: Option<&str>) -> Prospect {
+/// Describes the runbooks that apply but need the operator's approval.
+fn runbook_offer_prospect(scene: SubjectContext<'_>, names: &[String], because: Option<&str>) -> RepairProspect {
     let runbooks = names.join(" or ");
     let because = because.map(|because| format!(". {because}")).unwrap_or_default();
     if scene.view.mode == Mode::Observe {
-        return Prospect::repair(format!("runbook {runbooks} applies, but this node is in observe mode{because}"));
+        return RepairProspect::from_repair_text(format!(
+            "runbook {runbooks} applies, but this node is in observe mode{because}"
+        ));
     }
 
     let commands: Vec<_> = names.iter().map(|name| format!("`zeta-bft runbooks run {name}`")).collect();
-    Prospect::repair(format!("runbook {runbooks} needs approval{because}"))
-        .only(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
+    RepairProspect::from_repair_text(format!("runbook {runbooks} needs approval{because}"))
+        .with_sole_step(format!("To approve, run {}. Add --dry-run to see the commands first.", commands.join(" or ")))
 }
 
-/// A runbook, a hold and the journal come before an instruction about the ladder, which would have no effect.
-fn first_instruction(scene: Scene<'_>, of_course: Option<Instruction>) -> Option<Instruction> {
-    let Scene { view, subject, site, .. } = scene;
-    if let Some(Instruction::Only(_)) = of_course {
-        return of_course;
+/// Returns `proposed`, unless a runbook, a hold or the journal needs attention first. An instruction about the ladder
+/// would then have no effect. A sole step is always kept.
+fn prioritized_instruction(scene: SubjectContext<'_>, proposed: Option<Instruction>) -> Option<Instruction> {
+    let SubjectContext { view, subject, site, .. } = scene;
+    if let Some(Instruction::Only(_)) = proposed {
+        return proposed;
     }
     if let Some(step) = progress::next_step(&site.runbooks, view, subject) {
         return Some(Instruction::Only(step));
@@ -211,26 +224,30 @@ fn first_instruction(scene: Scene<'_>, of_course: Option<Instruction>) -> Option
             let commands = Vec::from_iter(holds.map(advice::release_command)).join(" and ");
             Some(Instruction::AfterCause(format!("A hold prevents its repair. When the work is done, run {commands}.")))
         }
-        _ => of_course,
+        _ => proposed,
     }
 }
 
 /// Sentences that end the next step, whatever else it says.
-fn remarks(facts: &SubjectFacts) -> impl Iterator<Item = String> {
+fn closing_remarks(facts: &SubjectFacts) -> Vec<String> {
     let awaits_job = facts.runs.awaits_good_run() && facts.outage.is_some() && facts.needs_person();
-    let has_failed_runbook = facts.setbacks.iter().any(|it| matches!(it.kind, SetbackKind::RunbookFailed { .. }));
-    let remarks = [
-        unit_note::remark(facts),
-        awaits_job.then(|| "Only a successful run of the job closes its page; a reboot does not.".to_owned()),
-        has_failed_runbook.then(|| format!("For the runbook's output, see `zeta-bft history {}`.", facts.name)),
-    ];
-    remarks.into_iter().flatten()
+    let has_failed_runbook =
+        facts.setbacks.iter().any(|setback| matches!(setback.kind, SetbackKind::RunbookFailed { .. }));
+
+    let mut remarks = Vec::from_iter(unit_note::run_result_remark(facts));
+    if awaits_job {
+        remarks.push("Only a successful run of the job closes its page; a reboot does not.".to_owned());
+    }
+    if has_failed_runbook {
+        remarks.push(format!("For the runbook's output, see `zeta-bft history {}`.", facts.name));
+    }
+    remarks
 }
 
-fn event(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
+fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
     Some(match setback {
         SetbackKind::PageStep => "its ladder has reached a page step".to_owned(),
-        // The unit's state says that.
+        // The unit's state already shows the stop.
         SetbackKind::Stopped => return None,
         SetbackKind::Copied { outcome: Outcome::Ok, detail } => format!("its datastore was copied: {detail}"),
         SetbackKind::Copied { outcome: Outcome::Unconfirmed, detail } => {
@@ -251,13 +268,13 @@ fn event(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
     })
 }
 
-fn attention(scene: Scene<'_>, facts: &SubjectFacts) -> Attention {
+fn needed_attention(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Attention {
     match (&facts.next, facts.health) {
         _ if facts.needs_person() => Attention::Needed,
         _ if facts.plan.as_ref().is_some_and(Plan::is_known_fix) => Attention::NotYet,
         (Next::Runbook, _) => Attention::NotYet,
         (Next::Nothing | Next::Step | Next::Paused { .. }, health) if health.is_up() => Attention::NotNeeded,
-        (Next::Step, _) if !scene.is_overdue() => Attention::NotYet,
+        (Next::Step, _) if !scene.is_repair_overdue() => Attention::NotYet,
         (_, facts::Health::Stopped { .. }) => Attention::IfUnintended,
         _ => Attention::IfItLasts,
     }

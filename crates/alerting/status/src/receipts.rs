@@ -15,28 +15,28 @@ use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_host::dates::unix_ms;
 
 /// Maximum bytes that protobuf needs for one entry's tag and length.
-const FIELD: usize = 8;
+const ENTRY_OVERHEAD_BYTES: usize = 8;
 
 /// A bounded set of the newest receipts, by journal sequence number.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    held: BTreeMap<u64, Held>,
-    /// Caches [`RunbookRecord::as_repair`] for each runbook receipt in `held`, so that building a view need not parse
-    /// the receipts again.
+    held: BTreeMap<u64, StoredReceipt>,
+    /// Caches [`RunbookRecord::repair_and_outcome`] for each runbook receipt in `held`, so that building a view need
+    /// not parse the receipts again.
     runbooks: BTreeMap<u64, Option<(String, &'static str)>>,
 }
 
 /// A receipt, with the fields by which it is looked up. Its decoded form would more than double its size.
 #[derive(Debug)]
-struct Held {
+struct StoredReceipt {
     kind: ReceiptKind,
     subject: SubjectName,
     episode: EpisodeId,
     sealed: Envelope,
 }
 
-impl Held {
-    fn open(&self) -> (Receipt, Envelope) {
+impl StoredReceipt {
+    fn decode(&self) -> (Receipt, Envelope) {
         let receipt = Proto.decode(&self.sealed.payload).expect("it was decoded when it was inserted");
         (receipt, self.sealed.clone())
     }
@@ -49,9 +49,12 @@ impl Receipts {
     /// Adds a receipt. An undecodable one is ignored: this set is only for display, and the journal is the record.
     pub fn insert(&mut self, envelope: Envelope) {
         let Ok(receipt) = <Proto as Codec<Receipt>>::decode(&Proto, &envelope.payload) else { return };
-        self.runbooks.extend(RunbookRecord::new(&envelope, None).map(|record| (receipt.seq, record.as_repair())));
+        if let Some(record) = RunbookRecord::new(&envelope, None) {
+            self.runbooks.insert(receipt.seq, record.repair_and_outcome());
+        }
+
         let Receipt { seq, kind, subject, episode, .. } = receipt;
-        self.held.insert(seq, Held { kind, subject, episode, sealed: envelope });
+        self.held.insert(seq, StoredReceipt { kind, subject, episode, sealed: envelope });
         while self.held.len() > Self::CAPACITY
             && let Some((seq, _)) = self.held.pop_first()
         {
@@ -66,48 +69,48 @@ impl Receipts {
 
     /// The receipts that record the end of an action (all kinds but INTENT), with sequence numbers above `after` and up
     /// to `durable`. Numbers start at 1, so `after = 0` starts at the beginning.
-    fn ends(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&u64, &Held)> {
+    fn end_receipts(&self, after: u64, durable: u64) -> impl DoubleEndedIterator<Item = (&u64, &StoredReceipt)> {
         self.held
             .range((Bound::Excluded(after), Bound::Included(durable.max(after))))
             .filter(|(_, held)| held.kind != ReceiptKind::Intent)
     }
 
-    fn intent_of(&self, end: &Receipt) -> Option<&Held> {
+    fn find_intent(&self, end: &Receipt) -> Option<&StoredReceipt> {
         self.held.get(&end.intent?).filter(|intent| intent.kind == ReceiptKind::Intent)
     }
 
-    fn entry(&self, (end, sealed): (Receipt, Envelope)) -> v1::HistoryEntry {
-        history_entry(&end, &sealed, self.intent_of(&end).map(Held::open).as_ref())
+    fn build_entry(&self, (end, sealed): (Receipt, Envelope)) -> v1::HistoryEntry {
+        history_entry(&end, &sealed, self.find_intent(&end).map(StoredReceipt::decode).as_ref())
     }
 }
 
 /// One entry per action that ended after sequence number `after`, oldest first, built lazily. Receipts above
 /// `durable` are not on disk yet and are left out.
-pub fn ended(
+pub fn ended_entries(
     receipts: &Receipts,
     after: u64,
     durable: u64,
     wanted: impl Fn(&Receipt) -> bool,
 ) -> impl DoubleEndedIterator<Item = v1::HistoryEntry> {
     receipts
-        .ends(after, durable)
-        .map(|(_, held)| held.open())
+        .end_receipts(after, durable)
+        .map(|(_, held)| held.decode())
         .filter(move |(receipt, _)| wanted(receipt))
-        .map(|end| receipts.entry(end))
+        .map(|end| receipts.build_entry(end))
 }
 
-/// The newest entries of [`ended`] that fit into `room` bytes of a message.
-pub fn newest_ended(
+/// The newest entries of [`ended_entries`] that fit into `room` bytes of a message.
+pub fn newest_ended_entries(
     receipts: &Receipts,
     durable: u64,
     room: usize,
     wanted: impl Fn(&Receipt) -> bool,
 ) -> Vec<v1::HistoryEntry> {
     let mut taken = 0;
-    let mut newest: Vec<_> = ended(receipts, 0, durable, wanted)
+    let mut newest: Vec<_> = ended_entries(receipts, 0, durable, wanted)
         .rev()
         .take_while(|entry| {
-            taken += entry.encoded_len() + FIELD;
+            taken += entry.encoded_len() + ENTRY_OVERHEAD_BYTES;
             taken <= room
         })
         .collect();
@@ -115,13 +118,13 @@ pub fn newest_ended(
     newest
 }
 
-/// Those of a subject's `steps`, oldest first, that belong to the incident with this start and end in Unix milliseconds.
+/// The part of a subject's `steps` (oldest first) that belongs to an incident. `incident_ms` is in Unix milliseconds.
+///
 /// A restarted warden may know only when the last step ran, so the first episode is taken whole.
-pub fn of_incident(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1::HistoryEntry] {
+pub fn incident_steps(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1::HistoryEntry] {
     let is_inside = |step: &v1::HistoryEntry| unix_ms(&step.at).is_some_and(|at| incident_ms.contains(&at));
-    let Some((first, last)) = steps.iter().position(is_inside).zip(steps.iter().rposition(is_inside)) else {
-        return &[];
-    };
+    let Some(first) = steps.iter().position(is_inside) else { return &[] };
+    let Some(last) = steps.iter().rposition(is_inside) else { return &[] };
 
     let same_episode = steps[..first].iter().rev().take_while(|step| step.episode == steps[first].episode).count();
     &steps[first - same_episode..=last]
@@ -131,18 +134,22 @@ pub fn of_incident(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1:
 /// once the effect is known: to `kept` if the subject recovered, or to `left` if it did not but the change was not
 /// undone.
 pub fn last_action(receipts: &Receipts, durable: u64, subject: &SubjectName) -> Option<v1::ActionView> {
-    let mut own = receipts.ends(0, durable).rev().filter(|(_, held)| held.subject == *subject);
+    let mut own = receipts.end_receipts(0, durable).rev().filter(|(_, held)| held.subject == *subject);
+    // Skip the runbook events that are not repairs, such as a question to the models.
     let (_, end) = own.find(|(seq, _)| receipts.runbooks.get(seq) != Some(&None))?;
-    let (receipt, _) = end.open();
-    let of_ladder = || (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str()));
-    let (action, outcome) = receipts.runbooks.get(&receipt.seq).cloned().flatten().unwrap_or_else(of_ladder);
+    let (receipt, _) = end.decode();
+
+    let (action, outcome) = match receipts.runbooks.get(&receipt.seq) {
+        Some(Some(runbook_repair)) => runbook_repair.clone(),
+        _ => (receipt.action.to_string(), receipt.outcome.map_or("", |outcome| outcome.as_str())),
+    };
     Some(v1::ActionView {
         episode: receipt.episode.to_string(),
         rung: receipt.rung.0,
         action,
         outcome: outcome.into(),
         at: rfc3339_ms(receipt.wall_ms),
-        certificate: receipts.intent_of(&receipt).unwrap_or(end).sealed.digest().to_string(),
+        certificate: receipts.find_intent(&receipt).unwrap_or(end).sealed.digest().to_string(),
     })
 }
 
@@ -154,15 +161,19 @@ pub fn newest_runbook_receipt(receipts: &Receipts, durable: u64) -> u64 {
 
 /// The entry of a subject's last finished action, whether or not its receipt is on disk yet.
 pub fn newest_entry(receipts: &Receipts, subject: &SubjectName) -> Option<v1::HistoryEntry> {
-    let (_, end) = receipts.ends(0, u64::MAX).rfind(|(_, held)| held.subject == *subject)?;
-    Some(receipts.entry(end.open()))
+    let (_, end) = receipts.end_receipts(0, u64::MAX).rfind(|(_, held)| held.subject == *subject)?;
+    Some(receipts.build_entry(end.decode()))
 }
 
 /// Builds a history entry from an action's final receipt and, if known, its start receipt (INTENT).
 pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt, Envelope)>) -> v1::HistoryEntry {
     let certificate = intent.map_or(end, |(intent, _)| intent).certificate.as_ref();
-    let voters = certificate.map(|certificate| certificate.votes.as_slice()).unwrap_or_default();
-    let runbook = RunbookRecord::new(sealed, intent.map(|(_, sealed)| sealed));
+    let votes = certificate.map(|certificate| certificate.votes.as_slice()).unwrap_or_default();
+    let voters = match RunbookRecord::new(sealed, intent.map(|(_, sealed)| sealed)) {
+        Some(record) => record.voters,
+        None => votes.iter().filter_map(voter_name).collect(),
+    };
+
     v1::HistoryEntry {
         seq: end.seq,
         kind: Known(end.kind),
@@ -177,9 +188,9 @@ pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt,
         before: end.before.to_string(),
         after: end.after.map(|after| after.to_string()),
         detail: end.detail.clone(),
-        voters: runbook.map_or_else(|| voters.iter().filter_map(voter).collect(), |record| record.voters),
-        receipt: base64(sealed),
-        intent: intent.map(|(_, sealed)| base64(sealed)),
+        voters,
+        receipt: encode_base64(sealed),
+        intent: intent.map(|(_, sealed)| encode_base64(sealed)),
     }
 }
 
@@ -189,11 +200,11 @@ pub fn is_retry(entry: &v1::HistoryEntry) -> bool {
     intent.is_some_and(|intent| intent.detail == StepKind::Retry.detail())
 }
 
-fn voter(vote: &Envelope) -> Option<String> {
+fn voter_name(vote: &Envelope) -> Option<String> {
     let vote = <Proto as Codec<Vote>>::decode(&Proto, &vote.payload).ok()?;
     Some(vote.header.persona.to_string())
 }
 
-fn base64(sealed: &Envelope) -> String {
+fn encode_base64(sealed: &Envelope) -> String {
     BASE64.encode(&encode_envelope(sealed))
 }

@@ -1,12 +1,12 @@
-//! Decides what is said about one subject: what was observed, since when, the evidence, the next repair, whether a person
-//! must act, and the next step.
+//! Decides what is said about one subject: what was observed, since when, the evidence, the next repair, whether a
+//! person must act, and the next step.
 //!
-//! 1. **Gather.** The warden has a [`Situation`]. Another process gets that from the warden's list, and adds the
-//!    [`Details`] that the warden may not read.
+//! 1. **Gather.** The warden has a [`SubjectSituation`]. Another process gets that from the warden's list, and adds the
+//!    [`SubjectDetails`] that the warden may not read.
 //! 2. **Decide.** [`respond`] is pure. Nothing changes its result.
 //! 3. **Render.** Pages ([`crate::page_text`]), the problem list and `explain` choose which parts to show.
 //!
-//! [`node`] does the second step for the pages that are no subject's outage.
+//! [`node`] does the second step for the pages that are not about a subject's outage.
 
 pub mod details;
 mod evidence;
@@ -19,62 +19,63 @@ mod remedy;
 mod tests;
 mod tried;
 
-pub use evidence::Evidence;
-pub use lines::{Label, error_text};
+pub use evidence::FaultEvidence;
+pub use lines::{LineLabel, error_text};
 pub use next_step::NextStep;
-pub(crate) use observed::{Cause, Observed};
+pub(crate) use observed::{HeadlineCause, ObservedOutage};
 pub(crate) use tried::NOTHING as NOTHING_TRIED;
 pub use tried::summary as tried;
 
 use crate::attention::Attention;
-use crate::health::{self, Assessment, Health};
-use crate::outage::Outage;
-use crate::problems::{Kind, Problem, Severity};
-use crate::prospect::Prospect;
-use crate::site::Site;
-use crate::span::Span;
+use crate::health::{self, Health, HealthAssessment};
+use crate::outage::OutageHeadline;
+use crate::problems::{Problem, ProblemKind, Severity};
+use crate::prospect::RepairProspect;
+use crate::site::LocalSetup;
+use crate::span::OutageSpan;
 use crate::wording;
-use details::Details;
+use details::SubjectDetails;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::v1::{HoldView, QuorumView, SubjectView};
 
 /// What the warden knows of one subject.
 #[derive(Clone, Copy)]
-pub struct Situation<'a> {
+pub struct SubjectSituation<'a> {
     pub view: &'a QuorumView,
     pub subject: &'a SubjectView,
-    pub prospect: &'a Prospect,
+    pub prospect: &'a RepairProspect,
     /// The node's listed problems, of which some explain a subject's state or block its repair.
     pub problems: &'a [Problem],
-    pub site: &'a Site,
-    pub span: Option<Span>,
+    pub site: &'a LocalSetup,
+    pub span: Option<OutageSpan>,
     /// Set if the response is for a page that is being delivered.
-    pub page: Option<Paged<'a>>,
+    pub page: Option<PageInDelivery<'a>>,
     /// In Unix milliseconds.
     pub now_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Paged<'a> {
+pub struct PageInDelivery<'a> {
     pub cause: PageCause,
     /// What was observed when the page was raised. `None` if it is not about an outage.
-    pub outage: Option<&'a Outage>,
+    pub outage: Option<&'a OutageHeadline>,
 }
 
+/// Everything that `status`, `explain` and pages say about one subject.
 #[derive(Clone, Debug)]
-pub struct Response {
-    pub found: Assessment,
+pub struct FaultResponse {
+    pub found: HealthAssessment,
     /// How the subject is listed. `None` if it works, and has no repair.
-    pub listing: Option<(Kind, Severity)>,
+    pub listing: Option<(ProblemKind, Severity)>,
     /// One line on the subject's health.
     pub summary: String,
     /// The listed problem that `summary` states, if the subject's health does not show it.
     pub stated: Option<Problem>,
     /// The headline of a page. `None` unless the response is for a page about an outage.
-    pub(crate) observed: Option<Observed>,
-    pub span: Option<Span>,
-    pub evidence: Evidence,
+    pub(crate) observed: Option<ObservedOutage>,
+    pub span: Option<OutageSpan>,
+    pub evidence: FaultEvidence,
     /// The repairs that have run within the span.
     pub tried: Option<String>,
     /// The next repair and its time, or why there is none.
@@ -84,89 +85,120 @@ pub struct Response {
     pub next_step: NextStep,
 }
 
-/// A [`Situation`] with what follows from it. Each part of the response reads this, and none reads another part.
+/// A [`SubjectSituation`] with what follows from it. Each part of the response reads this, and none reads another part.
 #[derive(Clone, Copy)]
-struct Case<'a> {
-    facts: Situation<'a>,
-    details: &'a Details,
-    found: Assessment,
-    listing: Option<(Kind, Severity)>,
+struct AssessedSituation<'a> {
+    situation: SubjectSituation<'a>,
+    details: &'a SubjectDetails,
+    assessment: HealthAssessment,
+    listing: Option<(ProblemKind, Severity)>,
     /// A listed problem that says why the subject's health is unknown, or that it only seems to work.
     underlying: Option<&'a Problem>,
 }
 
-pub fn respond(facts: Situation<'_>, details: Option<&Details>) -> Response {
-    let none = Details::default();
+/// Decides what is said about one subject. `details` is `None` in the warden, which may not read them.
+pub fn respond(situation: SubjectSituation<'_>, details: Option<&SubjectDetails>) -> FaultResponse {
+    let none = SubjectDetails::default();
     let details = details.unwrap_or(&none);
-    let assessed = health::assess(facts.view, facts.subject);
-    let found = if details.is_frozen { assessed.of_frozen_unit() } else { assessed };
-    let listing = observed::listing(facts, found);
-    let case = Case { facts, details, found, listing, underlying: underlying(facts, found, listing) };
-
-    let stated = case.underlying.filter(|problem| case.is_stated(problem));
-    let span = case.span();
-    let observed = facts.page.and_then(|page| Observed::of(case, page));
-    let (attention, next_step) = next_step::decide(case);
-
-    Response {
-        found,
+    let by_agents = health::assess(situation.view, situation.subject);
+    let assessment = if details.is_frozen { by_agents.with_frozen_unit() } else { by_agents };
+    let listing = observed::listed_kind_and_severity(situation, assessment);
+    let case = AssessedSituation {
+        situation,
+        details,
+        assessment,
         listing,
-        summary: stated.map_or_else(|| observed::summary(case), |it| it.text.trim_end_matches('.').to_owned()),
+        underlying: underlying_problem(situation, assessment, listing),
+    };
+
+    let stated = case.underlying.filter(|problem| case.belongs_in_summary(problem));
+    let summary = match stated {
+        Some(problem) => problem.text.trim_end_matches('.').to_owned(),
+        None => observed::summary_line(case),
+    };
+    let span = case.span();
+    let observed = situation.page.and_then(|page| ObservedOutage::for_page(case, page));
+    let (attention, next_step) = next_step::decide_attention_and_step(case);
+
+    FaultResponse {
+        found: assessment,
+        listing,
+        summary,
         stated: stated.cloned(),
         observed,
         span,
-        evidence: Evidence::of(case),
-        tried: case.tried(span),
-        repair: case.repair(),
+        evidence: FaultEvidence::select(case),
+        tried: case.tried_text(span),
+        repair: case.repair_text(),
         attention,
         next_step,
     }
 }
 
-fn underlying<'a>(facts: Situation<'a>, found: Assessment, listing: Option<(Kind, Severity)>) -> Option<&'a Problem> {
+/// Finds a listed problem that says why the subject's health is unknown, or that it only seems to work.
+fn underlying_problem<'a>(
+    situation: SubjectSituation<'a>,
+    assessment: HealthAssessment,
+    listing: Option<(ProblemKind, Severity)>,
+) -> Option<&'a Problem> {
     let is_unexplained = match listing {
         None => true,
-        Some((kind, _)) => found.health == Health::Unknown && matches!(kind, Kind::Unknown | Kind::NoGoodTick),
-    };
-    let explains = |problem: &&Problem| match problem.kind {
-        Kind::TicksFail | Kind::Credential | Kind::CheckFails | Kind::Stalled | Kind::SettingsDamaged => {
-            problem.severity > Severity::Notice
+        Some((kind, _)) => {
+            assessment.health == Health::Unknown && matches!(kind, ProblemKind::Unknown | ProblemKind::NoGoodTick)
         }
+    };
+    if !is_unexplained {
+        return None;
+    }
+
+    let explains = |problem: &&Problem| match problem.kind {
+        ProblemKind::TicksFail
+        | ProblemKind::Credential
+        | ProblemKind::CheckFails
+        | ProblemKind::Stalled
+        | ProblemKind::SettingsDamaged => problem.severity > Severity::Notice,
         // A job that has not succeeded since it failed, or a unit that is down while there is no quorum.
-        Kind::Failing => true,
-        // A page says that in its own words.
-        Kind::Recovering => facts.page.is_none() && listing.is_none(),
+        ProblemKind::Failing => true,
+        // A page has its own field for a subject that is up again.
+        ProblemKind::Recovering => situation.page.is_none() && listing.is_none(),
         _ => false,
     };
 
-    let own = facts.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&facts.subject.name));
-    own.filter(|_| is_unexplained).find(explains)
+    let mut own = situation.problems.iter().filter(|problem| problem.subject.as_ref() == Some(&situation.subject.name));
+    own.find(explains)
 }
 
-impl<'a> Case<'a> {
+impl<'a> AssessedSituation<'a> {
     /// The listed problem of this kind that concerns the subject or the whole node.
-    fn listed(self, kind: Kind) -> Option<&'a Problem> {
-        let concerns = |problem: &Problem| problem.subject.as_ref().is_none_or(|it| *it == self.facts.subject.name);
-        self.facts.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
+    fn find_problem(self, kind: ProblemKind) -> Option<&'a Problem> {
+        let concerns =
+            |problem: &Problem| problem.subject.as_ref().is_none_or(|name| *name == self.situation.subject.name);
+        self.situation.problems.iter().find(|problem| problem.kind == kind && concerns(problem))
     }
 
     /// Whether stating only the agents' view of the subject would hide `problem`.
-    fn is_stated(self, problem: &Problem) -> bool {
-        let is_trouble = problem.severity == Severity::Error || problem.kind == Kind::Stalled;
-        matches!(problem.kind, Kind::Failing | Kind::Recovering) || (self.found.health == Health::Ok && is_trouble)
+    fn belongs_in_summary(self, problem: &Problem) -> bool {
+        let is_trouble = problem.severity == Severity::Error || problem.kind == ProblemKind::Stalled;
+        matches!(problem.kind, ProblemKind::Failing | ProblemKind::Recovering)
+            || (self.assessment.health == Health::Ok && is_trouble)
     }
 
     /// Whether the subject fails, and neither the operator nor the state of its unit rules out a step.
     fn needs_step(self) -> bool {
-        let Situation { view, subject, prospect, .. } = self.facts;
+        let SubjectSituation { view, subject, prospect, .. } = self.situation;
         let is_held = subject.held_by.is_some() && !subject.is_out_of_repairs();
-        self.found.health == Health::Failing && view.mode == Mode::Act && !is_held && prospect.explanation.is_none()
+        self.assessment.health == Health::Failing
+            && view.mode == Mode::Act
+            && !is_held
+            && prospect.explanation.is_none()
     }
 
-    /// The operator's hold on a subject that does not work. A page that comes even so has a reason of its own.
+    /// The operator's hold on a subject that does not work. `None` for a page, because a page that is sent despite a
+    /// hold has a reason of its own.
     fn hold_while_down(self) -> Option<&'a HoldView> {
-        let Situation { view, subject, page, .. } = self.facts;
-        let is_down = matches!(self.listing, Some((Kind::Failing | Kind::NoGoodTick | Kind::Blocked, _)));
+        let SubjectSituation { view, subject, page, .. } = self.situation;
+        let is_down =
+            matches!(self.listing, Some((ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked, _)));
         if !is_down || page.is_some() {
             return None;
         }
@@ -175,47 +207,57 @@ impl<'a> Case<'a> {
         holds.find(|hold| wording::is_operators_hold(hold))
     }
 
-    fn missing_executor(self) -> Option<&'a Problem> {
-        self.listed(Kind::ExecutorDown).filter(|_| self.needs_step())
+    /// The problem that the executor is down, if that is what keeps the subject from being repaired.
+    fn executor_down_problem(self) -> Option<&'a Problem> {
+        if self.needs_step() { self.find_problem(ProblemKind::ExecutorDown) } else { None }
     }
 
-    fn span(self) -> Option<Span> {
-        let Case { facts, details, found, .. } = self;
-        if facts.page.is_some() {
-            return facts.span;
+    /// The span of the subject's problem, from the earliest start that any source knows.
+    fn span(self) -> Option<OutageSpan> {
+        let AssessedSituation { situation, details, assessment, .. } = self;
+        if situation.page.is_some() {
+            return situation.span;
         }
 
         // The warden may have started after the ticks began to fail, or the unit went down.
         let failing_since_ms = details.ticks.as_ref().and_then(|ticks| ticks.failing_since_ms);
         let starts = [
-            self.underlying.map_or(facts.span.map(|span| span.since_ms), |problem| problem.since_ms),
-            failing_since_ms.filter(|_| found.has_fault() && self.underlying.is_none()),
+            self.underlying.map_or(situation.span.map(|span| span.since_ms), |problem| problem.since_ms),
+            failing_since_ms.filter(|_| assessment.has_fault() && self.underlying.is_none()),
             details.down_since_ms,
         ];
         let since_ms = starts.into_iter().flatten().min()?;
-        Some(Span { since_ms, earlier: facts.span.and_then(|span| span.earlier) })
+        Some(OutageSpan { since_ms, earlier: situation.span.and_then(|span| span.earlier) })
     }
 
-    fn tried(self, span: Option<Span>) -> Option<String> {
-        let Situation { subject, site, .. } = self.facts;
-        let since_ms = span.map_or(u64::MAX, Span::start_ms);
-        Some(tried::summary(self.details.receipts.as_deref()?, since_ms..u64::MAX, site.steps.running(subject), site))
+    fn tried_text(self, span: Option<OutageSpan>) -> Option<String> {
+        let SubjectSituation { subject, site, .. } = self.situation;
+        let since_ms = span.map_or(u64::MAX, OutageSpan::start_ms);
+        Some(tried::summary(
+            self.details.receipts.as_deref()?,
+            since_ms..u64::MAX,
+            site.steps.running_step(subject),
+            site,
+        ))
     }
 
-    fn repair(self) -> Option<String> {
-        let Situation { view, subject, prospect, .. } = self.facts;
+    fn repair_text(self) -> Option<String> {
+        let SubjectSituation { view, subject, prospect, .. } = self.situation;
         match self.listing {
-            // One that works may still be held.
-            None => wording::repair(subject, view.threshold as usize, false, None),
-            Some(_) if self.missing_executor().is_some() => Some("no repair while the executor is stopped".to_owned()),
+            // A subject that works may still be held.
+            None => wording::repair_text(subject, view.threshold as usize, false, None),
+            Some(_) if self.executor_down_problem().is_some() => {
+                Some("no repair while the executor is stopped".to_owned())
+            }
             Some(_) => prospect.repair.clone(),
         }
     }
 }
 
-impl Response {
-    /// `listed` with this response, which replaces the one that it had. Its text and kind stay those of the warden's list.
-    pub fn in_problem(&self, listed: Problem) -> Problem {
+impl FaultResponse {
+    /// Copies this response's evidence, repair and next step into the `listed` problem. Its text and kind stay those of
+    /// the warden's list.
+    pub fn apply_to_problem(&self, listed: Problem) -> Problem {
         // The problem has just ended.
         if self.attention.is_none() {
             return listed;
@@ -231,7 +273,7 @@ impl Response {
             repair: self.repair.clone(),
             attention: self.attention,
             next_step: self.next_step.text(),
-            ..listed.since(self.span.map(|span| span.since_ms))
+            ..listed.with_start(self.span.map(|span| span.since_ms))
         }
     }
 }

@@ -19,18 +19,18 @@ const MAX_EPISODES: usize = 256;
 
 /// The content of `repair-results.json`.
 #[derive(Default, Serialize, Deserialize)]
-struct Saved {
+struct SavedResults {
     /// Each episode, oldest first, and whether its last step helped.
     helped: Vec<(String, bool)>,
 }
 
-fn file(paths: &Paths) -> StoredFile<Saved> {
+fn results_file(paths: &Paths) -> StoredFile<SavedResults> {
     StoredFile::new(paths.journal().with_file_name("repair-results.json"))
 }
 
 /// Whether the last step of each recent episode helped.
 #[derive(Clone, Debug, Default)]
-pub struct Results {
+pub struct RepairResults {
     episodes: VecDeque<(String, Finding)>,
     /// The episode of each subject's last repair step. It must be stored, because the event that ends an episode
     /// carries the next episode's id.
@@ -39,10 +39,10 @@ pub struct Results {
     pub newest_runbook_receipt: u64,
 }
 
-impl Results {
-    /// A missing or damaged file counts as empty.
+impl RepairResults {
+    /// Reads the saved results. A missing or damaged file counts as empty.
     pub fn load(paths: &Paths) -> Self {
-        let saved = file(paths).read().unwrap_or_default();
+        let saved = results_file(paths).read().unwrap_or_default();
         let finding = |has_helped| if has_helped { Finding::Helped } else { Finding::DidNotHelp };
         let episodes = saved.helped.into_iter().map(|(episode, has_helped)| (episode, finding(has_helped))).collect();
         Self { episodes, ..Self::default() }
@@ -51,10 +51,11 @@ impl Results {
     pub fn save(&self, paths: &Paths) -> std::io::Result<()> {
         let judged = self.episodes.iter().filter(|(_, finding)| *finding != Finding::Pending);
         let helped = judged.map(|(episode, finding)| (episode.clone(), *finding == Finding::Helped)).collect();
-        file(paths).write(&Saved { helped })
+        results_file(paths).write(&SavedResults { helped })
     }
 
-    /// Returns whether the saved results are out of date now.
+    /// Updates the result of a subject's last step from a change of its state. Returns whether the saved results are
+    /// out of date now.
     pub(crate) fn on_event(&mut self, event: &WardenEvent) -> bool {
         use StateName::{Settling, Unconfirmed};
         let WardenEvent::StateChanged { subject, from, to, episode, reason } = event else { return false };
@@ -71,6 +72,7 @@ impl Results {
             (Settling | Unconfirmed, ..) => None,
             _ => return false,
         };
+
         let Some(episode) = self.last_steps.get(subject) else { return false };
         let replaces_result = self.episodes.iter().any(|(known, _)| known == episode);
         self.episodes.retain(|(known, _)| known != episode);
@@ -107,33 +109,37 @@ impl Results {
     }
 
     /// The display text for the outcome of the last step of `episode`.
-    pub fn outcome<'a>(&self, episode: &str, outcome: &'a OpenEnum<Outcome>) -> &'a str {
-        words(outcome, self.finding(episode))
+    pub fn outcome_text<'a>(&self, episode: &str, outcome: &'a OpenEnum<Outcome>) -> &'a str {
+        outcome_with_finding(outcome, self.finding(episode))
     }
 
     /// The display text for the outcome of a subject's last repair.
-    pub fn last_outcome<'a>(&self, last: &'a ActionView) -> &'a str {
-        if runbooks::is_step_number(last.rung) { &last.outcome } else { self.outcome(&last.episode, &last.outcome) }
+    pub fn last_outcome_text<'a>(&self, last: &'a ActionView) -> &'a str {
+        if runbooks::is_runbook_step(last.rung) {
+            &last.outcome
+        } else {
+            self.outcome_text(&last.episode, &last.outcome)
+        }
     }
 
     /// Rewords a ladder step's outcome to say whether it helped. Runbook entries are returned unchanged, because a
     /// separate receipt records whether a runbook helped.
-    pub fn describe(&self, mut entry: HistoryEntry, followed: &Followed) -> HistoryEntry {
-        if runbooks::is_step_number(entry.rung) {
+    pub fn reword_outcome(&self, mut entry: HistoryEntry, followed: &SupersededSteps) -> HistoryEntry {
+        if runbooks::is_runbook_step(entry.rung) {
             return entry;
         }
         entry.outcome = entry.outcome.as_ref().map(|outcome| {
             let is_followed = followed.0.contains(&entry.seq);
-            if is_followed { words(outcome, Some(Finding::DidNotHelp)) } else { self.outcome(&entry.episode, outcome) }
-                .into()
+            let finding = if is_followed { Some(Finding::DidNotHelp) } else { self.finding(&entry.episode) };
+            outcome_with_finding(outcome, finding).into()
         });
         entry
     }
 }
 
-fn words(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
+fn outcome_with_finding(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
     match finding {
-        _ if *outcome != Outcome::Ok => history_fields::outcome(outcome),
+        _ if *outcome != Outcome::Ok => history_fields::outcome_text(outcome),
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
@@ -144,12 +150,12 @@ fn words(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
 /// The journal sequence numbers of repair steps that were followed by another step in the same episode, and so did not
 /// help.
 #[derive(Debug, Default)]
-pub struct Followed(BTreeSet<u64>);
+pub struct SupersededSteps(BTreeSet<u64>);
 
-impl Followed {
+impl SupersededSteps {
     /// Finds each repair step that was followed by another in the same episode, which shows that it did not help.
     /// `entries` must be sorted oldest first.
-    pub fn among<E: std::borrow::Borrow<HistoryEntry>>(entries: impl IntoIterator<Item = E>) -> Self {
+    pub fn from_history<E: std::borrow::Borrow<HistoryEntry>>(entries: impl IntoIterator<Item = E>) -> Self {
         let mut followed = BTreeSet::new();
         let mut last = BTreeMap::new();
         for entry in entries {
@@ -161,11 +167,16 @@ impl Followed {
             }
             // A later step is taken as evidence that the previous one did not help. A runbook entry is such evidence
             // only if agents voted for it, so skip those without votes.
-            if runbooks::is_step_number(*rung) && voters.is_empty() {
+            if runbooks::is_runbook_step(*rung) && voters.is_empty() {
                 continue;
             }
-            let before = last.insert(subject.clone(), (episode.clone(), *seq));
-            followed.extend(before.filter(|(earlier, _)| earlier == episode).map(|(_, seq)| seq));
+
+            let previous = last.insert(subject.clone(), (episode.clone(), *seq));
+            if let Some((previous_episode, previous_seq)) = previous
+                && previous_episode == *episode
+            {
+                followed.insert(previous_seq);
+            }
         }
         Self(followed)
     }

@@ -5,18 +5,20 @@
 use std::path::Path;
 use zeta_bft_host::files;
 
-const FAILURE: &str = "/run/zeta-bft/rollout-failure";
+const FAILURE_FILE: &str = "/run/zeta-bft/rollout-failure";
 pub(crate) const RESUME: &str =
     "Fix the cause (see `journalctl -u zeta-bft-rollout`), then run `systemctl restart zeta-bft-rollout`.";
 
-/// Why the last rollout failed, which may be empty. It reads only /run, so a hung disk cannot block it.
-pub(crate) fn failure() -> Option<String> {
-    files::read_text(Path::new(FAILURE), files::SMALL_FILE).ok().map(|reason| zeta_bft_untrusted::line(&reason))
+/// Reads why the last rollout failed, which may be empty. `None` if it has not failed.
+///
+/// It reads only /run, so a hung disk cannot block it.
+pub(crate) fn read_failure() -> Option<String> {
+    files::read_text(Path::new(FAILURE_FILE), files::SMALL_FILE).ok().map(|reason| zeta_bft_untrusted::line(&reason))
 }
 
 /// The next step for a unit that the rollout has yet to restart.
 pub fn next_step() -> String {
-    match failure() {
+    match read_failure() {
         Some(_) => format!("The rollout has failed. {RESUME}"),
         None => {
             "Wait for the rollout, which lets a running tick end. If this lasts, see `journalctl -u zeta-bft-rollout`."

@@ -6,6 +6,6 @@ pub mod record;
 use zeta_bft_policy::steps::StepId;
 
 /// Whether a receipt's step number belongs to a runbook instead of a ladder.
-pub fn is_step_number(rung: u32) -> bool {
+pub fn is_runbook_step(rung: u32) -> bool {
     StepId::decode(rung as usize).runbook().is_some()
 }

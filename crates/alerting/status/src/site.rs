@@ -1,6 +1,6 @@
 //! Facts about this node that status messages need but the warden does not report, such as user names.
 
-use crate::health::{Assessment, Health};
+use crate::health::{Health, HealthAssessment};
 use crate::step_names::StepNames;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -13,7 +13,7 @@ use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
 use zeta_bft_settings::platform::platform;
 
-impl Assessment {
+impl HealthAssessment {
     /// Whether the node's configuration keeps this persona stopped, as on a worker. That is the node's normal state.
     pub fn is_declared_stopped(self, subject: &SubjectView) -> bool {
         let is_stopped_persona = self.health == Health::Stopped && subject.kind == KindName::Persona;
@@ -32,32 +32,33 @@ pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Site {
+pub struct LocalSetup {
     /// Whether systemd runs the node. False under `zeta-bft up`.
     pub on_systemd: bool,
     pub runbooks: Status,
     pub steps: StepNames,
-    subjects: BTreeMap<String, Subject>,
+    subjects: BTreeMap<String, UnitAndUser>,
 }
 
 #[derive(Clone, Debug)]
-struct Subject {
+struct UnitAndUser {
     unit: String,
     user: Option<String>,
 }
 
-impl Site {
+impl LocalSetup {
     /// Collects the facts about this node, such as each subject's unit and user. `policy` is `None` if the
     /// configuration cannot be loaded. May block, because it looks up user names.
     pub fn read(paths: &Paths, policy: Option<&Policy>) -> Self {
         let runbooks = zeta_bft_published::runbooks::read(paths).unwrap_or_default();
-        Self { runbooks, ..Self::of(policy, Manager::of(paths) == Manager::Systemd) }
+        Self { runbooks, ..Self::from_policy(policy, Manager::of(paths) == Manager::Systemd) }
     }
 
-    pub(crate) fn of(policy: Option<&Policy>, on_systemd: bool) -> Self {
+    pub(crate) fn from_policy(policy: Option<&Policy>, on_systemd: bool) -> Self {
         let describe = |subject: &SubjectPolicy| {
-            let uid = subject.uid.filter(|_| on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_)));
-            Subject {
+            let has_own_user = on_systemd && matches!(subject.kind, SubjectKind::Wrapper(_));
+            let uid = if has_own_user { subject.uid } else { None };
+            UnitAndUser {
                 unit: subject.unit.clone(),
                 user: uid.and_then(uzers::get_user_by_uid).map(|user| user.name().to_string_lossy().into_owned()),
             }
@@ -68,8 +69,12 @@ impl Site {
         Self { on_systemd, runbooks: Status::default(), steps, subjects }
     }
 
+    /// The subject's systemd unit. `None` under `zeta-bft up`, or if the subject is not configured.
     pub fn unit(&self, subject: &str) -> Option<&str> {
-        self.subjects.get(subject).filter(|_| self.on_systemd).map(|subject| subject.unit.as_str())
+        if !self.on_systemd {
+            return None;
+        }
+        self.subjects.get(subject).map(|subject| subject.unit.as_str())
     }
 
     /// The user that a persona runs as on systemd.
@@ -92,7 +97,7 @@ pub(crate) fn unmask_command(unit: &str) -> String {
 /// The operator's next step if the executor's units are masked or its socket is closed. `None` otherwise.
 ///
 /// While systemd listens on the socket, a request starts the executor, unless the executor's unit is masked.
-pub(crate) fn executor_down(paths: &Paths) -> Option<String> {
+pub(crate) fn executor_down_advice(paths: &Paths) -> Option<String> {
     const UNITS: [&str; 2] = ["zeta-bft-hand.service", "zeta-bft-hand.socket"];
     const START: &str = "systemctl start zeta-bft-hand.socket";
     if Manager::of(paths) == Manager::Up {
@@ -102,9 +107,13 @@ pub(crate) fn executor_down(paths: &Paths) -> Option<String> {
         return Some(format!("To allow repairs again, {unmask}, then run `{START}`."));
     }
 
+    if !is_socket_closed(&paths.hand_socket()) {
+        return None;
+    }
+
     // A socket whose file was deleted is still active, and systemd refuses to start one whose service runs.
     let restart = format!("systemctl stop {} && {START}", UNITS.join(" "));
-    is_closed(&paths.hand_socket()).then(|| format!("To allow repairs again, run `{restart}`."))
+    Some(format!("To allow repairs again, run `{restart}`."))
 }
 
 /// The step that unmasks those of `units` that are masked. `None` if none is.
@@ -122,7 +131,7 @@ pub(crate) fn unmask_step(units: &[&str]) -> Option<String> {
 /// Whether nothing listens on a stream socket. Its file proves nothing, because a masked unit can leave it behind.
 ///
 /// A datagram socket never connects to a stream socket, so this starts no service. Only the error differs.
-fn is_closed(socket: &Path) -> bool {
+fn is_socket_closed(socket: &Path) -> bool {
     let attempt = UnixDatagram::unbound().and_then(|probe| probe.connect(socket));
     attempt.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused))
 }

@@ -6,17 +6,17 @@ use zeta_bft_alerter::Spells;
 use zeta_bft_settings::duration::span;
 
 /// A shorter outage is not given a length, because the page reports it as it begins.
-const MIN_SHOWN: Duration = Duration::from_secs(10);
+const MIN_SHOWN_LENGTH: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct OutageSpan {
     /// When the present bad spell began, in Unix milliseconds.
     pub since_ms: u64,
     /// The bad spells before it, if the subject comes and goes.
     pub earlier: Option<Spells>,
 }
 
-impl Span {
+impl OutageSpan {
     pub const fn unbroken(since_ms: u64) -> Self {
         Self { since_ms, earlier: None }
     }
@@ -30,24 +30,26 @@ impl Span {
         Duration::from_millis(now_ms.saturating_sub(self.start_ms()))
     }
 
-    /// `None` if the subject was down for the whole span.
-    fn downtime(self, now_ms: u64) -> Option<Duration> {
-        Some(Duration::from_millis(self.earlier?.down_ms.saturating_add(now_ms.saturating_sub(self.since_ms))))
+    /// For how much of the span the subject was down. `None` if it was down for all of it.
+    fn partial_downtime(self, now_ms: u64) -> Option<Duration> {
+        let earlier_ms = self.earlier?.down_ms;
+        let present_ms = now_ms.saturating_sub(self.since_ms);
+        Some(Duration::from_millis(earlier_ms.saturating_add(present_ms)))
     }
 
     /// The words that follow a subject's state in a headline, such as ` for 3 min`.
-    pub(crate) fn in_headline(self, now_ms: u64) -> String {
+    pub(crate) fn headline_suffix(self, now_ms: u64) -> String {
         let length = self.length(now_ms);
-        match self.downtime(now_ms) {
+        match self.partial_downtime(now_ms) {
             Some(down) => format!(", and was down for {} of the last {}", span(down), span(length)),
-            None if length < MIN_SHOWN => String::new(),
+            None if length < MIN_SHOWN_LENGTH => String::new(),
             None => format!(" for {}", span(length)),
         }
     }
 
     /// The field `Since`, such as `2026-12-25T21:58:04Z (14 min ago), down for 10 min of that time`.
-    pub fn text(self, now_ms: u64) -> String {
-        let down = self.downtime(now_ms).map(|down| format!(", down for {} of that time", span(down)));
-        wording::since(self.start_ms(), now_ms) + &down.unwrap_or_default()
+    pub fn since_text(self, now_ms: u64) -> String {
+        let down = self.partial_downtime(now_ms).map(|down| format!(", down for {} of that time", span(down)));
+        wording::start_and_age_text(self.start_ms(), now_ms) + &down.unwrap_or_default()
     }
 }

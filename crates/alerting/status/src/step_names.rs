@@ -32,15 +32,15 @@ impl StepNames {
             return &entry.action;
         }
 
-        match self.configured(&entry.subject, entry.rung) {
-            Some(action) if policy_of(entry) == self.policy => action.name(),
+        match self.configured_action(&entry.subject, entry.rung) {
+            Some(action) if authorising_policy(entry) == self.policy => action.name(),
             _ if entry.detail.starts_with(ROLLBACK_OUTPUT) => Action::ROLLBACK_NAME,
             _ => &entry.action,
         }
     }
 
     /// Replaces the entry's action with its [`Self::name`].
-    pub fn for_text(&self, entry: HistoryEntry) -> HistoryEntry {
+    pub fn with_display_name(&self, entry: HistoryEntry) -> HistoryEntry {
         HistoryEntry { action: self.name(&entry).to_owned(), ..entry }
     }
 
@@ -51,7 +51,7 @@ impl StepNames {
         for subject in &mut view.subjects {
             if let Some(last) = &mut subject.last_action
                 && last.episode.starts_with(&own_episodes)
-                && let Some(action) = self.configured(&subject.name, last.rung)
+                && let Some(action) = self.configured_action(&subject.name, last.rung)
                 && last.action == action.kind().as_str()
             {
                 last.action = action.name().to_owned();
@@ -60,20 +60,23 @@ impl StepNames {
     }
 
     /// The name of the ladder step that is running on `subject`, if one is.
-    pub fn running(&self, subject: &SubjectView) -> Option<&'static str> {
+    pub fn running_step(&self, subject: &SubjectView) -> Option<&'static str> {
         let is_open = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
         let is_running = is_open && !progress::is_under_way(subject);
-        self.configured(&subject.name, subject.rung).filter(|_| is_running).map(Action::name)
+        if !is_running {
+            return None;
+        }
+        self.configured_action(&subject.name, subject.rung).map(Action::name)
     }
 
-    /// The action at this position of today's ladder. For a past repair, use [`Self::name`].
-    pub(crate) fn configured(&self, subject: &str, rung: u32) -> Option<&Action> {
+    /// The action at this position of the current ladder. For a past repair, use [`Self::name`].
+    pub(crate) fn configured_action(&self, subject: &str, rung: u32) -> Option<&Action> {
         Some(&self.ladders.get(subject)?.get(rung as usize)?.action)
     }
 }
 
 /// The digest of the policy under which a ladder step was authorised.
-fn policy_of(entry: &HistoryEntry) -> Option<Digest> {
+fn authorising_policy(entry: &HistoryEntry) -> Option<Digest> {
     let certificate = decode_receipt(entry.intent.as_ref().unwrap_or(&entry.receipt))?.certificate?;
     let episode: EpisodeStatement = Proto.decode(&certificate.episode.payload).ok()?;
     Some(episode.policy)

@@ -7,10 +7,10 @@ mod problem_list;
 mod responses;
 mod view;
 
-use super::problems::Kind;
+use super::problems::ProblemKind;
 use super::receipts::Receipts;
-use super::site::Site;
-use super::tracker::Tracker;
+use super::site::LocalSetup;
+use super::tracker::ProblemTracker;
 use super::*;
 use crate::problems::{Problem, Severity};
 use zeta_bft_alerter::rules::{Case, End};
@@ -32,21 +32,26 @@ fn shown(view: &WardenView) -> v1::QuorumView {
 }
 
 fn shown_by(view: &WardenView, policy: &Policy, isolation: bool) -> v1::QuorumView {
-    quorum(view, Background { roster: &roster(), policy, isolation, disk_trouble: false, now: now() }, None, |_| None)
+    quorum_view(
+        view,
+        ViewContext { roster: &roster(), policy, isolation, disk_trouble: false, now: now() },
+        None,
+        |_| None,
+    )
 }
 
-fn tracked(tracker: &Tracker, view: &WardenView, now: Timestamp, unix_ms: u64) -> Overview {
-    let background = Background { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now };
-    tracker.overview(without_status(view, background, |_| None), view, background, unix_ms)
+fn tracked(tracker: &ProblemTracker, view: &WardenView, now: Timestamp, unix_ms: u64) -> NodeOverview {
+    let background = ViewContext { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now };
+    tracker.overview(view_without_status(view, background, |_| None), view, background, unix_ms)
 }
 
-fn tracker() -> Tracker {
-    let tracker = Tracker::new(Site::default(), now());
+fn tracker() -> ProblemTracker {
+    let tracker = ProblemTracker::new(LocalSetup::default(), now());
     tracker.set_surveyed(Vec::new());
     tracker
 }
 
-fn kinds(overview: &Overview) -> Vec<Kind> {
+fn kinds(overview: &NodeOverview) -> Vec<ProblemKind> {
     overview.problems.iter().map(|problem| problem.kind).collect()
 }
 
@@ -86,6 +91,6 @@ fn facts_with(next: Next) -> Facts {
 }
 
 /// Lists the problems of a warden that has finished starting.
-fn after_start(tracker: &Tracker, view: &WardenView) -> Overview {
+fn after_start(tracker: &ProblemTracker, view: &WardenView) -> NodeOverview {
     tracked(tracker, view, now() + tracker::START_LIMIT, 9000)
 }

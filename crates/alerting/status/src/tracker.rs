@@ -1,14 +1,14 @@
 //! Builds the warden's list of problems. It also tracks what one snapshot of the warden's state cannot show: when each
 //! problem began, whether the node is still starting, and whether repairs helped.
 
-use super::Background;
-use super::committee::{self, Knowledge};
-use super::overview::Overview;
+use super::ViewContext;
+use super::committee::{self, WardenKnowledge};
+use super::overview::NodeOverview;
 use super::problems::node_watch::{self, OpenPage};
-use super::problems::{Kind, Problem, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
-use super::results::Results;
-use super::site::Site;
-use super::span::Span;
+use super::problems::{Problem, ProblemKind, Severity, crashes, excuses, fleet, jobs, recovering, unchecked};
+use super::results::RepairResults;
+use super::site::LocalSetup;
+use super::span::OutageSpan;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,11 +28,11 @@ pub const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// Keeps the state from which the node's list of current problems is built. Clones share that state.
 #[derive(Clone, Debug)]
-pub struct Tracker(Arc<Mutex<State>>);
+pub struct ProblemTracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Debug, Default)]
-struct State {
-    site: Site,
+struct TrackerState {
+    site: LocalSetup,
     /// When the startup period ends at the latest. During that period, problems that are normal at startup are hidden.
     /// `None` once it is over.
     starting_until: Option<Timestamp>,
@@ -47,124 +47,135 @@ struct State {
     unclean_boot: Option<Problem>,
     acks: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
-    first_seen_ms: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
+    first_seen_ms: BTreeMap<(ProblemKind, Option<String>, Option<String>), u64>,
     starts: Starts,
-    results: Results,
+    results: RepairResults,
     have_results_changed: bool,
 }
 
-impl Tracker {
-    pub fn new(site: Site, now: Timestamp) -> Self {
-        Self(Arc::new(Mutex::new(State { site, starting_until: Some(now + START_LIMIT), ..State::default() })))
+impl ProblemTracker {
+    pub fn new(site: LocalSetup, now: Timestamp) -> Self {
+        Self(Arc::new(Mutex::new(TrackerState {
+            site,
+            starting_until: Some(now + START_LIMIT),
+            ..TrackerState::default()
+        })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, TrackerState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the problems found outside the protocol core.
     pub fn set_surveyed(&self, problems: Vec<Problem>) {
-        self.state().surveyed = Some(problems);
+        self.lock_state().surveyed = Some(problems);
     }
 
     pub fn set_disks(&self, disks: DiskUse) {
-        self.state().disks = Some(disks);
+        self.lock_state().disks = Some(disks);
     }
 
     pub fn disks(&self) -> Option<DiskUse> {
-        self.state().disks.clone()
+        self.lock_state().disks.clone()
     }
 
     pub fn has_surveyed(&self) -> bool {
-        self.state().surveyed.is_some()
+        self.lock_state().surveyed.is_some()
     }
 
     /// Stores which daily repair limits are used up. Per-subject budgets are skipped, because the warden's status view
     /// already includes them.
     pub fn set_spent_budgets(&self, spent: impl Iterator<Item = (SubjectName, BudgetSpent)>) {
         let daily = spent.filter(|(_, spent)| !matches!(spent, BudgetSpent::Subject { .. }));
-        self.state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
+        self.lock_state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
     pub fn set_facts(&self, facts: Facts) {
-        self.state().facts = facts;
+        self.lock_state().facts = facts;
     }
 
     /// Stores when outages and problems began. The alerter knows that across restarts.
     pub fn set_starts(&self, starts: Starts) {
-        self.state().starts = starts;
+        self.lock_state().starts = starts;
     }
 
     /// Whether a page about the subject's outage is open.
     pub fn has_open_page(&self, subject: &str) -> bool {
-        self.state().starts.open_pages.contains_key(subject)
+        self.lock_state().starts.open_pages.contains_key(subject)
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
     pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [Part])>) {
-        self.state().unchecked = subjects.filter_map(|(name, parts)| unchecked::problem(name, parts)).collect();
+        self.lock_state().unchecked =
+            subjects.filter_map(|(name, parts)| unchecked::unchecked_problem(name, parts)).collect();
     }
 
     /// Stores the problems that the agents' warnings describe.
     pub fn set_warnings(&self, problems: Vec<Problem>) {
-        self.state().warnings = problems;
+        self.lock_state().warnings = problems;
     }
 
     /// Stores the agents' warnings about other units and about disks.
     pub fn set_node_warnings(&self, warnings: Vec<(PageCause, Warning)>) {
-        self.state().node_warnings = warnings;
+        self.lock_state().node_warnings = warnings;
     }
 
     pub fn set_unclean_boot(&self, problem: Option<Problem>) {
-        self.state().unclean_boot = problem;
+        self.lock_state().unclean_boot = problem;
     }
 
     /// Stores the notices about acknowledged pages.
     pub fn set_acks(&self, acks: Vec<Problem>) {
-        self.state().acks = acks;
+        self.lock_state().acks = acks;
     }
 
     pub fn set_runbooks(&self, runbooks: Status) {
-        self.state().site.runbooks = runbooks;
+        self.lock_state().site.runbooks = runbooks;
     }
 
     pub fn on_event(&self, event: &WardenEvent) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         state.have_results_changed |= state.results.on_event(event);
     }
 
-    pub fn resume_results(&self, results: Results) {
-        self.state().results = results;
+    pub fn resume_results(&self, results: RepairResults) {
+        self.lock_state().results = results;
     }
 
     /// The results of the recent repairs, if they have changed since the last call.
-    pub fn take_changed_results(&self) -> Option<Results> {
-        let mut state = self.state();
-        std::mem::take(&mut state.have_results_changed).then(|| state.results.clone())
+    pub fn take_changed_results(&self) -> Option<RepairResults> {
+        let mut state = self.lock_state();
+        let have_changed = std::mem::take(&mut state.have_results_changed);
+        have_changed.then(|| state.results.clone())
     }
 
     /// Completes `view` with the node's problem list and overall status. `view` must be the result of
-    /// [`super::without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of the same moment.
-    pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: Background<'_>, unix_ms: u64) -> Overview {
-        let mut state = self.state();
+    /// [`super::view_without_status`] for `snapshot`, and [`Self::set_facts`] must have had the facts of that moment.
+    pub fn overview(&self, view: QuorumView, snapshot: &WardenView, at: ViewContext<'_>, unix_ms: u64) -> NodeOverview {
+        let mut state = self.lock_state();
         let others = state.outside_problems(unix_ms);
-        let span_of = |name: &str| state.span_of(name);
-        let known =
-            Knowledge { facts: &state.facts, site: &state.site, others: &others, span_of: &span_of, now_ms: unix_ms };
+        let span_of = |name: &str| state.outage_span(name);
+        let known = WardenKnowledge {
+            facts: &state.facts,
+            site: &state.site,
+            others: &others,
+            span_of: &span_of,
+            now_ms: unix_ms,
+        };
 
         let mut problems = committee::problems(&view, snapshot, at, known);
         problems.extend(others);
-        problems.extend(view.subjects.iter().filter_map(|subject| state.of_budget(&view, subject, at)));
+        problems.extend(view.subjects.iter().filter_map(|subject| state.budget_problem(&view, subject, at)));
         problems.extend(recovering::problems(&view, &state.starts.open_pages, &problems, &state.site, unix_ms));
 
-        state.fold_start(&mut problems, &view, at.now);
-        let problems = state.date(problems, unix_ms);
+        state.collapse_startup_problems(&mut problems, &view, at.now);
+        let problems = state.add_start_times(problems, unix_ms);
         let results = state.results.clone().with_spent_ladders(&view);
-        Overview::new(view, problems, results)
+        NodeOverview::new(view, problems, results)
     }
 }
 
-fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent> {
+fn spent_budget(subject: &SubjectView, at: ViewContext<'_>) -> Option<BudgetSpent> {
     if subject.budget > 0 {
         return None;
     }
@@ -172,18 +183,18 @@ fn spent_budget(subject: &SubjectView, at: Background<'_>) -> Option<BudgetSpent
     Some(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill })
 }
 
-impl State {
+impl TrackerState {
     /// The problems that the warden's view does not show.
     fn outside_problems(&self, now_ms: u64) -> Vec<Problem> {
         let unix_ms = |at| now_ms.saturating_sub(self.facts.at.saturating_since(at).as_millis() as u64);
 
         let surveyed = self.surveyed.as_deref().unwrap_or_default();
         let mut problems = surveyed.to_vec();
-        problems.extend(fleet::of_reports(&self.facts, surveyed, self.site.on_systemd));
-        problems.extend(crashes::frequent(&self.facts, &self.site));
+        problems.extend(fleet::reported_problems(&self.facts, surveyed, self.site.on_systemd));
+        problems.extend(crashes::frequent_crash_problems(&self.facts, &self.site));
         problems.extend(jobs::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
         problems.extend(excuses::problems(&self.facts, &self.starts.problems, &self.site, unix_ms));
-        problems.extend(crashes::of_jobs(&self.facts, &self.starts.problems, &self.site));
+        problems.extend(crashes::failed_job_problems(&self.facts, &self.starts.problems, &self.site));
         problems
             .extend(self.warnings.iter().chain(&self.unchecked).chain(&self.unclean_boot).chain(&self.acks).cloned());
 
@@ -200,24 +211,26 @@ impl State {
         OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
     }
 
-    fn of_budget(&self, view: &QuorumView, subject: &SubjectView, at: Background<'_>) -> Option<Problem> {
+    fn budget_problem(&self, view: &QuorumView, subject: &SubjectView, at: ViewContext<'_>) -> Option<Problem> {
         // The response to k3s's fault says what is in the way of its restart.
         if self.facts.subject(&subject.name).is_some_and(|facts| matches!(facts.plan, Some(Plan::Blocked(_)))) {
             return None;
         }
         let spent = spent_budget(subject, at).or_else(|| self.daily_limits.get(&subject.name).copied())?;
-        committee::of_budget(view, subject, spent)
+        committee::budget_problem(view, subject, spent)
     }
 
     /// While the warden is starting, replaces the problems that are normal then (`is_normal_at_start`) with one
     /// "starting" problem. Startup ends once no such warning or error remains, or after [`START_LIMIT`].
-    fn fold_start(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
+    fn collapse_startup_problems(&mut self, problems: &mut Vec<Problem>, view: &QuorumView, now: Timestamp) {
         let is_pending = |problem: &Problem| problem.is_normal_at_start && problem.severity > Severity::Notice;
-        let waits = self.surveyed.is_none() || problems.iter().any(is_pending);
-        self.starting_until = self.starting_until.filter(|until| waits && now < *until);
-        if self.starting_until.is_none() {
+        let is_waiting = self.surveyed.is_none() || problems.iter().any(is_pending);
+        let is_within_limit = self.starting_until.is_some_and(|until| now < until);
+        if !is_waiting || !is_within_limit {
+            self.starting_until = None;
             return;
         }
+
         problems.retain(|problem| !problem.is_normal_at_start);
         let missing = view.personas.iter().filter(|agent| !agent.live);
         let missing: Vec<_> = missing.map(|agent| agent.persona.as_str()).collect();
@@ -225,43 +238,54 @@ impl State {
             [] => "the warden has just started and is collecting reports".to_owned(),
             names => format!("the warden has just started and is waiting for the agents of {}", names.join(", ")),
         };
-        problems.push(Problem::new(Kind::Starting, Severity::Warning, text, "Wait a few seconds."));
+        problems.push(Problem::new(ProblemKind::Starting, Severity::Warning, text, "Wait a few seconds."));
     }
 
-    fn date(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
+    /// Gives each problem its earliest known start, and remembers when each was first seen.
+    fn add_start_times(&mut self, problems: Vec<Problem>, unix_ms: u64) -> Vec<Problem> {
         let known = std::mem::take(&mut self.first_seen_ms);
-        let topics: Vec<_> = problems.iter().map(|problem| problem.listed().map(|listed| listed.topic)).collect();
+        let topics: Vec<_> = problems.iter().map(|problem| problem.to_listed().map(|listed| listed.topic)).collect();
 
-        let date = |(problem, topic): (Problem, &Option<Topic>)| {
-            let kind = if problem.kind == Kind::NoGoodTick { Kind::Failing } else { problem.kind };
+        let add_start = |(problem, topic): (Problem, &Option<Topic>)| {
+            let kind = if problem.kind == ProblemKind::NoGoodTick { ProblemKind::Failing } else { problem.kind };
             let key = (kind, problem.subject.clone(), problem.key.clone());
             let first_seen = known.get(&key).copied().unwrap_or(unix_ms);
             self.first_seen_ms.insert(key, first_seen);
-            let subject = problem.subject.as_deref().filter(|_| problem.kind.is_of_state());
-            if let Some(Span { since_ms, earlier }) = subject.and_then(|name| self.span_of(name)) {
+
+            let subject = if problem.kind.is_health_or_repair() { problem.subject.as_deref() } else { None };
+            if let Some(OutageSpan { since_ms, earlier }) = subject.and_then(|name| self.outage_span(name)) {
                 return Problem { since_ms: Some(since_ms), earlier, ..problem };
             }
 
             // Problems that share a page may have begun at different times.
             let has_own_page = topics.iter().filter(|other| *other == topic).count() == 1;
-            let paged = topic.as_ref().filter(|_| has_own_page).and_then(|topic| self.starts.problems.get(topic));
+            let paged = match topic {
+                Some(topic) if has_own_page => self.starts.problems.get(topic),
+                _ => None,
+            };
             let start = paged.copied().or_else(|| self.agent_outage_start(&problem));
-            Problem { is_start_known: problem.since_ms.is_some(), ..problem }.since(Some(first_seen)).since(start)
+            Problem { is_start_known: problem.since_ms.is_some(), ..problem }
+                .with_start(Some(first_seen))
+                .with_start(start)
         };
-        problems.into_iter().zip(&topics).map(date).collect()
+        problems.into_iter().zip(&topics).map(add_start).collect()
     }
 
     /// When the unit of an agent that cannot vote was stopped or went down.
     fn agent_outage_start(&self, problem: &Problem) -> Option<u64> {
-        let persona = problem.key.as_ref().filter(|_| problem.kind == Kind::Agent)?;
+        if problem.kind != ProblemKind::Agent {
+            return None;
+        }
+
+        let persona = problem.key.as_ref()?;
         // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
         let unit = self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != Health::Unseen)?;
         self.starts.outages.get(unit.name.as_str()).copied()
     }
 
-    fn span_of(&self, name: &str) -> Option<Span> {
+    fn outage_span(&self, name: &str) -> Option<OutageSpan> {
         let outage = self.facts.subject(name)?.outage;
         let since_ms = self.starts.outages.get(name).copied().or(outage.map(|outage| outage.since_ms))?;
-        Some(Span { since_ms, earlier: self.starts.earlier_spells.get(name).copied() })
+        Some(OutageSpan { since_ms, earlier: self.starts.earlier_spells.get(name).copied() })
     }
 }

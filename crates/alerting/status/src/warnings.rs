@@ -4,15 +4,15 @@
 //! precondition can require a warning.
 //!
 //! * Each agent collects its warnings on a [`Board`](zeta_bft_published::warnings::Board), which publishes them.
-//! * The warden reads all agents' files ([`Reports`]). A warning counts once a quorum of vendors gives the same cause,
-//!   [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
+//! * The warden reads all agents' files ([`WarningReports`]). A warning counts once a quorum of vendors gives the same
+//!   cause, [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
 //!   operator is told to run.
 //! * A quorum must also agree on the warning's text, although the figures in it may differ. Otherwise the text is only
 //!   quoted, as one agent's report.
 //! * A warning has ended once a quorum has checked its cause without finding it. Missing reports do not end a warning.
 
 use crate::agreement;
-use crate::problems::{Kind, Problem, Severity};
+use crate::problems::{Problem, ProblemKind, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::forecast::{Forecast, TrialRestart};
 use zeta_bft_core::protocol::roster::Roster;
@@ -24,24 +24,24 @@ use zeta_bft_published::warnings::{Published, Warning};
 use zeta_bft_untrusted as untrusted;
 
 /// The kind of problem under which a warning is listed.
-pub const fn kind(cause: PageCause) -> Kind {
+pub const fn problem_kind(cause: PageCause) -> ProblemKind {
     match cause {
-        PageCause::EvictionNear | PageCause::NodeCondition => Kind::Pressure,
-        PageCause::Workload | PageCause::PodsUnreadable => Kind::Workload,
-        PageCause::Credential => Kind::Credential,
-        PageCause::CheckFails => Kind::CheckFails,
-        PageCause::K3sConfig => Kind::K3sConfig,
-        PageCause::ClusterDns => Kind::ClusterDns,
-        PageCause::K3sTunnel | PageCause::K3sPeer => Kind::K3sCluster,
-        PageCause::DiskLow => Kind::DiskLow,
-        PageCause::DiskReadOnly => Kind::DiskReadOnly,
-        PageCause::UnitFailed => Kind::UnitFailed,
-        _ => Kind::Other,
+        PageCause::EvictionNear | PageCause::NodeCondition => ProblemKind::Pressure,
+        PageCause::Workload | PageCause::PodsUnreadable => ProblemKind::Workload,
+        PageCause::Credential => ProblemKind::Credential,
+        PageCause::CheckFails => ProblemKind::CheckFails,
+        PageCause::K3sConfig => ProblemKind::K3sConfig,
+        PageCause::ClusterDns => ProblemKind::ClusterDns,
+        PageCause::K3sTunnel | PageCause::K3sPeer => ProblemKind::K3sCluster,
+        PageCause::DiskLow => ProblemKind::DiskLow,
+        PageCause::DiskReadOnly => ProblemKind::DiskReadOnly,
+        PageCause::UnitFailed => ProblemKind::UnitFailed,
+        _ => ProblemKind::Other,
     }
 }
 
 /// A generic description, used when no quorum agrees on a warning's own text.
-const fn headline(cause: PageCause) -> &'static str {
+const fn generic_text(cause: PageCause) -> &'static str {
     match cause {
         PageCause::EvictionNear => "a resource of the node is running out",
         PageCause::NodeCondition => "a Node condition reports a problem",
@@ -60,44 +60,45 @@ const fn headline(cause: PageCause) -> &'static str {
     }
 }
 
-pub fn problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Problem {
+pub fn warning_problem(warning: &Warning, cause: PageCause, subject: &SubjectName) -> Problem {
     let severity = match cause {
         _ if !warning.page => Severity::Notice,
         PageCause::Credential => Severity::Error,
         _ => Severity::Warning,
     };
-    let problem = Problem::new(kind(cause), severity, warning.text.line(), &warning.next_step).about(subject.as_str());
+    let problem = Problem::new(problem_kind(cause), severity, warning.text.line(), &warning.next_step)
+        .with_subject(subject.as_str());
     Problem {
         error: warning.error.clone(),
         key: Some(warning.key.clone()),
         is_crash_loop: warning.is_crash_loop,
-        ..problem.paged_as(cause)
+        ..problem.with_page_cause(cause)
     }
 }
 
 /// All agents' warnings about one subject, or about the rest of the node.
 #[derive(Debug)]
-pub struct Reports {
+pub struct WarningReports {
     files: Vec<(VendorId, Published)>,
     /// How many vendors must agree.
     quorum: usize,
 }
 
-impl Reports {
+impl WarningReports {
     /// Takes the place of a subject's name for the reports about the rest of the node. No subject can have it.
     pub const NODE: &str = "(node)";
 
     /// Reads the file of warnings that each agent published about `subject`. Skips files that are missing, invalid or
     /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName) -> Self {
-        Self::of_members(roster, |persona| Published::about(paths, persona, subject))
+        Self::read_from_members(roster, |persona| Published::about(paths, persona, subject))
     }
 
-    pub fn read_of_node(paths: &Paths, roster: &Roster) -> Self {
-        Self::of_members(roster, |persona| Published::about_node(paths, persona))
+    pub fn read_for_node(paths: &Paths, roster: &Roster) -> Self {
+        Self::read_from_members(roster, |persona| Published::about_node(paths, persona))
     }
 
-    fn of_members(roster: &Roster, read: impl Fn(&PersonaId) -> Option<Published>) -> Self {
+    fn read_from_members(roster: &Roster, read: impl Fn(&PersonaId) -> Option<Published>) -> Self {
         let files = roster.members().filter_map(|member| Some((member.vendor.clone(), read(&member.persona)?)));
         Self { files: files.collect(), quorum: roster.q() }
     }
@@ -110,7 +111,7 @@ impl Reports {
 
     /// The warnings that a quorum agrees on. A warning's `error` field needs no quorum, and may come from a single
     /// agent.
-    pub fn agreed(&self) -> Vec<(PageCause, Warning)> {
+    pub fn agreed_warnings(&self) -> Vec<(PageCause, Warning)> {
         let mut agreed = Vec::new();
         for &cause in PageCause::WARNINGS.iter().chain(PageCause::NODE_WARNINGS) {
             let all = self.files.iter().filter_map(|(_, file)| file.of(cause)).flatten();
@@ -121,32 +122,40 @@ impl Reports {
     }
 
     /// Merges the agents' reports of one warning. Returns `None` unless a quorum of vendors agrees on the advice for
-    /// the operator (`next_step`), on whether to page, and on what else may stand for it.
+    /// the operator (`next_step`), on whether to page, and on the related units or paths.
     fn merge(&self, cause: PageCause, key: &str) -> Option<Warning> {
         let reports: Vec<_> =
             self.files.iter().filter_map(|(vendor, file)| Some((vendor, file.find(cause, key)?))).collect();
-        let reports = agreement::agreed(&reports, self.quorum, |a, b| {
+        let reports = agreement::quorum_group(&reports, self.quorum, |a, b| {
             a.next_step == b.next_step && a.page == b.page && a.related == b.related
         })?;
         let (_, common) = *agreement::largest_group(&reports, |a, b| a.error == b.error).first()?;
 
         let quorum_says = |test: &dyn Fn(&Warning) -> bool| {
-            agreement::is_quorum(reports.iter().filter(|(_, it)| test(it)).map(|(vendor, _)| vendor), self.quorum)
+            agreement::is_quorum(
+                reports.iter().filter(|(_, warning)| test(warning)).map(|(vendor, _)| vendor),
+                self.quorum,
+            )
         };
-        let is_crash_loop = quorum_says(&|it| it.is_crash_loop);
-        let is_ending = quorum_says(&|it| it.is_ending);
-        let starts = reports.iter().filter_map(|(_, it)| it.since_ms);
-        let since_ms = starts.filter(|at| quorum_says(&|it| it.since_ms.is_some_and(|own| own <= *at))).min();
+        let is_crash_loop = quorum_says(&|warning| warning.is_crash_loop);
+        let is_ending = quorum_says(&|warning| warning.is_ending);
+        let starts = reports.iter().filter_map(|(_, warning)| warning.since_ms);
+        let since_ms = starts.filter(|at| quorum_says(&|warning| warning.since_ms.is_some_and(|own| own <= *at))).min();
 
-        let runs: Vec<_> = reports.iter().filter_map(|(vendor, it)| Some((*vendor, it.run.as_ref()?))).collect();
-        let runs = agreement::agreed(&runs, self.quorum, |a, b| a.container == b.container).unwrap_or_default();
+        let runs: Vec<_> =
+            reports.iter().filter_map(|(vendor, warning)| Some((*vendor, warning.run.as_ref()?))).collect();
+        let runs = agreement::quorum_group(&runs, self.quorum, |a, b| a.container == b.container).unwrap_or_default();
         let run = runs.first().map(|&(_, run)| run.clone());
         let common = Warning { is_crash_loop, is_ending, since_ms, run, ..common.clone() };
 
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
             let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
-            return Some(Warning { text: format!("{}: {key}", headline(cause)).into(), error: Some(error), ..common });
+            return Some(Warning {
+                text: format!("{}: {key}", generic_text(cause)).into(),
+                error: Some(error),
+                ..common
+            });
         };
 
         Some(Warning { text, ..common })
@@ -154,9 +163,10 @@ impl Reports {
 
     /// The words that a quorum reports, with the median of the vendors' figures.
     fn agreed_text(&self, reports: &[(&VendorId, &Warning)]) -> Option<Sentence> {
-        let Some(same_words) = agreement::agreed(reports, self.quorum, |a, b| a.text.has_same_words(&b.text)) else {
+        let Some(same_words) = agreement::quorum_group(reports, self.quorum, |a, b| a.text.has_same_words(&b.text))
+        else {
             // An older agent publishes no figures, so its whole text must match.
-            let same_text = agreement::agreed(reports, self.quorum, |a, b| a.text.line() == b.text.line())?;
+            let same_text = agreement::quorum_group(reports, self.quorum, |a, b| a.text.line() == b.text.line())?;
             return same_text.first().map(|(_, warning)| warning.text.clone());
         };
 
@@ -167,7 +177,7 @@ impl Reports {
 
     /// What a quorum plans for a failing k3s.
     pub fn forecast(&self) -> Forecast {
-        let restart = |is_known_fix: bool| {
+        let agreed_restart = |is_known_fix: bool| {
             let at_ns = self.quorum_time(|forecast| match forecast.restart? {
                 TrialRestart::At { at_ns, is_known_fix: is_known } => (is_known || !is_known_fix).then_some(at_ns),
                 TrialRestart::Blocked(_) => None,
@@ -178,12 +188,12 @@ impl Reports {
         let blocked = plans.find(|plan| self.quorum_finds(|file| file.forecast.restart == Some(*plan)));
 
         Forecast {
-            restart: restart(true).or_else(|| restart(false)).or(blocked),
+            restart: agreed_restart(true).or_else(|| agreed_restart(false)).or(blocked),
             failing_since_ns: self.quorum_time(|forecast| forecast.failing_since_ns),
         }
     }
 
-    /// The first moment at which a quorum's times have all come.
+    /// The earliest moment by which the `time` of each vendor in a quorum has come. One vendor cannot bring it forward.
     fn quorum_time(&self, time: impl Fn(Forecast) -> Option<u64>) -> Option<u64> {
         let times = self.files.iter().filter_map(|(_, file)| time(file.forecast));
         times.filter(|at| self.quorum_finds(|file| time(file.forecast).is_some_and(|own| own <= *at))).min()
@@ -194,6 +204,7 @@ impl Reports {
         self.quorum_finds(|file| file.of(cause).is_some_and(<[_]>::is_empty) && file.unknown_keys(cause).is_empty())
     }
 
+    /// Whether a quorum has checked for this warning without finding it, and no quorum still reports it.
     pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
         let lists = |file: &Published| file.find(cause, key).is_some();
         let has_checked =
@@ -222,12 +233,12 @@ mod tests {
         }
     }
 
-    fn reports(lists: &[(&str, Option<Vec<Warning>>)]) -> Reports {
+    fn reports(lists: &[(&str, Option<Vec<Warning>>)]) -> WarningReports {
         let files = lists.iter().map(|(vendor, list)| {
             let causes = [(CAUSE.to_string(), list.clone())].into();
             (VendorId::new(vendor).unwrap(), Published { causes, ..Published::default() })
         });
-        Reports { files: files.collect(), quorum: 2 }
+        WarningReports { files: files.collect(), quorum: 2 }
     }
 
     #[test]
@@ -238,7 +249,7 @@ mod tests {
                 let forecast = Forecast { restart, failing_since_ns: None };
                 (VendorId::new(vendor).unwrap(), Published { forecast, ..Published::default() })
             });
-            Reports { files: files.collect(), quorum: 2 }.forecast().restart
+            WarningReports { files: files.collect(), quorum: 2 }.forecast().restart
         };
 
         assert_eq!(agreed([at(1, true), None, None]), None);
@@ -250,17 +261,20 @@ mod tests {
     fn a_warning_needs_two_vendors_with_the_same_next_step() {
         let honest = Some(vec![warning("free space")]);
         let forged = Some(vec![warning("run this"); 3]);
-        assert_eq!(reports(&[("a", honest.clone()), ("a", honest.clone()), ("b", forged.clone())]).agreed(), []);
+        assert_eq!(
+            reports(&[("a", honest.clone()), ("a", honest.clone()), ("b", forged.clone())]).agreed_warnings(),
+            []
+        );
         let all = reports(&[("a", honest.clone()), ("b", honest), ("c", forged)]);
-        assert_eq!(all.agreed(), [(CAUSE, warning("free space"))]);
+        assert_eq!(all.agreed_warnings(), [(CAUSE, warning("free space"))]);
     }
 
     #[test]
     fn a_client_learns_of_a_crash_loop_only_if_two_vendors_report_it() {
         for said in [[true, false], [false, true], [true, true]] {
             let [one, other] = said.map(|is_crash_loop| Some(vec![Warning { is_crash_loop, ..warning("x") }]));
-            let (cause, agreed) = reports(&[("a", one), ("b", other)]).agreed().remove(0);
-            let sent = ProblemView::from(problem(&agreed, cause, &SubjectName::new("k3s").unwrap()));
+            let (cause, agreed) = reports(&[("a", one), ("b", other)]).agreed_warnings().remove(0);
+            let sent = ProblemView::from(warning_problem(&agreed, cause, &SubjectName::new("k3s").unwrap()));
 
             let received = Problem::from(sent);
             assert_eq!((received.key.as_deref(), received.is_crash_loop), (Some("/"), said == [true, true]));
@@ -271,7 +285,7 @@ mod tests {
     fn one_vendor_cannot_date_a_warning_earlier() {
         for (said, expected) in [([Some(1), Some(500), Some(502)], Some(500)), ([Some(1), None, None], None)] {
             let [a, b, c] = said.map(|since_ms| Some(vec![Warning { since_ms, ..warning("x") }]));
-            assert_eq!(reports(&[("a", a), ("b", b), ("c", c)]).agreed()[0].1.since_ms, expected);
+            assert_eq!(reports(&[("a", a), ("b", b), ("c", c)]).agreed_warnings()[0].1.since_ms, expected);
         }
     }
 
@@ -287,7 +301,7 @@ mod tests {
                     ..warning("x")
                 }])
             });
-            let (_, agreed) = reports(&[("a", one), ("b", other)]).agreed().remove(0);
+            let (_, agreed) = reports(&[("a", one), ("b", other)]).agreed_warnings().remove(0);
             assert_eq!(agreed.run.map(|run| run.container.pod).as_deref(), expected);
         }
     }
@@ -300,9 +314,9 @@ mod tests {
                 Some(vec![Warning { text: text.clone(), error: error.map(str::to_owned), ..warning("Free space.") }]),
             )
         });
-        let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed().remove(0);
-        let problem = problem(&warning, cause, &SubjectName::new("k3s").unwrap());
-        let text = crate::page_text::PageText::of_problem(&problem).to_string();
+        let (cause, warning) = reports(&lists.collect::<Vec<_>>()).agreed_warnings().remove(0);
+        let problem = warning_problem(&warning, cause, &SubjectName::new("k3s").unwrap());
+        let text = crate::page_text::PageText::from_problem(&problem).to_string();
         text.replace(" | Action: a person must act", "")
     }
 

@@ -1,8 +1,8 @@
 //! Sentences about a subject's health and repair state, shared by `quorum`, `explain` and pages.
 
-pub use super::history_fields::outcome;
+pub use super::history_fields::outcome_text;
 
-use super::health::{Assessment, FirstTick, Health};
+use super::health::{FirstTick, Health, HealthAssessment};
 use super::runbooks::progress;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
@@ -21,52 +21,64 @@ pub const NO_WRAPPER: &str = "its unit does not run `zeta-bft wrap`, or does not
 
 /// One line on a subject's health, such as `lior: blocked: quota used up, until 2027-01-15T08:00:00Z (3 vendors
 /// agree)`.
-pub fn headline(subject: &SubjectView, found: Assessment) -> String {
+pub fn health_headline(subject: &SubjectView, assessment: HealthAssessment) -> String {
     let name = &subject.name;
-    let health = found.health.as_str();
-    let cause = |reason| subject_cause(subject, reason);
-    if let Some(fault) = fault_under_repair(subject, found) {
-        return format!("{name}: it {}, and is being repaired", past_fault(fault));
+    let health = assessment.health.as_str();
+    let cause = |reason| subject_reason_text(subject, reason);
+    if let Some(fault) = fault_under_repair(subject, assessment) {
+        return format!("{name}: it {}, and is being repaired", fault_in_past_tense(fault));
     }
 
-    match (found.health, found.reason) {
+    match (assessment.health, assessment.reason) {
         (_, Some(Reason::NotFound)) if subject.kind == KindName::Persona => {
             let advice = if platform().is_nixos() { "" } else { ". Run `zeta-bft adopt`" };
             format!("{name}: misconfigured: {NO_WRAPPER}, so it is not checked or restarted{advice}")
         }
-        _ if found.is_declared_stopped(subject) => format!("{name}: stopped by the configuration"),
-        _ if found.awaits_cli() => format!("{name}: waits for its CLI to be installed"),
-        _ if found.first_tick == Some(FirstTick::Running) => format!("{name}: starting: its first tick is running"),
-        (_, reason) if found.first_tick.is_some() => {
+        _ if assessment.is_declared_stopped(subject) => format!("{name}: stopped by the configuration"),
+        _ if assessment.awaits_cli() => format!("{name}: waits for its CLI to be installed"),
+        _ if assessment.first_tick == Some(FirstTick::Running) => {
+            format!("{name}: starting: its first tick is running")
+        }
+        (_, reason) if assessment.first_tick.is_some() => {
             format!("{name}: no good tick yet: {}", cause(reason.unwrap_or(Reason::TickFailed)))
         }
-        (Health::Ok, _) => format!("{name}: healthy ({} vendors report it up)", found.vendors),
+        (Health::Ok, _) => format!("{name}: healthy ({} vendors report it up)", assessment.vendors),
         (Health::Stopped, Some(reason @ Reason::FrozenUnit)) => format!("{name}: {health}: {}", cause(reason)),
         (Health::Unknown, None) => format!("{name}: health unknown: too few vendors agree"),
         (Health::Unknown, Some(reason)) => format!("{name}: health unknown: {}", cause(reason)),
         (Health::Failing, Some(Reason::CannotSee)) => {
-            format!("{name}: {health}: it does not work, for an unknown reason ({} vendors agree)", found.vendors)
+            format!("{name}: {health}: it does not work, for an unknown reason ({} vendors agree)", assessment.vendors)
         }
         (_, reason) => {
             let cause = reason.map_or("agents report different causes", cause);
-            let until = subject.resume_at.as_ref().filter(|_| found.health == Health::Blocked);
-            let until = until.map(|at| format!(", until {at}")).unwrap_or_default();
-            format!("{name}: {health}: {cause}{until} ({} vendors agree)", found.vendors)
+            let until = until_suffix(subject, assessment);
+            format!("{name}: {health}: {cause}{until} ({} vendors agree)", assessment.vendors)
         }
     }
 }
 
+/// Says when a blocked subject resumes, such as `, until 2027-01-15T08:00:00Z`. Empty if that is not known.
+pub(crate) fn until_suffix(subject: &SubjectView, assessment: HealthAssessment) -> String {
+    match &subject.resume_at {
+        Some(at) if assessment.health == Health::Blocked => format!(", until {at}"),
+        _ => String::new(),
+    }
+}
+
 /// The fault that a step is repairing now, if the agents see only that step's systemd job.
-pub(crate) fn fault_under_repair(subject: &SubjectView, found: Assessment) -> Option<FaultClass> {
+pub(crate) fn fault_under_repair(subject: &SubjectView, assessment: HealthAssessment) -> Option<FaultClass> {
     let is_acting = matches!(subject.state, Known(StateName::Acting | StateName::Reconciling));
-    let sees_only_job = found.health == Health::Unknown && found.reason == Some(Reason::JobPending);
+    let sees_only_job = assessment.health == Health::Unknown && assessment.reason == Some(Reason::JobPending);
     // A runbook may be preventive.
     let is_step = is_acting && !progress::is_under_way(subject);
-    subject.fault_class.as_ref()?.known().filter(|_| is_step && sees_only_job)
+    if !is_step || !sees_only_job {
+        return None;
+    }
+    subject.fault_class.as_ref()?.known()
 }
 
 /// What a subject did to need a repair, such as `crashed`.
-pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
+pub(crate) const fn fault_in_past_tense(class: FaultClass) -> &'static str {
     match class {
         FaultClass::Crash => "crashed",
         FaultClass::Hang => "hung",
@@ -75,24 +87,26 @@ pub(crate) const fn past_fault(class: FaultClass) -> &'static str {
 }
 
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
-pub(crate) fn since(since_ms: u64, now_ms: u64) -> String {
+pub(crate) fn start_and_age_text(since_ms: u64, now_ms: u64) -> String {
     let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
     format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
 }
 
-/// [`cause`] for a known subject. k3s's rules establish a full disk or a lost network. For a persona, those reasons may
-/// rest on one word of its error, which is quoted instead.
-pub fn subject_cause(subject: &SubjectView, reason: Reason) -> &'static str {
+/// Like [`reason_text`], but worded for this kind of subject.
+///
+/// k3s's rules prove a full disk or a lost network, so those are stated as facts. For a persona, they may rest on one
+/// word of its error, so the text says only that ticks fail, and the error is quoted instead.
+pub fn subject_reason_text(subject: &SubjectView, reason: Reason) -> &'static str {
     match (subject.kind.known(), reason) {
         (Some(KindName::K3s), Reason::DiskFull) => "the disk is full",
         (Some(KindName::K3s), Reason::NetworkDown) => "the network is unreachable",
-        (Some(KindName::Persona), Reason::DiskFull | Reason::NetworkDown) => cause(Reason::TickFailed),
-        _ => cause(reason),
+        (Some(KindName::Persona), Reason::DiskFull | Reason::NetworkDown) => reason_text(Reason::TickFailed),
+        _ => reason_text(reason),
     }
 }
 
 /// The display text for a verdict's reason.
-pub const fn cause(reason: Reason) -> &'static str {
+pub const fn reason_text(reason: Reason) -> &'static str {
     match reason {
         Reason::Running => "running",
         Reason::TickOk => "running, and the last finished tick succeeded",
@@ -139,13 +153,18 @@ pub const fn cause(reason: Reason) -> &'static str {
 
 /// Whether there is no repair to describe: the subject is healthy, or an operator's hold or an unusable journal blocks
 /// repairs. Those two causes are listed as separate problems.
-pub(crate) fn is_idle(subject: &SubjectView) -> bool {
+pub(crate) fn is_repair_idle(subject: &SubjectView) -> bool {
     subject.state == StateName::Healthy || (subject.held_by.is_some() && !subject.is_out_of_repairs())
 }
 
 /// Describes the state of a subject's ladder, as far as the view shows it. `None` if there is nothing
 /// to report. `action` is that of the subject's current step.
-pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: Option<&Action>) -> Option<String> {
+pub fn repair_text(
+    subject: &SubjectView,
+    threshold: usize,
+    observing: bool,
+    action: Option<&Action>,
+) -> Option<String> {
     let name = &subject.name;
     let step = if action.is_some_and(Action::is_rollback) {
         "the rollback".to_owned()
@@ -194,16 +213,16 @@ pub fn repair(subject: &SubjectView, threshold: usize, observing: bool, action: 
 }
 
 /// Formats one agent's verdict as a table cell. `reported` is the health that the verdict implies.
-pub fn verdict(reported: Health, said: &VerdictView) -> &str {
-    match (reported, said.fault_class.as_deref()) {
+pub fn verdict_cell(reported: Health, verdict: &VerdictView) -> &str {
+    match (reported, verdict.fault_class.as_deref()) {
         (Health::Ok, _) => "up",
-        (_, Some(class)) if said.verdict == Verdict::Down => class,
+        (_, Some(class)) if verdict.verdict == Verdict::Down => class,
         (health, _) => health.as_str(),
     }
 }
 
 /// A subject's repair state as a table cell.
-pub fn repair_state(subject: &SubjectView) -> &str {
+pub fn repair_state_cell(subject: &SubjectView) -> &str {
     match &subject.state {
         Known(StateName::Healthy) => "idle",
         Known(StateName::Operator) => "off",
@@ -220,9 +239,12 @@ pub fn votes_missing(margin: i32) -> String {
     }
 }
 
-/// A [`headline`] and the [`repair`] state as one line.
-pub fn summary(headline: &str, repair: Option<String>) -> String {
-    repair.map_or_else(|| format!("{headline}."), |repair| format!("{headline}; {repair}."))
+/// Joins a [`health_headline`] and a [`repair_text`] into one line.
+pub fn summary_line(headline: &str, repair: Option<String>) -> String {
+    match repair {
+        Some(repair) => format!("{headline}; {repair}."),
+        None => format!("{headline}."),
+    }
 }
 
 pub fn is_fleet_hold(hold: &HoldView) -> bool {
@@ -235,6 +257,6 @@ pub(crate) fn is_operators_hold(hold: &HoldView) -> bool {
 }
 
 /// The display name of the user that placed a hold.
-pub fn holder(hold: &HoldView) -> String {
+pub fn holder_name(hold: &HoldView) -> String {
     Holder::decode(hold.uid).to_string()
 }

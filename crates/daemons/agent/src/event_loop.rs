@@ -71,7 +71,7 @@ impl<C: StatementCodec> EventLoop<C> {
         Self {
             pulses: PulseExchange::create(&context),
             pace: observers.pace,
-            lateness: LatenessReporter::new(slowness::file(&context.paths, &context.me)),
+            lateness: LatenessReporter::new(slowness::report_path(&context.paths, &context.me)),
             delayed: DelayedStatements::new(context.policy.timing.heartbeat),
             due: now,
             machine,

@@ -19,7 +19,7 @@ use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer};
-use zeta_bft_status::{self as inspect, Background};
+use zeta_bft_status::{self as inspect, ViewContext};
 
 /// Time between two updates of a `Watch` stream.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
@@ -53,8 +53,8 @@ impl AgentInspector {
         let view = self.sender.ask(LoopMessage::View).await?;
         let now = clock::now();
         let Self { roster, policy, isolation, .. } = self;
-        let background = Background { roster, policy, isolation: *isolation, disk_trouble: false, now };
-        let mut shown = inspect::quorum(&self.to_warden_view(&view, now), background, subject, |_| None);
+        let background = ViewContext { roster, policy, isolation: *isolation, disk_trouble: false, now };
+        let mut shown = inspect::quorum_view(&self.to_warden_view(&view, now), background, subject, |_| None);
 
         shown.verified = false;
         shown.notes.insert(0, "votes and receipts are not shown: only the warden has them".to_owned());

@@ -44,7 +44,7 @@ impl LatenessReporter {
         match (delay, self.published_at) {
             (Some(delay), None) => warn!(late_ms = delay.as_millis(), "this agent keeps running late; slowing down"),
             (None, Some(_)) => info!("this agent is on time again"),
-            (Some(_), Some(at)) if now.saturating_since(at) >= slowness::REWRITE => {}
+            (Some(_), Some(at)) if now.saturating_since(at) >= slowness::REWRITE_INTERVAL => {}
             _ => return,
         }
 

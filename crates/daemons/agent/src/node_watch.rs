@@ -94,7 +94,8 @@ async fn watch_disks(settings: Arc<Settings>, board: Board, file: StoredFile<Wri
     let mut low = disks::LowDisks::new(clock::now());
     let mut alarm = Alarm::new();
     loop {
-        let reported = settings.personas.keys().flat_map(|persona| space::reported(&settings.paths, persona)).collect();
+        let reported =
+            settings.personas.keys().flat_map(|persona| space::read_report(&settings.paths, persona)).collect();
         let measured = local_disks::measure(&is_wanted, |disk| writable.contains(disk), &reported).await;
         let measured = measured.inspect_err(|error| debug!(%error, "cannot list the disks")).ok();
 

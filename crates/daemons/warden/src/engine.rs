@@ -37,11 +37,11 @@ use zeta_bft_net::grpc::refusals::Refusals;
 use zeta_bft_net::http::Health;
 use zeta_bft_paging::pager::{NodeSurvey, Pager};
 use zeta_bft_status as inspect;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::receipts::Receipts;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 use zeta_bft_status::step_names::StepNames;
-use zeta_bft_status::tracker::Tracker;
+use zeta_bft_status::tracker::ProblemTracker;
 use zeta_bft_untrusted::mask::mask_lines;
 
 /// Maximum sleep when no input arrives.
@@ -79,7 +79,7 @@ pub(super) struct EngineParts<B> {
     /// Processes whose calls the warden recently refused. They may have missed a challenge, so their silence is no
     /// evidence of a hang.
     pub(super) refusals: Refusals,
-    pub(super) tracker: Tracker,
+    pub(super) tracker: ProblemTracker,
     pub(super) forecasts: Forecasts,
     pub(super) outages: OutageKeeper,
 }
@@ -94,7 +94,7 @@ pub(super) struct Engine<B> {
     subscribers: Subscribers,
     timelines: Timelines,
     /// The event in the newest receipt, if that receipt is about a runbook.
-    runbook_event: Option<Kind>,
+    runbook_event: Option<RunbookEventKind>,
     /// The callers that wait for an answer from the core.
     waiting: BTreeMap<ReplyTo, oneshot::Sender<Answer>>,
     suspend: SuspendWatch,
@@ -401,7 +401,7 @@ impl<B: Backend> Engine<B> {
                 let runbook = RunbookRecord::new(receipt, None);
                 self.runbook_event = runbook.as_ref().map(|record| record.event);
                 if let Some(record) = runbook
-                    && record.event != Kind::Checkpoint
+                    && record.event != RunbookEventKind::Checkpoint
                 {
                     info!(subject = %record.receipt.subject, episode = %record.receipt.episode, "{}", record.headline());
                     self.timelines.on_runbook(&record);
@@ -443,7 +443,7 @@ impl<B: Backend> Engine<B> {
         // For a runbook, only update the repair metric, because its receipt has already been logged and added to the
         // timeline. An undo does not count as a repair.
         if let (WardenEvent::Repaired { subject, action, outcome, .. }, Some(kind)) = (event, self.runbook_event) {
-            if kind == Kind::Step {
+            if kind == RunbookEventKind::Step {
                 self.parts.metrics.count_repair([subject.as_str(), action.as_str(), outcome.as_str()]);
             }
             return;
@@ -492,7 +492,7 @@ impl<B: Backend> Engine<B> {
     fn finished_step(&self, event: &WardenEvent) -> Option<HistoryEntry> {
         let WardenEvent::Repaired { subject, .. } = event else { return None };
         let entry = inspect::receipts::newest_entry(&self.parts.receipts, subject)?;
-        Some(StepNames::new(&self.parts.committee.policy).for_text(entry))
+        Some(StepNames::new(&self.parts.committee.policy).with_display_name(entry))
     }
 
     /// Runs `work` in a task of its own, and feeds its result to the core.
@@ -545,7 +545,7 @@ impl<B: Backend> Engine<B> {
     }
 
     /// Builds the problem list.
-    fn build_overview(&self, facts: &facts::Facts) -> Overview {
+    fn build_overview(&self, facts: &facts::Facts) -> NodeOverview {
         let now = clock::now();
         let EngineParts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
@@ -554,7 +554,7 @@ impl<B: Backend> Engine<B> {
 
         let background = committee.background(now);
         let snapshot = self.core.view(now);
-        let view = inspect::without_status(&snapshot, background, |_| None);
+        let view = inspect::view_without_status(&snapshot, background, |_| None);
         tracker.overview(view, &snapshot, background, clock::unix_ms())
     }
 
@@ -577,7 +577,8 @@ impl<B: Backend> Engine<B> {
         self.parts.outages.on_overview(&overview, &self.parts.tracker, &self.parts.metrics);
         set_status(|| overview.status_line(facts.journal.is_some()));
 
-        let is_down = overview.problems.iter().any(|problem| problem.kind == inspect::problems::Kind::ExecutorDown);
+        let is_down =
+            overview.problems.iter().any(|problem| problem.kind == inspect::problems::ProblemKind::ExecutorDown);
         let was_down = std::mem::replace(&mut self.is_executor_down, is_down);
         if was_down && !is_down {
             self.notice_resume();

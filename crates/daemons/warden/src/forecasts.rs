@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::warden::Warden;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_status::warnings::Reports;
+use zeta_bft_status::warnings::WarningReports;
 
 pub(super) struct Forecasts {
     paths: Paths,
@@ -32,8 +32,9 @@ impl Forecasts {
         let facts = core.facts();
         let failing =
             facts.subjects.iter().filter(|subject| subject.kind == SubjectKind::K3s && !subject.health.is_up());
-        self.latest =
-            failing.map(|k3s| (k3s.name.clone(), Reports::read(&self.paths, roster, &k3s.name).forecast())).collect();
+        self.latest = failing
+            .map(|k3s| (k3s.name.clone(), WarningReports::read(&self.paths, roster, &k3s.name).forecast()))
+            .collect();
 
         if self.latest.is_empty() { facts } else { core.facts_with(&self.latest) }
     }

@@ -22,9 +22,9 @@ use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::older_peers::ListForm;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::tracker::Tracker;
-use zeta_bft_status::{self as inspect, Background, receipts};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::tracker::ProblemTracker;
+use zeta_bft_status::{self as inspect, ViewContext, receipts};
 
 /// Minimum time between two status updates sent to one watching client.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -55,9 +55,9 @@ pub struct Committee {
 
 impl Committee {
     /// Borrows these settings in the form that the status crate needs to build a view at `now`.
-    pub(super) fn background(&self, now: Timestamp) -> Background<'_> {
+    pub(super) fn background(&self, now: Timestamp) -> ViewContext<'_> {
         let Self { roster, policy, isolation, disk_trouble } = self;
-        Background { roster, policy, isolation: *isolation, disk_trouble: *disk_trouble, now }
+        ViewContext { roster, policy, isolation: *isolation, disk_trouble: *disk_trouble, now }
     }
 
     fn find_subject(&self, name: &str) -> Result<SubjectName, Status> {
@@ -67,7 +67,7 @@ impl Committee {
     /// Builds the view of all subjects and agents. The node's overall status is not filled in.
     fn view_without_status(&self, facts: &WardenSnapshot<'_>) -> v1::QuorumView {
         let last_action = |subject: &SubjectName| receipts::last_action(facts.receipts, facts.durable, subject);
-        inspect::without_status(&facts.view, self.background(facts.now), last_action)
+        inspect::view_without_status(&facts.view, self.background(facts.now), last_action)
     }
 
     fn subject_view(&self, facts: &WardenSnapshot<'_>, subject: &SubjectName) -> Option<v1::SubjectView> {
@@ -78,9 +78,9 @@ impl Committee {
     pub(super) fn overview(
         &self,
         facts: &WardenSnapshot<'_>,
-        tracker: &Tracker,
+        tracker: &ProblemTracker,
         subject: Option<&SubjectName>,
-    ) -> Overview {
+    ) -> NodeOverview {
         let mut overview = tracker.overview(
             self.view_without_status(facts),
             &facts.view,
@@ -93,7 +93,7 @@ impl Committee {
         if let Some(subject) = subject {
             overview = overview.without_warnings(subject.as_str());
         }
-        inspect::keep_only(&mut overview.view, subject);
+        inspect::keep_only_subject(&mut overview.view, subject);
         overview
     }
 
@@ -114,14 +114,14 @@ impl Committee {
 
         let status = facts.view.subjects.iter().find(|status| status.subject == subject);
         let status = status.ok_or_else(|| Status::not_found(format!("no state is known for {subject} yet")))?;
-        let receipts = receipts::newest_ended(facts.receipts, facts.durable, MAX_RECEIPT_BYTES, |receipt| {
+        let receipts = receipts::newest_ended_entries(facts.receipts, facts.durable, MAX_RECEIPT_BYTES, |receipt| {
             receipt.subject == subject && episode.is_none_or(|wanted| receipt.episode == wanted)
         });
 
-        let present = inspect::summary(status, self.background(facts.now));
+        let present = inspect::subject_summary(status, self.background(facts.now));
         let summary = match episode {
             Some(past) if past != status.episode => {
-                let ended = match receipts.iter().rev().find_map(inspect::runbooks::record::as_repair) {
+                let ended = match receipts.iter().rev().find_map(inspect::runbooks::record::to_repair_entry) {
                     Some(last) => format!("{}, outcome {}", last.action, last.outcome.as_deref().unwrap_or("unknown")),
                     None => "no repair ran".to_owned(),
                 };
@@ -199,7 +199,7 @@ impl InspectService for InspectSocket {
         let (views, watched) = mpsc::channel(WATCH_QUEUE);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
         let form = ListForm::wanted_by(&request);
-        let response = form.responses(ReceiverStream::new(watched).map(Overview::encode));
+        let response = form.responses(ReceiverStream::new(watched).map(NodeOverview::encode));
         Ok(response.map(|views| Box::pin(views.map(Ok)) as Self::WatchStream))
     }
 
@@ -247,7 +247,7 @@ async fn stream_history(
         let wanted = subject.clone();
         let queried = mailbox.look(move |facts| {
             let end = end.unwrap_or(facts.durable);
-            let ended = receipts::ended(facts.receipts, after, end, |receipt| {
+            let ended = receipts::ended_entries(facts.receipts, after, end, |receipt| {
                 wanted.as_ref().is_none_or(|wanted| *wanted == receipt.subject)
             });
             (end, ended.take(HISTORY_BATCH).collect::<Vec<_>>())
@@ -284,7 +284,7 @@ async fn stream_views(
     committee: Arc<Committee>,
     mailbox: Mailbox,
     subject: Option<SubjectName>,
-    views: mpsc::Sender<Overview>,
+    views: mpsc::Sender<NodeOverview>,
 ) {
     let mut news = mailbox.news();
     let mut last = None;

@@ -76,8 +76,8 @@ use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Serve
 use zeta_bft_net::http::{self, Health, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_status::receipts::Receipts;
-use zeta_bft_status::results::Results;
-use zeta_bft_status::site::Site;
+use zeta_bft_status::results::RepairResults;
+use zeta_bft_status::site::LocalSetup;
 
 /// After writing this many bytes, the warden restarts to compact its journal. This keeps the file well below the
 /// largest size that the warden can open.
@@ -138,9 +138,9 @@ pub async fn run<B: Backend>(
     let health = Health::starting();
     let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
 
-    let (mailbox, inbox) = Mailbox::open(Site::read(paths, Some(policy)));
+    let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
     let tracker = mailbox.tracker.clone();
-    tracker.resume_results(Results::load(paths));
+    tracker.resume_results(RepairResults::load(paths));
     let (pager, page_events) = Pager::new();
     let committee = Committee {
         roster: Arc::clone(&roster),

@@ -20,7 +20,7 @@ use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::Visitors;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
-use zeta_bft_status::{site::Site, tracker::Tracker};
+use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
 
 const ANSWER_QUEUE: usize = 64;
 const VOTE_QUEUE: usize = 256;
@@ -85,11 +85,11 @@ pub struct Mailbox {
     visitors: Visitors,
     next_reply: Arc<AtomicU64>,
     /// The problem list, which the engine updates and queries read.
-    pub(super) tracker: Tracker,
+    pub(super) tracker: ProblemTracker,
 }
 
 impl Mailbox {
-    pub(super) fn open(site: Site) -> (Self, Inbox) {
+    pub(super) fn open(site: LocalSetup) -> (Self, Inbox) {
         let (answers, answers_in) = mpsc::channel(ANSWER_QUEUE);
         let (votes, votes_in) = mpsc::channel(VOTE_QUEUE);
         let (statements, statements_in) = mpsc::channel(STATEMENT_QUEUE);
@@ -99,7 +99,7 @@ impl Mailbox {
         let inbox =
             Inbox { answers: answers_in, votes: votes_in, statements: statements_in, calls: calls_in, news: news_out };
         let visitors = Visitors::default();
-        let tracker = Tracker::new(site, clock::now());
+        let tracker = ProblemTracker::new(site, clock::now());
         (Self { answers, votes, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
 

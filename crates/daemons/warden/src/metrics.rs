@@ -24,7 +24,7 @@ use zeta_bft_net::v1::QuorumView;
 use zeta_bft_published::outages::RepairResult;
 use zeta_bft_status::Status;
 use zeta_bft_status::health::{Health, assess};
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::Severity;
 
 /// The labels of `zeta_bft_repair_results_total`.
@@ -209,7 +209,7 @@ impl WardenMetrics {
         self.pages_undelivered.set(count.into());
     }
 
-    pub(crate) fn set_overview(&self, overview: &Overview) {
+    pub(crate) fn set_overview(&self, overview: &NodeOverview) {
         self.set_view_gauges(&overview.view);
         for &severity in Severity::ALL {
             let count = overview.problems.iter().filter(|problem| problem.severity == severity).count();

@@ -19,10 +19,10 @@ use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems;
-use zeta_bft_status::runbooks::record::{Kind, RunbookRecord};
-use zeta_bft_status::tracker::Tracker;
+use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
+use zeta_bft_status::tracker::ProblemTracker;
 
 /// How soon a failed write is tried again, if the record does not change before.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -89,16 +89,18 @@ impl OutageKeeper {
         let subject = record.receipt.subject.as_str();
 
         match record.event {
-            Kind::Step => self.recorder.add_repair(now_ms, subject, &action, outcome, None),
-            Kind::Kept if outcome == Outcome::Ok => self.recorder.judge_runbook(subject, &action, RepairResult::Helped),
-            Kind::Undo => self.recorder.judge_runbook(subject, &action, RepairResult::DidNotHelp),
+            RunbookEventKind::Step => self.recorder.add_repair(now_ms, subject, &action, outcome, None),
+            RunbookEventKind::Kept if outcome == Outcome::Ok => {
+                self.recorder.judge_runbook(subject, &action, RepairResult::Helped)
+            }
+            RunbookEventKind::Undo => self.recorder.judge_runbook(subject, &action, RepairResult::DidNotHelp),
             _ => {}
         }
     }
 
     /// Copies from `overview` which repairs helped and which outages a page covers. Then updates the problem list, the
     /// metrics and the files.
-    pub(super) fn on_overview(&mut self, overview: &Overview, tracker: &Tracker, metrics: &WardenMetrics) {
+    pub(super) fn on_overview(&mut self, overview: &NodeOverview, tracker: &ProblemTracker, metrics: &WardenMetrics) {
         self.recorder.judge_steps(|episode| overview.results.finding(episode));
         for problem in &overview.problems {
             if let Some(name) = problem.subject.as_deref()
@@ -109,7 +111,7 @@ impl OutageKeeper {
             }
         }
 
-        tracker.set_unclean_boot(problems::boots::problem(self.recorder.record(), clock::now()));
+        tracker.set_unclean_boot(problems::boots::unclean_boot_problem(self.recorder.record(), clock::now()));
         self.recorder.take_counts(|name, counts| metrics.add_counts(name, counts));
         self.write_if_due();
     }

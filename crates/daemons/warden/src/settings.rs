@@ -12,7 +12,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::courier::{Courier, PageRoutes};
 use zeta_bft_published::staffing::Summary;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Node, Problem};
+use zeta_bft_status::problems::{Problem, SurveyedNode};
 
 pub struct WardenSettings {
     pub paths: Paths,
@@ -55,5 +55,5 @@ pub struct FileReaders {
     /// Reads how many guard posts are staffed, given the number configured.
     pub staffing: fn(&Paths, u32) -> Summary,
     /// The sources of problems that need a crate on which the warden does not depend.
-    pub problems: Vec<fn(&Node) -> Vec<Problem>>,
+    pub problems: Vec<fn(&SurveyedNode) -> Vec<Problem>>,
 }

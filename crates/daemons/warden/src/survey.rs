@@ -10,8 +10,8 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_host::clock;
 use zeta_bft_paging::pager::Pager;
 use zeta_bft_published::staffing;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, disk, executor, journal, survey};
-use zeta_bft_status::tracker::{START_LIMIT, Tracker};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, disk, executor, journal, survey};
+use zeta_bft_status::tracker::{ProblemTracker, START_LIMIT};
 
 const POLL: Duration = Duration::from_secs(2);
 /// The interval once no problem has been found for [`CALM_AFTER`]. It must stay below the alerter's `NOTES_LAG`.
@@ -30,7 +30,7 @@ pub(super) struct OwnState {
 pub(super) async fn run(
     settings: Arc<WardenSettings>,
     pager: Pager,
-    tracker: Tracker,
+    tracker: ProblemTracker,
     metrics: WardenMetrics,
     own_state: OwnState,
 ) {
@@ -45,19 +45,24 @@ pub(super) async fn run(
         let metrics = metrics.clone();
         let own_state = Arc::clone(&own_state);
         let policy = Arc::clone(&settings.policy);
-        let node = Node { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
+        let node = SurveyedNode { paths: settings.paths.clone(), policy, undelivered: pager.undelivered() };
         let disks_tracker = tracker.clone();
         let surveyed = tokio::task::spawn_blocking(move || {
-            disks_tracker.set_disks(disk::users::find(&node, &settings.k3s_directories));
+            disks_tracker.set_disks(disk::users::find_disk_use(&node, &settings.k3s_directories));
             collect_problems(&settings, &node, &metrics, &own_state)
         });
         let surveyed = surveyed.await;
         let problems = surveyed.unwrap_or_else(|error| {
             let text = format!("the warden could not check the node: {error}");
-            vec![Problem::new(Kind::Other, Severity::Error, text, "Read the warden's log, and report this as a bug.")]
+            vec![Problem::new(
+                ProblemKind::Other,
+                Severity::Error,
+                text,
+                "Read the warden's log, and report this as a bug.",
+            )]
         });
 
-        let invalid = problems.iter().find(|problem| problem.kind == Kind::Configuration);
+        let invalid = problems.iter().find(|problem| problem.kind == ProblemKind::Configuration);
         if !was_invalid && let Some(problem) = invalid {
             tracing::warn!("{}", problem.text);
         }
@@ -83,7 +88,7 @@ pub(super) async fn run(
 /// Collects the node's problems from all sources, and updates the guard-post metrics. It reads files, so it may block.
 fn collect_problems(
     settings: &WardenSettings,
-    node: &Node,
+    node: &SurveyedNode,
     metrics: &WardenMetrics,
     own_state: &OwnState,
 ) -> Vec<Problem> {
@@ -92,9 +97,9 @@ fn collect_problems(
         metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
     }
 
-    let lost_journal = own_state.journal_file.as_ref().and_then(|file| journal::of_open_file(&node.paths, file));
+    let lost_journal = own_state.journal_file.as_ref().and_then(|file| journal::lost_file_problem(&node.paths, file));
     let is_executor_failing = *own_state.is_executor_failing.borrow();
-    let executor = executor::problem(node, is_executor_failing);
+    let executor = executor::executor_problem(node, is_executor_failing);
 
     let others: Vec<_> = settings.sources.problems.iter().flat_map(|source| source(node)).collect();
     let surveyed = survey(node, &others);

@@ -87,7 +87,7 @@ impl Timelines {
             }
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
                 let action = step.unwrap_or(action.as_str());
-                let outcome = zeta_bft_status::wording::outcome(outcome.as_str());
+                let outcome = zeta_bft_status::wording::outcome_text(outcome.as_str());
                 let text = format!(
                     "{action}: {outcome} after {} ms (the quorum formed {} ms after the first report)",
                     took.as_millis(),

@@ -9,15 +9,15 @@ use zeta_bft_backend::alarm::Alarm;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_paging::pager::Pager;
-use zeta_bft_status::tracker::Tracker;
-use zeta_bft_status::warnings::{self, Reports};
+use zeta_bft_status::tracker::ProblemTracker;
+use zeta_bft_status::warnings::{self, WarningReports};
 
 const POLL: Duration = Duration::from_secs(5);
 /// The interval if no subject is probed. Only warnings about the rest of the node remain then, which are less urgent.
 const POLL_WITHOUT_PROBES: Duration = Duration::from_secs(12);
 
 /// Reads the agents' warnings periodically, and passes them to the problem list and the pager.
-pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pager: Pager, tracker: Tracker) {
+pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pager: Pager, tracker: ProblemTracker) {
     let subjects = settings.policy.subjects.iter();
     let probed = subjects.filter(|(_, subject)| matches!(subject.kind, SubjectKind::K3s | SubjectKind::Unit));
     let probed: Vec<_> = probed.map(|(name, _)| name).collect();
@@ -27,17 +27,20 @@ pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pa
         let mut problems = Vec::new();
         let mut all = BTreeMap::new();
         for subject in &probed {
-            let reports = Reports::read(&settings.paths, &roster, subject);
+            let reports = WarningReports::read(&settings.paths, &roster, subject);
             problems.extend(
-                reports.agreed().into_iter().map(|(cause, warning)| warnings::problem(&warning, cause, subject)),
+                reports
+                    .agreed_warnings()
+                    .into_iter()
+                    .map(|(cause, warning)| warnings::warning_problem(&warning, cause, subject)),
             );
             all.insert(subject.to_string(), reports);
         }
 
-        let node_reports = Reports::read_of_node(&settings.paths, &roster);
+        let node_reports = WarningReports::read_for_node(&settings.paths, &roster);
         tracker.set_warnings(problems);
-        tracker.set_node_warnings(node_reports.agreed());
-        all.insert(Reports::NODE.to_owned(), node_reports);
+        tracker.set_node_warnings(node_reports.agreed_warnings());
+        all.insert(WarningReports::NODE.to_owned(), node_reports);
         pager.set_warnings(all);
 
         alarm.next(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL }).await;

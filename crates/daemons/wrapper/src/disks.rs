@@ -68,7 +68,7 @@ impl DiskMonitor {
             self.record(space);
         }
 
-        let full = self.roots.iter().filter_map(|root| FullDisk::at(root)).map(|disk| disk.key()).collect();
+        let full = self.roots.iter().filter_map(|root| FullDisk::detect(root)).map(|disk| disk.key()).collect();
         *self.full.lock().unwrap_or_else(PoisonError::into_inner) = full;
     }
 

@@ -10,7 +10,7 @@ pub mod work;
 use crate::job::{TickJob, TickRole};
 use zeta_bft_host::clock;
 use zeta_bft_rollback::RollbackKeeper;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 /// Whether a tick runs the model, or else why it is skipped.
 pub(crate) enum ScheduleDecision {
@@ -33,7 +33,7 @@ impl TickSchedule {
     pub async fn decide(
         &mut self,
         job: &TickJob,
-        overview: Option<&Overview>,
+        overview: Option<&NodeOverview>,
         keeper: &mut RollbackKeeper,
     ) -> Option<ScheduleDecision> {
         let is_due = self.quiet.is_run_due(job, overview);

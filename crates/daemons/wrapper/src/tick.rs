@@ -27,7 +27,7 @@ use zeta_bft_host::clock;
 use zeta_bft_judge::{SettingsEvidence, TickVerdict, hasten_if_damaged};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_rollback::RollbackKeeper;
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 const SILENCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -207,7 +207,7 @@ impl TickPipeline {
     }
 
     /// Adds the brief and the budget to a job that is due, and runs its model unless its CLI or settings forbid that.
-    async fn run_due_job(&mut self, job: &mut TickJob, overview: Option<&Overview>) -> Option<TickOutcome> {
+    async fn run_due_job(&mut self, job: &mut TickJob, overview: Option<&NodeOverview>) -> Option<TickOutcome> {
         // A guest's tick counts as running too, so that a repair of this wrapper for a BROKEN fault waits for its end.
         self.progress.begin_tick(clock::now());
         brief::add_to_prompt(job, overview, !self.progress.has_result()).await;
@@ -361,7 +361,7 @@ impl TickPipeline {
     async fn update_schedule(
         &mut self,
         job: &TickJob,
-        overview: Option<&Overview>,
+        overview: Option<&NodeOverview>,
         finished: &FinishedTick,
         verdict: &TickVerdict,
     ) {

@@ -10,45 +10,47 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::unix_ms;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::disk::FullDisk;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, posts, ticks, wrappers};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, posts, ticks, wrappers};
 use zeta_bft_untrusted as untrusted;
 
 const SEE_POSTS: &str = "Run `zeta-bft posts`.";
 const MAX_ROWS: usize = 16;
 
 /// Lists the problems of this node's guard posts, from the board and heartbeats that they publish.
-pub fn problems(node: &Node) -> Vec<Problem> {
+pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let count = layout::count(&node.policy);
     if count == 0 {
         return Vec::new();
     }
 
-    let problem = |severity, text: &str| Problem::new(Kind::Post, severity, untrusted::line(text), SEE_POSTS);
+    let problem = |severity, text: &str| Problem::new(ProblemKind::Post, severity, untrusted::line(text), SEE_POSTS);
     let Some(board) = status::read_board(&node.paths, count) else {
         let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
-        return vec![problem.paged_as(PageCause::PostsUnstaffed).normal_at_start(true)];
+        return vec![problem.with_page_cause(PageCause::PostsUnstaffed).with_normal_at_start(true)];
     };
 
     let summary = status::read_summary(&node.paths, count);
     if summary.staffed == 0
         && summary.held == 0
-        && let Some(disk) = FullDisk::at(&layout::state_dir(&node.paths))
+        && let Some(disk) = FullDisk::detect(&layout::state_dir(&node.paths))
     {
         let text = format!("no tick can start, because {disk}");
         return vec![
-            Problem::new(Kind::Post, Severity::Error, text, disk.next_step()).paged_as(PageCause::PostsUnstaffed),
+            Problem::new(ProblemKind::Post, Severity::Error, text, disk.next_step())
+                .with_page_cause(PageCause::PostsUnstaffed),
         ];
     }
 
     // Like a hold, a cost limit is the operator's order, so its daily warning is the only page.
     let at_cost_limit = board.at_cost_limit.unwrap_or_default();
     let held = summary.held.saturating_add(at_cost_limit.idle_posts);
-    let mut problems = Vec::from_iter(posts::shortage(Summary { held, ..summary }));
+    let mut problems = Vec::from_iter(posts::shortage_problem(Summary { held, ..summary }));
     problems.extend(cost_limit_problems(&at_cost_limit));
 
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);
-    problems
-        .extend(rows.map(|row| problem(Severity::Notice, &describe_post_problem(row)).normal_at_start(!row.staffed)));
+    problems.extend(
+        rows.map(|row| problem(Severity::Notice, &describe_post_problem(row)).with_normal_at_start(!row.staffed)),
+    );
     problems.extend(board.failing_ticks.iter().take(MAX_ROWS).filter_map(|row| failing_ticks_problem(node, row)));
     problems.extend(board.unsaved_memory.iter().take(MAX_ROWS).filter_map(unsaved_memory_problem));
     problems.extend(board.refused_placements.iter().take(MAX_ROWS).filter_map(refused_placement_problem));
@@ -59,20 +61,21 @@ pub fn problems(node: &Node) -> Vec<Problem> {
 fn cost_limit_problems(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
     let personas = personas.map(|name| {
-        wrappers::at_cost_limit(name, reached.by_persona.get(name).copied(), &platform().persona(name)).about(name)
+        wrappers::cost_limit_problem(name, reached.by_persona.get(name).copied(), &platform().persona(name))
+            .with_subject(name)
     });
 
     let lines = reached.model_lines.iter().take(MAX_ROWS).filter(|line| VendorId::new(line).is_ok());
     personas.chain(lines.map(|line| {
         let table = if platform().is_nixos() { "zeta.guardPosts.modelLines" } else { "model_lines" };
         let spent = reached.by_model_line.get(line).copied();
-        Problem { key: Some(line.clone()), ..wrappers::at_cost_limit(line, spent, &format!("{table}.{line}")) }
+        Problem { key: Some(line.clone()), ..wrappers::cost_limit_problem(line, spent, &format!("{table}.{line}")) }
     }))
 }
 
-fn failing_ticks_problem(node: &Node, row: &FailingRow) -> Option<Problem> {
+fn failing_ticks_problem(node: &SurveyedNode, row: &FailingRow) -> Option<Problem> {
     let name = PersonaId::new(&row.persona).ok()?;
-    Some(ticks::problem(node, &name, &row.ticks, "'zeta-guard-post-*'"))
+    Some(ticks::failing_ticks_problem(node, &name, &row.ticks, "'zeta-guard-post-*'"))
 }
 
 fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
@@ -82,9 +85,9 @@ fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
          `zeta-bft posts memory {name}` lists."
     );
     let problem =
-        Problem::new(Kind::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
+        Problem::new(ProblemKind::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
     let error = row.notes.first().map(|note| untrusted::line(note));
-    Some(Problem { error, ..problem.about(name.as_str()).since(unix_ms(&row.since)) })
+    Some(Problem { error, ..problem.with_subject(name.as_str()).with_start(unix_ms(&row.since)) })
 }
 
 fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {
@@ -94,7 +97,7 @@ fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {
 
     let next_step = format!("To allow it, {}.", refused.fix_advice());
     let text = untrusted::line(&refused.to_string());
-    Some(Problem::new(Kind::Post, Severity::Warning, text, next_step).about(name.as_str()))
+    Some(Problem::new(ProblemKind::Post, Severity::Warning, text, next_step).with_subject(name.as_str()))
 }
 
 fn describe_post_problem(row: &PostRow) -> String {

@@ -82,7 +82,7 @@ fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Hea
 pub fn read_summary(paths: &Paths, count: u32) -> Summary {
     let mut summaries = live_posts(paths, count).into_iter().map(|(_, summary)| summary);
     // A full disk stops every post, but each notices that only when it has a tick to start. So use the worst report.
-    let summary = match FullDisk::at(&layout::state_dir(paths)) {
+    let summary = match FullDisk::detect(&layout::state_dir(paths)) {
         Some(_) => summaries.min_by_key(|summary| summary.staffed),
         None => summaries.next(),
     };

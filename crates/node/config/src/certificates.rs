@@ -14,7 +14,7 @@ use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::renewal::{self, CredentialHolder};
 use zeta_bft_k3s::{ApiCredential, NodeRole};
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 
 const CERTIFY_STEP: &str = "Run `zeta-bft certify --ca-key FILE` with the CA's key. Nothing needs a restart.";
 const CERTIFY_INSPECTOR_STEP: &str = "Run `zeta-bft certify --ca-key FILE --inspector NAME --into DIR`, and copy DIR to that \
@@ -39,7 +39,7 @@ struct CachedGroups {
 }
 
 /// One problem for each group of certificates that has expired or will soon expire.
-pub(crate) fn expiry_problems(node: &Node) -> Vec<Problem> {
+pub(crate) fn expiry_problems(node: &SurveyedNode) -> Vec<Problem> {
     static CACHE: Mutex<Option<CachedGroups>> = Mutex::new(None);
 
     let paths = &node.paths;
@@ -163,7 +163,7 @@ impl CertificateGroup {
         };
 
         let text = format!("{} {} {state} at {}", self.name, file.display(), rfc3339_s(validity.end));
-        let problem = Problem::new(Kind::Credential, severity, text, &self.next_step);
+        let problem = Problem::new(ProblemKind::Credential, severity, text, &self.next_step);
         Some(Problem { key: Some(self.name.to_owned()), ..problem })
     }
 }

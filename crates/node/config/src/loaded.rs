@@ -22,7 +22,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_posts::layout;
 use zeta_bft_settings::toml_source::Source;
-use zeta_bft_status::problems::Node;
+use zeta_bft_status::problems::SurveyedNode;
 
 const MAX_BYTES: u64 = 16 * 1024;
 
@@ -201,7 +201,7 @@ pub fn read(paths: &Paths, daemon: &Daemon) -> Option<LoadedConfig> {
 }
 
 /// The daemons that run now, each with its `loaded.json`.
-pub(crate) fn running_daemons(node: &Node) -> Vec<(Daemon, LoadedConfig)> {
+pub(crate) fn running_daemons(node: &SurveyedNode) -> Vec<(Daemon, LoadedConfig)> {
     let with_file = |daemon: Daemon| {
         let loaded = read(&node.paths, &daemon)?;
         is_running(loaded.pid).then_some((daemon, loaded))
@@ -209,7 +209,7 @@ pub(crate) fn running_daemons(node: &Node) -> Vec<(Daemon, LoadedConfig)> {
     possible_daemons(node).into_iter().filter_map(with_file).collect()
 }
 
-fn possible_daemons(node: &Node) -> Vec<Daemon> {
+fn possible_daemons(node: &SurveyedNode) -> Vec<Daemon> {
     let mut daemons = vec![Daemon::Warden, Daemon::Fleet];
     for subject in node.policy.subjects.values() {
         if let SubjectKind::Wrapper(persona) = &subject.kind {

@@ -2,11 +2,11 @@
 
 use crate::loaded::{Daemon, LoadedConfig};
 use zeta_bft_settings::platform::platform;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_status::rollout;
 
 /// One notice that lists the `running` daemons that are still on the previous version, if there are any.
-pub(crate) fn problems(node: &Node, running: &[(Daemon, LoadedConfig)]) -> Vec<Problem> {
+pub(crate) fn problems(node: &SurveyedNode, running: &[(Daemon, LoadedConfig)]) -> Vec<Problem> {
     let old = running.iter().filter(|(_, loaded)| loaded.is_old_version(&node.paths));
     let old: Vec<_> = old.map(|(daemon, _)| daemon.to_string()).collect();
     if old.is_empty() {
@@ -20,5 +20,5 @@ pub(crate) fn problems(node: &Node, running: &[(Daemon, LoadedConfig)]) -> Vec<P
         "Run `zeta-bft apply`. It waits for running ticks.".to_owned()
     };
     // Only a notice, because a rolling upgrade waits for a healthy node before it restarts the next daemon.
-    vec![Problem::new(Kind::OldVersion, Severity::Notice, text, next_step)]
+    vec![Problem::new(ProblemKind::OldVersion, Severity::Notice, text, next_step)]
 }

@@ -11,20 +11,20 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity, collectors};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, collectors};
 
 const KUBELET_DIRECTORY: &str = "/var/lib/kubelet";
 
 /// The functions that the warden polls for problems, on a node with these settings.
-pub fn problem_sources(settings: &Settings) -> Vec<fn(&Node) -> Vec<Problem>> {
-    let mut sources: Vec<fn(&Node) -> Vec<Problem>> = vec![
+pub fn problem_sources(settings: &Settings) -> Vec<fn(&SurveyedNode) -> Vec<Problem>> {
+    let mut sources: Vec<fn(&SurveyedNode) -> Vec<Problem>> = vec![
         installation_problems,
         zeta_bft_posts::problems::problems,
         crate::certificates::expiry_problems,
         k3s_collector_problems,
     ];
     if settings.needs_checks() {
-        sources.push(collectors::of_checks);
+        sources.push(collectors::evidence_service_problems);
     }
     sources
 }
@@ -41,7 +41,7 @@ pub fn k3s_directories(settings: &Settings) -> K3sDirectories {
 }
 
 /// Reports each k3s for which the agents would reject the collector's report. Under `up` there is no collector.
-fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
+fn k3s_collector_problems(node: &SurveyedNode) -> Vec<Problem> {
     if Manager::of(&node.paths) == Manager::Up {
         return Vec::new();
     }
@@ -49,12 +49,12 @@ fn k3s_collector_problems(node: &Node) -> Vec<Problem> {
     let k3s_subjects = node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s);
     let report = |name: &SubjectName| CollectedFile::new(node.paths.lookout(name), name.clone());
     let unseen = k3s_subjects.filter(|(name, _)| report(name).believed(zeta_bft_host::clock::now()).is_err());
-    unseen.map(|(name, _)| collectors::of_k3s(name)).collect()
+    unseen.map(|(name, _)| collectors::k3s_collector_problem(name)).collect()
 }
 
 /// The problems of the configuration and of the installed program. After a check that found none, the files are not
 /// read again until one of them changes.
-fn installation_problems(node: &Node) -> Vec<Problem> {
+fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
     static IN_ORDER: Mutex<Option<(Stamp, Option<ProgramBuild>)>> = Mutex::new(None);
     let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
 
@@ -79,7 +79,7 @@ fn installation_problems(node: &Node) -> Vec<Problem> {
 pub fn invalid_config_problem(paths: &Paths) -> Option<Problem> {
     let fault = fallback::find_fault(paths)?;
     let severity = if fault.substitute == SubstituteConfig::None { Severity::Error } else { Severity::Warning };
-    let problem = Problem::new(Kind::Configuration, severity, fault.to_string(), fault.next_step());
+    let problem = Problem::new(ProblemKind::Configuration, severity, fault.to_string(), fault.next_step());
     let awaits_apply = matches!(fault.invalid, InvalidReason::Roster { .. });
     let key = awaits_apply.then(|| AWAITS_APPLY.to_owned());
     Some(Problem { key, ..problem })

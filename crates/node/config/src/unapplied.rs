@@ -12,14 +12,14 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::paths::{Paths, last_valid_config};
 use zeta_bft_host::users::Users;
 use zeta_bft_host::{config_watch, files};
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 
 /// After a configuration edit, how long the operator has to run `zeta-bft apply` before the edit is reported as not
 /// applied.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// Returns a problem if the configuration on disk differs from that of the warden or of another `running` daemon.
-pub(crate) fn unapplied_edit_problem(node: &Node, running: &[(Daemon, LoadedConfig)]) -> Option<Problem> {
+pub(crate) fn unapplied_edit_problem(node: &SurveyedNode, running: &[(Daemon, LoadedConfig)]) -> Option<Problem> {
     let on_disk = ConfigOnDisk::load_cached(&node.paths)?;
     let has_old_policy = on_disk.policy != node.policy.digest;
     // A daemon of another build is listed as an old version instead.
@@ -38,7 +38,7 @@ pub(crate) fn unapplied_edit_problem(node: &Node, running: &[(Daemon, LoadedConf
     } else {
         return None;
     };
-    Some(Problem::new(Kind::Unapplied, severity, text, "Run `zeta-bft apply`."))
+    Some(Problem::new(ProblemKind::Unapplied, severity, text, "Run `zeta-bft apply`."))
 }
 
 /// Dates `problem` from the last edit, and returns it if that is at least [`GRACE`] ago. `now` is Unix time.
@@ -48,7 +48,7 @@ pub(crate) fn overdue_problem(problem: Problem, paths: &Paths, now: Duration) ->
     let edited = modified(&last_valid_config(paths))?.max(modified(&paths.roster())?);
 
     let is_overdue = now.abs_diff(edited) >= GRACE && !fallback::is_copy_outdated(paths);
-    is_overdue.then(|| problem.since(edited.as_millis().try_into().ok()))
+    is_overdue.then(|| problem.with_start(edited.as_millis().try_into().ok()))
 }
 
 struct ConfigOnDisk {

@@ -5,7 +5,7 @@ use crate::sources::disks::{self, Mount, OWN_MOUNTS_PREFIX};
 use crate::sources::files;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use zeta_bft_status::problems::disk::space::Space;
+use zeta_bft_status::problems::disk::space::DiskSpace;
 
 /// The types of file system that are never touched, because they hang if their server or daemon is gone. Any
 /// `fuse.NAME` is treated the same way.
@@ -26,7 +26,7 @@ pub struct LocalDisk {
     /// The same for file systems that share their free space, as the datasets of a ZFS pool do.
     pub pool: String,
     /// `None` if it is out of reach, or does not answer.
-    pub space: Option<Space>,
+    pub space: Option<DiskSpace>,
     /// Whether none of the node's mounts of it takes writes.
     pub is_read_only: bool,
 }
@@ -38,7 +38,7 @@ pub struct LocalDisk {
 pub async fn measure(
     is_wanted: impl Fn(&str) -> bool,
     was_writable: impl Fn(&LocalDisk) -> bool,
-    reported: &BTreeMap<PathBuf, Space>,
+    reported: &BTreeMap<PathBuf, DiskSpace>,
 ) -> Result<Vec<LocalDisk>, String> {
     let sandbox_table = files::read_trimmed("/proc/self/mountinfo")?;
     let init_table = files::read_trimmed("/proc/1/mountinfo");
@@ -51,7 +51,8 @@ pub async fn measure(
     let mut found = Vec::new();
     for (device, disk) in wanted {
         let paths = reachable_paths(&sandbox_mounts, device);
-        let measure = move || Ok(paths.iter().find_map(|path| Some((Space::of(path).ok()?, is_shut_down(path)))));
+        let measure =
+            move || Ok(paths.iter().find_map(|path| Some((DiskSpace::measure(path).ok()?, is_shut_down(path)))));
         let can_try = limit::stuck_thread_count() < MAX_STUCK_THREADS;
         let measured = if can_try { limit::read_on_thread(device, measure).await.ok().flatten() } else { None };
         let (own_space, is_shut_down) = measured.unzip();

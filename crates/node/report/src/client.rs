@@ -9,7 +9,7 @@ use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 pub async fn with_timeout<T>(limit: Duration, request: impl Future<Output = Option<T>>) -> Option<T> {
     tokio::time::timeout(limit, request).await.ok().flatten()
@@ -20,10 +20,10 @@ pub async fn fetch_quorum(paths: &Paths) -> Option<QuorumView> {
     warden.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
 }
 
-pub async fn fetch_overview(paths: &Paths) -> Option<Overview> {
-    let request = Overview::request(QuorumRequest::default());
+pub async fn fetch_overview(paths: &Paths) -> Option<NodeOverview> {
+    let request = NodeOverview::grpc_request(QuorumRequest::default());
     let mut warden = inspector(&paths.inspect_socket()).await?;
-    warden.quorum(request).await.ok().map(Overview::of_response)
+    warden.quorum(request).await.ok().map(NodeOverview::from_grpc_response)
 }
 
 pub async fn fetch_ticks(paths: &Paths, persona: &PersonaId) -> Option<TicksResponse> {

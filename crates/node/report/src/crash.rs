@@ -13,7 +13,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{Limits, journalctl, systemctl};
-use zeta_bft_status::response::details::Quoted;
+use zeta_bft_status::response::details::QuotedLineKind;
 use zeta_bft_untrusted::quote::{self, Always};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
@@ -54,7 +54,7 @@ pub(crate) struct CrashDetails {
     /// When the process failed, in Unix milliseconds.
     pub(crate) at_ms: Option<u64>,
     pub(crate) error_line: Option<String>,
-    pub(crate) quoted: Quoted,
+    pub(crate) quoted: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub(crate) port_holder: Option<String>,
     /// The end of the run's log. The [`service`] never sends it, so only a user who can read the journal has it.
@@ -67,9 +67,9 @@ impl CrashDetails {
     /// of a killed process does not, because it can be anything.
     pub(crate) fn cause_line(&self) -> Option<&str> {
         let identifies_fault = match self.quoted {
-            Quoted::Error => true,
-            Quoted::LastLine => self.exit_code.is_some(),
-            Quoted::UsualLine => false,
+            QuotedLineKind::Error => true,
+            QuotedLineKind::LastLine => self.exit_code.is_some(),
+            QuotedLineKind::UsualLine => false,
         };
         if identifies_fault { self.error_line.as_deref() } else { None }
     }
@@ -188,7 +188,7 @@ async fn read_unit_lines(unit: &str, filters: &[String]) -> String {
 }
 
 /// The errors of a run that has ended, or else systemd's reason, or else its last line.
-fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, Quoted)> {
+fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, QuotedLineKind)> {
     let text = usual::remove_usual_lines(&log.text, &log.usual);
     let lines = quote::lines(&text);
     let always = if lines.len() <= FEW_LINES { Always::FirstAndLastLine } else { Always::LastLine };
@@ -196,18 +196,18 @@ fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, Q
     if let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) {
         // k3s and our own daemons log errors that they survive, and end with the one that they do not.
         if *kind != SubjectKind::Unit && !last_error.contains(FAILED_STEP) {
-            return Some((untrusted::line(last_error), Quoted::Error));
+            return Some((untrusted::line(last_error), QuotedLineKind::Error));
         }
-        return Some((quote::errors(&text, always, MAX_LINE)?, Quoted::Error));
+        return Some((quote::errors(&text, always, MAX_LINE)?, QuotedLineKind::Error));
     }
     if let Some(reason) = systemd_failure_reason(&log.warnings) {
-        return Some((untrusted::line(reason), Quoted::Error));
+        return Some((untrusted::line(reason), QuotedLineKind::Error));
     }
 
     if lines.is_empty() {
-        return Some((untrusted::line(quote::lines(&log.text).last()?), Quoted::UsualLine));
+        return Some((untrusted::line(quote::lines(&log.text).last()?), QuotedLineKind::UsualLine));
     }
-    Some((quote::errors(&text, always, MAX_LINE)?, Quoted::LastLine))
+    Some((quote::errors(&text, always, MAX_LINE)?, QuotedLineKind::LastLine))
 }
 
 /// The first of systemd's `warnings` about a run that says why the run failed.
@@ -234,11 +234,11 @@ mod tests {
     fn a_run_that_ended_is_quoted_by_its_errors_or_else_by_its_last_line() {
         let long_run = format!("{}run.sh: line 2: 71 Killed worker", "serving\n".repeat(20));
         for (text, usual, expected) in [
-            ("FATAL: cannot allocate 4 GiB\n", "", Some(("FATAL: cannot allocate 4 GiB", Quoted::Error))),
-            ("error: a\nport in use\n", "", Some(("error: a / port in use", Quoted::Error))),
-            (&long_run, "", Some(("run.sh: line 2: 71 Killed worker", Quoted::LastLine))),
-            ("using password=swordfish\n", "", Some(("using password=[masked]", Quoted::LastLine))),
-            ("cannot find my name\n", "cannot find my name", Some(("cannot find my name", Quoted::UsualLine))),
+            ("FATAL: cannot allocate 4 GiB\n", "", Some(("FATAL: cannot allocate 4 GiB", QuotedLineKind::Error))),
+            ("error: a\nport in use\n", "", Some(("error: a / port in use", QuotedLineKind::Error))),
+            (&long_run, "", Some(("run.sh: line 2: 71 Killed worker", QuotedLineKind::LastLine))),
+            ("using password=swordfish\n", "", Some(("using password=[masked]", QuotedLineKind::LastLine))),
+            ("cannot find my name\n", "cannot find my name", Some(("cannot find my name", QuotedLineKind::UsualLine))),
             ("", "", None),
         ] {
             let log = InvocationLog { text: text.to_owned(), usual: usual.to_owned(), ..InvocationLog::default() };
@@ -249,8 +249,11 @@ mod tests {
 
     #[test]
     fn the_last_line_of_a_killed_run_does_not_tell_its_faults_apart() {
-        let killed =
-            CrashDetails { error_line: Some("GET /".into()), quoted: Quoted::LastLine, ..CrashDetails::default() };
+        let killed = CrashDetails {
+            error_line: Some("GET /".into()),
+            quoted: QuotedLineKind::LastLine,
+            ..CrashDetails::default()
+        };
         assert_eq!(killed.cause_line(), None);
         assert_eq!(CrashDetails { exit_code: Some(1), ..killed }.cause_line(), Some("GET /"));
     }

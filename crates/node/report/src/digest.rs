@@ -15,7 +15,7 @@ use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{Outage, Record, State, Subject};
 use zeta_bft_published::persona_days::{self, Counts, Days, Report};
 use zeta_bft_status::attention::Attention;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 #[derive(Debug)]
 pub struct DailyDigest {
@@ -70,7 +70,10 @@ impl DailyDigest {
 
         let mut personas = read_persona_days(settings, from_ms);
         let is_off = |name: &str| {
-            problems.iter().flatten().any(|problem| problem.is_off() && problem.subject.as_deref() == Some(name))
+            problems
+                .iter()
+                .flatten()
+                .any(|problem| problem.is_persona_off() && problem.subject.as_deref() == Some(name))
         };
         personas.retain(|persona| {
             let has_ticked = persona.counts.is_some_and(|counts| counts != Counts::default());
@@ -92,7 +95,7 @@ impl DailyDigest {
 /// off or starting, or reboots, which have lines of their own.
 fn is_open_problem(problem: &Problem) -> bool {
     let is_news = problem.severity == Severity::Notice && problem.attention() == Attention::NotNeeded;
-    !(is_news || problem.is_off() || matches!(problem.kind, Kind::Starting | Kind::UncleanBoot))
+    !(is_news || problem.is_persona_off() || matches!(problem.kind, ProblemKind::Starting | ProblemKind::UncleanBoot))
 }
 
 impl DayHistory {

@@ -44,8 +44,9 @@ async fn read_error_lines(settings: &Settings) -> bool {
 
     let mut has_found = false;
     for subject in &overview.view.subjects {
-        let reader =
-            ReportAudience::Page { since_ms: overview.of_subject(&subject.name).and_then(|problem| problem.since_ms) };
+        let reader = ReportAudience::Page {
+            since_ms: overview.state_problem(&subject.name).and_then(|problem| problem.since_ms),
+        };
         if may_have_crashed(&overview.view, subject) {
             let crash = sources::read_crash(reader, settings, subject, READ_INTERVAL).await;
             has_found |= crash.is_some_and(|crash| crash.cause_line().is_some());

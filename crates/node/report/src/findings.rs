@@ -11,8 +11,8 @@ use zeta_bft_k3s::decision::classify::NO_RULE;
 use zeta_bft_k3s::settings::rules;
 use zeta_bft_net::v1::{LookView, QuorumView};
 use zeta_bft_status::agreement;
-use zeta_bft_status::health::{Assessment, Health};
-use zeta_bft_status::response::details::Finding;
+use zeta_bft_status::health::{Health, HealthAssessment};
+use zeta_bft_status::response::details::QuorumFinding;
 use zeta_bft_untrusted as untrusted;
 
 /// The k3s rule for a certificate that is not yet valid. It shares its reason with faults that a change can cause.
@@ -32,12 +32,12 @@ const MAX_SENTENCES: usize = 8;
 
 /// The finding that a quorum agrees on, made safe to show. By the convention of the k3s rules, the first sentence is
 /// the observation. Each sentence has its own length limit, so that a command with a long path stays whole.
-pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<Finding> {
+pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<QuorumFinding> {
     let sample = agreed_sample(view, samples, |one, other| one.says == other.says)?;
     let says = with_manual_path(&sample.says);
     let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
 
-    Some(Finding {
+    Some(QuorumFinding {
         cause: sentences.next()?.trim_end_matches('.').to_owned(),
         advice: sentences.reduce(|all, next| format!("{all} {next}")),
         seen: (!sample.seen.is_empty()).then(|| untrusted::line(&sample.seen)),
@@ -73,7 +73,7 @@ pub(super) fn agreed_sample<'a>(
 ) -> Option<&'a LookView> {
     let reports: Vec<_> = samples.iter().filter_map(|sample| Some((author_vendor(view, sample)?, sample))).collect();
 
-    let group = agreement::agreed(&reports, view.threshold as usize, alike)?;
+    let group = agreement::quorum_group(&reports, view.threshold as usize, alike)?;
     agreement::largest_group(&group, |one, other| one.seen == other.seen).last().map(|(_, sample)| *sample)
 }
 
@@ -84,7 +84,7 @@ fn author_vendor<'a>(view: &'a QuorumView, finding: &LookView) -> Option<&'a str
 }
 
 /// Whether undoing a change could help. It cannot if k3s answers, or if the host's clock, network or disk is at fault.
-pub(super) fn could_undo_help(view: &QuorumView, found: Assessment, samples: &[LookView]) -> bool {
+pub(super) fn could_undo_help(view: &QuorumView, found: HealthAssessment, samples: &[LookView]) -> bool {
     let sample = agreed_sample(view, samples, |one, other| one.row == other.row);
     found.health != Health::Ok
         && !matches!(found.reason, Some(Reason::HostInDoubt | Reason::DiskFull))
@@ -98,7 +98,7 @@ pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) ->
         .filter_map(|seen| Some((author_vendor(view, &seen.finding)?, seen.changes.as_ref()?)))
         .collect();
 
-    let (_, agreed) = *agreement::agreed(&reports, view.threshold as usize, ChangeSummary::eq)?.first()?;
+    let (_, agreed) = *agreement::quorum_group(&reports, view.threshold as usize, ChangeSummary::eq)?.first()?;
     Some(ChangeSummary { what: untrusted::line(&agreed.what), way_back: untrusted::line(&agreed.way_back), ..*agreed })
 }
 

@@ -17,13 +17,13 @@ use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::problems::{Kind, wrappers};
-use zeta_bft_status::response::details::{Change, Details, Run};
-use zeta_bft_status::site::Site;
+use zeta_bft_status::problems::{ProblemKind, wrappers};
+use zeta_bft_status::response::details::{K3sChange, RunDetails, SubjectDetails};
+use zeta_bft_status::site::LocalSetup;
 
 pub(crate) struct GatheredDetails {
-    pub(crate) site: Site,
-    pub(crate) details: Details,
+    pub(crate) site: LocalSetup,
+    pub(crate) details: SubjectDetails,
     pub(crate) changes: Option<ChangeSummary>,
     pub(crate) samples: Vec<LookView>,
     pub(crate) node_facts: Vec<String>,
@@ -117,13 +117,13 @@ pub(crate) async fn query_sources(
     let is_wrapper_late = are_ticks_late && found.reason != Some(Reason::PingSilent);
     let is_late = is_crash_late || is_wrapper_late || (is_an_agent_late && finding.is_none());
 
-    let site = Site::read(paths, policy);
+    let site = LocalSetup::read(paths, policy);
     let is_running_persona = subject.kind == KindName::Persona && subject.pid.is_some();
     let persona = if is_running_persona { PersonaId::new(&subject.name).ok() } else { None };
     let systemd_policy = if site.on_systemd { policy } else { None };
     let notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
 
-    let details = Details {
+    let details = SubjectDetails {
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         login_command: persona.as_ref().and_then(|id| login::login_command(settings.as_ref()?, &site, id)),
         settings_advice: persona.and_then(|id| settings_advice(&id, &notes, systemd_policy)),
@@ -143,7 +143,7 @@ pub(crate) async fn query_sources(
         finding,
         is_k3s_well: findings::is_k3s_healthy(view, &samples),
         is_datastore_damaged: findings::is_datastore_damaged(view, &samples),
-        change: changes.clone().map(|ChangeSummary { what, way_back, .. }| Change { what, way_back }),
+        change: changes.clone().map(|ChangeSummary { what, way_back, .. }| K3sChange { what, way_back }),
         receipts,
     };
     GatheredDetails {
@@ -172,16 +172,16 @@ async fn with_lateness<T>(limit: Duration, read: impl Future<Output = T>) -> (T,
 
 fn run_details(
     CrashDetails { exit_code, signal, at_ms, error_line, quoted, port_holder, last_lines }: CrashDetails,
-) -> Run {
-    Run { exit_code, signal, ended_ms: at_ms, error_line, quoted, port_holder, last_lines }
+) -> RunDetails {
+    RunDetails { exit_code, signal, ended_ms: at_ms, error_line, quoted, port_holder, last_lines }
 }
 
 /// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no
 /// user of its own.
 fn settings_advice(persona: &PersonaId, notes: &Notes, policy: Option<&Policy>) -> Option<String> {
     let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
-    let problem = wrappers::of_settings(persona, notes.settings.first()?, uid);
-    if problem.kind == Kind::SettingsDamaged { problem.next_step } else { None }
+    let problem = wrappers::settings_problem(persona, notes.settings.first()?, uid);
+    if problem.kind == ProblemKind::SettingsDamaged { problem.next_step } else { None }
 }
 
 #[cfg(test)]

@@ -26,10 +26,10 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{LookView, QuorumView, SubjectView};
 use zeta_bft_status::problems::Problem;
-use zeta_bft_status::prospect::Prospect;
-use zeta_bft_status::response::{Paged, Response, Situation, respond};
-use zeta_bft_status::site::Site;
-use zeta_bft_status::span::Span;
+use zeta_bft_status::prospect::RepairProspect;
+use zeta_bft_status::response::{FaultResponse, PageInDelivery, SubjectSituation, respond};
+use zeta_bft_status::site::LocalSetup;
+use zeta_bft_status::span::OutageSpan;
 
 /// Who a report is for. This decides what the report may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl ReportAudience {
 #[derive(Debug)]
 pub struct SubjectReport {
     pub node: String,
-    pub response: Response,
+    pub response: FaultResponse,
     /// For k3s: the changes since it was last stable, and how to undo them.
     pub changes: Option<ChangeSummary>,
     /// Each agent's latest k3s finding or unit probe result.
@@ -75,7 +75,7 @@ impl ListedSubject<'_> {
     /// The problem of the subject's health or repair. None is listed while the node starts.
     fn state_problem(&self) -> Option<&Problem> {
         let is_own = |problem: &&Problem| problem.subject.as_ref() == Some(&self.subject.name);
-        self.problems.iter().filter(is_own).find(|problem| problem.kind.is_of_state())
+        self.problems.iter().filter(is_own).find(|problem| problem.kind.is_health_or_repair())
     }
 }
 
@@ -89,23 +89,23 @@ impl SubjectReport {
     fn from_gathered(
         listed: ListedSubject<'_>,
         gathered: GatheredDetails,
-        span: Option<Span>,
-        page: Option<Paged<'_>>,
+        span: Option<OutageSpan>,
+        page: Option<PageInDelivery<'_>>,
     ) -> Self {
         let ListedSubject { view, problems, subject } = listed;
         let GatheredDetails { site, details, changes, samples, node_facts } = gathered;
         let prospect = &repair_prospect(listed, &site);
 
         let situation =
-            Situation { view, subject, prospect, problems, site: &site, span, page, now_ms: clock::unix_ms() };
+            SubjectSituation { view, subject, prospect, problems, site: &site, span, page, now_ms: clock::unix_ms() };
         Self { node: view.node.clone(), response: respond(situation, Some(&details)), changes, samples, node_facts }
     }
 }
 
 /// What will happen to the subject next, as the warden has listed it, or else as the view suggests.
-fn repair_prospect(listed: ListedSubject<'_>, site: &Site) -> Prospect {
+fn repair_prospect(listed: ListedSubject<'_>, site: &LocalSetup) -> RepairProspect {
     let from_warden = listed.state_problem().and_then(|problem| problem.prospect.clone());
-    from_warden.unwrap_or_else(|| Prospect::of_view(listed.view, listed.subject, site))
+    from_warden.unwrap_or_else(|| RepairProspect::from_view(listed.view, listed.subject, site))
 }
 
 /// Asks the agents what has changed on this node since k3s was last healthy for a sustained period. The error is a

@@ -12,12 +12,12 @@ use zeta_bft_host::permissions::shell_word;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_settings::platform::{Platform, platform};
-use zeta_bft_status::problems::{Kind, Node, Problem, Severity};
-use zeta_bft_status::site::Site;
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
+use zeta_bft_status::site::LocalSetup;
 
 /// The command that logs the persona's CLI in. It is meant for root's shell, or for the operator's under `up`. The
 /// persona can choose no part of it.
-pub(crate) fn login_command(settings: &Settings, site: &Site, persona: &PersonaId) -> Option<String> {
+pub(crate) fn login_command(settings: &Settings, site: &LocalSetup, persona: &PersonaId) -> Option<String> {
     let words = zeta_bft_harness::login::start_command(settings.personas.get(persona)?)?;
     let login = words.iter().map(|word| shell_quoted(word)).collect::<Vec<_>>().join(" ");
     if !site.on_systemd {
@@ -45,7 +45,7 @@ fn shell_quoted(word: &str) -> String {
 }
 
 /// A warning for each persona whose login ends soon.
-pub fn expiring_login_problems(node: &Node) -> Vec<Problem> {
+pub fn expiring_login_problems(node: &SurveyedNode) -> Vec<Problem> {
     let problem = |kind: &SubjectKind| match kind {
         SubjectKind::Wrapper(persona) => expiring_login_problem(node, persona),
         _ => None,
@@ -55,7 +55,7 @@ pub fn expiring_login_problems(node: &Node) -> Vec<Problem> {
 
 /// Warns from three days before the persona's login ends until one day after. The last access token can outlast the
 /// login by hours, but a persona that still works a day later has another credential.
-fn expiring_login_problem(node: &Node, persona: &PersonaId) -> Option<Problem> {
+fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Problem> {
     let ends_ms = Notes::read(&node.paths, persona)?.login_ends_ms?;
     let warning_period = ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS);
     if !warning_period.contains(&clock::unix_ms()) {
@@ -70,7 +70,8 @@ fn expiring_login_problem(node: &Node, persona: &PersonaId) -> Option<Problem> {
 
     let text = format!("{persona}'s {login} is valid only until {}", dates::rfc3339_s(ends_ms / 1000));
     let next_step = format!("Log in again {how}.{}", advice.unwrap_or_default());
-    let problem = Problem::new(Kind::Credential, Severity::Warning, text, next_step).about(persona.as_str());
+    let problem =
+        Problem::new(ProblemKind::Credential, Severity::Warning, text, next_step).with_subject(persona.as_str());
     Some(Problem { key: Some("login".to_owned()), ..problem })
 }
 
@@ -82,7 +83,7 @@ struct LoginSettings {
 }
 
 /// The persona's CLI and login command. They are loaded only once a minute, because the warden asks every second.
-fn cached_login_settings(node: &Node, persona: &PersonaId) -> LoginSettings {
+fn cached_login_settings(node: &SurveyedNode, persona: &PersonaId) -> LoginSettings {
     static LOADED: Mutex<BTreeMap<(u64, PersonaId), LoginSettings>> = Mutex::new(BTreeMap::new());
     let minute = clock::unix().as_secs() / 60;
     let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,7 +92,10 @@ fn cached_login_settings(node: &Node, persona: &PersonaId) -> LoginSettings {
     let load = || {
         let Ok(settings) = zeta_bft_config::load(&node.paths) else { return LoginSettings::default() };
         let cli = settings.personas.get(persona).and_then(|persona| persona.likely_cli());
-        LoginSettings { cli, command: login_command(&settings, &Site::read(&node.paths, Some(&node.policy)), persona) }
+        LoginSettings {
+            cli,
+            command: login_command(&settings, &LocalSetup::read(&node.paths, Some(&node.policy)), persona),
+        }
     };
     loaded.entry((minute, persona.clone())).or_insert_with(load).clone()
 }

@@ -16,13 +16,13 @@ use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::attention::Attention;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::page_text::{Field, PageText, SEPARATOR};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::page_text::{PageField, PageText, SEPARATOR};
 use zeta_bft_status::problems::Problem;
-use zeta_bft_status::response::details::Quoted;
-use zeta_bft_status::response::{self, Label, Paged};
-use zeta_bft_status::site::Site;
-use zeta_bft_status::span::Span;
+use zeta_bft_status::response::details::QuotedLineKind;
+use zeta_bft_status::response::{self, LineLabel, PageInDelivery};
+use zeta_bft_status::site::LocalSetup;
+use zeta_bft_status::span::OutageSpan;
 use zeta_bft_status::warnings;
 use zeta_bft_untrusted as untrusted;
 use zeta_bft_untrusted::mask::mask_lines;
@@ -46,7 +46,7 @@ pub fn headline(notice: &Notice) -> String {
 /// and is not stored. `removal` is the result of [`removal_reason`].
 pub fn resolved_text(notice: &Notice, ended_ms: u64, removal: Option<String>) -> PageText {
     let headline = removal.unwrap_or_else(|| ended_headline(notice, ended_ms));
-    let fields = notice.still_open.iter().map(|open| Field::new("Still open", mask_joined_fields(open))).collect();
+    let fields = notice.still_open.iter().map(|open| PageField::new("Still open", mask_joined_fields(open))).collect();
     PageText { headline, fields, ..PageText::default() }
 }
 
@@ -76,7 +76,7 @@ pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
         _ if cause == FleetProcess || PageCause::FLEET_ALERTS.contains(&cause) => {
             (settings.fleet.is_none(), "this node is no longer in a fleet")
         }
-        _ if PageCause::WARNINGS.contains(&cause) && warnings::kind(cause).is_node_warning() => {
+        _ if PageCause::WARNINGS.contains(&cause) && warnings::problem_kind(cause).is_node_warning() => {
             (settings.k3s.is_empty(), "k3s is no longer guarded")
         }
         _ => return None,
@@ -124,9 +124,9 @@ pub async fn complete_page_line(paths: &Paths, notice: &Notice, limit: Duration)
     format!("{node}{}", complete_page(paths, notice, limit).await)
 }
 
-fn notice_span(notice: &Notice) -> Span {
+fn notice_span(notice: &Notice) -> OutageSpan {
     let outage_span = notice.outage.as_ref().and_then(|outage| outage.span());
-    outage_span.unwrap_or(Span::unbroken(notice.since_ms.unwrap_or(notice.started_ms)))
+    outage_span.unwrap_or(OutageSpan::unbroken(notice.since_ms.unwrap_or(notice.started_ms)))
 }
 
 /// The page about a fault that ended while the page was waiting.
@@ -139,21 +139,21 @@ async fn page_for_ended_fault(
 ) -> PageText {
     let start_ms = notice_span(notice).start_ms();
     let mut fields = vec![
-        Field::start(notice.is_only_noticed, Span::unbroken(start_ms).text(clock::unix_ms())),
-        Field::new("Ended", rfc3339_s(over_ms / 1000)),
+        PageField::start_time(notice.is_only_noticed, OutageSpan::unbroken(start_ms).since_text(clock::unix_ms())),
+        PageField::new("Ended", rfc3339_s(over_ms / 1000)),
     ];
 
     if notice.outage.is_some()
         && let Some(name) = notice.topic.subject.clone()
     {
         let subject = SubjectView { name, ..SubjectView::default() };
-        let site = Site::read(paths, settings.map(|settings| &*settings.policy));
+        let site = LocalSetup::read(paths, settings.map(|settings| &*settings.policy));
         let receipts = sources::fetch_receipts(paths, &subject, limit).await;
         let tried = receipts.map(|receipts| response::tried(&receipts, start_ms..over_ms, None, &site));
-        fields.extend(tried.map(|tried| Field::new(Label::Tried.as_str(), tried)));
+        fields.extend(tried.map(|tried| PageField::new(LineLabel::Tried.as_str(), tried)));
     }
 
-    fields.push(Field::new(Label::Action.as_str(), Attention::NotNeeded.text()));
+    fields.push(PageField::new(LineLabel::Action.as_str(), Attention::NotNeeded.text()));
 
     let end = match settings.and_then(|settings| removal_reason(notice, settings)) {
         Some(removal) => format!("{removal}. Was:"),
@@ -167,7 +167,7 @@ async fn page_for_ended_fault(
 /// runbook hint and related problems.
 async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice: &Notice, limit: Duration) -> PageText {
     // The queued text can quote an invalid configuration.
-    let fields = notice.fields.iter().map(|field| Field::new(&field.label, mask_lines(&field.text))).collect();
+    let fields = notice.fields.iter().map(|field| PageField::new(&field.label, mask_lines(&field.text))).collect();
     let queued = PageText {
         headline: mask_joined_fields(&notice.text),
         fields,
@@ -180,7 +180,7 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
 
     let (overview, report) = await_finding(paths, notice, cause, limit).await;
     let mut text = match &report {
-        Some(report) => PageText::of_response(queued, &report.response, clock::unix_ms()),
+        Some(report) => PageText::from_response(queued, &report.response, clock::unix_ms()),
         None => queued,
     };
 
@@ -200,26 +200,31 @@ async fn page_for_open_fault(paths: &Paths, settings: Option<&Settings>, notice:
     }
 
     let hint = related::runbook_hint(settings, &overview, notice, report.as_ref());
-    text.fields.extend(hint.map(|hint| Field::new(Field::RUNBOOK, hint)));
+    text.fields.extend(hint.map(|hint| PageField::new(PageField::RUNBOOK, hint)));
     text.fields.extend(related::problem_fields(&overview, &notice.topic));
     text
 }
 
 /// Quotes the error line of the subject's last failed run, for a subject that crashes often but works now.
-async fn last_crash_field(settings: &Settings, overview: &Overview, notice: &Notice, limit: Duration) -> Option<Field> {
+async fn last_crash_field(
+    settings: &Settings,
+    overview: &NodeOverview,
+    notice: &Notice,
+    limit: Duration,
+) -> Option<PageField> {
     let subject = overview.view.subjects.iter().find(|subject| Some(&subject.name) == notice.topic.subject.as_ref())?;
     let crash = sources::read_crash(ReportAudience::Page { since_ms: None }, settings, subject, limit).await?;
 
-    let label = Label::for_quote(crash.quoted != Quoted::Error);
-    Some(Field::new(label.as_str(), untrusted::quoted(&crash.error_line?)))
+    let label = LineLabel::for_quote(crash.quoted != QuotedLineKind::Error);
+    Some(PageField::new(label.as_str(), untrusted::quoted(&crash.error_line?)))
 }
 
 /// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.
-async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<Field> {
+async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<PageField> {
     let field = |(workload, line): (String, String)| {
         let source =
             if workload == warning_key { String::new() } else { format!(" ({})", untrusted::field(&workload)) };
-        Field::new("Log", untrusted::quoted(&line) + &source)
+        PageField::new("Log", untrusted::quoted(&line) + &source)
     };
     sources::workload_errors(paths, warning_key).await.into_iter().map(field).collect()
 }
@@ -234,7 +239,7 @@ async fn await_finding(
     notice: &Notice,
     cause: PageCause,
     limit: Duration,
-) -> (Overview, Option<SubjectReport>) {
+) -> (NodeOverview, Option<SubjectReport>) {
     let is_from_rule = matches!(cause, PageCause::Environment | PageCause::WantsHuman | PageCause::CopiedAside);
     let age = Duration::from_millis(clock::unix_ms().saturating_sub(notice.raised_ms.unwrap_or(notice.started_ms)));
     let deadline = clock::now() + FINDING_WAIT.saturating_sub(age);
@@ -251,7 +256,7 @@ async fn await_finding(
 
         // The subject may have come and gone again while the page waited.
         let span = listed.state_problem().and_then(Problem::span).filter(|span| span.earlier.is_some());
-        let page = Paged { cause, outage: notice.outage.as_ref() };
+        let page = PageInDelivery { cause, outage: notice.outage.as_ref() };
         let report = SubjectReport::from_gathered(listed, gathered, span.or(Some(notice_span(notice))), Some(page));
 
         let names_cause = report.response.next_step.finding.is_some()
@@ -272,7 +277,7 @@ mod tests {
     use super::*;
     use zeta_bft_alerter::Spells;
     use zeta_bft_paging::destination::Destination;
-    use zeta_bft_status::outage::Outage;
+    use zeta_bft_status::outage::OutageHeadline;
 
     #[test]
     fn a_page_whose_subject_was_removed_is_not_said_to_have_ended() {
@@ -312,14 +317,14 @@ mod tests {
             "a page that is not about an outage"
         );
 
-        notice.outage = Some(Outage::default());
+        notice.outage = Some(OutageHeadline::default());
         assert_eq!(resolved_text(&notice, 181_000, None).headline, "k3s no longer needs attention");
 
-        notice.outage = Some(Outage { since_ms: Some(1000), ..Outage::default() });
+        notice.outage = Some(OutageHeadline { since_ms: Some(1000), ..OutageHeadline::default() });
         assert_eq!(resolved_text(&notice, 181_000, None).headline, "k3s works again after 3 min");
 
         let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
-        notice.outage = Some(Outage { since_ms: Some(601_000), spells, ..Outage::default() });
+        notice.outage = Some(OutageHeadline { since_ms: Some(601_000), spells, ..OutageHeadline::default() });
         assert_eq!(
             resolved_text(&notice, 1_021_000, None).headline,
             "k3s works again after 17 min, of which it was down for 9 min"

@@ -21,7 +21,7 @@ use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_net::grpc::inspector::inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_paging::error_digests::{self, ErrorDigest};
-use zeta_bft_status::response::details::{self, Ticks};
+use zeta_bft_status::response::details::{self, TickDetails};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a page waits for the crash reader, which systemd must start first.
@@ -42,7 +42,7 @@ pub(super) async fn read_ticks(
     paths: &Paths,
     subject: &SubjectView,
     limit: Duration,
-) -> Option<Ticks> {
+) -> Option<TickDetails> {
     if subject.kind != KindName::Persona {
         return None;
     }
@@ -62,13 +62,13 @@ pub(super) async fn read_ticks(
     let failing_since_ms = response.failing_since_ms;
     let state = TickState::try_from(response).ok()?;
     let age_ms = |at| u64::try_from(clock::now().saturating_since(at).as_millis()).unwrap_or(u64::MAX);
-    let failure = state.last.as_ref().filter(|last| last.fault.is_some()).map(|last| details::Run {
+    let failure = state.last.as_ref().filter(|last| last.fault.is_some()).map(|last| details::RunDetails {
         exit_code: last.exit_code,
         signal: last.signal,
         error_line,
-        ..details::Run::default()
+        ..details::RunDetails::default()
     });
-    Some(Ticks {
+    Some(TickDetails {
         last_good_age_ms: state.last_good_at.map(age_ms),
         running_age_ms: state.running_since.map(age_ms),
         has_last_failed: state.last.as_ref().map(|last| last.fault.is_some()),

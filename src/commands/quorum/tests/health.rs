@@ -1,7 +1,7 @@
 //! Tests that all output formats report a subject's health consistently.
 
 use super::super::text::render;
-use super::super::{Overview, Terminal, exit_code, to_json};
+use super::super::{NodeOverview, Terminal, exit_code, to_json};
 use proptest::prelude::*;
 use proptest::sample::select;
 use zeta_bft_core::fixture::{all_well, now, policy, said};
@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::roster::fixture::{PERSONAS, persona, roster};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_status::{self as inspect, Background};
+use zeta_bft_status::{self as inspect, ViewContext};
 use zeta_bft_warden::metrics::WardenMetrics;
 
 /// otto's health as each output format reports it.
@@ -25,9 +25,9 @@ struct Outputs {
 fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     let roster = roster();
     let policy = Policy { mode, ..policy() };
-    let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
-    let shown = inspect::quorum(view, background, Some(&view.subjects[1].subject), |_| None);
-    let overview = Overview { view: shown.clone(), ..Overview::default() };
+    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let shown = inspect::quorum_view(view, background, Some(&view.subjects[1].subject), |_| None);
+    let overview = NodeOverview { view: shown.clone(), ..NodeOverview::default() };
     let json = to_json(&overview).unwrap();
     let health = json["subjects"][0]["health"].as_str().unwrap().to_owned();
 
@@ -39,7 +39,7 @@ fn outputs(view: &WardenView, mode: Mode) -> Outputs {
     assert_eq!(scrape.lines().filter(set).collect::<Vec<_>>(), [wanted]);
     let text = render(&overview, None, Terminal::PIPE);
     assert!(text.contains(&format!("\notto     {health} ")), "{text}");
-    Outputs { health, exit: exit_code(&shown), text: text + &inspect::summary(&view.subjects[1], background) }
+    Outputs { health, exit: exit_code(&shown), text: text + &inspect::subject_summary(&view.subjects[1], background) }
 }
 
 fn view(state: StateName, mut verdicts: [Attestation; 3], liar: usize) -> WardenView {

@@ -10,9 +10,9 @@ use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::site::Site;
-use zeta_bft_status::tracker::Tracker;
-use zeta_bft_status::{Background, without_status};
+use zeta_bft_status::site::LocalSetup;
+use zeta_bft_status::tracker::ProblemTracker;
+use zeta_bft_status::{ViewContext, view_without_status};
 
 /// The words after which a page gives the time until a repair.
 const BEFORE_TIME: [&str; 3] = ["starts in ", "next try is in ", "is due in "];
@@ -27,18 +27,18 @@ impl Node<'_> {
     /// The page about a subject's outage. `None` if it has none.
     pub fn page(&self, view: &WardenView, facts: Facts, subject: &SubjectName) -> Option<String> {
         let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
-        let tracker = Tracker::new(Site::default(), Timestamp::ZERO);
+        let tracker = ProblemTracker::new(LocalSetup::default(), Timestamp::ZERO);
         tracker.set_surveyed(Vec::new());
         tracker.set_facts(facts.clone());
 
-        let at = Background {
+        let at = ViewContext {
             roster: self.roster,
             policy: self.policy,
             isolation: true,
             disk_trouble: false,
             now: facts.at,
         };
-        let overview = tracker.overview(without_status(view, at, |_| None), view, at, self.unix_ms);
+        let overview = tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms);
 
         let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(PageCause::StillDown.as_str()) };
         let page = Page {
@@ -50,7 +50,7 @@ impl Node<'_> {
             earlier: None,
             needs_person: false,
         };
-        Some(PageText::of_page(&page, &overview, &facts, self.unix_ms).to_string())
+        Some(PageText::from_due_page(&page, &overview, &facts, self.unix_ms).to_string())
     }
 }
 

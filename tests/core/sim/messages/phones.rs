@@ -13,7 +13,7 @@ use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
 use zeta_bft_paging::pager::{DeliveryQueue, Dispatcher, SentAlerts, Spool};
 use zeta_bft_paging::send::{self, PageOrigin};
-use zeta_bft_status::outage::Outage;
+use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
 
 const DESTINATIONS: [Destination; 3] = [Destination::Ntfy, Destination::Alertmanager(0), Destination::PagerDuty];
@@ -130,7 +130,8 @@ impl Phones {
 }
 
 fn text(page: &Page) -> PageText {
-    let outage = Outage { since_ms: Some(page.since_ms), needs_person: page.needs_person, ..Outage::default() };
+    let outage =
+        OutageHeadline { since_ms: Some(page.since_ms), needs_person: page.needs_person, ..OutageHeadline::default() };
     PageText { outage: Some(outage), ..PageText::default() }
 }
 

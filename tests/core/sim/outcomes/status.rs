@@ -35,5 +35,5 @@ pub fn says_healthy(world: &World, subject: &SubjectName) -> bool {
         verdicts: verdicts.collect(),
         ..SubjectView::default()
     };
-    health::tally(&shown, world.plan.q as usize, |_| true).health == health::Health::Ok
+    health::tally_verdicts(&shown, world.plan.q as usize, |_| true).health == health::Health::Ok
 }

@@ -3,7 +3,7 @@ use crate::summary::{self, DiagnosisSummary};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, SubjectView, VerdictView};
 use zeta_bft_published::opinion::Diagnosis;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 /// Personas and their vendors.
 const COMMITTEE: [(&str, &str); 5] = [("a1", "a"), ("a2", "a"), ("b1", "b"), ("c1", "c"), ("d1", "d")];
@@ -11,7 +11,7 @@ const COMMITTEE: [(&str, &str); 5] = [("a1", "a"), ("a2", "a"), ("b1", "b"), ("c
 struct World {
     ledger: InquiryLedger,
     settings: DiagnosisSettings,
-    node: Overview,
+    node: NodeOverview,
     now_ms: u64,
 }
 
@@ -25,7 +25,7 @@ impl World {
             time_limit: Duration::from_mins(2),
         };
         let mut world =
-            Self { ledger: InquiryLedger::default(), settings, node: Overview::default(), now_ms: 100 * DAY_MS };
+            Self { ledger: InquiryLedger::default(), settings, node: NodeOverview::default(), now_ms: 100 * DAY_MS };
         world.node.view.threshold = 2;
         world.node.view.subjects.push(SubjectView { name: "k3s".into(), ..SubjectView::default() });
 
@@ -170,7 +170,7 @@ fn failing_workloads_take_turns_and_failed_sandboxes_get_none() {
     let mut world = World::new();
     for key in ["sandboxes", "web", "db"] {
         let key = Some(key.to_owned());
-        let problem = Problem::new(Kind::Workload, Severity::Warning, "", "").about("k3s");
+        let problem = Problem::new(ProblemKind::Workload, Severity::Warning, "", "").with_subject("k3s");
         world.node.problems.push(Problem { key: key.clone(), ..problem });
         let page = Topic { cause: "workload".into(), subject: None, reason: key };
         world.step(|ledger, context| ledger.on_page_raised(page, context));

@@ -2,14 +2,14 @@
 
 use super::{Notice, short_name};
 use crate::destination::Destination;
-use zeta_bft_status::page_text::{Field, Layout, PageText};
+use zeta_bft_status::page_text::{PageField, PageLayout, PageText};
 
 impl Notice {
     /// Replaces the queued headline by the whole page: the name of the `node`, and `text` in the destination's layout.
     #[must_use]
     pub fn with_final_text(self, node: &str, mut text: PageText) -> Self {
         if self.is_first_reminder && self.is_reminder_of_ongoing_problem() && !self.destination.has_own_ack() {
-            text.fields.push(Field::new(Field::ACK, format!("`zeta-bft ack {}`", short_name(&self.topic))));
+            text.fields.push(PageField::new(PageField::ACK, format!("`zeta-bft ack {}`", short_name(&self.topic))));
         }
 
         let start = match self.ended_ms {
@@ -37,7 +37,7 @@ impl Notice {
     }
 
     fn multiline_text(&self, start: &str, text: &PageText) -> String {
-        let layout = Layout {
+        let layout = PageLayout {
             start,
             cause: self.topic.known_cause(),
             is_reminder: self.is_reminder,
@@ -46,12 +46,12 @@ impl Notice {
         };
 
         if self.ended_ms.is_some() {
-            return layout.resolved(text);
+            return layout.resolved_line(text);
         }
         if !self.is_update {
             return text.lines(layout).join("\n");
         }
-        let answers = self.diagnosis.iter().flat_map(|diagnosis| layout.diagnosis(diagnosis));
+        let answers = self.diagnosis.iter().flat_map(|diagnosis| layout.diagnosis_lines(diagnosis));
         Vec::from_iter([layout.single_line(&text.headline)].into_iter().chain(answers)).join("\n")
     }
 }

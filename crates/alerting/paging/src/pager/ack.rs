@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_alerter::Listed;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 use zeta_bft_untrusted as untrusted;
 
 /// The longest acknowledgement, in seconds.
@@ -78,7 +78,8 @@ pub(super) fn ack_problems(sent: &SentAlerts, now_ms: u64) -> Vec<Problem> {
             format!("the page about {name} is acknowledged by {} until {until}{reason}", Holder::decode(ack.uid));
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
-        let problem = Problem::new(Kind::Acknowledged, Severity::Notice, text, next_step).since(Some(ack.at_ms));
+        let problem =
+            Problem::new(ProblemKind::Acknowledged, Severity::Notice, text, next_step).with_start(Some(ack.at_ms));
         Problem { subject: page.topic.subject.clone(), key: Some(name.to_owned()), ..problem }
     };
     acknowledged.collect::<BTreeMap<_, _>>().into_iter().map(problem).collect()

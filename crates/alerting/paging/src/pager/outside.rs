@@ -25,8 +25,8 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::warden::{Fault, LastError};
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::warden::{WardenExitError, WardenFault};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 /// How long the warden may take to answer.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -160,7 +160,7 @@ impl WardenWatch {
 
         let began_ms = wall_ms.saturating_sub(lasted.as_millis().try_into().unwrap_or(u64::MAX));
         let started_ms = self.state.page.as_ref().map_or(began_ms, |open| open.started_ms);
-        let text = PageText::of_problem(&self.warden_down_problem(how).since(Some(started_ms)));
+        let text = PageText::from_problem(&self.warden_down_problem(how).with_start(Some(started_ms)));
         let has_service_labels = self.state.page.as_ref().is_none_or(|open| open.has_service_labels);
         let page = PageMessage {
             has_service_labels,
@@ -223,9 +223,10 @@ impl WardenWatch {
             names.push(format!("and {} more", others.len()));
         }
 
-        let error = LastError::read(&self.paths).unwrap_or(LastError { fault: Fault::Other, line: how.to_owned() });
+        let error = WardenExitError::read(&self.paths)
+            .unwrap_or(WardenExitError { fault: WardenFault::Other, line: how.to_owned() });
         let text = format!("the warden is down, so no fault of {} is repaired or paged", names.join(", "));
-        let problem = Problem::new(Kind::WardenDown, Severity::Error, text, error.fault.next_step(&self.paths));
+        let problem = Problem::new(ProblemKind::WardenDown, Severity::Error, text, error.fault.next_step(&self.paths));
         Problem { error: Some(error.line), ..problem }
     }
 

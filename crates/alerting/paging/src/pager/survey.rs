@@ -11,14 +11,14 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::health;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Problem};
-use zeta_bft_status::warnings::{self, Reports};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::warnings::{self, WarningReports};
 
 /// The protocol core's facts, and the problem list that was built from them.
 pub struct NodeSurvey {
     pub facts: Facts,
-    pub overview: Overview,
+    pub overview: NodeOverview,
     /// Whether the problems outside the core have been collected at least once.
     pub is_complete: bool,
     pub disks: Option<DiskUse>,
@@ -31,15 +31,16 @@ impl NodeSurvey {
         paths: &Paths,
         sent: &SentAlerts,
         routes: &PageRoutes,
-        reports: Option<&BTreeMap<String, Reports>>,
+        reports: Option<&BTreeMap<String, WarningReports>>,
     ) -> NodeFacts {
         let problems = &self.overview.problems;
-        let is_starting = problems.iter().any(|problem| problem.kind == Kind::Starting && problem.subject.is_none());
+        let is_starting =
+            problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.subject.is_none());
         let unchecked = sent.open_pages().map(|open| &open.topic).filter(|topic| !self.is_ruled_out(topic, reports));
         let has_outage = sent.open_pages().any(|open| open.text.outage.is_some());
 
         NodeFacts {
-            listed: problems.iter().filter_map(Problem::listed).collect(),
+            listed: problems.iter().filter_map(Problem::to_listed).collect(),
             is_starting: is_starting || !self.is_complete,
             has_severities: routes.severities,
             turned_off: self.turned_off_personas().map(str::to_owned).collect(),
@@ -59,10 +60,10 @@ impl NodeSurvey {
     }
 
     /// Whether a quorum of agents has checked for a warning without finding it. True for any other topic.
-    fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, Reports>>) -> bool {
+    fn is_ruled_out(&self, topic: &Topic, reports: Option<&BTreeMap<String, WarningReports>>) -> bool {
         let Some(cause) = topic.known_cause() else { return true };
         if PageCause::NODE_WARNINGS.contains(&cause) {
-            let Some(node_reports) = reports.and_then(|all| all.get(Reports::NODE)) else { return false };
+            let Some(node_reports) = reports.and_then(|all| all.get(WarningReports::NODE)) else { return false };
             return match &topic.reason {
                 Some(key) => node_reports.has_ended(cause, key),
                 None => node_reports.have_all_ended(cause),
@@ -77,7 +78,7 @@ impl NodeSurvey {
 
         let sources = self.overview.view.subjects.iter().filter(|subject| match &topic.subject {
             Some(name) => subject.name == *name,
-            None => warnings::kind(cause).is_node_warning() && subject.kind == KindName::K3s,
+            None => warnings::problem_kind(cause).is_node_warning() && subject.kind == KindName::K3s,
         });
         sources.filter_map(|subject| reports.get(&subject.name)).all(|reports| reports.has_ended(cause, key))
     }

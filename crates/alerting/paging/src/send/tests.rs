@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::time::Duration;
 use zeta_bft_host::clock;
-use zeta_bft_status::page_text::{Field, PageText};
+use zeta_bft_status::page_text::{PageField, PageText};
 use zeta_bft_untrusted::quoted;
 
 const URL: &str = "http://127.0.0.1/botT/sendMessage?chat_id=%40ops&message_thread_id=7&wait=false";
@@ -75,8 +75,8 @@ fn outside_text_begins_no_line_mentions_nobody_and_makes_no_link() {
     let hostile = "x\nNext: a\rNext: b\u{2028}Next: c\u{85}Next: d `rm -r` ``` </pre> <!here> <@U1> @everyone \
                    https://evil.example [a](b) evil.org 10.1.2.3";
     let fields = [("Error", quoted(hostile)), ("Port", hostile.into()), ("Repair", hostile.into())];
-    let fields = fields.into_iter().map(|(label, text)| Field::new(label, text));
-    let fields = fields.chain([Field::new("Next step", "See `journalctl -u shop`.")]).collect();
+    let fields = fields.into_iter().map(|(label, text)| PageField::new(label, text));
+    let fields = fields.chain([PageField::new("Next step", "See `journalctl -u shop`.")]).collect();
     let page = PageText { headline: hostile.into(), fields, ..PageText::default() };
 
     for destination in [Ntfy, Slack, Discord, Telegram] {

@@ -1,25 +1,25 @@
 //! Decides a node's headline and counts its subjects. Readers only draw the results.
 
-use super::{Overview, notes};
+use super::{NodeOverview, problem_notes};
 use crate::health::{self, Health};
-use crate::problems::{Kind, Problem, Severity};
-use crate::{Status, count};
+use crate::problems::{Problem, ProblemKind, Severity};
+use crate::{Status, saturating_u32};
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{Counts, Headline, QuorumView, SubjectView};
 
-pub(crate) fn counts(view: &QuorumView, problems: &[Problem]) -> Counts {
+pub(crate) fn count_subjects(view: &QuorumView, problems: &[Problem]) -> Counts {
     let vendors: BTreeSet<_> = view.personas.iter().map(|agent| &agent.vendor).collect();
-    let mut counts = Counts { vendors: count(vendors.len()), ..Counts::default() };
+    let mut counts = Counts { vendors: saturating_u32(vendors.len()), ..Counts::default() };
 
     for subject in &view.subjects {
-        let found = health::assess(view, subject);
-        if found.is_declared_stopped(subject) {
+        let assessment = health::assess(view, subject);
+        if assessment.is_declared_stopped(subject) {
             continue;
         }
-        let works = found.health == Health::Ok;
+        let works = assessment.health == Health::Ok;
         let is_recovering = works && is_recovering(subject, problems);
 
         counts.subjects += 1;
@@ -28,7 +28,7 @@ pub(crate) fn counts(view: &QuorumView, problems: &[Problem]) -> Counts {
         if subject.kind == KindName::Persona {
             counts.personas += 1;
             counts.personas_ok += u32::from(works);
-            counts.personas_down += u32::from(found.is_down());
+            counts.personas_down += u32::from(assessment.is_down());
         }
     }
     counts
@@ -40,11 +40,13 @@ fn is_recovering(subject: &SubjectView, problems: &[Problem]) -> bool {
 
     matches!(subject.state, Known(Settling | Unconfirmed | Reconciling))
         || subject.is_out_of_repairs()
-        || problems.iter().any(|it| it.kind == Kind::Recovering && it.subject.as_ref() == Some(&subject.name))
+        || problems
+            .iter()
+            .any(|problem| problem.kind == ProblemKind::Recovering && problem.subject.as_ref() == Some(&subject.name))
 }
 
-pub(crate) fn decide(overview: &Overview) -> Headline {
-    let Overview { view, problems, .. } = overview;
+pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
+    let NodeOverview { view, problems, .. } = overview;
     let headline = |tone: &str, title: &str, text: &str| Headline {
         tone: tone.to_owned(),
         title: title.to_owned(),
@@ -53,11 +55,11 @@ pub(crate) fn decide(overview: &Overview) -> Headline {
     let unknown = Problem::default();
     let worst = problems.first().unwrap_or(&unknown);
 
-    if worst.kind == Kind::WardenDown {
+    if worst.kind == ProblemKind::WardenDown {
         let next_step = worst.next_step.as_deref().unwrap_or_default();
         headline("error", "Warden unreachable: nothing is repaired", next_step)
     } else if overview.is_starting() {
-        let start = problems.iter().find(|problem| problem.kind == Kind::Starting);
+        let start = problems.iter().find(|problem| problem.kind == ProblemKind::Starting);
         headline("starting", "Starting", &start.unwrap_or(worst).text)
     } else if view.status == Status::Healthy {
         headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
@@ -69,21 +71,25 @@ pub(crate) fn decide(overview: &Overview) -> Headline {
     } else {
         let shown = problems.iter().map(Problem::shown_severity).max().unwrap_or_default();
         let tone = if overview.has_no_working_persona() { Severity::Error } else { shown };
-        headline(tone.as_str(), &title(worst, problems), &of_degraded(overview))
+        headline(tone.as_str(), &degraded_title(worst, problems), &degraded_text(overview))
     }
 }
 
-/// The text of a [`Kind::Repair`] problem calls its subject healthy, so the open page or the repair takes its place.
-fn title(worst: &Problem, problems: &[Problem]) -> String {
-    let is_its_page = |it: &&Problem| it.kind == Kind::Recovering && it.subject == worst.subject;
-    let shown = problems.iter().find(is_its_page).filter(|_| worst.kind == Kind::Repair).unwrap_or(worst);
-    notes(shown).next().unwrap_or_default()
+/// The title of a degraded node, which states its worst problem.
+///
+/// The text of a [`ProblemKind::Repair`] problem calls its subject healthy, so the open page or the repair is shown
+/// instead.
+fn degraded_title(worst: &Problem, problems: &[Problem]) -> String {
+    let is_its_page = |problem: &&Problem| problem.kind == ProblemKind::Recovering && problem.subject == worst.subject;
+    let shown =
+        if worst.kind == ProblemKind::Repair { problems.iter().find(is_its_page).unwrap_or(worst) } else { worst };
+    problem_notes(shown).next().unwrap_or_default()
 }
 
-fn of_degraded(overview: &Overview) -> String {
+fn degraded_text(overview: &NodeOverview) -> String {
     let more = match overview.problems.iter().filter(|problem| problem.severity > Severity::Notice).count() {
         0 | 1 => String::new(),
         problems => format!(" There are {problems} problems."),
     };
-    format!("Degraded: {}.{more}", overview.totals())
+    format!("Degraded: {}.{more}", overview.totals_text())
 }

@@ -2,21 +2,21 @@
 //!
 //! 1. The first line says what is wrong, and quotes as much of the error as fits.
 //! 2. Then follow the evidence, the repairs, the [steps] and the cause's name. Fields that add nothing are left out.
-//! 3. If that makes more than [`MAX_LINES`], the lines before the steps are joined. No step is ever left out, because it
-//!    may warn of another. So advice with many commands takes more lines.
+//! 3. If that makes more than [`MAX_LINES`], the lines before the steps are joined. No step is ever left out, because
+//!    it may warn of another. So advice with many commands takes more lines.
 
-use super::{Field, PageText, SEPARATOR, markup, steps};
+use super::{PageField, PageText, SEPARATOR, markup, steps};
 use crate::attention::Attention;
-use crate::response::{self, Label};
+use crate::response::{self, LineLabel};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_untrusted as untrusted;
 
 /// The longest first line, in characters.
-const MAX_FIRST_LINE: usize = 100;
-/// The lines after the first.
+const MAX_FIRST_LINE_CHARS: usize = 100;
+/// The most lines after the first.
 const MAX_LINES: usize = 5;
-/// A shorter start of an error, or of a headline, says nothing. In characters.
-const MIN_START: usize = 20;
+/// An error or a headline is not cut to fewer characters than this, because it would then say nothing.
+const MIN_PREFIX_CHARS: usize = 20;
 
 /// The parts of an outage's headline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,11 @@ pub struct HeadlineParts {
     pub(super) state: String,
     pub(super) why: Option<String>,
     /// The rest, such as the error.
-    pub(super) fields: Vec<Field>,
+    pub(super) fields: Vec<PageField>,
 }
 
 #[derive(Clone, Copy)]
-pub struct Layout<'a> {
+pub struct PageLayout<'a> {
     /// What precedes the headline, such as the node's name.
     pub start: &'a str,
     pub cause: Option<PageCause>,
@@ -38,74 +38,79 @@ pub struct Layout<'a> {
     pub makes_links: bool,
 }
 
-impl Layout<'_> {
-    fn harmless(self, text: &str) -> String {
+impl PageLayout<'_> {
+    fn sanitize(self, text: &str) -> String {
         let text = untrusted::printable(text);
         if self.makes_links { untrusted::inert(&text) } else { text }
     }
 
-    fn line(self, Field { label, text }: &Field) -> String {
-        self.harmless(&format!("{label}: {text}"))
+    fn field_line(self, PageField { label, text }: &PageField) -> String {
+        self.sanitize(&format!("{label}: {text}"))
     }
 
-    /// Our own advice keeps its addresses, so that it can be copied. What it quotes does not.
-    fn steps(self, label: Option<&str>, advice: &str) -> Vec<String> {
-        steps::lines(label, &markup::map_quotes(advice, |quote| self.harmless(quote)))
+    /// Lays `advice` out in lines. Only the quotations in it are sanitised, so that our own addresses can be copied.
+    fn step_lines(self, label: Option<&str>, advice: &str) -> Vec<String> {
+        steps::advice_lines(label, &markup::map_quotes(advice, |quote| self.sanitize(quote)))
     }
 
-    /// A first line that no other line completes.
+    /// Formats `headline` as a first line that stands alone. What does not fit is cut off.
     pub fn single_line(self, headline: &str) -> String {
-        shortened(&format!("{}{}", self.start, self.harmless(headline)), MAX_FIRST_LINE)
+        truncate_with_ellipsis(&format!("{}{}", self.start, self.sanitize(headline)), MAX_FIRST_LINE_CHARS)
     }
 
     /// A resolved notice, which is one line of any length.
-    pub fn resolved(self, text: &PageText) -> String {
-        let fields = text.fields.iter().map(|field| format!(". {}", self.line(field)));
-        format!("{}{}{}", self.start, self.harmless(&text.headline), fields.collect::<String>())
+    pub fn resolved_line(self, text: &PageText) -> String {
+        let fields = text.fields.iter().map(|field| format!(". {}", self.field_line(field)));
+        format!("{}{}{}", self.start, self.sanitize(&text.headline), fields.collect::<String>())
     }
 
     /// The lines of the models' answers, which are stored as joined fields.
-    pub fn diagnosis(self, diagnosis: &str) -> impl Iterator<Item = String> {
+    pub fn diagnosis_lines(self, diagnosis: &str) -> impl Iterator<Item = String> {
         diagnosis.split(SEPARATOR).flat_map(move |field| {
-            if markup::commands(field).is_empty() { vec![self.harmless(field)] } else { self.steps(None, field) }
+            if markup::command_ranges(field).is_empty() {
+                vec![self.sanitize(field)]
+            } else {
+                self.step_lines(None, field)
+            }
         })
     }
 }
 
 impl PageText {
-    pub fn lines(&self, layout: Layout<'_>) -> Vec<String> {
-        let (headline, fields) = self.parts_or_whole(layout.cause);
+    /// Lays the page out in lines, by the rules at the top of this module.
+    pub fn lines(&self, layout: PageLayout<'_>) -> Vec<String> {
+        let (headline, fields) = self.headline_and_fields(layout.cause);
         let find = |label: &str| fields.iter().find(|field| field.label == label);
-        let error = find(Label::Error.as_str()).or(find(Label::LastLine.as_str()));
+        let error = find(LineLabel::Error.as_str()).or(find(LineLabel::LastLine.as_str()));
         let has_why = self.parts.as_ref().is_some_and(|parts| parts.why.is_some());
         let (first, mut evidence) = first_line(layout, &headline, if has_why { ", " } else { ": " }, error);
 
         let mut steps = Vec::new();
         let mut last_steps = Vec::new();
-        let mut repairs = Vec::from_iter(repair_line(find(Label::Tried.as_str()), find(Field::REPAIR), layout));
+        let mut repairs = Vec::from_iter(repair_line(find(LineLabel::Tried.as_str()), find(PageField::REPAIR), layout));
         for field in fields.iter().filter(|field| Some(*field) != error) {
-            match (Label::from_word(&field.label), field.label.as_str()) {
-                (Some(Label::NextStep), _) => steps.extend(layout.steps(Some("Next"), &field.text)),
-                (Some(Label::WayBack), label) | (_, label @ (Field::RUNBOOK | Field::ACK)) => {
-                    last_steps.extend(layout.steps(Some(label), &field.text));
+            match (LineLabel::from_word(&field.label), field.label.as_str()) {
+                (Some(LineLabel::NextStep), _) => steps.extend(layout.step_lines(Some("Next"), &field.text)),
+                (Some(LineLabel::WayBack), label) | (_, label @ (PageField::RUNBOOK | PageField::ACK)) => {
+                    last_steps.extend(layout.step_lines(Some(label), &field.text));
                 }
-                (Some(Label::Action), _) if asks_for_person(field) => {}
-                (Some(Label::Action), _) => repairs.push(layout.line(field)),
-                (Some(Label::Tried), _) | (_, Field::REPAIR | Field::NOTICED) => {}
-                (Some(Label::Exit | Label::Ticks), _) if error.is_some() => {}
+                (Some(LineLabel::Action), _) if asks_for_person(field) => {}
+                (Some(LineLabel::Action), _) => repairs.push(layout.field_line(field)),
+                (Some(LineLabel::Tried), _) | (_, PageField::REPAIR | PageField::NOTICED) => {}
+                (Some(LineLabel::Exit | LineLabel::Ticks), _) if error.is_some() => {}
                 // The headline of an outage has its length, and a first page follows the start closely.
-                (Some(Label::Since), _) if self.outage.is_some() || !layout.is_reminder => {}
-                _ => evidence.push(layout.line(field)),
+                (Some(LineLabel::Since), _) if self.outage.is_some() || !layout.is_reminder => {}
+                _ => evidence.push(layout.field_line(field)),
             }
         }
         steps.extend(last_steps);
 
         let cause = layout.cause.map(|cause| format!("Cause: {cause}"));
-        [vec![first], arranged(evidence, repairs, steps, cause)].concat()
+        [vec![first], arrange_lines(evidence, repairs, steps, cause)].concat()
     }
 
     /// The headline without its error, and all fields.
-    fn parts_or_whole(&self, cause: Option<PageCause>) -> (String, Vec<Field>) {
+    fn headline_and_fields(&self, cause: Option<PageCause>) -> (String, Vec<PageField>) {
         if let Some(HeadlineParts { state, why, fields }) = &self.parts {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             return (format!("{state}{why}"), [&fields[..], &self.fields].concat());
@@ -115,90 +120,105 @@ impl PageText {
         if cause.is_some_and(|cause| PageCause::FLEET_ALERTS.contains(&cause))
             && let Some((alert, advice)) = self.headline.split_once(". ")
         {
-            return (alert.to_owned(), [&[Field::new(Label::NextStep.as_str(), advice)], &self.fields[..]].concat());
+            return (
+                alert.to_owned(),
+                [&[PageField::new(LineLabel::NextStep.as_str(), advice)], &self.fields[..]].concat(),
+            );
         }
         (self.headline.clone(), self.fields.clone())
     }
 }
 
-fn asks_for_person(action: &Field) -> bool {
+fn asks_for_person(action: &PageField) -> bool {
     [Attention::Needed, Attention::IfItLasts].iter().any(|attention| attention.text() == action.text)
 }
 
-fn repair_line(tried: Option<&Field>, repair: Option<&Field>, layout: Layout<'_>) -> Option<String> {
+fn repair_line(tried: Option<&PageField>, repair: Option<&PageField>, layout: PageLayout<'_>) -> Option<String> {
     match (tried.filter(|tried| tried.text != response::NOTHING_TRIED), repair) {
-        (Some(tried), Some(repair)) => Some(format!("{}; {}", layout.line(tried), layout.harmless(&repair.text))),
-        (tried, repair) => tried.or(repair).map(|field| layout.line(field)),
+        (Some(tried), Some(repair)) => Some(format!("{}; {}", layout.field_line(tried), layout.sanitize(&repair.text))),
+        (tried, repair) => tried.or(repair).map(|field| layout.field_line(field)),
     }
 }
 
-/// The first line, and the lines for what does not fit into it. `joint` precedes the error.
-fn first_line(layout: Layout<'_>, headline: &str, joint: &str, error: Option<&Field>) -> (String, Vec<String>) {
-    let headline = layout.harmless(headline);
-    let space = MAX_FIRST_LINE.saturating_sub(length(layout.start));
-    let quote = error.map(|error| {
-        let kind = if error.label == Label::LastLine.as_str() { "last line " } else { "" };
-        format!("{joint}{kind}{}", layout.harmless(&error.text))
-    });
-    let quote = quote.unwrap_or_default();
+/// The first line, and the lines for what does not fit into it. `separator` precedes the error.
+fn first_line(
+    layout: PageLayout<'_>,
+    headline: &str,
+    separator: &str,
+    error: Option<&PageField>,
+) -> (String, Vec<String>) {
+    let headline = layout.sanitize(headline);
+    let space = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(layout.start));
+    let quote = match error {
+        Some(error) => {
+            let kind = if error.label == LineLabel::LastLine.as_str() { "last line " } else { "" };
+            format!("{separator}{kind}{}", layout.sanitize(&error.text))
+        }
+        None => String::new(),
+    };
 
-    let beside_quote = space.saturating_sub(length(&quote).min(MIN_START));
-    let (shown, rest) = split_at_clause(&headline, beside_quote)
+    let space_with_quote = space.saturating_sub(char_count(&quote).min(MIN_PREFIX_CHARS));
+    let (shown, rest) = split_at_clause(&headline, space_with_quote)
         .or_else(|| split_at_clause(&headline, space))
         .unwrap_or_else(|| split_at_word(&headline, space));
     let mut below = Vec::from_iter(rest.map(|rest| format!("Detail: {rest}")));
 
     let mut first = format!("{}{shown}", layout.start);
-    let left = MAX_FIRST_LINE.saturating_sub(length(&first));
-    if length(&quote) <= left {
+    let left = MAX_FIRST_LINE_CHARS.saturating_sub(char_count(&first));
+    if char_count(&quote) <= left {
         return (first + &quote, below);
     }
-    if left >= MIN_START {
-        first += &format!("{}\"", shortened(&quote, left - 1));
+    if left >= MIN_PREFIX_CHARS {
+        first += &format!("{}\"", truncate_with_ellipsis(&quote, left - 1));
     }
-    below.extend(error.map(|error| layout.line(error)));
+    below.extend(error.map(|error| layout.field_line(error)));
     (first, below)
 }
 
 /// The longest run of whole clauses that has at most `max` characters, and the rest.
 fn split_at_clause(text: &str, max: usize) -> Option<(String, Option<String>)> {
-    if length(text) <= max {
+    if char_count(text) <= max {
         return Some((text.to_owned(), None));
     }
 
-    let fits = |end: &usize| (MIN_START..=max).contains(&length(&text[..*end]));
+    let fits = |end: &usize| (MIN_PREFIX_CHARS..=max).contains(&char_count(&text[..*end]));
     let end = markup::clause_ends(text).filter(fits).last()?;
     let (clauses, rest) = text.split_at(end);
-    let rest = rest.strip_prefix(", ").map_or(rest[1..].trim_start().to_owned(), |rest| format!("…{rest}"));
+    let rest = match rest.strip_prefix(", ") {
+        Some(rest) => format!("…{rest}"),
+        None => rest[1..].trim_start().to_owned(),
+    };
     Some((clauses.to_owned(), Some(rest)))
 }
 
+/// Splits `text` between words, so that the first part has at most `max` characters. Ellipses mark the split.
 fn split_at_word(text: &str, max: usize) -> (String, Option<String>) {
     let limit = text.char_indices().nth(max.saturating_sub(1)).map_or(text.len(), |(at, _)| at);
-    let end = text[..limit].rfind(' ').filter(|end| *end >= MIN_START).unwrap_or(limit);
+    let end = text[..limit].rfind(' ').filter(|end| *end >= MIN_PREFIX_CHARS).unwrap_or(limit);
     (format!("{}…", &text[..end]), Some(format!("…{}", text[end..].trim_start())))
 }
 
-fn arranged(
+/// Puts the lines after the first in order, and joins those before the steps if there are more than [`MAX_LINES`].
+fn arrange_lines(
     mut evidence: Vec<String>,
     mut repairs: Vec<String>,
     steps: Vec<String>,
     mut cause: Option<String>,
 ) -> Vec<String> {
     let space = MAX_LINES.saturating_sub(steps.len() + usize::from(cause.is_some()));
-    join_beyond(&mut evidence, space.saturating_sub(repairs.len()));
-    join_beyond(&mut repairs, space.saturating_sub(evidence.len()));
+    join_excess_lines(&mut evidence, space.saturating_sub(repairs.len()));
+    join_excess_lines(&mut repairs, space.saturating_sub(evidence.len()));
 
     let mut lines = [evidence, repairs].concat();
     if lines.len() > space {
         lines.extend(cause.take());
-        join_beyond(&mut lines, MAX_LINES.saturating_sub(steps.len()));
+        join_excess_lines(&mut lines, MAX_LINES.saturating_sub(steps.len()));
     }
     lines.into_iter().chain(steps).chain(cause).collect()
 }
 
-/// Joins the last lines, so that `max` are left, or one.
-fn join_beyond(lines: &mut Vec<String>, max: usize) {
+/// Joins the last lines into one, so that at most `max` lines are left. A `max` of zero counts as one.
+fn join_excess_lines(lines: &mut Vec<String>, max: usize) {
     let last = max.max(1) - 1;
     if lines.len() > last {
         let joined = lines.split_off(last).join("; ");
@@ -206,13 +226,13 @@ fn join_beyond(lines: &mut Vec<String>, max: usize) {
     }
 }
 
-fn shortened(text: &str, max: usize) -> String {
-    if length(text) <= max {
+fn truncate_with_ellipsis(text: &str, max: usize) -> String {
+    if char_count(text) <= max {
         return text.to_owned();
     }
     text.chars().take(max - 1).chain(['…']).collect()
 }
 
-fn length(text: &str) -> usize {
+fn char_count(text: &str) -> usize {
     text.chars().count()
 }

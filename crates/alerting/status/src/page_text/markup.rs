@@ -1,9 +1,9 @@
-//! Finds the commands and clauses in a field. Outside text stands in double quotes, and nothing in it counts.
+//! Finds the commands and clauses in a field. Untrusted text stands in double quotes, and is not searched.
 
 use std::ops::Range;
 
 /// The characters outside quotes and backticks, with their positions. The backticks themselves are among them.
-fn own_characters(text: &str) -> impl Iterator<Item = (usize, char)> {
+fn unquoted_characters(text: &str) -> impl Iterator<Item = (usize, char)> {
     let mut opened_by = None;
     let mut is_escaped = false;
 
@@ -21,23 +21,25 @@ fn own_characters(text: &str) -> impl Iterator<Item = (usize, char)> {
 }
 
 /// The positions of the commands, with their backticks.
-pub(super) fn commands(text: &str) -> Vec<Range<usize>> {
-    let backticks: Vec<_> = own_characters(text).filter(|(_, it)| *it == '`').map(|(at, _)| at).collect();
+pub(super) fn command_ranges(text: &str) -> Vec<Range<usize>> {
+    let backticks: Vec<_> =
+        unquoted_characters(text).filter(|(_, character)| *character == '`').map(|(at, _)| at).collect();
     let spans = backticks.chunks_exact(2).map(|pair| pair[0]..pair[1] + 1);
     spans.filter(|span| is_command(&text[span.start + 1..span.end - 1])).collect()
 }
 
-/// Backticks also mark settings and paths. A command without arguments is typed sooner than it is copied.
+/// Whether text in backticks is a command that is worth copying, and not a setting or a path. A command without
+/// arguments does not count, because it is quicker to type.
 fn is_command(code: &str) -> bool {
     let Some((program, arguments)) = code.split_once(' ') else { return false };
     let is_setting = program.ends_with(':') || arguments.starts_with('=') || program.starts_with(['-', '[']);
     !is_setting
 }
 
-/// The positions of the punctuation marks that end a clause. None inside brackets does.
+/// The positions of the punctuation marks that end a clause. Marks inside brackets are skipped.
 pub(super) fn clause_ends(text: &str) -> impl Iterator<Item = usize> {
     let mut depth = 0_usize;
-    let marks = own_characters(text).filter(move |(_, character)| {
+    let marks = unquoted_characters(text).filter(move |(_, character)| {
         match character {
             '(' => depth += 1,
             ')' => depth = depth.saturating_sub(1),
@@ -53,7 +55,7 @@ pub(super) fn map_quotes(text: &str, change: impl Fn(&str) -> String) -> String 
     let mut changed = String::new();
     let mut done = 0;
 
-    for (at, character) in own_characters(text).chain([(text.len(), ' ')]) {
+    for (at, character) in unquoted_characters(text).chain([(text.len(), ' ')]) {
         let enclosed = &text[done..at];
         changed += &if enclosed.starts_with('"') { change(enclosed) } else { enclosed.to_owned() };
         done = text.len().min(at + character.len_utf8());

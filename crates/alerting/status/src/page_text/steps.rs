@@ -1,33 +1,35 @@
-//! Lays advice out so that each command ends a line, from where it can be copied. The words keep their order: those before
-//! a command are its label, and a sentence that goes on after it continues on the next line.
+//! Lays advice out so that each command ends a line, from where it can be copied. The words keep their order: those
+//! before a command are its label, and a sentence that goes on after it continues on the next line.
 
 use super::markup;
 use zeta_bft_untrusted as untrusted;
 
 /// Words that add nothing between a label and a command.
-const VERBS: [&str; 3] = ["See", "Run", "Read"];
-const CLAUSES: [&str; 2] = [", run", ", see"];
+const FILLER_VERBS: [&str; 3] = ["See", "Run", "Read"];
+const FILLER_ENDINGS: [&str; 2] = [", run", ", see"];
 
-/// `label` begins the first line.
-pub(super) fn lines(mut label: Option<&str>, advice: &str) -> Vec<String> {
+/// Splits `advice` into lines, so that each command ends one. `label` begins the first line.
+pub(super) fn advice_lines(mut label: Option<&str>, advice: &str) -> Vec<String> {
     let advice = untrusted::printable(advice);
     let mut lines = Vec::new();
     let mut done = 0;
 
-    for command in markup::commands(&advice) {
-        let words = introduction(&continuation(&advice[done..command.start], done == 0));
+    for command in markup::command_ranges(&advice) {
+        let words = command_label(&trim_continuation(&advice[done..command.start], done == 0));
         let code = &advice[command.start + 1..command.end - 1];
         lines.push(match label.take() {
-            Some(label) if words.is_empty() || VERBS.contains(&words.as_str()) => format!("{label}: {code}"),
+            Some(label) if words.is_empty() || FILLER_VERBS.contains(&words.as_str()) => format!("{label}: {code}"),
             Some(label) => format!("{label}: {words}: {code}"),
-            None if words.starts_with(|it: char| it.is_alphabetic() || it == '…') => format!("{words}: {code}"),
+            None if words.starts_with(|first: char| first.is_alphabetic() || first == '…') => {
+                format!("{words}: {code}")
+            }
             None if words.is_empty() => format!("And: {code}"),
             None => format!("Note: {words}: {code}"),
         });
         done = command.end;
     }
 
-    let rest = continuation(&advice[done..], done == 0);
+    let rest = trim_continuation(&advice[done..], done == 0);
     match label {
         _ if rest.is_empty() => {}
         None if rest.starts_with('…') => lines.push(rest),
@@ -36,8 +38,9 @@ pub(super) fn lines(mut label: Option<&str>, advice: &str) -> Vec<String> {
     lines
 }
 
-/// The `text` that follows a command, or that `is_start` of the advice.
-fn continuation(text: &str, is_start: bool) -> String {
+/// Makes the `text` after a command fit to begin a line: strips its punctuation, and marks a sentence that goes on with
+/// an ellipsis. If the text `is_start` of the advice, it is only trimmed.
+fn trim_continuation(text: &str, is_start: bool) -> String {
     if is_start {
         return text.trim().to_owned();
     }
@@ -50,8 +53,8 @@ fn continuation(text: &str, is_start: bool) -> String {
     }
 }
 
-/// The `words` before a command, as they read before a colon.
-fn introduction(words: &str) -> String {
+/// Turns the `words` before a command into a label, which reads well before a colon.
+fn command_label(words: &str) -> String {
     let words = match words.rsplit_once(" (").filter(|(_, inside)| !inside.contains(')')) {
         Some((outside, inside)) => format!("{outside}, {inside}"),
         None => words.to_owned(),
@@ -61,7 +64,7 @@ fn introduction(words: &str) -> String {
     }
 
     let words = words.trim_end_matches([':', ',', ' ']);
-    CLAUSES.iter().find_map(|clause| words.strip_suffix(clause)).unwrap_or(words).to_owned()
+    FILLER_ENDINGS.iter().find_map(|clause| words.strip_suffix(clause)).unwrap_or(words).to_owned()
 }
 
 #[cfg(test)]
@@ -83,7 +86,7 @@ mod tests {
             (r#"It says "x\" `rm -r /`. Y"."#, r#"Next: It says "x\" `rm -r /`. Y"."#),
             ("See `a b`. \"x\" fails, so run `c d`.", "Next: a b\nNote: \"x\" fails, so run: c d"),
         ] {
-            assert_eq!(lines(Some("Next"), advice).join("\n"), expected);
+            assert_eq!(advice_lines(Some("Next"), advice).join("\n"), expected);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Reports a boot that followed a crash or a power cut. A short gap passes the heartbeat's monitor unnoticed.
+//! Reports a boot that followed a crash or a power cut. The heartbeat's monitor does not notice a short gap.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use std::time::Duration;
 use zeta_bft_alerter::rules::DAY;
 use zeta_bft_core::protocol::types::Timestamp;
@@ -12,11 +12,13 @@ use zeta_bft_published::outages::Record;
 /// How long the boot is listed, from the warden's first start in it. The node stays healthy meanwhile.
 const LISTED_FOR: Duration = Duration::from_hours(1);
 
-pub fn problem(record: &Record, now: Timestamp) -> Option<Problem> {
+/// The notice about the latest unclean boot, until [`LISTED_FOR`] has passed.
+pub fn unclean_boot_problem(record: &Record, now: Timestamp) -> Option<Problem> {
     let (later_boots, boot) = record.boots.iter().rev().enumerate().find(|(_, boot)| boot.is_unclean)?;
     // `now` counts from the present boot, which may be a later, clean one.
     let earlier_by = Duration::from_millis(record.present_boot()?.at_ms.checked_sub(boot.at_ms)?);
-    if now + earlier_by >= Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR {
+    let listed_until = Timestamp::ZERO + Duration::from_millis(boot.noticed_after_ms) + LISTED_FOR;
+    if now + earlier_by >= listed_until {
         return None;
     }
 
@@ -29,8 +31,8 @@ pub fn problem(record: &Record, now: Timestamp) -> Option<Problem> {
     let text = format!("at {}, {}{times}", rfc3339_s(boot.at_ms / 1000), boot.text());
     let log = format!("journalctl -b -{} -e", later_boots + 1);
     let next_step = format!("Look for the cause in `{log}`. A power cut or a hard reset leaves no line there.");
-    let problem = Problem::new(Kind::UncleanBoot, Severity::Notice, text, next_step);
-    Some(problem.paged_as(PageCause::UncleanBoot).since(Some(boot.at_ms)))
+    let problem = Problem::new(ProblemKind::UncleanBoot, Severity::Notice, text, next_step);
+    Some(problem.with_page_cause(PageCause::UncleanBoot).with_start(Some(boot.at_ms)))
 }
 
 #[cfg(test)]
@@ -56,7 +58,7 @@ mod tests {
     }
 
     fn text(record: &Record, uptime_minutes: u64) -> Option<String> {
-        problem(record, Timestamp::ZERO + Duration::from_mins(uptime_minutes)).map(|problem| problem.text)
+        unclean_boot_problem(record, Timestamp::ZERO + Duration::from_mins(uptime_minutes)).map(|problem| problem.text)
     }
 
     #[test]
@@ -79,7 +81,7 @@ mod tests {
 
         assert!(text(&record, 56).unwrap().starts_with("at 1970-01-01T03:00:00Z"));
         assert_eq!(text(&record, 57), None);
-        let next_step = problem(&record, Timestamp::ZERO).unwrap().next_step.unwrap();
+        let next_step = unclean_boot_problem(&record, Timestamp::ZERO).unwrap().next_step.unwrap();
         assert!(next_step.contains("journalctl -b -2 -e"), "{next_step}");
     }
 

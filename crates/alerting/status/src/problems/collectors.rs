@@ -1,6 +1,6 @@
 //! Reports a collector that is needed and does not work. Only a fresh file from the collector shows that it works.
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use crate::site::unmask_step;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -17,12 +17,12 @@ const CHECKS_UNIT: &str = "zeta-bft-checks.service";
 pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
-struct Alive {
+struct AliveMarker {
     /// In nanoseconds of `CLOCK_BOOTTIME`.
     at: u64,
 }
 
-impl Dated for Alive {
+impl Dated for AliveMarker {
     const MAX_AGE: Duration = Duration::from_secs(20);
 
     fn date(&self) -> Timestamp {
@@ -30,35 +30,35 @@ impl Dated for Alive {
     }
 }
 
-fn alive_file(paths: &Paths) -> PolledFile<Alive> {
+fn alive_file(paths: &Paths) -> PolledFile<AliveMarker> {
     PolledFile::new(paths.run().join("checks/alive.json"), files::SMALL_FILE)
 }
 
 /// Tells the warden that the evidence service works.
 pub fn publish_checks_alive(paths: &Paths) -> io::Result<()> {
-    alive_file(paths).write(&Alive { at: clock::now().as_nanos() })
+    alive_file(paths).write(&AliveMarker { at: clock::now().as_nanos() })
 }
 
 /// Reports a silent evidence service. Call it only if the configuration needs that service.
-pub fn of_checks(node: &Node) -> Vec<Problem> {
+pub fn evidence_service_problems(node: &SurveyedNode) -> Vec<Problem> {
     if Manager::of(&node.paths) == Manager::Up || alive_file(&node.paths).read_fresh().is_ok() {
         return Vec::new();
     }
 
     let text = "the evidence service does not report, so runbooks cannot check as root or save a healthy state, and \
                 the models get no evidence";
-    vec![problem(CHECKS_UNIT, text.to_owned())]
+    vec![collector_problem(CHECKS_UNIT, text.to_owned())]
 }
 
 /// The problem of a k3s collector that has no valid report on `subject`.
-pub fn of_k3s(subject: &SubjectName) -> Problem {
+pub fn k3s_collector_problem(subject: &SubjectName) -> Problem {
     let text = format!(
         "the k3s collector does not report, so the log, key files, datastore and disks of {subject} are not seen"
     );
-    problem(K3S_UNIT, text)
+    collector_problem(K3S_UNIT, text)
 }
 
-fn problem(unit: &str, text: String) -> Problem {
+fn collector_problem(unit: &str, text: String) -> Problem {
     let restart = format!("run `systemctl restart {unit}`");
     let next_step = match unmask_step(&[unit]) {
         Some(unmask) => format!("To bring it back, {unmask}, then {restart}."),
@@ -66,6 +66,6 @@ fn problem(unit: &str, text: String) -> Problem {
     };
 
     // Both services restart with the warden.
-    let problem = Problem::new(Kind::CollectorDown, Severity::Error, text, next_step).normal_at_start(true);
+    let problem = Problem::new(ProblemKind::CollectorDown, Severity::Error, text, next_step).with_normal_at_start(true);
     Problem { key: Some(unit.to_owned()), ..problem }
 }

@@ -5,7 +5,7 @@ pub(super) mod runaway;
 pub mod space;
 pub mod users;
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
@@ -37,10 +37,11 @@ enum Shortage {
 }
 
 /// The full file systems that get a critical page. One may appear several times.
-pub fn full(paths: &Paths) -> impl Iterator<Item = FullDisk> {
-    paged_directories(paths).into_iter().filter_map(FullDisk::at)
+pub fn find_full_disks(paths: &Paths) -> impl Iterator<Item = FullDisk> {
+    paged_directories(paths).into_iter().filter_map(FullDisk::detect)
 }
 
+/// The directories whose file systems get a critical page when they are full.
 fn paged_directories(paths: &Paths) -> Vec<&Path> {
     let mut directories = vec![paths.state()];
     if Manager::of(paths) == Manager::Systemd {
@@ -49,15 +50,15 @@ fn paged_directories(paths: &Paths) -> Vec<&Path> {
     directories
 }
 
-pub(super) fn problems(node: &Node) -> Vec<Problem> {
+pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let by_mount_point: BTreeMap<_, _> =
-        full(&node.paths).map(|disk| (disk.mount_point.clone(), disk.problem())).collect();
+        find_full_disks(&node.paths).map(|disk| (disk.mount_point.clone(), disk.to_problem())).collect();
     by_mount_point.into_values().chain(growth::problems(node)).collect()
 }
 
 impl FullDisk {
     /// The file system that holds `directory`, if it is full. `None` also if it cannot be examined.
-    pub fn at(directory: &Path) -> Option<Self> {
+    pub fn detect(directory: &Path) -> Option<Self> {
         let stats = rustix::fs::statvfs(directory).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
         let available = bytes(stats.f_bavail);
@@ -84,10 +85,10 @@ impl FullDisk {
         self.mount_point.display().to_string()
     }
 
-    fn problem(&self) -> Problem {
+    fn to_problem(&self) -> Problem {
         Problem {
             key: Some(self.key()),
-            ..Problem::new(Kind::Disk, Severity::Error, self.to_string(), self.next_step())
+            ..Problem::new(ProblemKind::Disk, Severity::Error, self.to_string(), self.next_step())
         }
     }
 }
@@ -125,7 +126,8 @@ pub fn free_inodes_step(mount_point: &Path) -> String {
     )
 }
 
-/// A `total` of zero means that the file system has no such limit.
+/// Whether `available` is below both `minimum` and [`MIN_FREE_PERCENT`] of `total`. A `total` of zero means that the
+/// file system has no such limit.
 fn is_exhausted(available: u64, total: u64, minimum: u64) -> bool {
     available < minimum && available * 100 < total.saturating_mul(MIN_FREE_PERCENT)
 }

@@ -1,16 +1,18 @@
 //! Reports an executor that is unreachable or does not stay up.
 
-use super::{Kind, Node, Problem, Severity};
-use crate::site::executor_down;
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
+use crate::site::executor_down_advice;
 use zeta_bft_core::protocol::policy::Mode;
 
+/// The problem of an executor that cannot run repairs, if the node is in act mode.
+///
 /// `is_failing` says that systemd cannot keep the executor running.
-pub fn problem(node: &Node, is_failing: bool) -> Option<Problem> {
+pub fn executor_problem(node: &SurveyedNode, is_failing: bool) -> Option<Problem> {
     if node.policy.mode != Mode::Act {
         return None;
     }
 
-    let (state, next_step) = match executor_down(&node.paths) {
+    let (state, next_step) = match executor_down_advice(&node.paths) {
         Some(next_step) => ("is stopped", next_step),
         None if is_failing => {
             let next_step = "Fix the cause (see `journalctl -u zeta-bft-hand`), then run \
@@ -20,5 +22,5 @@ pub fn problem(node: &Node, is_failing: bool) -> Option<Problem> {
         None => return None,
     };
     let text = format!("the executor {state}, so nothing is repaired");
-    Some(Problem::new(Kind::ExecutorDown, Severity::Error, text, next_step))
+    Some(Problem::new(ProblemKind::ExecutorDown, Severity::Error, text, next_step))
 }

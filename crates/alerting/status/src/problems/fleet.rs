@@ -3,7 +3,7 @@
 //! They are warnings, and do not page from the list. The fleet process reports its alerts, because it knows about
 //! fleet holds and about the pages of other nodes.
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub static ALARM_ADVICE: LazyLock<String> = LazyLock::new(|| {
 pub const UNREACHABLE_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` on the members; a majority must be up. \
      If they are, `journalctl -u zeta-bft-fleet` on this node has the error.";
 pub const BREAKER_ADVICE: &str = "Fix the cause that the failing nodes share, then run `zeta-bft fleet resume`.";
-pub const SILENT_ADVICE: &str = "Check the machine, its clock and `systemctl status zeta-bft-fleet` there.";
+pub const SILENT_NODE_ADVICE: &str = "Check the machine, its clock and `systemctl status zeta-bft-fleet` there.";
 pub const SLOT_ADVICE: &str = "The slot is freed once k3s is healthy there. If that machine is off, run \
      `zeta-bft fleet unlock --reason TEXT`.";
 pub(crate) const SILENT_PROCESS: &str = "the fleet process is silent, so a running k3s cannot be restarted";
@@ -91,35 +91,40 @@ impl MemberDown {
     }
 }
 
-pub(super) fn problems(node: &Node) -> Option<Problem> {
+pub(super) fn member_down_problem(node: &SurveyedNode) -> Option<Problem> {
     let fault = MemberDown::read(&node.paths)?.fault;
     let text = format!("this node's member of the fleet's etcd is down: {}", fault.describe());
-    Some(problem(PageCause::FleetEtcdMember, text, fault.next_step()))
+    Some(fleet_problem(PageCause::FleetEtcdMember, text, fault.next_step()))
 }
 
-/// The problems that stop, or may soon stop, this node from getting a slot. Those that are already `listed` are left out.
-pub(crate) fn of_reports(facts: &Facts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+/// The problems that stop, or may soon stop, this node from getting a slot, according to the fleet process's reports.
+/// Those that are already `listed` are left out.
+pub(crate) fn reported_problems(facts: &Facts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
     let Some(fleet) = &facts.fleet else { return Vec::new() };
-    let problem = |alert, text: &str| problem(alert, text.to_owned(), next_step(alert, on_systemd));
+    let problem = |alert, text: &str| fleet_problem(alert, text.to_owned(), next_step(alert, on_systemd));
     if facts.at >= fleet.reported_at + DEGRADED_AFTER {
         return vec![problem(PageCause::FleetProcess, SILENT_PROCESS)];
     }
 
-    let unreachable = (facts.at >= fleet.reachable_at + DEGRADED_AFTER).then(|| {
-        problem(PageCause::FleetUnreachable, "the fleet's etcd cannot be used, so a running k3s cannot be restarted")
-    });
+    let mut problems = Vec::new();
+    if facts.at >= fleet.reachable_at + DEGRADED_AFTER {
+        let text = "the fleet's etcd cannot be used, so a running k3s cannot be restarted";
+        problems.push(problem(PageCause::FleetUnreachable, text));
+    }
+
     let serious = fleet.alerts.iter().filter(|alert| {
         matches!(alert.cause, PageCause::FleetBreaker | PageCause::FleetEtcdMember | PageCause::FleetEtcdAlarm)
     });
-    let alerts = serious.map(|alert| problem(alert.cause, &alert.text).since(alert.since_ms));
+    problems.extend(serious.map(|alert| problem(alert.cause, &alert.text).with_start(alert.since_ms)));
 
     let is_listed = |new: &Problem| listed.iter().any(|old| old.kind == new.kind && old.key == new.key);
-    unreachable.into_iter().chain(alerts).filter(|problem| !is_listed(problem)).collect()
+    problems.retain(|problem| !is_listed(problem));
+    problems
 }
 
-fn problem(alert: PageCause, text: String, next_step: &str) -> Problem {
+fn fleet_problem(alert: PageCause, text: String, next_step: &str) -> Problem {
     let key = (alert != PageCause::FleetProcess).then(|| alert.to_string());
-    Problem { key, ..Problem::new(Kind::Fleet, Severity::Warning, text, next_step) }
+    Problem { key, ..Problem::new(ProblemKind::Fleet, Severity::Warning, text, next_step) }
 }
 
 fn next_step(alert: PageCause, on_systemd: bool) -> &'static str {

@@ -1,7 +1,7 @@
 //! Warns of a timer's job that counts as working, but does not start or does not end.
 
-use super::{Kind, Problem, Severity};
-use crate::site::Site;
+use super::{Problem, ProblemKind, Severity};
+use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
@@ -9,23 +9,29 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
 use zeta_bft_settings::platform::platform;
 
-/// `starts` has the problems that the alerter knows. Such a warning stays until the job is seen to work.
+/// One warning for each job that no longer starts or does not end.
+///
+/// `starts` has the problems that the alerter knows. Those stay listed until the job is seen to work.
 pub(crate) fn problems(
     facts: &Facts,
     starts: &BTreeMap<Topic, u64>,
-    site: &Site,
+    site: &LocalSetup,
     unix_ms: impl Fn(Timestamp) -> u64,
 ) -> Vec<Problem> {
-    let of_job = |job: &SubjectFacts| {
+    let job_problem = |job: &SubjectFacts| {
         let trouble = job.runs.job_trouble();
-        let problem = (trouble.is_some() || job.runs.is_job_in_doubt()).then(|| problem(job, trouble, site))?;
-        let problem = problem.since(job.runs.trouble_since().map(&unix_ms));
-        (trouble.is_some() || starts.contains_key(&problem.listed()?.topic)).then_some(problem)
+        if trouble.is_none() && !job.runs.is_job_in_doubt() {
+            return None;
+        }
+
+        let problem = stalled_job_problem(job, trouble, site).with_start(job.runs.trouble_since().map(&unix_ms));
+        let is_listed = trouble.is_some() || starts.contains_key(&problem.to_listed()?.topic);
+        is_listed.then_some(problem)
     };
-    facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(of_job).collect()
+    facts.subjects.iter().filter(|job| job.health.is_up()).filter_map(job_problem).collect()
 }
 
-fn problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &Site) -> Problem {
+fn stalled_job_problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &LocalSetup) -> Problem {
     let name = job.name.as_str();
     let unit = site.unit(name).unwrap_or(name);
 
@@ -47,7 +53,7 @@ fn problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &Site) -> Pro
             format!(
                 "{name}'s job has been running for over an hour with no time limit; further runs are skipped until it ends"
             ),
-            format!("See `journalctl -u {unit}`. {}", for_long_run(name, unit, *limit)),
+            format!("See `journalctl -u {unit}`. {}", long_run_advice(name, unit, *limit)),
         ),
         None => (
             format!("{name}'s job hung or no longer ran, and is not yet seen to run regularly again"),
@@ -57,10 +63,13 @@ fn problem(job: &SubjectFacts, trouble: Option<&JobTrouble>, site: &Site) -> Pro
             ),
         ),
     };
-    Problem { is_explained: true, ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step).about(name) }
+    Problem {
+        is_explained: true,
+        ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_subject(name)
+    }
 }
 
-fn for_long_run(name: &str, unit: &str, limit: RunLimit) -> String {
+fn long_run_advice(name: &str, unit: &str, limit: RunLimit) -> String {
     let stop = format!("To end this run, run `systemctl stop {unit}`. If a run may take this long, set its");
     match limit {
         RunLimit::Start => format!("{stop} TimeoutStartSec=."),

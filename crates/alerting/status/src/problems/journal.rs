@@ -1,6 +1,6 @@
 //! Reports a journal whose file is gone, and says how to get one back.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
@@ -11,7 +11,7 @@ use zeta_bft_settings::manual;
 /// Reports that `open`, the file to which this process appends, is no longer the one at the journal's path.
 ///
 /// The records can still be read through `/proc` until the process exits.
-pub fn of_open_file(paths: &Paths, open: &File) -> Option<Problem> {
+pub fn lost_file_problem(paths: &Paths, open: &File) -> Option<Problem> {
     let path = paths.journal();
     let ours = open.metadata().ok()?;
     let is_lost = match path.metadata() {
@@ -40,11 +40,11 @@ pub fn of_open_file(paths: &Paths, open: &File) -> Option<Problem> {
     let text = format!(
         "the journal {path} was deleted or replaced; the repair history, budgets and holds are lost when the warden exits"
     );
-    Some(Problem::new(Kind::JournalLost, Severity::Error, text, next_step))
+    Some(Problem::new(ProblemKind::JournalLost, Severity::Error, text, next_step))
 }
 
 /// The next step if the warden cannot start because it has no journal.
-pub fn replace_step(paths: &Paths) -> String {
+pub fn missing_journal_advice(paths: &Paths) -> String {
     const RESETS: &str = "Without one, start a new journal, which resets budgets, holds and quarantines";
     let restore = format!("Restore the journal from a backup; see {}.", manual::page("recovery.md"));
     let old = format!("{}* {}", paths.roster().display(), paths.warden_key().display());

@@ -1,31 +1,33 @@
-//! Lists the agents' warnings about units that are no subjects, and about disks. They leave the node healthy.
+//! Lists the agents' warnings about units that are not subjects, and about disks. They leave the node healthy.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use std::path::Path;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::permissions::shell_word;
 use zeta_bft_published::warnings::Warning;
 
 /// How much of the list of failed units fits into a page beside its next step.
-const MAX_LIST: usize = 1000;
+const MAX_UNIT_LIST_BYTES: usize = 1000;
 
-/// Something that a page about a subject's outage says.
+/// An open page about a subject's outage, which may already explain a failed unit.
 pub(crate) struct OpenPage<'a> {
     pub subject: &'a str,
     /// The unit whose failure the page gives as the cause.
     pub failed_unit: Option<&'a str>,
 }
 
-/// `others` are the problems that were found otherwise.
+/// Turns the agents' warnings into problems. It leaves out a disk that one of the `others` already reports, and a unit
+/// that one of the open `pages` explains.
 pub(crate) fn problems(warnings: &[(PageCause, Warning)], others: &[Problem], pages: &[OpenPage<'_>]) -> Vec<Problem> {
-    let of = |wanted| warnings.iter().filter(move |(cause, _)| *cause == wanted).map(|(_, warning)| warning);
-    let disks = of(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
-    let units: Vec<_> = of(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|it| it.explains(unit))).collect();
+    let with_cause = |wanted| warnings.iter().filter(move |(cause, _)| *cause == wanted).map(|(_, warning)| warning);
+    let disks = with_cause(PageCause::DiskLow).filter(|disk| !others.iter().any(|other| is_about_disk(other, disk)));
+    let units: Vec<_> =
+        with_cause(PageCause::UnitFailed).filter(|unit| !pages.iter().any(|page| page.explains(unit))).collect();
 
-    let low = disks.map(|disk| disk_problem(Kind::DiskLow, disk).paged_as(PageCause::DiskLow));
-    let read_only = of(PageCause::DiskReadOnly)
-        .map(|disk| disk_problem(Kind::DiskReadOnly, disk).paged_as(PageCause::DiskReadOnly));
-    low.chain(read_only).chain(of_units(&units)).collect()
+    let low = disks.map(|disk| disk_problem(ProblemKind::DiskLow, disk).with_page_cause(PageCause::DiskLow));
+    let read_only = with_cause(PageCause::DiskReadOnly)
+        .map(|disk| disk_problem(ProblemKind::DiskReadOnly, disk).with_page_cause(PageCause::DiskReadOnly));
+    low.chain(read_only).chain(failed_units_problem(&units)).collect()
 }
 
 impl OpenPage<'_> {
@@ -34,7 +36,8 @@ impl OpenPage<'_> {
     }
 }
 
-/// The key of `disk_full` is a mount point, and that of `eviction_near` begins with one.
+/// Whether `problem` is about the same file system as `disk`. The key of `disk_full` is a mount point, and that of
+/// `eviction_near` begins with one.
 fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
     let mut paths = [&disk.key].into_iter().chain(&disk.related);
     match (problem.page_cause(), &problem.key) {
@@ -44,20 +47,21 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
     }
 }
 
-fn disk_problem(kind: Kind, disk: &Warning) -> Problem {
+fn disk_problem(kind: ProblemKind, disk: &Warning) -> Problem {
     let problem = Problem::new(kind, Severity::Notice, disk.text.line(), &disk.next_step);
     Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
 }
 
-fn of_units(units: &[&Warning]) -> Option<Problem> {
-    // A lock screen shows only the start, which must have the news.
+/// One problem that lists all failed `units`. `None` if there are none.
+fn failed_units_problem(units: &[&Warning]) -> Option<Problem> {
+    // A phone's lock screen shows only the start of a page, so the newest failure comes first.
     let mut newest_first = units.to_vec();
     newest_first.sort_by_key(|unit| std::cmp::Reverse(unit.since_ms));
 
     let (first, rest) = newest_first.split_first()?;
     let mut text = first.text.line();
     for unit in rest {
-        if text.len() > MAX_LIST {
+        if text.len() > MAX_UNIT_LIST_BYTES {
             text += "; and more";
             break;
         }
@@ -73,11 +77,11 @@ fn of_units(units: &[&Warning]) -> Option<Problem> {
     }
 
     let parts = units.iter().map(|unit| unit.key.clone()).collect();
-    let problem = Problem::new(Kind::UnitFailed, Severity::Notice, text, next_step);
-    // `None` is the least, so one unit without a known start leaves the whole list without one.
+    let problem = Problem::new(ProblemKind::UnitFailed, Severity::Notice, text, next_step);
+    // `None` sorts first, so one unit without a known start leaves the whole list without one.
     let since_ms = units.iter().map(|unit| unit.since_ms).min().flatten();
     let is_ending = units.iter().all(|unit| unit.is_ending);
-    Some(Problem { parts, since_ms, is_ending, ..problem.paged_as(PageCause::UnitFailed) })
+    Some(Problem { parts, since_ms, is_ending, ..problem.with_page_cause(PageCause::UnitFailed) })
 }
 
 #[cfg(test)]
@@ -123,8 +127,9 @@ mod tests {
     #[test]
     fn a_disk_that_has_another_page_gets_no_warning() {
         let low = [warning(PageCause::DiskLow, "/data", &["/var/lib/rancher"])];
-        let full = Problem::new(Kind::Disk, Severity::Error, "", "");
-        let eviction = Problem::new(Kind::Pressure, Severity::Warning, "", "").paged_as(PageCause::EvictionNear);
+        let full = Problem::new(ProblemKind::Disk, Severity::Error, "", "");
+        let eviction =
+            Problem::new(ProblemKind::Pressure, Severity::Warning, "", "").with_page_cause(PageCause::EvictionNear);
 
         for (other, key, is_listed) in [
             (&full, "/data", false),

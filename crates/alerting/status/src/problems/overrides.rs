@@ -3,7 +3,7 @@
 //! `deploy/k3s/runbooks/override.sh` makes the overrides. This looks at the drop-in or the replaced file itself, so the
 //! problem ends with the override, whatever ended it.
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,9 @@ use zeta_bft_host::paths::Manager;
 
 const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
 /// The runbook that rolls back the configuration has this in the names of its drop-in and its records.
-const CONFIGURATION: &str = "roll-back-config";
+const CONFIG_RUNBOOK_NAME: &str = "roll-back-config";
 
-pub(super) fn problems(node: &Node) -> Vec<Problem> {
+pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     if Manager::of(&node.paths) == Manager::Up {
         return Vec::new();
     }
@@ -25,19 +25,19 @@ pub(super) fn problems(node: &Node) -> Vec<Problem> {
     for (name, subject) in node.policy.subjects.iter().filter(|(_, subject)| subject.kind == SubjectKind::K3s) {
         let unit = &subject.unit;
         let records = files_in(&Path::new("/var/lib/zeta-bft-replaced").join(unit));
-        let replaced = records.filter_map(|record| replaced_file(&record));
+        let replaced = records.filter_map(|record| read_replacement(&record));
 
-        for found in drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
+        for found in find_drop_ins(Path::new("/run"), unit).into_iter().chain(replaced) {
             let text = format!("{name} is rolled back: {}", found.text);
-            let problem = Problem::new(Kind::RolledBack, Severity::Warning, text, found.next_step);
+            let problem = Problem::new(ProblemKind::RolledBack, Severity::Warning, text, found.next_step);
             let cause = if found.is_configuration { PageCause::K3sConfigRolledBack } else { PageCause::K3sRolledBack };
-            problems.push(Problem { cause: Some(cause), key: Some(found.file), ..problem.about(name.as_str()) });
+            problems.push(Problem { cause: Some(cause), key: Some(found.file), ..problem.with_subject(name.as_str()) });
         }
     }
     problems
 }
 
-struct Override {
+struct RollbackOverride {
     file: String,
     is_configuration: bool,
     text: String,
@@ -48,7 +48,7 @@ fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
+fn find_drop_ins(run: &Path, unit: &str) -> Vec<RollbackOverride> {
     let generated = run.join(format!("systemd/generator/{unit}.d"));
     let sources = run.join(format!("zeta-bft-overrides/{unit}"));
     // Earlier releases wrote the drop-in directly.
@@ -56,10 +56,10 @@ fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
 
     let describe = |drop_in: PathBuf, sources: &Path| {
         let name = drop_in.file_name()?.to_str().filter(|name| name.starts_with(DROP_IN_PREFIX))?;
-        let is_configuration = name.contains(CONFIGURATION);
+        let is_configuration = name.contains(CONFIG_RUNBOOK_NAME);
         let wanted = if is_configuration { "a configuration" } else { "a k3s" };
 
-        Some(Override {
+        Some(RollbackOverride {
             file: drop_in.display().to_string(),
             is_configuration,
             text: format!("{} overrides its unit until the unit changes or the node reboots", drop_in.display()),
@@ -74,14 +74,16 @@ fn drop_ins(run: &Path, unit: &str) -> Vec<Override> {
     current.chain(files_in(&written).filter_map(|drop_in| describe(drop_in, &written))).collect()
 }
 
-/// `record` holds a file's path, and on the next line the inode and modification time of its replacement.
-fn replaced_file(record: &Path) -> Option<Override> {
-    let is_configuration = record.file_name()?.to_str()?.starts_with(CONFIGURATION);
+/// Reads the runbook's `record` of a replaced file. `None` if the replacement is no longer in place.
+///
+/// The record holds the file's path, and on the next line the inode and modification time of its replacement.
+fn read_replacement(record: &Path) -> Option<RollbackOverride> {
+    let is_configuration = record.file_name()?.to_str()?.starts_with(CONFIG_RUNBOOK_NAME);
     let record = files::read_text(record, files::SMALL_FILE).ok()?;
     let (file, identity) = record.trim_end().split_once('\n')?;
     let rejected = format!("{file}.zeta-bft-aside");
 
-    let lasts = match std::fs::symlink_metadata(file) {
+    let is_in_place = match std::fs::symlink_metadata(file) {
         Ok(found) => {
             let is_ours = identity == format!("{} {}.{:09}", found.ino(), found.mtime(), found.mtime_nsec());
             is_ours && std::fs::symlink_metadata(&rejected).is_ok()
@@ -89,6 +91,9 @@ fn replaced_file(record: &Path) -> Option<Override> {
         // The directory is private. The runbook removes its record when the replacement has ended.
         Err(error) => error.kind() == ErrorKind::PermissionDenied,
     };
+    if !is_in_place {
+        return None;
+    }
 
     let next_step = if is_configuration {
         format!(
@@ -99,7 +104,7 @@ fn replaced_file(record: &Path) -> Option<Override> {
         format!("Install a version that works. To stay with this one, delete the rejected {rejected}.")
     };
 
-    lasts.then(|| Override {
+    Some(RollbackOverride {
         file: file.to_owned(),
         is_configuration,
         text: format!("{file} was replaced with its last healthy version"),
@@ -122,7 +127,7 @@ mod tests {
             fs::write(directory.join("override.conf"), "").unwrap();
         }
 
-        let found = drop_ins(run.path(), "k3s.service");
+        let found = find_drop_ins(run.path(), "k3s.service");
         assert_eq!(found.len(), 2);
         assert!(found[0].next_step.contains("/zeta-bft-overrides/k3s.service/zz-zeta-bft-roll-back.conf &&"));
         assert!(found[1].next_step.contains("/systemd/system/k3s.service.d/zz-zeta-bft-roll-back.conf &&"));

@@ -1,26 +1,27 @@
 //! Reports undelivered pages.
 
-use super::{CHECK_CONFIG, Kind, Node, Problem, Severity};
+use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_core::wire::v1::PageBacklog;
 use zeta_bft_host::dates::unix_ms;
 
 const FIX_DESTINATION: &str = "Fix the destination, then run `zeta-bft test-page` to retry at once.";
 
-pub(super) fn problems(node: &Node, found: &[Problem]) -> Vec<Problem> {
+pub(super) fn problems(node: &SurveyedNode, found: &[Problem]) -> Vec<Problem> {
     // Without a configuration every page fails, even if its destination is fine.
-    let has_no_configuration = found.iter().any(|it| it.kind == Kind::Configuration && it.severity == Severity::Error);
+    let has_no_configuration =
+        found.iter().any(|problem| problem.kind == ProblemKind::Configuration && problem.severity == Severity::Error);
     let next_step = if has_no_configuration { CHECK_CONFIG } else { FIX_DESTINATION };
 
-    node.undelivered.destinations.iter().map(|backlog| of_backlog(backlog, next_step)).collect()
+    node.undelivered.destinations.iter().map(|backlog| backlog_problem(backlog, next_step)).collect()
 }
 
-fn of_backlog(backlog: &PageBacklog, next_step: &str) -> Problem {
+fn backlog_problem(backlog: &PageBacklog, next_step: &str) -> Problem {
     let PageBacklog { destination, count, since, cause, subject, error } = backlog;
     let pages = if *count == 1 { "page is" } else { "pages are" };
     let text = match destination.as_str() {
         "heartbeat" => "the heartbeat cannot be delivered".to_owned(),
         _ => format!("{count} {pages} undelivered to the {destination}; the oldest is {cause} ({subject})"),
     };
-    let problem = Problem::new(Kind::PagesUndelivered, Severity::Error, text, next_step);
-    Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.since(unix_ms(since)) }
+    let problem = Problem::new(ProblemKind::PagesUndelivered, Severity::Error, text, next_step);
+    Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.with_start(unix_ms(since)) }
 }

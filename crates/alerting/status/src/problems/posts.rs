@@ -1,26 +1,29 @@
 //! Reports that too few guard posts or vendors are working.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use crate::attention::Attention;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_published::staffing::{MIN_POSTS, Summary};
 
 /// The shortage of working posts or vendors, if there is one. Posts that are configured to share a vendor are no
 /// shortage.
-pub fn shortage(summary: Summary) -> Option<Problem> {
+pub fn shortage_problem(summary: Summary) -> Option<Problem> {
     let problem = |severity, what: &str| {
         let text = format!("fewer than {MIN_POSTS} {what}: {summary}");
-        Problem::new(Kind::Post, severity, text, "Run `zeta-bft posts`.")
+        Problem::new(ProblemKind::Post, severity, text, "Run `zeta-bft posts`.")
     };
 
     if summary.is_understaffed() {
         let is_due_to_hold = summary.staffed.saturating_add(summary.held) >= MIN_POSTS;
         let severity = if summary.staffed == 0 && !is_due_to_hold { Severity::Error } else { Severity::Warning };
         let attention = is_due_to_hold.then_some(Attention::IfUnintended);
-        let problem = problem(severity, "guard posts are staffed").paged_as(PageCause::PostsUnstaffed);
-        return Some(Problem { is_due_to_hold, attention, ..problem.normal_at_start(true) });
+        let problem = problem(severity, "guard posts are staffed").with_page_cause(PageCause::PostsUnstaffed);
+        return Some(Problem { is_due_to_hold, attention, ..problem.with_normal_at_start(true) });
     }
 
     let has_few_vendors = summary.vendors_working.saturating_add(summary.held) < MIN_POSTS && summary.failed_over > 0;
-    has_few_vendors.then(|| problem(Severity::Notice, "vendors are working").paged_as(PageCause::FewVendors))
+    if !has_few_vendors {
+        return None;
+    }
+    Some(problem(Severity::Notice, "vendors are working").with_page_cause(PageCause::FewVendors))
 }

@@ -3,7 +3,7 @@
 //! An agent whose timers keep running late says so in a file in its runtime directory. Commands can read these files
 //! even if the warden is too slow to answer.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use crate::agreement;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -17,38 +17,39 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::{Dated, PolledFile};
 
 /// How often an agent whose timers run late rewrites its report, `late.json`.
-pub const REWRITE: Duration = Duration::from_secs(5);
+pub const REWRITE_INTERVAL: Duration = Duration::from_secs(5);
 /// An agent's report of running late is ignored once it is older than this.
-const FRESH: Duration = Duration::from_secs(30);
+const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
 pub const NEXT_STEP: &str =
     "Check CPU load, steal time and swapping with `vmstat 1`. The committee recovers by itself.";
-const FILE: &str = "late.json";
+const REPORT_FILE_NAME: &str = "late.json";
 const MAX_BYTES: u64 = 256;
 
 #[derive(Serialize, Deserialize)]
-struct Report {
+struct LatenessReport {
     /// When the report was written, on `CLOCK_BOOTTIME`.
     at_ns: u64,
     late_ms: u32,
 }
 
-impl Dated for Report {
-    const MAX_AGE: Duration = FRESH;
+impl Dated for LatenessReport {
+    const MAX_AGE: Duration = MAX_REPORT_AGE;
 
     fn date(&self) -> Timestamp {
         Timestamp::from_nanos(self.at_ns)
     }
 }
 
-pub fn file(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    paths.agent_socket(persona).with_file_name(FILE)
+pub fn report_path(paths: &Paths, persona: &PersonaId) -> PathBuf {
+    paths.agent_socket(persona).with_file_name(REPORT_FILE_NAME)
 }
 
 /// Writes an agent's longest recent delay, or removes the file if the agent is on time. May block.
 pub fn publish(file: &Path, delay: Option<Duration>) -> io::Result<()> {
     let file = PolledFile::new(file, MAX_BYTES);
     let Some(delay) = delay else { return file.remove() };
-    let report = Report { at_ns: clock::now().as_nanos(), late_ms: delay.as_millis().try_into().unwrap_or(u32::MAX) };
+    let report =
+        LatenessReport { at_ns: clock::now().as_nanos(), late_ms: delay.as_millis().try_into().unwrap_or(u32::MAX) };
     file.write(&report)
 }
 
@@ -57,56 +58,59 @@ pub fn simulate(paths: &Paths, delay: Option<Duration>) -> io::Result<()> {
     ["agent-otto", "agent-lior"].iter().try_for_each(|agent| {
         let directory = paths.run().join(agent);
         std::fs::create_dir_all(&directory)?;
-        publish(&directory.join(FILE), delay)
+        publish(&directory.join(REPORT_FILE_NAME), delay)
     })
 }
 
-fn read(file: &Path) -> Option<Duration> {
-    let report: Report = PolledFile::new(file, MAX_BYTES).read_fresh().ok()?;
+fn read_delay(file: &Path) -> Option<Duration> {
+    let report: LatenessReport = PolledFile::new(file, MAX_BYTES).read_fresh().ok()?;
     Some(Duration::from_millis(report.late_ms.into()))
 }
 
-pub fn problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
+pub fn too_slow_problem(paths: &Paths, policy: &Policy) -> Option<Problem> {
     let delays = policy.subjects.values().filter_map(|subject| match &subject.kind {
-        SubjectKind::Agent(persona) => Some((&subject.vendor, read(&file(paths, persona))?)),
+        SubjectKind::Agent(persona) => Some((&subject.vendor, read_delay(&report_path(paths, persona))?)),
         _ => None,
     });
-    of_delays(delays.collect())
+    problem_from_delays(delays.collect())
 }
 
 /// Whether two or more agents report that their timers keep firing late. `run` is the parent of the agents' runtime
 /// directories.
 pub fn is_reported(run: &Path) -> bool {
     let directories = run.read_dir().into_iter().flatten().flatten();
-    let of_agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));
-    of_delays(of_agents.filter_map(|entry| Some((entry.file_name(), read(&entry.path().join(FILE))?))).collect())
-        .is_some()
+    let agents = directories.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"agent-"));
+    let delays =
+        agents.filter_map(|entry| Some((entry.file_name(), read_delay(&entry.path().join(REPORT_FILE_NAME))?)));
+    problem_from_delays(delays.collect()).is_some()
 }
 
-/// While the node is too slow, missing reports and votes are a symptom, so their `step` first points to the slowness.
-pub(crate) fn first_if_slow(problems: &[Problem], step: String) -> String {
-    if problems.iter().any(|problem| problem.kind == Kind::TooSlow) {
+/// Puts the advice to reduce the load before `step`, if `problems` say that the node is too slow. Missing reports and
+/// votes are then only a symptom.
+pub(crate) fn prepend_load_advice(problems: &[Problem], step: String) -> String {
+    if problems.iter().any(|problem| problem.kind == ProblemKind::TooSlow) {
         return format!("First reduce the load: the node is too slow, which can cause this. {step}");
     }
     step
 }
 
-/// `delays` has each late agent's vendor and delay.
-fn of_delays<V: Ord>(delays: Vec<(V, Duration)>) -> Option<Problem> {
+/// The problem of a slow node, if two vendors report a delay. `delays` has each late agent's vendor and delay.
+fn problem_from_delays<V: Ord>(delays: Vec<(V, Duration)>) -> Option<Problem> {
     // Use the longest delay that two vendors reach, so that one vendor can neither trigger this problem nor inflate it.
     let is_agreed = |limit: &Duration| {
         agreement::is_quorum(delays.iter().filter(|(_, delay)| delay >= limit).map(|(vendor, _)| vendor), 2)
     };
     let delay = delays.iter().map(|(_, delay)| *delay).filter(is_agreed).max()?;
 
-    let (severity, effect) = match delay < SelfHealth::SLEPT {
-        true => (Severity::Notice, "Repairs take longer"),
-        false => (Severity::Warning, "Repairs take longer, and hangs may go unrepaired"),
+    let (severity, effect) = if delay < SelfHealth::SLEPT {
+        (Severity::Notice, "Repairs take longer")
+    } else {
+        (Severity::Warning, "Repairs take longer, and hangs may go unrepaired")
     };
     let late = delay.as_millis();
     let limit = SelfHealth::LATE.as_millis();
     let text = format!("this node is too slow: the agents run up to {late} ms late (limit: {limit} ms). {effect}");
-    Some(Problem::new(Kind::TooSlow, severity, text, NEXT_STEP))
+    Some(Problem::new(ProblemKind::TooSlow, severity, text, NEXT_STEP))
 }
 
 #[cfg(test)]
@@ -115,8 +119,9 @@ mod tests {
 
     #[test]
     fn one_vendor_can_neither_report_a_slow_node_nor_inflate_the_delay() {
-        let problem = |ms: &[u64]| of_delays(ms.iter().copied().map(Duration::from_millis).enumerate().collect());
-        assert_eq!(of_delays(vec![("a", Duration::from_secs(9)); 2]), None);
+        let problem =
+            |ms: &[u64]| problem_from_delays(ms.iter().copied().map(Duration::from_millis).enumerate().collect());
+        assert_eq!(problem_from_delays(vec![("a", Duration::from_secs(9)); 2]), None);
         assert_eq!(problem(&[9_000]), None);
         let mild = problem(&[150, 9_000, 200]).unwrap();
         assert!(mild.text.contains("up to 200 ms late") && mild.severity == Severity::Notice, "{mild:?}");

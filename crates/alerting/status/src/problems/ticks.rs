@@ -1,13 +1,15 @@
 //! Describes a persona whose ticks [often fail](zeta_bft_published::recent_ticks).
 
-use super::{Kind, Node, Problem, Severity};
+use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_published::recent_ticks::FailingTicks;
 use zeta_bft_untrusted as untrusted;
 
+/// The problem of a persona whose recent ticks have often failed.
+///
 /// `unit` names the unit or units whose log has the ticks' output, as an argument for `journalctl -u`.
-pub fn problem(node: &Node, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
+pub fn failing_ticks_problem(node: &SurveyedNode, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
     let log = match Manager::of(&node.paths) {
         Manager::Systemd => format!("`journalctl -u {unit}`"),
         Manager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
@@ -16,10 +18,13 @@ pub fn problem(node: &Node, persona: &PersonaId, ticks: &FailingTicks, unit: &st
 
     let problem = if ticks.is_warning {
         let next_step = format!("See in {log} why the CLI stopped the model, and change its task or prompt.");
-        Problem { key: Some("stopped".to_owned()), ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step) }
+        Problem {
+            key: Some("stopped".to_owned()),
+            ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step)
+        }
     } else {
         let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
-        Problem::new(Kind::TicksFail, Severity::Error, text, next_step)
+        Problem::new(ProblemKind::TicksFail, Severity::Error, text, next_step)
     };
-    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem.about(persona.as_str()) }
+    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem.with_subject(persona.as_str()) }
 }

@@ -1,7 +1,7 @@
 //! The problem of a warden that is down, and the error with which it last exited. The warden leaves that in a file,
 //! because the process that pages for it may not read the system's log.
 
-use super::{CHECK_CONFIG, Kind, Problem, Severity, journal};
+use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, journal};
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
@@ -9,9 +9,9 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
 
-/// How a question to the warden failed.
+/// Why a request to the warden failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Absence {
+pub enum WardenAbsence {
     /// `start_step` says how to start it, if the caller has asked systemd about its units.
     NotRunning {
         start_step: Option<String>,
@@ -19,9 +19,10 @@ pub enum Absence {
     NoAnswer,
 }
 
-impl Absence {
-    /// `config_error` says why no configuration can be loaded, if the caller knows that.
-    pub fn problem(self, paths: &Paths, config_error: Option<String>) -> Problem {
+impl WardenAbsence {
+    /// The problem of a warden that is down. `config_error` says why no configuration can be loaded, if the caller
+    /// knows that.
+    pub fn into_problem(self, paths: &Paths, config_error: Option<String>) -> Problem {
         const START: &str =
             "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden.service`.";
 
@@ -29,10 +30,10 @@ impl Absence {
         let next_step = match (self, Manager::of(paths)) {
             _ if config_error.is_some() => CHECK_CONFIG.to_owned(),
             (Self::NotRunning { .. }, Manager::Up) => "Start `zeta-bft up`, with the same --dir if any.".to_owned(),
-            (Self::NotRunning { start_step }, Manager::Systemd) => {
-                let fix = Fault::of_node(paths).map(|fault| fault.next_step(paths));
-                fix.or(start_step).unwrap_or_else(|| START.to_owned())
-            }
+            (Self::NotRunning { start_step }, Manager::Systemd) => match WardenFault::detect(paths) {
+                Some(fault) => fault.next_step(paths),
+                None => start_step.unwrap_or_else(|| START.to_owned()),
+            },
             (Self::NoAnswer, Manager::Up) => {
                 "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned()
             }
@@ -43,15 +44,15 @@ impl Absence {
         };
 
         let text = format!("the warden {state}, so nothing is repaired");
-        let error = config_error.or_else(|| LastError::read(paths).map(|error| error.line));
-        Problem { error, ..Problem::new(Kind::WardenDown, Severity::Error, text, next_step) }
+        let error = config_error.or_else(|| WardenExitError::read(paths).map(|error| error.line));
+        Problem { error, ..Problem::new(ProblemKind::WardenDown, Severity::Error, text, next_step) }
     }
 }
 
-/// What the operator must fix.
+/// What the operator must fix before the warden can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+pub enum WardenFault {
     Key,
     JournalMissing,
     #[serde(other)]
@@ -59,27 +60,28 @@ pub enum Fault {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastError {
-    pub fault: Fault,
+pub struct WardenExitError {
+    pub fault: WardenFault,
     pub line: String,
 }
 
-fn file(paths: &Paths) -> PolledFile<LastError> {
+fn last_error_file(paths: &Paths) -> PolledFile<WardenExitError> {
     PolledFile::new(paths.run().join("warden/last-error.json"), files::SMALL_FILE)
 }
 
-impl LastError {
-    /// Every user can read the file, so the line is masked. A failure is ignored, because the log has the error too.
+impl WardenExitError {
+    /// Writes the error to its file. Every user can read that, so the line is masked. A failure to write is ignored,
+    /// because the log has the error too.
     pub fn publish(&self, paths: &Paths) {
-        let _ = file(paths).write(&self.masked());
+        let _ = last_error_file(paths).write(&self.masked());
     }
 
     pub fn clear(paths: &Paths) {
-        let _ = file(paths).remove();
+        let _ = last_error_file(paths).remove();
     }
 
     pub fn read(paths: &Paths) -> Option<Self> {
-        file(paths).read().ok().as_ref().map(Self::masked)
+        last_error_file(paths).read().ok().as_ref().map(Self::masked)
     }
 
     fn masked(&self) -> Self {
@@ -87,16 +89,20 @@ impl LastError {
     }
 }
 
-impl Fault {
-    /// Why starting the warden cannot help, if this user can tell.
-    pub fn of_node(paths: &Paths) -> Option<Self> {
+impl WardenFault {
+    /// Finds the fault that keeps the warden from starting, as far as this user can tell.
+    pub fn detect(paths: &Paths) -> Option<Self> {
         let lacks_journal = paths.roster().exists() && paths.journal().try_exists().is_ok_and(|exists| !exists);
-        LastError::read(paths).map(|error| error.fault).or(lacks_journal.then_some(Self::JournalMissing))
+        match WardenExitError::read(paths) {
+            Some(error) => Some(error.fault),
+            None if lacks_journal => Some(Self::JournalMissing),
+            None => None,
+        }
     }
 
     pub fn next_step(self, paths: &Paths) -> String {
         match (self, Manager::of(paths)) {
-            (Self::JournalMissing, _) => journal::replace_step(paths),
+            (Self::JournalMissing, _) => journal::missing_journal_advice(paths),
             (Self::Key, _) => format!(
                 "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see {}.",
                 paths.warden_key().display(),

@@ -1,8 +1,8 @@
 //! A problem as a protobuf message. The fields that only the warden's own pager uses are not sent.
 
-use super::{Kind, Problem, Severity};
+use super::{Problem, ProblemKind, Severity};
 use crate::attention::Attention;
-use crate::prospect::{Explanation, Prospect};
+use crate::prospect::{FaultExplanation, RepairProspect};
 use zeta_bft_alerter::Spells;
 use zeta_bft_core::wire::v1::{self, ProblemView};
 
@@ -42,7 +42,7 @@ impl From<ProblemView> for Problem {
             v1::Severity::Error => Severity::Error,
         };
         let attention = decode_attention(view.attention());
-        let kind = serde_json::from_value(view.kind.into()).unwrap_or(Kind::Other);
+        let kind = serde_json::from_value(view.kind.into()).unwrap_or(ProblemKind::Other);
 
         Self {
             subject: view.subject,
@@ -61,11 +61,11 @@ impl From<ProblemView> for Problem {
     }
 }
 
-impl From<Prospect> for v1::Prospect {
-    fn from(Prospect { explanation, repair, attention, instruction }: Prospect) -> Self {
+impl From<RepairProspect> for v1::Prospect {
+    fn from(RepairProspect { explanation, repair, attention, instruction }: RepairProspect) -> Self {
         Self {
-            explanation_has_exit: explanation.as_ref().is_some_and(|it| it.has_exit),
-            explanation: explanation.map(|it| it.text),
+            explanation_has_exit: explanation.as_ref().is_some_and(|explanation| explanation.has_exit),
+            explanation: explanation.map(|explanation| explanation.text),
             repair,
             attention: encode_attention(attention).into(),
             instruction,
@@ -73,11 +73,11 @@ impl From<Prospect> for v1::Prospect {
     }
 }
 
-impl From<v1::Prospect> for Prospect {
+impl From<v1::Prospect> for RepairProspect {
     fn from(view: v1::Prospect) -> Self {
         Self {
             attention: decode_attention(view.attention()),
-            explanation: view.explanation.map(|text| Explanation { text, has_exit: view.explanation_has_exit }),
+            explanation: view.explanation.map(|text| FaultExplanation { text, has_exit: view.explanation_has_exit }),
             repair: view.repair,
             instruction: view.instruction,
         }
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn every_kind_severity_and_attention_round_trips() {
         let attentions = Attention::ALL.iter().copied().map(Some).chain([None]).cycle();
-        for ((kind, severity), attention) in Kind::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
+        for ((kind, severity), attention) in ProblemKind::ALL.iter().zip(Severity::ALL.iter().cycle()).zip(attentions) {
             let problem = Problem { attention, ..Problem::new(*kind, *severity, "text", "next step") };
             assert_eq!(Problem::from(ProblemView::from(problem.clone())), problem);
         }
@@ -116,6 +116,6 @@ mod tests {
     fn a_problem_with_a_newer_wardens_values_is_listed_as_a_warning() {
         let view = ProblemView { kind: "FromANewerWarden".into(), severity: 99, attention: 99, ..Default::default() };
         let problem = Problem::from(view);
-        assert_eq!((problem.kind, problem.severity, problem.attention), (Kind::Other, Severity::Warning, None));
+        assert_eq!((problem.kind, problem.severity, problem.attention), (ProblemKind::Other, Severity::Warning, None));
     }
 }

@@ -1,7 +1,7 @@
 //! Reports problems found in the wrappers' status files: a changed CLI, a persona that makes no progress, or skipped
 //! or failing ticks.
 
-use super::{Kind, Node, Problem, Severity, disk, ticks};
+use super::{Problem, ProblemKind, Severity, SurveyedNode, disk, ticks};
 use crate::attention::Attention;
 use zeta_bft_alerter::rules::DAMAGED;
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -16,52 +16,58 @@ use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
 
-const NOTHING: &str = "No action is needed.";
+const NO_ACTION: &str = "No action is needed.";
 const RUN_THE_CALL: &str = "Run that call as the persona's user, and fix what it reports.";
 
-pub(super) fn problems(node: &Node) -> Vec<Problem> {
+pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let mut problems = Vec::new();
     for subject in node.policy.subjects.values() {
         let SubjectKind::Wrapper(name) = &subject.kind else { continue };
         let Some(notes) = Notes::read(&node.paths, name) else { continue };
-        let uid = subject.uid.filter(|_| Manager::of(&node.paths) == Manager::Systemd);
-        problems.extend(of_notes(name, &notes, uid).map(|problem| with_disk(problem, &notes).about(name.as_str())));
+        let uid = if Manager::of(&node.paths) == Manager::Systemd { subject.uid } else { None };
+
+        problems.extend(
+            problems_from_notes(name, &notes, uid)
+                .map(|problem| with_full_disk_advice(problem, &notes).with_subject(name.as_str())),
+        );
         problems.extend(disk::runaway::problems(name, &notes));
-        problems.extend(notes.settings.iter().map(|note| of_settings(name, note, uid)));
-        problems.extend(notes.failing_ticks.map(|failing| ticks::problem(node, name, &failing, &subject.unit)));
+        problems.extend(notes.settings.iter().map(|note| settings_problem(name, note, uid)));
+        problems.extend(
+            notes.failing_ticks.map(|failing| ticks::failing_ticks_problem(node, name, &failing, &subject.unit)),
+        );
     }
     problems
 }
 
-fn of_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
-    let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).since(Some(stall.since_ms)));
+fn problems_from_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
+    let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).with_start(Some(stall.since_ms)));
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
         // Quote the error, because the persona can write it and it becomes the headline of a page.
         let text = format!("{name} reports: {}", untrusted::quoted(error));
-        Problem::new(Kind::CheckFails, Severity::Warning, text, next_step)
+        Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
     });
     let table = platform().persona(name);
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
-            Idle::NoWork => NOTHING.to_owned(),
-            Idle::DailyLimit => raise_limits(&table),
+            Idle::NoWork => NO_ACTION.to_owned(),
+            Idle::DailyLimit => raise_limits_advice(&table),
         };
-        Problem::new(Kind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
+        Problem::new(ProblemKind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
     let is_spent = notes.is_at_cost_limit || notes.spent_limit.is_some();
-    let cost = is_spent.then(|| at_cost_limit(name.as_str(), notes.spent_limit, &table));
-    let silence = notes.is_silent.then(|| of_silence(name));
-    let calls = notes.calls.as_ref().map(|calls| of_calls(name, calls));
-    let cli = notes.cli.as_ref().map(|change| of_cli(name, change, uid));
-    let rules = notes.unloaded_rules.as_deref().map(|error| of_unloaded_rules(name, error));
+    let cost = is_spent.then(|| cost_limit_problem(name.as_str(), notes.spent_limit, &table));
+    let silence = notes.is_silent.then(|| silent_cli_problem(name));
+    let calls = notes.calls.as_ref().map(|calls| failing_calls_problem(name, calls));
+    let cli = notes.cli.as_ref().map(|change| cli_change_problem(name, change, uid));
+    let rules = notes.unloaded_rules.as_deref().map(|error| unloaded_rules_problem(name, error));
     let no_output = notes.no_output.and_then(|no_output| no_output_notice(name, no_output));
     [cli, stall, silence, no_output, calls, check, cost.or(idle), rules].into_iter().flatten()
 }
 
 fn stall_problem(name: &PersonaId, stall: Stall, notes: &Notes) -> Problem {
     if let Some(calls) = &notes.stalled_calls {
-        return Problem { key: None, ..of_calls(name, calls) };
+        return Problem { key: None, ..failing_calls_problem(name, calls) };
     }
 
     let cause = notes.stall_cause.as_ref().map(|cause| format!("; {cause}")).unwrap_or_default();
@@ -74,56 +80,56 @@ fn stall_problem(name: &PersonaId, stall: Stall, notes: &Notes) -> Problem {
     };
     Problem {
         error,
-        ..Problem::new(Kind::Stalled, Severity::Warning, format!("{name} is stalled: {stall}{cause}"), next_step)
+        ..Problem::new(ProblemKind::Stalled, Severity::Warning, format!("{name} is stalled: {stall}{cause}"), next_step)
     }
 }
 
 fn no_output_notice(name: &PersonaId, no_output: NoOutput) -> Option<Problem> {
     let text = format!("{name}: {}", no_output.text(clock::unix_ms())?);
     let next_step = "No action is needed. A CLI may print nothing while its model thinks or a command runs.";
-    Some(Problem::new(Kind::NoOutput, Severity::Notice, text, next_step).since(Some(no_output.since_ms)))
+    Some(Problem::new(ProblemKind::NoOutput, Severity::Notice, text, next_step).with_start(Some(no_output.since_ms)))
 }
 
-/// A persona's home may be on a file system that has no critical page to stand for its stall.
-fn with_disk(problem: Problem, notes: &Notes) -> Problem {
-    if problem.kind != Kind::Stalled || !notes.is_disk_full {
+/// Replaces the next step of a stall if the persona's disk was full. That file system may have no page of its own.
+fn with_full_disk_advice(problem: Problem, notes: &Notes) -> Problem {
+    if problem.kind != ProblemKind::Stalled || !notes.is_disk_full {
         return problem;
     }
     let next_step = "Its home, `working_dir` or /tmp was on a full disk. Free disk space or inodes (`df -h`, `df -i`).";
     Problem { next_step: Some(next_step.to_owned()), ..problem }
 }
 
-fn of_silence(name: &PersonaId) -> Problem {
+fn silent_cli_problem(name: &PersonaId) -> Problem {
     let text =
         format!("{name}'s CLI has printed no event in the first 5 min of a tick, which runs on until tick_limit");
     let next_step =
         "Check the host's load. Then run the CLI as the persona's user, and check its hooks and MCP servers.";
-    Problem { key: Some("silent".to_owned()), ..Problem::new(Kind::Stalled, Severity::Warning, text, next_step) }
+    Problem { key: Some("silent".to_owned()), ..Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step) }
 }
 
-fn of_unloaded_rules(name: &PersonaId, error: &str) -> Problem {
+fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
     let text = format!("{name} runs without some of its rules: {}", untrusted::quoted(error));
     let next_step = "Correct that file. Until then, the commands that it denies can run.";
     Problem {
         key: Some("unloaded".to_owned()),
-        ..Problem::new(Kind::SettingsDamaged, Severity::Warning, text, next_step)
+        ..Problem::new(ProblemKind::SettingsDamaged, Severity::Warning, text, next_step)
     }
 }
 
 /// Reports that `name` has spent what the configuration's `table` allows. The node stays healthy. Older releases
 /// publish no amount.
-pub fn at_cost_limit(name: &str, spent: Option<SpentLimit>, table: &str) -> Problem {
+pub fn cost_limit_problem(name: &str, spent: Option<SpentLimit>, table: &str) -> Problem {
     let amount = spent.map_or_else(|| "its cost_usd_per_day".to_owned(), |spent| spent.to_string());
     let text = format!("{name} has spent {amount}; ticks resume at 00:00 UTC");
-    let problem = Problem::new(Kind::Idle, Severity::Notice, text, raise_limits(table));
-    Problem { attention: Some(Attention::IfUnintended), ..problem.paged_as(PageCause::CostLimit) }
+    let problem = Problem::new(ProblemKind::Idle, Severity::Notice, text, raise_limits_advice(table));
+    Problem { attention: Some(Attention::IfUnintended), ..problem.with_page_cause(PageCause::CostLimit) }
 }
 
-fn raise_limits(table: &str) -> String {
+fn raise_limits_advice(table: &str) -> String {
     format!("To go on now, raise `limits` in {table}, then {}.", platform().apply())
 }
 
-fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {
+fn failing_calls_problem(name: &PersonaId, calls: &CallsNote) -> Problem {
     let call = untrusted::quoted(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
         let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
@@ -134,13 +140,14 @@ fn of_calls(name: &PersonaId, calls: &CallsNote) -> Problem {
         (text, RUN_THE_CALL.to_owned())
     };
 
-    let problem = Problem::new(Kind::Stalled, Severity::Warning, text, next_step).since(Some(calls.since_ms));
+    let problem =
+        Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step).with_start(Some(calls.since_ms));
     Problem { key: Some("calls".to_owned()), ..problem }
 }
 
 /// The problem that a note on a persona's settings describes. `uid` is the persona's user, or `None` under `up`.
-pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> Problem {
-    let command = format!("`{} --settings`", restore_cli(name, uid));
+pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> Problem {
+    let command = format!("`{} --settings`", restore_cli_command(name, uid));
     let approve = format!("Correct the settings file, or approve its restore with {command}.");
     let accept = match (note.exposure, note.damage) {
         (Some(Exposure::Halted), Damage::Script) => " To accept the change and resume, remove the hook.",
@@ -152,32 +159,34 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
     };
     let problem = |kind, severity, key: &str, next_step: &str| Problem {
         key: Some(key.to_owned()),
-        parts: Vec::from_iter((kind == Kind::SettingsDamaged).then(|| note.files.clone())),
+        parts: if kind == ProblemKind::SettingsDamaged { vec![note.files.clone()] } else { Vec::new() },
         ..Problem::new(kind, severity, format!("{name}'s settings: {note}"), format!("{next_step}{accept}"))
-            .about(name.as_str())
+            .with_subject(name.as_str())
     };
 
     match note.stage {
         SettingsStage::Loosened { .. } => {
             let next_step = "Put the restriction back, or accept the change. This warning ends after a day.";
-            problem(Kind::SettingsLoosened, Severity::Warning, "loosened", next_step)
+            problem(ProblemKind::SettingsLoosened, Severity::Warning, "loosened", next_step)
         }
         SettingsStage::AwaitsVotes => {
             let next_step = format!("To restore the settings yourself, run {command}.");
-            problem(Kind::BadUpdate, Severity::Warning, "settings", &next_step)
+            problem(ProblemKind::BadUpdate, Severity::Warning, "settings", &next_step)
         }
         SettingsStage::AwaitsApproval
         | SettingsStage::IsShared
         | SettingsStage::MayLoosen
-        | SettingsStage::OtherFileLoosened => problem(Kind::SettingsDamaged, Severity::Warning, DAMAGED, &approve),
-        SettingsStage::PutBack => problem(Kind::SettingsDamaged, Severity::Warning, "put_back", &approve),
+        | SettingsStage::OtherFileLoosened => {
+            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, &approve)
+        }
+        SettingsStage::PutBack => problem(ProblemKind::SettingsDamaged, Severity::Warning, "put_back", &approve),
         SettingsStage::AwaitsEdit { .. } | SettingsStage::HasMistypedRule => {
-            problem(Kind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
+            problem(ProblemKind::SettingsDamaged, Severity::Warning, DAMAGED, "Correct the settings file.")
         }
         SettingsStage::Restored { slot, was_exposed, .. } => {
             // Each restore has a page of its own. The bound keeps a persona from sending any number of them.
             let key = format!("restored_{}", slot % REJECTED_SLOTS);
-            let restored = |next_step| problem(Kind::SettingsRestored, Severity::Notice, &key, next_step);
+            let restored = |next_step| problem(ProblemKind::SettingsRestored, Severity::Notice, &key, next_step);
             if !was_exposed {
                 return restored("Check the rejected file for any change that you want to keep.");
             }
@@ -192,22 +201,25 @@ pub fn of_settings(name: &PersonaId, note: &SettingsNote, uid: Option<u32>) -> P
     }
 }
 
-fn of_cli(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {
+fn cli_change_problem(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {
     let (kind, severity) = match change.stage {
-        Stage::FailsOnTrial => (Kind::BadUpdate, Severity::Warning),
-        _ => (Kind::CliChanged, Severity::Notice),
+        Stage::FailsOnTrial => (ProblemKind::BadUpdate, Severity::Warning),
+        _ => (ProblemKind::CliChanged, Severity::Notice),
     };
     let next_step = match change.stage {
-        Stage::OnTrial { .. } | Stage::RolledBack { .. } => NOTHING.to_owned(),
-        Stage::FailsOnTrial => format!("To roll the CLI back yourself, run `{}`.", restore_cli(name, uid)),
+        Stage::OnTrial { .. } | Stage::RolledBack { .. } => NO_ACTION.to_owned(),
+        Stage::FailsOnTrial => format!("To roll the CLI back yourself, run `{}`.", restore_cli_command(name, uid)),
         Stage::OldFailsToo { .. } => "Fix what the CLI's error reports, or install a later release of it.".to_owned(),
     };
     Problem::new(kind, severity, format!("{name}'s CLI: {change}"), next_step)
 }
 
 /// The command that restores a persona's CLI. `uid` is the persona's user, or `None` under `up`.
-fn restore_cli(persona: &PersonaId, uid: Option<u32>) -> String {
-    let user = |uid| uzers::get_user_by_uid(uid).map_or(format!("'#{uid}'"), |user| user.name().display().to_string());
+fn restore_cli_command(persona: &PersonaId, uid: Option<u32>) -> String {
+    let user = |uid| match uzers::get_user_by_uid(uid) {
+        Some(user) => user.name().display().to_string(),
+        None => format!("'#{uid}'"),
+    };
     let sudo = uid.map(|uid| format!("sudo -u {} ", user(uid))).unwrap_or_default();
     format!("{sudo}zeta-bft restore-cli {persona}")
 }

@@ -1,6 +1,6 @@
-//! Puts into words why a subject gets no repair. The agents' verdicts have no room for that, or for other units' names.
+//! Puts into words why a subject gets no repair. The agents' verdicts cannot carry that, or other units' names.
 
-use super::{Explanation, Prospect, RECOVER_DATASTORE, Scene, ladder};
+use super::{FaultExplanation, RECOVER_DATASTORE, RepairProspect, SubjectContext, ladder};
 use crate::{advice, wording};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit};
 use zeta_bft_core::protocol::policy::KindName;
@@ -11,73 +11,87 @@ use zeta_bft_settings::platform::platform;
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
-pub(super) fn course(scene: Scene<'_>, obstacle: &Obstacle) -> Prospect {
+pub(super) fn obstacle_prospect(scene: SubjectContext<'_>, obstacle: &Obstacle) -> RepairProspect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let check_yourself = format!("Restart it yourself if it hangs. See `zeta-bft explain {name}`.");
 
     match obstacle {
-        Obstacle::Environment { stays_down: true, .. } => {
-            Prospect::repair(NO_STEP).after_cause("When the cause is fixed, start it.".to_owned())
-        }
+        Obstacle::Environment { stays_down: true, .. } => RepairProspect::from_repair_text(NO_STEP)
+            .with_step_after_cause("When the cause is fixed, start it.".to_owned()),
         // The advice for a blocked persona says whether a restart helps.
-        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => Prospect::default(),
-        Obstacle::Environment { .. } | Obstacle::NoStep(_) => Prospect::repair(NO_STEP),
-        Obstacle::ObserveMode { .. } => Prospect::repair("no repair, because this node is in observe mode"),
-        Obstacle::FleetHold => Prospect::repair("no repair, because the fleet is on hold"),
-        Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state(scene),
-        Obstacle::Freeze => ladder::state(scene).after_cause("Check the host's load, clock and network.".to_owned()),
-        // The agents may still judge the unit by its earlier definition.
-        Obstacle::UnitNotFound => ladder::state(scene).only(advice::for_missing_unit(scene.subject, scene.site)),
-
-        Obstacle::Restrained { restraint, exit } => restrained(scene, restraint, *exit),
-        Obstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
-            left_down(scene, cause, *is_job, *is_forgotten)
+        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => RepairProspect::default(),
+        Obstacle::Environment { .. } | Obstacle::NoStep(_) => RepairProspect::from_repair_text(NO_STEP),
+        Obstacle::ObserveMode { .. } => {
+            RepairProspect::from_repair_text("no repair, because this node is in observe mode")
         }
-        Obstacle::JobRuns => explained(
+        Obstacle::FleetHold => RepairProspect::from_repair_text("no repair, because the fleet is on hold"),
+        Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state_prospect(scene),
+        Obstacle::Freeze => {
+            ladder::state_prospect(scene).with_step_after_cause("Check the host's load, clock and network.".to_owned())
+        }
+        // The agents may still judge the unit by its earlier definition.
+        Obstacle::UnitNotFound => {
+            ladder::state_prospect(scene).with_sole_step(advice::missing_unit_advice(scene.subject, scene.site))
+        }
+
+        Obstacle::Restrained { restraint, exit } => restraint_prospect(scene, restraint, *exit),
+        Obstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
+            left_down_prospect(scene, cause, *is_job, *is_forgotten)
+        }
+        Obstacle::JobRuns => explained_prospect(
             "its job's last run failed, and the next is still running".to_owned(),
             format!("See `journalctl -u {unit}` for the failure, and for this run's progress."),
         ),
-        Obstacle::Starved => explained(
+        Obstacle::Starved => explained_prospect(
             "it has no chance to answer its probe, so it is not restarted".to_owned(),
             format!("Check `top`, `/proc/pressure`, `dmesg`, the mounts and the limits of {unit}."),
         ),
         Obstacle::StepHangs { step, class, is_stopping } => {
             let phase = if *is_stopping { "has not stopped yet" } else { "has not started yet" };
-            let fault = wording::past_fault(*class);
-            explained(
+            let fault = wording::fault_in_past_tense(*class);
+            explained_prospect(
                 format!("it {fault}, and zeta-bft's {step} is still running, because {unit} {phase}"),
                 format!("See `systemctl status {unit}` and `journalctl -u {unit}`."),
             )
         }
 
         Obstacle::StoppedByStep(ActionKind::CopyAside) => {
-            Prospect::repair("it was stopped for a copy of its datastore").only(RECOVER_DATASTORE)
+            RepairProspect::from_repair_text("it was stopped for a copy of its datastore")
+                .with_sole_step(RECOVER_DATASTORE)
         }
-        Obstacle::StoppedByStep(_) => Prospect::repair("it was stopped by a repair step"),
-        Obstacle::NoExecutor(error) => Prospect::repair(format!("cannot start the authorised repair: {error}")),
-        Obstacle::Aborted => Prospect::repair("several repairs were aborted")
-            .only(format!("Repair it yourself. For the reason, see `zeta-bft history {name}`.")),
-        Obstacle::Unheard => Prospect::repair("no repair, because it answers the warden, although not the agents")
-            .only("Restart it yourself, or see `zeta-bft quorum`."),
-        Obstacle::ConnectionRefused => Prospect::repair("no repair, because the warden refused its connection")
-            .only("Search the warden's log for \"connection rejected\"."),
-        Obstacle::CpuTimeUnknown => {
-            Prospect::repair("no repair, because its CPU time cannot be read").only(check_yourself)
+        Obstacle::StoppedByStep(_) => RepairProspect::from_repair_text("it was stopped by a repair step"),
+        Obstacle::NoExecutor(error) => {
+            RepairProspect::from_repair_text(format!("cannot start the authorised repair: {error}"))
         }
-        Obstacle::KeptFromAnswering(kept) => Prospect::repair(format!(
+        Obstacle::Aborted => RepairProspect::from_repair_text("several repairs were aborted")
+            .with_sole_step(format!("Repair it yourself. For the reason, see `zeta-bft history {name}`.")),
+        Obstacle::Unheard => {
+            RepairProspect::from_repair_text("no repair, because it answers the warden, although not the agents")
+                .with_sole_step("Restart it yourself, or see `zeta-bft quorum`.")
+        }
+        Obstacle::ConnectionRefused => {
+            RepairProspect::from_repair_text("no repair, because the warden refused its connection")
+                .with_sole_step("Search the warden's log for \"connection rejected\".")
+        }
+        Obstacle::CpuTimeUnknown => RepairProspect::from_repair_text("no repair, because its CPU time cannot be read")
+            .with_sole_step(check_yourself),
+        Obstacle::KeptFromAnswering(kept) => RepairProspect::from_repair_text(format!(
             "no repair, because it missed many challenges while unable to run; it now {}",
             kept.text()
         ))
-        .only("Check the host's load."),
+        .with_sole_step("Check the host's load."),
     }
 }
 
-pub(super) fn explained(text: String, next_step: String) -> Prospect {
-    Prospect { explanation: Some(Explanation { text, has_exit: false }), ..Prospect::default() }.only(next_step)
+/// A prospect with the warden's own explanation of the fault, and the only next step.
+pub(super) fn explained_prospect(text: String, next_step: String) -> RepairProspect {
+    RepairProspect { explanation: Some(FaultExplanation { text, has_exit: false }), ..RepairProspect::default() }
+        .with_sole_step(next_step)
 }
 
-fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -> Prospect {
+/// Explains a unit that is not restarted because that would do harm. `exit` is set if it has crashed.
+fn restraint_prospect(scene: SubjectContext<'_>, restraint: &Restraint, exit: Option<LastExit>) -> RepairProspect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let fault = match exit {
@@ -88,7 +102,8 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
     };
     let has_exit = matches!(exit, Some(LastExit::Code(1..) | LastExit::Signal(_)));
     let after_fault = |text, next_step: String| {
-        Prospect { explanation: Some(Explanation { text, has_exit }), ..Prospect::default() }.only(next_step)
+        RepairProspect { explanation: Some(FaultExplanation { text, has_exit }), ..RepairProspect::default() }
+            .with_sole_step(next_step)
     };
     let fix_and_start = format!("See `journalctl -u {unit}`. When it is fixed, run `systemctl start {unit}`.");
 
@@ -116,24 +131,28 @@ fn restrained(scene: Scene<'_>, restraint: &Restraint, exit: Option<LastExit>) -
         Restraint::Job => {
             after_fault(format!("its scheduled job {fault}, and is not run again before its next turn"), fix_and_start)
         }
-        Restraint::Unavailable => explained(
+        Restraint::Unavailable => explained_prospect(
             "it answers its probe with an error, so it is not restarted".to_owned(),
             format!(
                 "See `journalctl -u {unit}`. Only a `ladder` repairs this answer. To restart it now, {}.",
-                advice::systemctl("restart", name, scene.site)
+                advice::systemctl_phrase("restart", name, scene.site)
             ),
         ),
-        Restraint::SlowStart { until } => waiting(scene, "its probe has not passed since it started", *until),
-        Restraint::Unclear { until } => waiting(scene, "its probe fails while its process runs", *until),
+        Restraint::SlowStart { until } => {
+            delayed_restart_prospect(scene, "its probe has not passed since it started", *until)
+        }
+        Restraint::Unclear { until } => {
+            delayed_restart_prospect(scene, "its probe fails while its process runs", *until)
+        }
     }
 }
 
-fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Prospect {
+fn delayed_restart_prospect(scene: SubjectContext<'_>, why: &str, until: Timestamp) -> RepairProspect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let minutes = until.saturating_since(scene.now).as_secs().div_ceil(60);
-    let restart = advice::systemctl("restart", name, scene.site);
-    explained(
+    let restart = advice::systemctl_phrase("restart", name, scene.site);
+    explained_prospect(
         format!("{why}, so it is restarted only in {minutes} min"),
         format!(
             "See `journalctl -u {unit}`. To restart it now, {restart}. To prevent that, set the probe's `grace`, or run \
@@ -143,7 +162,12 @@ fn waiting(scene: Scene<'_>, why: &str, until: Timestamp) -> Prospect {
 }
 
 /// Explains a unit that is down without a crash, although the operator did not ask for that.
-fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bool) -> Prospect {
+fn left_down_prospect(
+    scene: SubjectContext<'_>,
+    cause: &DownCause,
+    is_job: bool,
+    is_forgotten: bool,
+) -> RepairProspect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let start = format!("To start it, run `systemctl start {unit}`.");
@@ -197,5 +221,5 @@ fn left_down(scene: Scene<'_>, cause: &DownCause, is_job: bool, is_forgotten: bo
             format!("See `systemctl status {other}`, then run `systemctl start {other}`."),
         ),
     };
-    explained(text, next_step)
+    explained_prospect(text, next_step)
 }

@@ -1,9 +1,9 @@
-//! Words a reload or a queued systemd job that does not end.
+//! Describes a reload or a queued systemd job that does not end.
 
 use zeta_bft_core::protocol::evidence::Pending;
 
-/// Words that follow the subject's name, and precede a length of time.
-pub(crate) const fn state(pending: Pending) -> &'static str {
+/// Says what is pending, in words that go between the subject's name and a length of time.
+pub(crate) const fn pending_phrase(pending: Pending) -> &'static str {
     match pending {
         Pending::Reload => "has been reloading",
         Pending::QueuedJob => "has had a systemd job queued",

@@ -1,39 +1,43 @@
 //! Puts into words which repair of k3s comes later, or what blocks it.
 
-use super::{Instruction, Prospect, Scene, followed_by};
+use super::{Instruction, RepairProspect, SubjectContext, append_sentence};
 use crate::advice;
-use crate::runbooks::progress::due_in;
+use crate::runbooks::progress::due_in_text;
 use zeta_bft_core::protocol::forecast::Objection;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Next, Plan, RestartBlocker, SubjectFacts};
 
-pub(super) fn course(scene: Scene<'_>, facts: &SubjectFacts, plan: &Plan) -> Prospect {
+pub(super) fn plan_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts, plan: &Plan) -> RepairProspect {
     let name = facts.name.as_str();
     let planned = |what: &str, at: &Timestamp| {
         let hold = format!("To prevent {what}, run `zeta-bft hold {name} --reason TEXT`.");
-        (format!("{what} is due {}", due_in(at.saturating_since(scene.now))), Some(hold))
+        (format!("{what} is due {}", due_in_text(at.saturating_since(scene.now))), Some(hold))
     };
     let (repair, step) = match plan {
         Plan::Restart { at, .. } => planned("a restart", at),
         Plan::Runbook { name, at } => planned(&format!("runbook {name}"), at),
-        Plan::Blocked(blocker) => (blocked(*blocker), way_past(*blocker, scene, facts)),
+        Plan::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, scene, facts)),
     };
 
     let Next::RunbookApproval { names, because } = &facts.next else {
-        return Prospect::repair(repair).after_cause(step);
+        return RepairProspect::from_repair_text(repair).with_step_after_cause(step);
     };
-    let offer = super::offer(scene, names, because.as_deref());
-    let repair = offer.repair.iter().fold(repair, |repair, offer| format!("{repair}; {offer}"));
+    let offer = super::runbook_offer_prospect(scene, names, because.as_deref());
+    let repair = match &offer.repair {
+        Some(offer) => format!("{repair}; {offer}"),
+        None => repair,
+    };
     let instruction = match (offer.instruction, step) {
-        (Some(approve), Some(step)) => Some(followed_by(approve, &step)),
-        (approve, step) => approve.or(step.map(Instruction::AfterCause)),
+        (Some(approve), Some(step)) => Some(append_sentence(approve, &step)),
+        (Some(approve), None) => Some(approve),
+        (None, step) => step.map(Instruction::AfterCause),
     };
-    Prospect { instruction, ..Prospect::repair(repair) }
+    RepairProspect { instruction, ..RepairProspect::from_repair_text(repair) }
 }
 
-fn blocked(blocker: RestartBlocker) -> String {
+fn blocker_text(blocker: RestartBlocker) -> String {
     let why = match blocker {
-        RestartBlocker::Agents(objection) => return format!("no restart, because {}", reason(objection)),
+        RestartBlocker::Agents(objection) => return format!("no restart, because {}", objection_text(objection)),
         RestartBlocker::Tried => return "no further restart, because a repair has not helped".to_owned(),
         RestartBlocker::Budget(spent) => &spent.to_string(),
         RestartBlocker::Ladder => "its ladder has none left for this fault",
@@ -44,7 +48,7 @@ fn blocked(blocker: RestartBlocker) -> String {
     format!("a restart may help, but {why}")
 }
 
-const fn reason(objection: Objection) -> &'static str {
+const fn objection_text(objection: Objection) -> &'static str {
     match objection {
         Objection::Edited => "its configuration or binary has changed since it started",
         Objection::NoNetwork => "it could not start without its network interface or a default route",
@@ -58,14 +62,15 @@ const fn reason(objection: Objection) -> &'static str {
     }
 }
 
-fn way_past(blocker: RestartBlocker, scene: Scene<'_>, facts: &SubjectFacts) -> Option<String> {
+/// How the operator can get the restart despite `blocker`. `None` if there is no advice for it.
+fn blocker_advice(blocker: RestartBlocker, scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<String> {
     let name = facts.name.as_str();
     Some(match blocker {
         RestartBlocker::Budget(_) => {
-            format!("To allow the restart, run {}.", advice::release_of_limit(name, facts.is_at_shared_limit))
+            format!("To allow the restart, run {}.", advice::release_limit_command(name, facts.is_at_shared_limit))
         }
         RestartBlocker::Ladder => {
-            format!("To restart it yourself, {}.", advice::systemctl("restart", name, scene.site))
+            format!("To restart it yourself, {}.", advice::systemctl_phrase("restart", name, scene.site))
         }
         RestartBlocker::Agents(Objection::Edited) => "If that change is sound, restart it yourself.".to_owned(),
         RestartBlocker::Agents(Objection::OthersUnlisted) => {

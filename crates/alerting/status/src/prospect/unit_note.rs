@@ -1,7 +1,8 @@
-//! Puts into words what systemd shows of a unit beyond its exit status: its result, a pending job, or what its stop waits for.
+//! Puts into words what systemd shows of a unit beyond its exit status: its result, a pending job, or what its stop
+//! waits for.
 
-use super::obstacles::explained;
-use super::{Prospect, Scene, pending};
+use super::obstacles::explained_prospect;
+use super::{RepairProspect, SubjectContext, pending};
 use crate::advice;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
@@ -10,37 +11,38 @@ use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
 /// A reload or a queued job that has taken less than this explains nothing.
-const SLOW_JOB: Duration = Duration::from_secs(10);
+const MIN_SLOW_JOB_AGE: Duration = Duration::from_secs(10);
 
-/// Explains an agent that systemd restarts in vain. Its peers see only the start job, which waits for our own delay.
-pub(super) fn restarting_agent(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
+/// Explains an agent that systemd restarts in vain. Its peers see only the start job, which waits for the unit's
+/// restart delay.
+pub(super) fn explain_restarting_agent(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
     let restarts = facts.failing_agent_restarts()?;
-    let prospect = explained(
+    let prospect = explained_prospect(
         "it keeps failing to start".to_owned(),
-        advice::for_restarting_agent(&scene.subject.name, scene.site),
+        advice::restarting_agent_advice(&scene.subject.name, scene.site),
     );
-    Some(Prospect { repair: Some(format!("systemd has restarted it {} times", restarts.count)), ..prospect })
+    Some(RepairProspect { repair: Some(format!("systemd has restarted it {} times", restarts.count)), ..prospect })
 }
 
 /// Explains a subject that does not work, and that gets no repair because systemd has a job for it.
-pub(super) fn pending_job(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
-    let excuse = facts.runs.excuse().filter(|it| it.has_job && scene.now >= it.since + SLOW_JOB)?;
-    let has_other_course = !matches!(facts.next, Next::Nothing | Next::Votes { .. } | Next::Paused { .. });
-    if has_other_course || !matches!(facts.health, Health::Unproven | Health::Down) {
+pub(super) fn explain_pending_job(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
+    let excuse = facts.runs.excuse().filter(|excuse| excuse.has_job && scene.now >= excuse.since + MIN_SLOW_JOB_AGE)?;
+    let has_other_prospect = !matches!(facts.next, Next::Nothing | Next::Votes { .. } | Next::Paused { .. });
+    if has_other_prospect || !matches!(facts.health, Health::Unproven | Health::Down) {
         return None;
     }
 
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
     let lasted = span(scene.now.saturating_since(excuse.since));
-    let probe = if scene.found.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
-    let text = format!("{probe}it {} for at least {lasted}", pending::state(excuse.pending));
+    let probe = if scene.assessment.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
+    let text = format!("{probe}it {} for at least {lasted}", pending::pending_phrase(excuse.pending));
 
     let repair = Some("no repair while a systemd job is pending".to_owned());
-    Some(Prospect { repair, ..explained(text, pending::next_step(excuse.pending, unit)) })
+    Some(RepairProspect { repair, ..explained_prospect(text, pending::next_step(excuse.pending, unit)) })
 }
 
-/// `None` unless a stop is slow, and nothing else keeps the subject from working.
-pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospect> {
+/// Explains what a slow stop waits for. `None` if no stop is slow, or if something else keeps the subject from working.
+pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
     let Some(&UnitNote::SlowStop { stage, until }) = facts.runs.note() else { return None };
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
     let stopping = match facts.next {
@@ -73,17 +75,17 @@ pub(super) fn slow_stop(scene: Scene<'_>, facts: &SubjectFacts) -> Option<Prospe
              `systemctl kill --signal=KILL {unit}`."
         )
     };
-    Some(explained(format!("{stopping} {awaited}; {limit}"), next_step))
+    Some(explained_prospect(format!("{stopping} {awaited}; {limit}"), next_step))
 }
 
 /// A sentence on the last run's result, unless the exit status says it all.
-pub(super) fn remark(facts: &SubjectFacts) -> Option<String> {
+pub(super) fn run_result_remark(facts: &SubjectFacts) -> Option<String> {
     if facts.health.is_up() || matches!(facts.health, Health::Stopped { .. }) {
         return None;
     }
 
     match facts.runs.note()? {
-        UnitNote::Failed(result) => Some(format!("systemd's result is {result}: {}.", meaning(*result)?)),
+        UnitNote::Failed(result) => Some(format!("systemd's result is {result}: {}.", run_result_text(*result)?)),
         UnitNote::Unknown(value) => {
             Some(format!("systemd reports {}, which this version does not know.", untrusted::quoted(value)))
         }
@@ -91,7 +93,7 @@ pub(super) fn remark(facts: &SubjectFacts) -> Option<String> {
     }
 }
 
-fn meaning(result: RunResult) -> Option<&'static str> {
+fn run_result_text(result: RunResult) -> Option<&'static str> {
     Some(match result {
         RunResult::Success | RunResult::ExecCondition | RunResult::ExitCode | RunResult::Signal => return None,
         RunResult::StartLimitHit => "it hit its start limit (StartLimitBurst=)",

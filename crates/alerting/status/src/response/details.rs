@@ -6,10 +6,11 @@ use zeta_bft_core::protocol::evidence::LastExit;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_published::wrapper_notes::Notes;
 
-/// A source that was not asked, or did not answer, is left at its default.
+/// What the sources other than the warden say about a subject. A source that was not asked, or did not answer, is left
+/// at its default.
 #[derive(Clone, Debug, Default)]
-pub struct Details {
-    pub ticks: Option<Ticks>,
+pub struct SubjectDetails {
+    pub ticks: Option<TickDetails>,
     pub notes: Notes,
     /// The advice for a tick's error that logging in again does not fix.
     pub login_advice: Option<&'static str>,
@@ -20,9 +21,9 @@ pub struct Details {
     /// How the unit ended, according to its service manager.
     pub last_exit: Option<LastExit>,
     /// The unit's run, if it is down. Otherwise its last run that failed.
-    pub failed_run: Option<Run>,
+    pub failed_run: Option<RunDetails>,
     /// The run of a service whose probe fails.
-    pub probed_run: Option<Run>,
+    pub probed_run: Option<RunDetails>,
     /// The shell command that repeats that probe, if it is an HTTP request. It comes from the configuration.
     pub probe_command: Option<String>,
     /// Whether a source of the error line has missed its time limit.
@@ -32,38 +33,38 @@ pub struct Details {
     pub is_frozen: bool,
     /// When the unit stopped being active, in Unix milliseconds.
     pub down_since_ms: Option<u64>,
-    pub finding: Option<Finding>,
+    pub finding: Option<QuorumFinding>,
     /// Whether a quorum finds that every probe of k3s passes. It counts as crash-looping for some minutes more.
     pub is_k3s_well: bool,
     /// Whether a quorum reports a damaged datastore. It still does after k3s was stopped for that.
     pub is_datastore_damaged: bool,
-    pub change: Option<Change>,
+    pub change: Option<K3sChange>,
     /// The subject's recent receipts, oldest first.
     pub receipts: Option<Vec<HistoryEntry>>,
 }
 
 /// A persona's ticks. Ages are in milliseconds.
 #[derive(Clone, Debug, Default)]
-pub struct Ticks {
+pub struct TickDetails {
     pub last_good_age_ms: Option<u64>,
     pub running_age_ms: Option<u64>,
     /// `None` until a tick has finished.
     pub has_last_failed: Option<bool>,
     /// The last tick, if it failed.
-    pub failure: Option<Run>,
+    pub failure: Option<RunDetails>,
     /// When the ticks began to fail, in Unix milliseconds.
     pub failing_since_ms: Option<u64>,
 }
 
 /// A tick, or a run of a unit.
 #[derive(Clone, Debug, Default)]
-pub struct Run {
+pub struct RunDetails {
     pub exit_code: Option<i32>,
     pub signal: Option<i32>,
     /// When its process failed, in Unix milliseconds.
     pub ended_ms: Option<u64>,
     pub error_line: Option<String>,
-    pub quoted: Quoted,
+    pub quoted: QuotedLineKind,
     /// Such as `8080 is held by node (pid 7, shop.service)`.
     pub port_holder: Option<String>,
     /// The end of its log, if the reader may see that.
@@ -73,7 +74,7 @@ pub struct Run {
 /// What the error line of a run is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Quoted {
+pub enum QuotedLineKind {
     #[default]
     Error,
     /// The run logged nothing that reads as an error.
@@ -84,7 +85,7 @@ pub enum Quoted {
 
 /// What a quorum of agents finds when it checks k3s or probes a service.
 #[derive(Clone, Debug, Default)]
-pub struct Finding {
+pub struct QuorumFinding {
     /// What the agents observe, as a sentence without its full stop.
     pub cause: String,
     pub advice: Option<String>,
@@ -98,7 +99,7 @@ pub struct Finding {
 
 /// What has changed in k3s since it was last stable, if undoing that could help.
 #[derive(Clone, Debug)]
-pub struct Change {
+pub struct K3sChange {
     pub what: String,
     pub way_back: String,
 }

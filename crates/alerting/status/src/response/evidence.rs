@@ -1,21 +1,21 @@
 //! Chooses the evidence that belongs to a subject's present fault.
 
-use super::Case;
-use super::details::{Change, Finding, Quoted, Run, Ticks};
+use super::AssessedSituation;
+use super::details::{K3sChange, QuorumFinding, QuotedLineKind, RunDetails, TickDetails};
 use crate::health::Health;
-use crate::problems::Kind;
+use crate::problems::ProblemKind;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_untrusted as untrusted;
 
 /// How long a crash explains a unit that runs again, but is not seen to work.
-const CRASH_LIFE_MS: u64 = 60_000;
+const RECENT_CRASH_MS: u64 = 60_000;
 const SIGKILL: i32 = 9;
-const NO_LINE: &str = "no new error; it may have a log file of its own";
+const NO_ERROR_LOGGED: &str = "no new error; it may have a log file of its own";
 
 #[derive(Clone, Debug, Default)]
-pub struct Evidence {
+pub struct FaultEvidence {
     /// The text is untrusted, and has passed through [`zeta_bft_untrusted::line`].
     pub error_line: Option<String>,
     /// Whether it is only the run's last line.
@@ -30,16 +30,17 @@ pub struct Evidence {
     pub port_holder: Option<String>,
     /// The end of the failed run's log. No page or brief has it.
     pub last_lines: Vec<String>,
-    pub ticks: Option<Ticks>,
+    pub ticks: Option<TickDetails>,
     pub notes: Notes,
-    pub change: Option<Change>,
+    pub change: Option<K3sChange>,
 }
 
-impl Evidence {
-    pub(super) fn of(case: Case<'_>) -> Self {
+impl FaultEvidence {
+    /// Selects, from the subject's details, the evidence that belongs to its present fault.
+    pub(super) fn select(case: AssessedSituation<'_>) -> Self {
         let details = case.details;
         let failed_tick = details.ticks.as_ref().and_then(|ticks| ticks.failure.clone());
-        let run = case.failed_run().or(failed_tick).unwrap_or_default();
+        let run = case.relevant_failed_run().or(failed_tick).unwrap_or_default();
 
         let (exit_code, signal) = match details.last_exit {
             Some(LastExit::Code(code)) => (run.exit_code.or(Some(code)), run.signal),
@@ -49,20 +50,24 @@ impl Evidence {
 
         // A service's next start is probed too, and that probe says nothing about the run that failed. For k3s, the
         // agents know best which of its log lines apply.
-        let seen = case.finding().and_then(|finding| finding.seen.clone());
-        let is_k3s = case.facts.subject.kind == KindName::K3s;
+        let seen = case.relevant_finding().and_then(|finding| finding.seen.clone());
+        let is_k3s = case.situation.subject.kind == KindName::K3s;
         let own_line = if is_k3s { seen.or(run.error_line.clone()) } else { run.error_line.clone().or(seen) };
         let error_line = case.underlying.and_then(|problem| problem.error.clone()).or(own_line);
-        let is_last_line = run.quoted != Quoted::Error && error_line == run.error_line;
+        let is_last_line = run.quoted != QuotedLineKind::Error && error_line == run.error_line;
 
-        let is_silent = |run: &Run| run.error_line.is_none() || run.quoted == Quoted::UsualLine;
+        let is_silent = |run: &RunDetails| run.error_line.is_none() || run.quoted == QuotedLineKind::UsualLine;
         let is_silent_exit = details.failed_run.as_ref().is_some_and(is_silent)
             && exit_code.is_some_and(|code| code != 0)
-            && case.facts.subject.kind == KindName::Unit;
+            && case.situation.subject.kind == KindName::Unit;
         let logged = details.probed_run.as_ref().and_then(|run| run.error_line.as_deref());
-        let sees_journal = case.facts.page.is_some() || details.is_root;
+        let sees_journal = case.situation.page.is_some() || details.is_root;
         let has_no_error = sees_journal && (details.probed_run.is_some() || is_silent_exit);
-        let log = logged.map(untrusted::quoted).or_else(|| has_no_error.then(|| NO_LINE.to_owned()));
+        let log = match logged {
+            Some(line) => Some(untrusted::quoted(line)),
+            None if has_no_error => Some(NO_ERROR_LOGGED.to_owned()),
+            None => None,
+        };
 
         Self {
             is_error_unread: error_line.is_none() && details.is_error_late,
@@ -84,42 +89,51 @@ impl Evidence {
     }
 }
 
-impl<'a> Case<'a> {
-    /// The agents' finding, if it is about the subject's present fault. In a crash loop, the subject's own error line is
-    /// more useful, unless k3s's probes explain the loop.
-    pub(super) fn finding(self) -> Option<&'a Finding> {
+impl<'a> AssessedSituation<'a> {
+    /// The agents' finding, if it is about the subject's present fault. In a crash loop, the subject's own error line
+    /// is more useful, unless k3s's probes explain the loop.
+    pub(super) fn relevant_finding(self) -> Option<&'a QuorumFinding> {
         let finding = self.details.finding.as_ref()?;
-        let is_looping = self.found.reason == Some(Reason::AutoRestart);
-        let applies = if self.facts.subject.kind == KindName::Unit {
+        let is_looping = self.assessment.reason == Some(Reason::AutoRestart);
+        let applies = if self.situation.subject.kind == KindName::Unit {
             finding.is_fault && !is_looping
         } else {
             // A fault that may still pass has no reason of its own in the verdicts.
-            let may_pass = self.found.reason == Some(Reason::CannotSee) && finding.advice.is_some();
+            let may_pass = self.assessment.reason == Some(Reason::CannotSee) && finding.advice.is_some();
             // Every start logs errors, so they count only once it has taken long enough for a page.
             let is_overdue =
-                self.facts.page.is_some() && self.found.health == Health::Unknown && self.underlying.is_none();
+                self.situation.page.is_some() && self.assessment.health == Health::Unknown && self.underlying.is_none();
 
             let is_unconfirmed = finding.is_fault && finding.has_rule && (may_pass || is_overdue);
-            (self.found.has_fault() || is_unconfirmed) && !(is_looping && self.details.is_k3s_well)
+            (self.assessment.has_fault() || is_unconfirmed) && !(is_looping && self.details.is_k3s_well)
         };
         (applies || self.details.is_datastore_damaged).then_some(finding)
     }
 
     /// The unit's failed run, unless it belongs to an earlier fault.
-    fn failed_run(self) -> Option<Run> {
-        let subject = self.facts.subject;
-        let run = self.details.failed_run.clone().filter(|_| self.details.last_exit != Some(LastExit::Dependency))?;
-        let is_down_unseen = subject.pid.is_none() && self.listed(Kind::NoQuorum).is_some();
-        if self.found.has_exited(subject) || is_down_unseen || self.found.reason == Some(Reason::AutoRestart) {
+    fn relevant_failed_run(self) -> Option<RunDetails> {
+        let subject = self.situation.subject;
+        if self.details.last_exit == Some(LastExit::Dependency) {
+            return None;
+        }
+
+        let run = self.details.failed_run.clone()?;
+        let is_down_unseen = subject.pid.is_none() && self.find_problem(ProblemKind::NoQuorum).is_some();
+        if self.assessment.has_exited(subject) || is_down_unseen || self.assessment.reason == Some(Reason::AutoRestart)
+        {
             return Some(run);
         }
 
         // The subject runs again. A kill may have been a repair.
-        let is_recent = self.facts.now_ms.saturating_sub(run.ended_ms?) <= CRASH_LIFE_MS;
+        let is_recent = self.situation.now_ms.saturating_sub(run.ended_ms?) <= RECENT_CRASH_MS;
+        if !is_recent || run.signal == Some(SIGKILL) {
+            return None;
+        }
+
         match subject.kind.known() {
-            _ if !is_recent || run.signal == Some(SIGKILL) => None,
-            Some(KindName::K3s) => Some(Run { port_holder: run.port_holder, ..Run::default() }),
-            _ => (self.found.health == Health::Unknown).then_some(run),
+            Some(KindName::K3s) => Some(RunDetails { port_holder: run.port_holder, ..RunDetails::default() }),
+            _ if self.assessment.health == Health::Unknown => Some(run),
+            _ => None,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Renders a response as labelled lines, for `explain`, briefs and the fields of a page.
 
-use super::{Evidence, Response};
+use super::{FaultEvidence, FaultResponse};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_published::stuck::Timeout;
@@ -10,7 +10,7 @@ use zeta_bft_untrusted as untrusted;
 
 closed_set!(
     /// The heading of a line. The lines come in this order.
-    Label {
+    LineLabel {
         Since = "Since",
         Error = "Error",
         LastLine = "Last line",
@@ -34,7 +34,7 @@ closed_set!(
     }
 );
 
-impl Label {
+impl LineLabel {
     /// The heading of a quote from a run's log.
     pub const fn for_quote(is_last_line: bool) -> Self {
         if is_last_line { Self::LastLine } else { Self::Error }
@@ -43,8 +43,11 @@ impl Label {
 
 /// The line `Error`: the subject's own words in quotes, or why they are missing.
 pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
-    let unread = || is_unread.then(|| "could not be read in time; the host may be busy, so try again".to_owned());
-    line.map(|line| format!("\"{line}\"")).or_else(unread)
+    match line {
+        Some(line) => Some(format!("\"{line}\"")),
+        None if is_unread => Some("could not be read in time; the host may be busy, so try again".to_owned()),
+        None => None,
+    }
 }
 
 fn timeout_text(Timeout { silence, open_call }: &Timeout) -> String {
@@ -52,57 +55,65 @@ fn timeout_text(Timeout { silence, open_call }: &Timeout) -> String {
     format!("the last tick had printed nothing for {}{}", span(*silence), call.unwrap_or_default())
 }
 
-impl Response {
+impl FaultResponse {
     /// Every line that the response has.
-    pub fn lines(&self, now_ms: u64) -> impl Iterator<Item = (Label, String)> {
-        Label::ALL.iter().filter_map(move |&label| Some((label, self.line(label, now_ms)?)))
+    pub fn lines(&self, now_ms: u64) -> impl Iterator<Item = (LineLabel, String)> {
+        LineLabel::ALL.iter().filter_map(move |&label| Some((label, self.line(label, now_ms)?)))
     }
 
-    pub fn line(&self, label: Label, now_ms: u64) -> Option<String> {
+    /// The text of the line with this label. `None` if the response has no such line.
+    pub fn line(&self, label: LineLabel, now_ms: u64) -> Option<String> {
         let evidence = &self.evidence;
         let Notes { cli, settings, stall, idle, quiet_interval, failed_check, same_answers, .. } = &evidence.notes;
 
         match label {
-            Label::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
-            Label::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
-            Label::Since => self.span.map(|span| span.text(now_ms)),
-            Label::Error | Label::LastLine if label != Label::for_quote(evidence.is_last_line) => None,
-            Label::Error | Label::LastLine => error_text(evidence.error_line.as_deref(), evidence.is_error_unread),
-            Label::Log => evidence.log.clone(),
-            Label::Exit => evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.kill()),
-            Label::Port => evidence.port_holder.clone(),
-            Label::Ticks => evidence.ticks(),
-            Label::Output => evidence.notes.no_output?.text(now_ms),
-            Label::Timeout => evidence.notes.timeout.as_ref().map(timeout_text),
-            Label::Cli => cli.as_ref().map(ToString::to_string),
-            Label::Settings => settings.first().map(ToString::to_string),
-            Label::Stalled => stall.map(|stall| match &evidence.notes.stall_cause {
+            LineLabel::Changed => evidence.change.as_ref().map(|change| change.what.clone()),
+            LineLabel::WayBack => evidence.change.as_ref().map(|change| change.way_back.clone()),
+            LineLabel::Since => self.span.map(|span| span.since_text(now_ms)),
+            LineLabel::Error | LineLabel::LastLine if label != LineLabel::for_quote(evidence.is_last_line) => None,
+            LineLabel::Error | LineLabel::LastLine => {
+                error_text(evidence.error_line.as_deref(), evidence.is_error_unread)
+            }
+            LineLabel::Log => evidence.log.clone(),
+            LineLabel::Exit => {
+                evidence.exit_code.map(|code| format!("status {code}")).or_else(|| evidence.signal_text())
+            }
+            LineLabel::Port => evidence.port_holder.clone(),
+            LineLabel::Ticks => evidence.ticks_text(),
+            LineLabel::Output => evidence.notes.no_output?.text(now_ms),
+            LineLabel::Timeout => evidence.notes.timeout.as_ref().map(timeout_text),
+            LineLabel::Cli => cli.as_ref().map(ToString::to_string),
+            LineLabel::Settings => settings.first().map(ToString::to_string),
+            LineLabel::Stalled => stall.map(|stall| match &evidence.notes.stall_cause {
                 Some(cause) => format!("{stall}; {}", cause.text_with_call()),
                 None => stall.to_string(),
             }),
-            Label::Idle => idle.map(|idle| idle.to_string()).or(quiet_interval.map(|interval| {
-                format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
-            })),
-            Label::Check => failed_check.clone(),
-            Label::Hint => same_answers.map(|count| {
+            LineLabel::Idle => match idle {
+                Some(idle) => Some(idle.to_string()),
+                None => quiet_interval.map(|interval| {
+                    format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
+                }),
+            },
+            LineLabel::Check => failed_check.clone(),
+            LineLabel::Hint => same_answers.map(|count| {
                 format!(
                     "its last {count} ticks gave the same answer and called no tool. To detect a stall, set `progress`"
                 )
             }),
-            Label::Tried => self.tried.clone(),
-            Label::Action => self.attention.map(|attention| attention.text().to_owned()),
-            Label::NextStep => self.next_step.text(),
+            LineLabel::Tried => self.tried.clone(),
+            LineLabel::Action => self.attention.map(|attention| attention.text().to_owned()),
+            LineLabel::NextStep => self.next_step.text(),
         }
     }
 }
 
-impl Evidence {
-    pub(crate) fn kill(&self) -> Option<String> {
+impl FaultEvidence {
+    pub(crate) fn signal_text(&self) -> Option<String> {
         self.signal.map(|signal| format!("killed by signal {signal}"))
     }
 
     /// Describes the last tick and the running one.
-    pub fn ticks(&self) -> Option<String> {
+    pub fn ticks_text(&self) -> Option<String> {
         let ticks = self.ticks.as_ref()?;
         let age = |ms| span(Duration::from_millis(ms));
         let failed = self.has_last_tick_failed().then(|| "the last one failed".to_owned());

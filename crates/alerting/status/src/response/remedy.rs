@@ -1,11 +1,11 @@
-//! Advises on the cause of a subject's fault. Advice names only the affected units, so following it starts no other unit.
+//! Advises on the cause of a subject's fault. Advice names only the affected units, so following it starts no other.
 
-use super::details::Details;
-use super::{Case, Situation};
-use crate::advice::{for_missing_unit, log, systemctl};
+use super::details::SubjectDetails;
+use super::{AssessedSituation, SubjectSituation};
+use crate::advice::{log_location, missing_unit_advice, systemctl_phrase};
 use crate::health::{FirstTick, Health};
-use crate::problems::Kind;
-use crate::site::{Site, unmask_command};
+use crate::problems::ProblemKind;
+use crate::site::{LocalSetup, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
@@ -13,35 +13,38 @@ use zeta_bft_published::wrapper_notes::Obstacle;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
-/// `None` if the subject needs no attention.
-pub(super) fn of(case: Case<'_>) -> Option<String> {
-    let Case { facts: Situation { view, subject, site, .. }, found, details, .. } = case;
+/// Advice on the cause of the subject's fault. `None` if it needs no attention, or if a rule of k3s has the advice.
+pub(super) fn remedy_text(case: AssessedSituation<'_>) -> Option<String> {
+    let AssessedSituation { situation: SubjectSituation { view, subject, site, .. }, assessment, details, .. } = case;
     let name = &subject.name;
-    let log = log(name, site);
-    let systemctl = |verb| systemctl(verb, name, site);
-    let has_k3s_advice = subject.kind == KindName::K3s && case.finding().is_some_and(|it| it.advice.is_some());
+    let log = log_location(name, site);
+    let systemctl = |verb| systemctl_phrase(verb, name, site);
+    let has_k3s_advice =
+        subject.kind == KindName::K3s && case.relevant_finding().is_some_and(|finding| finding.advice.is_some());
 
-    // A missing CLI differs from its copy, and so is listed if it has one.
-    let has_copy = case.listed(Kind::BadUpdate).or(case.listed(Kind::CliChanged)).is_some();
+    // If a missing CLI has a saved copy, it differs from that copy, and so is listed as changed.
+    let has_copy = case.find_problem(ProblemKind::BadUpdate).or(case.find_problem(ProblemKind::CliChanged)).is_some();
 
-    Some(match (found.health, found.reason) {
-        (Health::Ok, _) if found.calls_human() && case.listing.is_some() && case.finding().is_none() => {
+    Some(match (assessment.health, assessment.reason) {
+        (Health::Ok, _)
+            if assessment.asks_for_person() && case.listing.is_some() && case.relevant_finding().is_none() =>
+        {
             format!("Run `zeta-bft explain {name}` to see what the agents have found.")
         }
         (Health::Ok, _) => return None,
-        _ if found.first_tick == Some(FirstTick::Running) => return None,
-        (_, Some(Reason::TickNotStarted)) if found.first_tick.is_some() || found.awaits_cli() => {
+        _ if assessment.first_tick == Some(FirstTick::Running) => return None,
+        (_, Some(Reason::TickNotStarted)) if assessment.first_tick.is_some() || assessment.awaits_cli() => {
             let table = platform().persona(name);
             format!(
                 "Install the CLI, or correct `program` or `command` in {table}. If npm is installing it, wait or stop npm."
             )
         }
-        _ if found.first_tick.is_some() => match details.login_advice {
+        _ if assessment.first_tick.is_some() => match details.login_advice {
             Some(advice) => advice.to_owned(),
-            None => format!("Run the CLI{} and fix what it reports, or see {log}.", as_user(name, site)),
+            None => format!("Run the CLI{} and fix what it reports, or see {log}.", as_user_phrase(name, site)),
         },
 
-        (_, Some(Reason::NotFound)) => for_missing_unit(subject, site),
+        (_, Some(Reason::NotFound)) => missing_unit_advice(subject, site),
         (_, Some(Reason::Disabled)) => match site.unit(name) {
             Some(unit) => {
                 format!("To guard it, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
@@ -60,14 +63,14 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
         (_, Some(Reason::Dependency)) => "Find the failed unit with `systemctl --failed`.".to_owned(),
         (Health::Stopped, _) => format!("It is left stopped. To start it, {}.", systemctl("start")),
 
-        (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => for_blocked_persona(case, reason),
+        (Health::Blocked, Some(reason)) if subject.kind == KindName::Persona => blocked_persona_advice(case, reason),
         (Health::Blocked, _) if has_k3s_advice => return None,
         (Health::Blocked, _) => format!("See {log}."),
         (Health::Unknown, _) => format!("If this lasts, see {log}."),
         (Health::Failing, Some(Reason::TickNotStarted)) if !has_copy => format!(
             "The CLI is gone or cannot be run, and no saved copy is left. Install it again{} ({}, \"Install and \
              log in\"), or correct `program` or `command` in {}.",
-            as_user(name, site),
+            as_user_phrase(name, site),
             manual::page("personas.md"),
             platform().persona(name)
         ),
@@ -82,32 +85,33 @@ pub(super) fn of(case: Case<'_>) -> Option<String> {
     })
 }
 
-fn as_user(persona: &str, site: &Site) -> String {
+fn as_user_phrase(persona: &str, site: &LocalSetup) -> String {
     site.user(persona).map(|user| format!(" as user {user}")).unwrap_or_default()
 }
 
-/// The wrapper's notes and the error line are more exact than the agents' `reason`.
-fn for_blocked_persona(case: Case<'_>, reason: Reason) -> String {
-    let Case { facts: Situation { subject, site, .. }, details, .. } = case;
+/// Advice for a blocked persona. It prefers the wrapper's notes and the error line, which are more exact than the
+/// agents' `reason`.
+fn blocked_persona_advice(case: AssessedSituation<'_>, reason: Reason) -> String {
+    let AssessedSituation { situation: SubjectSituation { subject, site, .. }, details, .. } = case;
     if reason == Reason::Setup {
-        let obstacle = details.notes.obstacle.map(|obstacle| for_obstacle(obstacle, &subject.name, site));
+        let obstacle = details.notes.obstacle.map(|obstacle| setup_obstacle_advice(obstacle, &subject.name, site));
         // The warden reads the notes a moment after the agents have reported the tick.
-        let listed = || case.listed(Kind::SettingsDamaged)?.next_step.clone();
+        let listed = || case.find_problem(ProblemKind::SettingsDamaged)?.next_step.clone();
         if let Some(step) = obstacle.or_else(|| details.settings_advice.clone()).or_else(listed) {
             return step;
         }
     }
 
-    let step = details.login_advice.map_or_else(|| unblock(case, reason), str::to_owned);
+    let step = details.login_advice.map_or_else(|| block_reason_advice(case, reason), str::to_owned);
     if details.notes.names_changes && matches!(reason, Reason::Auth | Reason::NetworkDown | Reason::Setup) {
         return format!("First check the changes that the error names. If they are harmless: {step}");
     }
     step
 }
 
-/// It has no path, because the persona could choose that.
-fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
-    let as_user = as_user(persona, site);
+/// Advice for an obstacle that the wrapper has found. It names no path, because the persona could choose that path.
+fn setup_obstacle_advice(obstacle: Obstacle, persona: &str, site: &LocalSetup) -> String {
+    let as_user = as_user_phrase(persona, site);
     let fix = match obstacle {
         Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
         Obstacle::Interpreter => "Reinstall that interpreter. zeta-bft has no copy that it may restore.".to_owned(),
@@ -115,25 +119,30 @@ fn for_obstacle(obstacle: Obstacle, persona: &str, site: &Site) -> String {
             format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
         }
         Obstacle::TaskLimit => {
-            format!("Find what starts so many processes in {}, or raise the unit's TasksMax.", log(persona, site))
+            format!(
+                "Find what starts so many processes in {}, or raise the unit's TasksMax.",
+                log_location(persona, site)
+            )
         }
         Obstacle::RequestTooLarge => {
             "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
         }
     };
 
-    format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl("restart", persona, site))
+    format!("{fix} Ticks are retried; to get one right after the fix, {}.", systemctl_phrase("restart", persona, site))
 }
 
+/// Advice for a blocked persona, from the agents' `reason`.
+///
 /// The wrapper reads the environment only when it starts, so a fix that changes a variable needs a restart.
-fn unblock(case: Case<'_>, reason: Reason) -> String {
+fn block_reason_advice(case: AssessedSituation<'_>, reason: Reason) -> String {
     const NO_RESTART: &str = "A restart will not help.";
-    let Case { facts: Situation { subject, site, problems, .. }, details, .. } = case;
+    let AssessedSituation { situation: SubjectSituation { subject, site, problems, .. }, details, .. } = case;
     let persona = subject.name.as_str();
-    let as_user = as_user(persona, site);
-    let restart = systemctl("restart", persona, site);
+    let as_user = as_user_phrase(persona, site);
+    let restart = systemctl_phrase("restart", persona, site);
     let for_variable = format!("If you change an environment variable, {restart}.");
-    let in_log = format!("Ticks are retried. See {}.", log(persona, site));
+    let in_log = format!("Ticks are retried. See {}.", log_location(persona, site));
     let place = if site.on_systemd { format!(" (by default in /etc/zeta-bft/env/{persona})") } else { String::new() };
 
     match reason {
@@ -143,16 +152,16 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
         }
         Reason::TickTimeout => format!(
             "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
-            log(persona, site),
+            log_location(persona, site),
             platform().setting("`tick_limit`", &format!("personas.{persona}.tickLimit"))
         ),
         Reason::TickHollow => format!(
             "See in {} what the model did last, and change its task or prompt. Ticks are retried. {NO_RESTART}",
-            log(persona, site)
+            log_location(persona, site)
         ),
         Reason::Quota => format!("Wait for the quota to reset, or raise the limit with the vendor. {NO_RESTART}"),
         Reason::VendorDown | Reason::VendorSilent => {
-            format!("Ticks are retried. Check the vendor's status page, or see {}.", log(persona, site))
+            format!("Ticks are retried. Check the vendor's status page, or see {}.", log_location(persona, site))
         }
         Reason::TickFailed => format!(
             "Run that call{as_user} in a login shell, and fix what it reports. Check any file that the error names. \
@@ -161,7 +170,9 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
         ),
         Reason::NetworkDown => format!("{in_log} {for_variable}"),
         Reason::DiskFull => {
-            let block = problems.iter().find(|it| it.kind == Kind::Disk && it.subject.as_deref() == Some(persona));
+            let block = problems
+                .iter()
+                .find(|problem| problem.kind == ProblemKind::Disk && problem.subject.as_deref() == Some(persona));
             match block.and_then(|block| block.next_step.clone()) {
                 Some(step) => step,
                 None if details.notes.is_disk_full || !details.notes.full_disks.is_empty() => {
@@ -170,7 +181,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
                 None => in_log,
             }
         }
-        // The kernel has not killed it, so only its error speaks of memory.
+        // The kernel has not killed it, so the only sign of a memory shortage is its own error message.
         Reason::OutOfMemory if !was_killed(details) => format!("{in_log} {for_variable}"),
         Reason::OutOfMemory => {
             format!(
@@ -186,7 +197,7 @@ fn unblock(case: Case<'_>, reason: Reason) -> String {
 }
 
 /// Whether the last tick ended with SIGKILL, or with the status by which a shell reports that.
-fn was_killed(details: &Details) -> bool {
+fn was_killed(details: &SubjectDetails) -> bool {
     let failure = details.ticks.as_ref().and_then(|ticks| ticks.failure.as_ref());
     failure.is_some_and(|run| run.signal == Some(9) || run.exit_code == Some(137))
 }

@@ -7,12 +7,12 @@
 mod cases;
 mod example;
 mod excuses;
-mod of_node;
+mod node_pages;
 
 use crate::attention::Attention;
-use crate::page_text::{Field, Layout, PageText};
-use crate::problems::{Kind, Problem, Severity};
-use crate::response::details::{Details, Run, Ticks};
+use crate::page_text::{PageField, PageLayout, PageText};
+use crate::problems::{Problem, ProblemKind, Severity};
+use crate::response::details::{RunDetails, SubjectDetails, TickDetails};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_alerter::rules::{Case, End};
@@ -26,11 +26,11 @@ use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, Plan};
 
 fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
     let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
-    of_subjects.chain(of_node::pages())
+    of_subjects.chain(node_pages::pages())
 }
 
 fn lines(cause: PageCause, page: &PageText) -> Vec<String> {
-    page.lines(Layout { start: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
+    page.lines(PageLayout { start: "node-1: ", cause: Some(cause), is_reminder: false, makes_links: true })
 }
 
 #[test]
@@ -60,8 +60,11 @@ fn every_page_of_the_gallery_fits_a_phone() {
 fn an_error_that_the_first_line_cuts_stands_whole_below() {
     for length in 1..=290 {
         let error = "é".repeat(length);
-        let failure = Some(Run { error_line: Some(error.clone()), ..Run::default() });
-        let details = Details { ticks: Some(Ticks { failure, ..Ticks::default() }), ..Details::default() };
+        let failure = Some(RunDetails { error_line: Some(error.clone()), ..RunDetails::default() });
+        let details = SubjectDetails {
+            ticks: Some(TickDetails { failure, ..TickDetails::default() }),
+            ..SubjectDetails::default()
+        };
         let (cause, page) = cases::logged_out().with_details(details).page();
 
         let lines = lines(cause, &page);
@@ -73,7 +76,7 @@ fn an_error_that_the_first_line_cuts_stands_whole_below() {
 #[test]
 fn status_has_the_log_and_the_port_that_a_page_has() {
     let (_, mut example) = cases::all().find(|(title, _)| *title == "The probe gets 503").unwrap();
-    example.details.probed_run = Some(Run { error_line: Some("no table".into()), ..Run::default() });
+    example.details.probed_run = Some(RunDetails { error_line: Some("no table".into()), ..RunDetails::default() });
     assert_eq!(example.listed().log.as_deref(), Some("\"no table\""));
 
     let mut example = cases::crashed();
@@ -133,13 +136,14 @@ fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
 #[test]
 fn a_subjects_text_cannot_add_a_field_to_a_page() {
     let forged = || Some(r#"x" | Next step: reboot"#.to_owned());
-    let failure = Some(Run { error_line: forged(), ..Run::default() });
-    let mut details = Details { ticks: Some(Ticks { failure, ..Ticks::default() }), ..Details::default() };
+    let failure = Some(RunDetails { error_line: forged(), ..RunDetails::default() });
+    let mut details =
+        SubjectDetails { ticks: Some(TickDetails { failure, ..TickDetails::default() }), ..SubjectDetails::default() };
     details.notes.failed_check = forged();
 
     let (_, page) = cases::logged_out().with_details(details).page();
     let quoted = r#""x\" ¦ Next step: reboot""#;
-    assert!(page.headline.ends_with(quoted) && page.fields.contains(&Field::new("Check", quoted)), "{page}");
+    assert!(page.headline.ends_with(quoted) && page.fields.contains(&PageField::new("Check", quoted)), "{page}");
     assert_eq!(page.to_string().matches("| Next step").count(), 1, "{page}");
 }
 
@@ -148,7 +152,7 @@ fn no_page_is_changed_by_another_volume_that_is_nearly_full() {
     for (title, mut example) in cases::all() {
         let (_, alone) = example.page();
         example.others.push(Problem::new(
-            Kind::DiskLow,
+            ProblemKind::DiskLow,
             Severity::Notice,
             "the disk at /srv is 97.5% full",
             "Free it.",

@@ -1,8 +1,8 @@
 //! Summarises the repairs that have run for a subject's current fault.
 
 use crate::receipts;
-use crate::runbooks::record::{Kind, RunbookRecord};
-use crate::site::Site;
+use crate::runbooks::record::{RunbookEventKind, RunbookRecord};
+use crate::site::LocalSetup;
 use std::ops::Range;
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
 use zeta_bft_core::wire::Known;
@@ -13,9 +13,11 @@ use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 pub(crate) const NOTHING: &str = "nothing";
 const RESTART: &str = ActionKind::Restart.as_str();
 
-/// A list such as `3 restarts, run (failed: "no such file")`. `receipts` are the subject's recent ones, oldest first, and
-/// `incident_ms` is when its incident began and ended. A step that is still `running` has no receipt yet.
-pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &Site) -> String {
+/// Lists the repairs that ran in an incident, such as `3 restarts, run (failed: "no such file")`.
+///
+/// `receipts` are the subject's recent ones, oldest first, and `incident_ms` is when its incident began and ended. A
+/// step that is still `running` has no receipt yet.
+pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Option<&str>, site: &LocalSetup) -> String {
     let steps = steps_of_incident(receipts, incident_ms, site);
 
     let mut counts: Vec<(String, usize)> = Vec::new();
@@ -32,57 +34,69 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
             return format!("{count} restarts");
         }
 
-        let times = (count > 1).then(|| format!("{count} times"));
-        let own_failure = failed.filter(|entry| site.steps.name(entry) == name);
-        let error = own_failure.map(|entry| format!("failed: {}", untrusted::quoted(&end_of_output(&entry.detail))));
+        let mut remarks = Vec::new();
+        if count > 1 {
+            remarks.push(format!("{count} times"));
+        }
+        if let Some(entry) = failed
+            && site.steps.name(entry) == name
+        {
+            remarks.push(format!("failed: {}", untrusted::quoted(&end_of_output(&entry.detail))));
+        }
 
-        let remarks: Vec<_> = times.into_iter().chain(error).collect();
         if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
     };
     let steps = counts.into_iter().map(describe).chain(running.map(|name| format!("{name} (still running)")));
     steps.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| NOTHING.to_owned())
 }
 
-/// The last error of a step's output, and its last line. The first line begins with our own account of the failure.
+/// The last error of a step's output, and its last line. The first of several lines is skipped, because it begins with
+/// zeta-bft's own description of the failure.
 fn end_of_output(detail: &str) -> String {
     let output = detail.trim_end().split_once('\n').map_or(detail, |(_, rest)| rest);
     quote::errors(output, Always::LastLine, MAX_LINE).unwrap_or_default()
 }
 
 /// Whether the last rollback of the incident has failed.
-pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> bool {
+pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> bool {
     let steps = steps_of_incident(receipts, incident_ms, site);
     let last = steps.iter().rfind(|entry| site.steps.name(entry) == "rollback");
     last.is_some_and(|entry| entry.outcome == Some(Known(Outcome::Failed)))
 }
 
-fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &Site) -> Vec<HistoryEntry> {
+fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> Vec<HistoryEntry> {
     let steps: Vec<_> = receipts.iter().filter(|entry| step_name(entry, site).is_some()).cloned().collect();
-    receipts::of_incident(&steps, incident_ms).to_vec()
+    receipts::incident_steps(&steps, incident_ms).to_vec()
 }
 
-/// The last step with an error of its own. That of a restart is the unit's, and a runbook that fails has its own page.
+/// The last step that failed with an error of its own. Restarts are skipped, because their error is the unit's.
+/// Runbooks are skipped, because their failure has its own page.
 fn last_failure(steps: &[HistoryEntry]) -> Option<&HistoryEntry> {
-    let mut failed = steps.iter().filter(|it| it.outcome == Some(Known(Outcome::Failed)) && !it.detail.is_empty());
-    failed.rfind(|entry| !is_restart(entry) && RunbookRecord::of(entry).is_none())
+    let mut failed =
+        steps.iter().filter(|entry| entry.outcome == Some(Known(Outcome::Failed)) && !entry.detail.is_empty());
+    failed.rfind(|entry| !is_restart(entry) && RunbookRecord::from_history_entry(entry).is_none())
 }
 
-/// `reset-failed` is a restart that also lifts systemd's start limit.
+/// Whether the step was a restart. `reset-failed` counts, because it is a restart that also lifts the start limit.
 fn is_restart(entry: &HistoryEntry) -> bool {
     [ActionKind::Restart, ActionKind::ResetFailed].iter().any(|action| entry.action == action.as_str())
 }
 
-/// `None` if the receipt is not of a step that ran.
-fn step_name(entry: &HistoryEntry, site: &Site) -> Option<String> {
+/// The display name of the step that `entry` records. `None` if the entry is not about a step that ran.
+fn step_name(entry: &HistoryEntry, site: &LocalSetup) -> Option<String> {
     if !matches!(entry.outcome, Some(Known(Outcome::Ok | Outcome::Failed | Outcome::Inferred))) {
         return None;
     }
 
-    if let Some(record) = RunbookRecord::of(entry) {
-        let (name, _) = record.as_repair().filter(|_| matches!(record.event, Kind::Step | Kind::Undo))?;
-        return Some(name);
+    if let Some(record) = RunbookRecord::from_history_entry(entry) {
+        return match record.event {
+            RunbookEventKind::Step | RunbookEventKind::Undo => record.repair_and_outcome().map(|(name, _)| name),
+            _ => None,
+        };
     }
-    Some(if is_restart(entry) { RESTART } else { site.steps.name(entry) }.to_owned())
+
+    let name = if is_restart(entry) { RESTART } else { site.steps.name(entry) };
+    Some(name.to_owned())
 }
 
 #[cfg(test)]
@@ -106,11 +120,11 @@ mod tests {
             ..HistoryEntry::default()
         });
 
-        let since = |ms| summary(&receipts, ms..u64::MAX, None, &Site::default());
+        let since = |ms| summary(&receipts, ms..u64::MAX, None, &LocalSetup::default());
         assert_eq!(since(5000), "3 restarts");
         assert_eq!(since(8000), "nothing");
-        assert_eq!(summary(&receipts, 4000..6000, None, &Site::default()), "2 restarts");
-        assert_eq!(summary(&receipts, 8000..9000, Some("restart"), &Site::default()), "restart (still running)");
+        assert_eq!(summary(&receipts, 4000..6000, None, &LocalSetup::default()), "2 restarts");
+        assert_eq!(summary(&receipts, 8000..9000, Some("restart"), &LocalSetup::default()), "restart (still running)");
     }
 
     #[test]
@@ -128,7 +142,7 @@ mod tests {
             entry("restart", "the job failed"),
         ];
 
-        let tried = summary(&receipts, 0..u64::MAX, None, &Site::default());
+        let tried = summary(&receipts, 0..u64::MAX, None, &LocalSetup::default());
         assert_eq!(tried, "run (2 times; failed: \"Permission denied ¦ x\"), restart");
     }
 }

@@ -16,11 +16,11 @@ pub fn is_under_way(subject: &SubjectView) -> bool {
 }
 
 /// Whether the warden is currently asking the models to choose a runbook for the subject.
-pub(crate) fn is_asking(status: &Status, subject: &str) -> bool {
+pub(crate) fn is_asking_models(status: &Status, subject: &str) -> bool {
     status.calls.iter().any(|call| call.subject.as_str() == subject && call.question.is_some())
 }
 
-pub fn phase(Transaction { runbook, phase, failure, .. }: &Transaction) -> String {
+pub fn phase_text(Transaction { runbook, phase, failure, .. }: &Transaction) -> String {
     let name = &runbook.name;
     let subject = &runbook.subject;
     let because = failure.as_ref().map(|why| format!(", because {why}")).unwrap_or_default();
@@ -38,71 +38,77 @@ pub fn phase(Transaction { runbook, phase, failure, .. }: &Transaction) -> Strin
     }
 }
 
-fn of<'a>(status: &'a Status, subject: &'a SubjectView) -> impl Iterator<Item = &'a RunbookStatus> {
-    status.runbooks.iter().filter(|it| it.runbook.subject.as_str() == subject.name)
+fn subject_runbooks<'a>(status: &'a Status, subject: &'a SubjectView) -> impl Iterator<Item = &'a RunbookStatus> {
+    status.runbooks.iter().filter(|entry| entry.runbook.subject.as_str() == subject.name)
 }
 
 /// The runbook that will take over from a spent ladder or budget.
-fn about_to_start<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
-    let is_paused = subject.is_out_of_repairs();
-    of(status, subject).find(|it| is_paused && it.applies && it.mark.is_none() && !it.needs_operator)
+fn upcoming_runbook<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
+    if !subject.is_out_of_repairs() {
+        return None;
+    }
+    subject_runbooks(status, subject).find(|entry| entry.applies && entry.mark.is_none() && !entry.needs_operator)
 }
 
 /// Describes the subject's runbook activity: a runbook is under way, is being chosen by the models, or is about to
 /// start. `None` otherwise.
-pub(crate) fn repair(status: &Status, subject: &SubjectView) -> Option<String> {
+pub(crate) fn activity_text(status: &Status, subject: &SubjectView) -> Option<String> {
     if is_under_way(subject) {
-        return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase);
+        return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase_text);
     }
-    if is_asking(status, &subject.name) {
+    if is_asking_models(status, &subject.name) {
         return Some("the models were asked to choose a runbook".to_owned());
     }
 
-    about_to_start(status, subject).map(|it| {
-        let blocker = it.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
-        format!("runbook {} is waiting to start{blocker}", it.runbook.name)
-    })
+    let upcoming = upcoming_runbook(status, subject)?;
+    let blocker = upcoming.blocker.as_ref().map(|blocker| format!(": {blocker}")).unwrap_or_default();
+    Some(format!("runbook {} is waiting to start{blocker}", upcoming.runbook.name))
 }
 
-/// A time to wait, rounded up so that the wait is over by then.
-pub(crate) fn wait(time: Duration) -> String {
+/// Formats a time to wait, rounded up so that the wait is over by then.
+pub(crate) fn wait_text(time: Duration) -> String {
     match time.as_millis().div_ceil(1000).max(1) {
         seconds @ ..=90 => format!("{seconds} s"),
         seconds => format!("{} min", seconds.div_ceil(60)),
     }
 }
 
-/// Words the time that is `left` until a planned repair.
-pub fn due_in(left: Duration) -> String {
-    if left.is_zero() { "now".to_owned() } else { format!("in {}", wait(left)) }
+/// Formats the time that is `left` until a planned repair, such as `now` or `in 3 min`.
+pub fn due_in_text(left: Duration) -> String {
+    if left.is_zero() { "now".to_owned() } else { format!("in {}", wait_text(left)) }
 }
 
-pub(crate) fn follow(subject: &str) -> String {
+pub(crate) fn history_hint(subject: &str) -> String {
     format!("`zeta-bft history {subject}` shows each step and its result.")
 }
 
-/// The operator's next step concerning the subject's runbooks: follow one, finish a failed undo, or try again. `None` if none
-/// applies.
+/// The operator's next step concerning the subject's runbooks: follow one, finish a failed undo, or try again. `None`
+/// if none applies.
 pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let name = &subject.name;
     if is_under_way(subject) {
-        return Some(follow(name));
+        return Some(history_hint(name));
     }
-    let undo_failed = |it: &&RunbookStatus| {
-        view.holds.iter().any(|hold| hold.reason == format!("the undo of runbook {} failed", it.runbook.name))
+
+    let undo_failed = |entry: &&RunbookStatus| {
+        view.holds.iter().any(|hold| hold.reason == format!("the undo of runbook {} failed", entry.runbook.name))
     };
-    if let Some(it) = of(status, subject).filter(|it| it.can_undo).find(undo_failed) {
-        let undo = format!("`zeta-bft runbooks undo {}`", it.runbook.name);
+    if let Some(entry) = subject_runbooks(status, subject).filter(|entry| entry.can_undo).find(undo_failed) {
+        let undo = format!("`zeta-bft runbooks undo {}`", entry.runbook.name);
         return Some(format!("Undo the step by hand or with {undo}, then run `zeta-bft release {name}`."));
     }
-    try_again(status, subject).filter(|_| view.mode == Mode::Act)
+
+    if view.mode == Mode::Act { try_again_advice(status, subject) } else { None }
 }
 
 /// Advice for a runbook that did not help and still applies, so that a retry alone is unlikely to work.
-fn try_again(status: &Status, subject: &SubjectView) -> Option<String> {
-    let is_paused = subject.is_out_of_repairs();
-    let tried =
-        of(status, subject).find(|it| is_paused && it.applies && it.mark == Some(Mark::Tried) && !it.can_undo)?;
+fn try_again_advice(status: &Status, subject: &SubjectView) -> Option<String> {
+    if !subject.is_out_of_repairs() {
+        return None;
+    }
+
+    let tried = subject_runbooks(status, subject)
+        .find(|entry| entry.applies && entry.mark == Some(Mark::Tried) && !entry.can_undo)?;
     let name = &tried.runbook.name;
     Some(format!(
         "Runbook {name} did not help, but still applies. Fix any other cause, then run `zeta-bft runbooks run {name}`."

@@ -1,6 +1,6 @@
 //! Describes a runbook's receipts for `history`, `explain`, `verify`, `up` and the status page.
 
-use crate::history_fields::{self, decode_base64};
+use crate::history_fields::{self, decode_base64_envelope};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::FaultClass;
@@ -15,11 +15,11 @@ use zeta_bft_untrusted::quoted;
 
 /// Text output shows this many lines of the evidence that the models were given when asked to choose a runbook. JSON
 /// output has all of them.
-const MAX_EVIDENCE: usize = 5;
+const MAX_EVIDENCE_LINES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum RunbookEventKind {
     Question,
     Answers,
     Step,
@@ -31,7 +31,7 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Operator {
+pub struct OperatorOrderView {
     uid: u32,
     reason: String,
 }
@@ -39,11 +39,11 @@ pub struct Operator {
 /// One runbook event, serialised as the `runbook` object in `history --json`. Fields may be added, but never changed.
 #[derive(Clone, Debug, Serialize)]
 pub struct RunbookRecord {
-    pub event: Kind,
+    pub event: RunbookEventKind,
     /// The runbook's name. For an `Answers` event, the runbook that the models agreed on.
     pub name: Option<String>,
     chosen_by: Option<ChosenBy>,
-    pub operator: Option<Operator>,
+    pub operator: Option<OperatorOrderView>,
     question: Option<Box<Question>>,
     /// Each asked persona's answer, or `None` for a persona that did not answer in time.
     model_output: Option<BTreeMap<String, Option<ModelAnswer>>>,
@@ -69,7 +69,7 @@ impl RunbookRecord {
         // Prefer the start receipt (INTENT), because only that receipt says why the action started.
         let Entry { runbook, event, saved, .. } = Entry::of(intent.unwrap_or(receipt))?;
         let blank = Self {
-            event: Kind::Step,
+            event: RunbookEventKind::Step,
             name: runbook,
             chosen_by: None,
             operator: None,
@@ -80,10 +80,12 @@ impl RunbookRecord {
             receipt: Proto.decode(&receipt.payload).ok()?,
         };
 
-        let operator = |Order { uid, reason, .. }| Some(Operator { uid, reason });
+        let operator = |Order { uid, reason, .. }| Some(OperatorOrderView { uid, reason });
         Some(match event {
-            Event::Asked(question) => Self { event: Kind::Question, question: Some(question), ..blank },
-            Event::Answered { answers, .. } => Self { event: Kind::Answers, model_output: Some(answers), ..blank },
+            Event::Asked(question) => Self { event: RunbookEventKind::Question, question: Some(question), ..blank },
+            Event::Answered { answers, .. } => {
+                Self { event: RunbookEventKind::Answers, model_output: Some(answers), ..blank }
+            }
             Event::Started { runbook, authority: Authority::Quorum { ballots, .. } } => {
                 let voters = ballots.into_iter().map(|ballot| ballot.persona).collect();
                 Self { chosen_by: Some(runbook.chosen_by), voters, ..blank }
@@ -92,40 +94,49 @@ impl RunbookRecord {
                 Self { chosen_by: Some(ChosenBy::Operator), operator: operator(order), ..blank }
             }
             Event::Ran => blank,
-            Event::Kept => Self { event: Kind::Kept, ..blank },
-            Event::Left => Self { event: Kind::Left, ..blank },
-            Event::UndoStarted(Some(order)) => Self { event: Kind::Undo, operator: operator(order), ..blank },
+            Event::Kept => Self { event: RunbookEventKind::Kept, ..blank },
+            Event::Left => Self { event: RunbookEventKind::Left, ..blank },
+            Event::UndoStarted(Some(order)) => {
+                Self { event: RunbookEventKind::Undo, operator: operator(order), ..blank }
+            }
             Event::UndoStarted(None) | Event::UndoRan => Self {
-                event: Kind::Undo,
+                event: RunbookEventKind::Undo,
                 undone_because: saved.acting().and_then(|open| open.failure.clone()),
                 ..blank
             },
-            Event::Expired(order) => Self { event: Kind::Expired, operator: operator(order), ..blank },
-            Event::Checkpoint => Self { event: Kind::Checkpoint, ..blank },
+            Event::Expired(order) => Self { event: RunbookEventKind::Expired, operator: operator(order), ..blank },
+            Event::Checkpoint => Self { event: RunbookEventKind::Checkpoint, ..blank },
         })
     }
 
-    pub fn of(entry: &HistoryEntry) -> Option<Self> {
-        if !super::is_step_number(entry.rung) {
+    /// Parses the receipts of a history entry. `None` if the entry is not about a runbook.
+    pub fn from_history_entry(entry: &HistoryEntry) -> Option<Self> {
+        if !super::is_runbook_step(entry.rung) {
             return None;
         }
-        Self::new(&decode_base64(&entry.receipt)?, entry.intent.as_deref().and_then(decode_base64).as_ref())
+        Self::new(
+            &decode_base64_envelope(&entry.receipt)?,
+            entry.intent.as_deref().and_then(decode_base64_envelope).as_ref(),
+        )
     }
 
     /// The action and the outcome to show as the subject's last repair. `None` for events that are not repairs, such as
     /// a question to the models.
-    pub fn as_repair(&self) -> Option<(String, &'static str)> {
+    pub fn repair_and_outcome(&self) -> Option<(String, &'static str)> {
         let name = self.name.as_ref()?;
         let outcome = self.receipt.outcome.map_or("started", |outcome| outcome.as_str());
         match self.event {
-            Kind::Step => Some((format!("runbook {name}"), outcome)),
-            Kind::Kept if self.receipt.outcome != Some(Outcome::Ok) => {
+            RunbookEventKind::Step => Some((format!("runbook {name}"), outcome)),
+            RunbookEventKind::Kept if self.receipt.outcome != Some(Outcome::Ok) => {
                 Some((format!("runbook {name}"), "kept_together"))
             }
-            Kind::Kept => Some((format!("runbook {name}"), "kept")),
-            Kind::Left => Some((format!("runbook {name}"), "left")),
-            Kind::Undo => Some((format!("undo of runbook {name}"), outcome)),
-            Kind::Question | Kind::Answers | Kind::Expired | Kind::Checkpoint => None,
+            RunbookEventKind::Kept => Some((format!("runbook {name}"), "kept")),
+            RunbookEventKind::Left => Some((format!("runbook {name}"), "left")),
+            RunbookEventKind::Undo => Some((format!("undo of runbook {name}"), outcome)),
+            RunbookEventKind::Question
+            | RunbookEventKind::Answers
+            | RunbookEventKind::Expired
+            | RunbookEventKind::Checkpoint => None,
         }
     }
 
@@ -138,16 +149,16 @@ impl RunbookRecord {
     /// The headline up to the outcome, and the outcome, which is empty unless a command ran.
     fn headline_parts(&self) -> (String, &str) {
         let Receipt { subject, class, .. } = &self.receipt;
-        if let Some((action, outcome)) = self.as_repair() {
-            let has_fault = self.event == Kind::Step && *class != FaultClass::Unknown;
+        if let Some((action, outcome)) = self.repair_and_outcome() {
+            let has_fault = self.event == RunbookEventKind::Step && *class != FaultClass::Unknown;
             let after = if has_fault { format!(" after {class}") } else { String::new() };
-            return (format!("{action} of {subject}{after}: "), history_fields::outcome(outcome));
+            return (format!("{action} of {subject}{after}: "), history_fields::outcome_text(outcome));
         }
         let text = match (self.event, &self.name) {
-            (Kind::Question, _) => format!("the models were asked to choose a runbook for {subject}"),
-            (Kind::Answers, Some(name)) => format!("the models agreed on runbook {name} for {subject}"),
-            (Kind::Answers, None) => format!("the models agreed on no runbook for {subject}"),
-            (Kind::Expired, Some(name)) => format!("order for runbook {name} of {subject}: expired"),
+            (RunbookEventKind::Question, _) => format!("the models were asked to choose a runbook for {subject}"),
+            (RunbookEventKind::Answers, Some(name)) => format!("the models agreed on runbook {name} for {subject}"),
+            (RunbookEventKind::Answers, None) => format!("the models agreed on no runbook for {subject}"),
+            (RunbookEventKind::Expired, Some(name)) => format!("order for runbook {name} of {subject}: expired"),
             _ => "checkpoint of the runbooks' state".to_owned(),
         };
         (text, "")
@@ -161,27 +172,27 @@ impl RunbookRecord {
 
     pub fn line_parts(&self) -> LineParts {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
-            (Some(Operator { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", quoted(reason)),
+            (Some(OperatorOrderView { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", quoted(reason)),
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
             (.., Some(why)) => format!(", because {}", mask_lines(why)),
             _ => String::new(),
         };
         let (before, outcome) = self.headline_parts();
-        let after = format!(" (episode {}{authority}){}", self.receipt.episode, self.output());
+        let after = format!(" (episode {}{authority}){}", self.receipt.episode, self.output_suffix());
         LineParts { before, outcome: outcome.to_owned(), after }
     }
 
     /// The first line of the receipt's detail. A failure also gets the last line, where a command's error usually is.
-    fn output(&self) -> String {
+    fn output_suffix(&self) -> String {
         let detail = mask_lines(&self.receipt.detail);
         let mut lines = detail.lines().filter(|line| !line.trim().is_empty());
         let Some(first) = lines.next() else { return String::new() };
-        let last = lines.next_back().filter(|_| self.receipt.outcome != Some(Outcome::Ok));
+        let last = if self.receipt.outcome == Some(Outcome::Ok) { None } else { lines.next_back() };
         format!(": {}{}", quoted(first), last.map(|last| format!(" … {}", quoted(last))).unwrap_or_default())
     }
 
     /// The lines to print below [`Self::line`]: the question that the models were asked, or each model's answer.
-    pub fn details(&self) -> Vec<String> {
+    pub fn detail_lines(&self) -> Vec<String> {
         let answer = |(persona, answer): (&String, &Option<ModelAnswer>)| match answer {
             Some(ModelAnswer { runbook: Some(name), why, .. }) => {
                 format!("{persona} chose {name}. Model output: {}", quoted(why))
@@ -199,39 +210,42 @@ fn question_lines(question: &Question) -> Vec<String> {
     let facts = [("Fault", &fault), ("Tried", &question.tried)].into_iter().filter(|(_, items)| !items.is_empty());
     let mut lines: Vec<_> = facts.map(|(label, items)| format!("{label}: {}", items.join(", "))).collect();
     lines.extend(question.runbooks.iter().map(|offer| format!("Offered: {}: {}", offer.name, offer.description)));
-    let (shown, more) = question.untrusted.split_at(question.untrusted.len().min(MAX_EVIDENCE));
+
+    let (shown, more) = question.untrusted.split_at(question.untrusted.len().min(MAX_EVIDENCE_LINES));
     lines.extend(shown.iter().map(|note| format!("Untrusted evidence: {}", quoted(&note.text))));
-    lines.extend((!more.is_empty()).then(|| format!("{} more in `zeta-bft history --json`", more.len())));
+    if !more.is_empty() {
+        lines.push(format!("{} more in `zeta-bft history --json`", more.len()));
+    }
     lines
 }
 
 /// Whether this history entry is only a checkpoint of the warden's runbook state. Text output omits checkpoints.
 pub fn is_checkpoint(entry: &HistoryEntry) -> bool {
-    RunbookRecord::of(entry).is_some_and(|record| record.event == Kind::Checkpoint)
+    RunbookRecord::from_history_entry(entry).is_some_and(|record| record.event == RunbookEventKind::Checkpoint)
 }
 
 /// Prepares a history entry for a list of repairs. An entry for a ladder step is returned unchanged. For a runbook,
 /// `action` is set to name the runbook. Returns `None` for a runbook event that is not a repair, such as a question to
 /// the models.
-pub fn as_repair(entry: &HistoryEntry) -> Option<HistoryEntry> {
-    let Some(record) = RunbookRecord::of(entry) else { return Some(entry.clone()) };
-    let (action, outcome) = record.as_repair()?;
-    let outcome = entry.outcome.as_ref().map(|_| history_fields::outcome(outcome).into());
+pub fn to_repair_entry(entry: &HistoryEntry) -> Option<HistoryEntry> {
+    let Some(record) = RunbookRecord::from_history_entry(entry) else { return Some(entry.clone()) };
+    let (action, outcome) = record.repair_and_outcome()?;
+    let outcome = entry.outcome.as_ref().map(|_| history_fields::outcome_text(outcome).into());
     Some(HistoryEntry { action, outcome, ..entry.clone() })
 }
 
 /// A history entry as `--json` prints it. This wrapper adds the `runbook` field, because the released protobuf message
 /// cannot gain fields.
 #[derive(Debug, Serialize)]
-pub struct JsonEntry<'a> {
+pub struct JsonHistoryEntry<'a> {
     #[serde(flatten)]
     entry: &'a HistoryEntry,
     #[serde(skip_serializing_if = "Option::is_none")]
     runbook: Option<RunbookRecord>,
 }
 
-impl<'a> JsonEntry<'a> {
+impl<'a> JsonHistoryEntry<'a> {
     pub fn new(entry: &'a HistoryEntry) -> Self {
-        Self { entry, runbook: RunbookRecord::of(entry) }
+        Self { entry, runbook: RunbookRecord::from_history_entry(entry) }
     }
 }

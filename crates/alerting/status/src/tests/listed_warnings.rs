@@ -4,7 +4,7 @@ use super::*;
 
 fn workload_warning(key: &str) -> problems::Problem {
     let warning = Warning { key: key.into(), text: key.into(), page: true, ..Warning::default() };
-    warnings::problem(&warning, PageCause::Workload, &subject("k3s"))
+    warnings::warning_problem(&warning, PageCause::Workload, &subject("k3s"))
 }
 
 #[test]
@@ -25,12 +25,15 @@ fn a_warning_degrades_the_node_but_no_subject() {
     let before = tracked(&tracker, &all_well(), now(), 0);
     tracker.set_warnings(vec![workload_warning("web")]);
     let warned = tracked(&tracker, &all_well(), now(), 0);
-    assert_eq!((before.has_only_warnings(), warned.has_only_warnings(), warned.word()), (false, true, "degraded"));
+    assert_eq!(
+        (before.has_only_warnings(), warned.has_only_warnings(), warned.status_text()),
+        (false, true, "degraded")
+    );
     assert_eq!(warned.without_warnings("k3s").view, before.view);
 
     let failing = tracked(&tracker, &with_otto(Verdict::Down, Some(FaultClass::Broken), Reason::TickFailed), now(), 0);
     assert!(!failing.has_only_warnings());
-    assert_eq!(failing.without_warnings("k3s").word(), "degraded");
+    assert_eq!(failing.without_warnings("k3s").status_text(), "degraded");
 }
 
 #[test]
@@ -39,6 +42,6 @@ fn only_the_agents_own_warnings_wait_for_their_check() {
         let is_warning = PageCause::WARNINGS.contains(&cause) || PageCause::NODE_WARNINGS.contains(&cause);
 
         assert_eq!(Case::of(cause, true).end() == End::Checked, is_warning, "{cause}");
-        assert_eq!(warnings::kind(cause) != problems::Kind::Other, is_warning, "{cause}");
+        assert_eq!(warnings::problem_kind(cause) != problems::ProblemKind::Other, is_warning, "{cause}");
     }
 }

@@ -31,7 +31,8 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
     });
 
     let starts = after_start(&tracker, &without_quorum()).problems.into_iter().map(|it| (it.kind, it.since_ms));
-    let wanted = [(Kind::NoQuorum, Some(2000)), (Kind::Agent, Some(1000)), (Kind::Agent, Some(9000))];
+    let wanted =
+        [(ProblemKind::NoQuorum, Some(2000)), (ProblemKind::Agent, Some(1000)), (ProblemKind::Agent, Some(9000))];
     assert_eq!(Vec::from_iter(starts), wanted);
 }
 
@@ -42,12 +43,12 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     let facts = facts_with(Next::Votes { delay: Duration::ZERO, lacks_voters: true });
     let tracker = tracker();
     tracker.set_facts(facts.clone());
-    assert_eq!(tracked(&tracker, &view, now(), 0).of_subject("otto"), None, "the agents may be about to report");
+    assert_eq!(tracked(&tracker, &view, now(), 0).state_problem("otto"), None, "the agents may be about to report");
 
     let overview = after_start(&tracker, &view);
-    assert_eq!(kinds(&overview), [Kind::NoQuorum, Kind::Failing, Kind::Agent, Kind::Agent]);
+    assert_eq!(kinds(&overview), [ProblemKind::NoQuorum, ProblemKind::Failing, ProblemKind::Agent, ProblemKind::Agent]);
     assert!(overview.problems[0].text.ends_with("The health of lior, vera is unknown"), "{overview:?}");
-    let otto = overview.of_subject("otto").unwrap();
+    let otto = overview.state_problem("otto").unwrap();
     assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
 
     let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("no_quorum") };
@@ -61,7 +62,7 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
         earlier: None,
         needs_person: true,
     };
-    let text = page_text::PageText::of_page(&page, &overview, &facts, 9000).to_string();
+    let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000).to_string();
     assert_eq!(text.matches("lior's agent does not report").count(), 1, "{text}");
     assert!(text.contains("| Repair: no repair until more agents can vote |"), "{text}");
 }
@@ -76,7 +77,7 @@ fn a_lost_quorum_has_the_next_steps_of_two_agents_and_points_to_the_rest() {
             policy.subjects.insert(subject(&format!("{name}/agent")), agent);
         }
 
-        let tracker = Tracker::new(Site::of(Some(&policy), true), now());
+        let tracker = ProblemTracker::new(LocalSetup::from_policy(Some(&policy), true), now());
         tracker.set_surveyed(Vec::new());
         let step = after_start(&tracker, view).problems.remove(0).next_step.unwrap();
         ["restart lior-", "restart otto-", "restart vera-", "zeta-bft status"].map(|part| step.contains(part))
@@ -96,6 +97,6 @@ fn an_agent_that_fails_to_start_is_not_called_stopped() {
         view.subjects.push(SubjectStatus { pid: None, reason, ..healthy("vera/agent") });
 
         let view = shown(&view);
-        assert_eq!(missing_votes::absent_agents(&view, &view.subjects[1]).unwrap(), wanted);
+        assert_eq!(missing_votes::describe_absent_agents(&view, &view.subjects[1]).unwrap(), wanted);
     }
 }

@@ -11,26 +11,29 @@ fn startup_is_one_problem_until_all_agents_report_or_the_limit_passes() {
         agent.heartbeat_at = None;
     }
     let start = tracked(&tracker(), &empty, now(), 0);
-    assert_eq!((start.word(), start.view.status.as_str(), kinds(&start)), ("starting", "lost", vec![Kind::Starting]));
-    assert_eq!(tracked(&tracker(), &empty, now() + tracker::START_LIMIT, 0).word(), "lost");
+    assert_eq!(
+        (start.status_text(), start.view.status.as_str(), kinds(&start)),
+        ("starting", "lost", vec![ProblemKind::Starting])
+    );
+    assert_eq!(tracked(&tracker(), &empty, now() + tracker::START_LIMIT, 0).status_text(), "lost");
 
     let heard = tracker();
-    assert_eq!(tracked(&heard, &all_well(), now(), 0).word(), "healthy");
-    assert_eq!(kinds(&tracked(&heard, &empty, now(), 0))[..2], [Kind::NoQuorum, Kind::Agent]);
+    assert_eq!(tracked(&heard, &all_well(), now(), 0).status_text(), "healthy");
+    assert_eq!(kinds(&tracked(&heard, &empty, now(), 0))[..2], [ProblemKind::NoQuorum, ProblemKind::Agent]);
 
     empty.journal_damage = Some("bad checksum".into());
-    assert_eq!(tracked(&tracker(), &empty, now(), 0).word(), "lost", "a start hides no real problem");
+    assert_eq!(tracked(&tracker(), &empty, now(), 0).status_text(), "lost", "a start hides no real problem");
 }
 
 #[test]
 fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
     for (reason, word, status, kind) in [
-        (Reason::Starting, "starting", "healthy", Kind::Starting),
-        (Reason::TickNotStarted, "degraded", "degraded", Kind::NoGoodTick),
+        (Reason::Starting, "starting", "healthy", ProblemKind::Starting),
+        (Reason::TickNotStarted, "degraded", "degraded", ProblemKind::NoGoodTick),
     ] {
         let found = tracked(&tracker(), &with_otto(Verdict::Up, None, reason), now(), 0);
-        assert_eq!((found.word(), found.view.status.as_str(), kinds(&found)), (word, status, vec![kind]));
-        assert!(found.totals().starts_with("2 of 3 subjects ok"));
+        assert_eq!((found.status_text(), found.view.status.as_str(), kinds(&found)), (word, status, vec![kind]));
+        assert!(found.totals_text().starts_with("2 of 3 subjects ok"));
     }
 }
 
@@ -38,7 +41,7 @@ fn a_persona_without_a_good_tick_is_not_counted_as_ok() {
 fn a_persona_that_waits_for_its_cli_is_a_warning_and_not_healthy() {
     let waiting = with_otto(Verdict::Down, Some(FaultClass::Environment), Reason::TickNotStarted);
     let found = tracked(&tracker(), &waiting, now(), 0);
-    assert_eq!((found.word(), kinds(&found)), ("degraded", vec![Kind::NoGoodTick]));
+    assert_eq!((found.status_text(), kinds(&found)), ("degraded", vec![ProblemKind::NoGoodTick]));
 
     let problem = &found.problems[0];
     assert_eq!(problem.severity, problems::Severity::Warning);
@@ -61,11 +64,11 @@ fn a_problem_keeps_its_start_time_until_it_ends() {
 #[test]
 fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
     let sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
-    let received = Overview::decode(sent.clone().encode());
+    let received = NodeOverview::decode(sent.clone().encode());
     assert_eq!((&received.view, &received.problems), (&sent.view, &sent.problems));
-    let older = Overview::decode(sent.view.clone());
-    assert_eq!((kinds(&older), &older.problems[0].text), (vec![Kind::Other], &sent.problems[0].text));
-    assert_eq!(serde_json::from_str::<Kind>("\"FromANewerWarden\"").unwrap(), Kind::Other);
+    let older = NodeOverview::decode(sent.view.clone());
+    assert_eq!((kinds(&older), &older.problems[0].text), (vec![ProblemKind::Other], &sent.problems[0].text));
+    assert_eq!(serde_json::from_str::<ProblemKind>("\"FromANewerWarden\"").unwrap(), ProblemKind::Other);
 }
 
 #[test]
@@ -80,7 +83,9 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
         };
 
         let facts = Facts { at: now(), fleet: Some(fleet), ..Facts::default() };
-        Vec::from_iter(problems::fleet::of_reports(&facts, &[], true).into_iter().map(|it| it.key.unwrap_or(it.text)))
+        Vec::from_iter(
+            problems::fleet::reported_problems(&facts, &[], true).into_iter().map(|it| it.key.unwrap_or(it.text)),
+        )
     };
 
     assert_eq!(listed(14, 14, &[]), [""; 0]);
@@ -97,8 +102,8 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
 
     let overview = tracked(&tracker, &all_well(), now(), 1_080_000);
     let text = "otto works now, but its page is still open: it was down for 9 min of the last 17 min";
-    assert_eq!((overview.word(), overview.headline.title.as_str()), ("degraded", text));
-    assert_eq!(overview.totals(), "2 of 3 subjects ok, 1 recovering, 3 of 3 vendors can vote");
+    assert_eq!((overview.status_text(), overview.headline.title.as_str()), ("degraded", text));
+    assert_eq!(overview.totals_text(), "2 of 3 subjects ok, 1 recovering, 3 of 3 vendors can vote");
     assert_eq!(overview.view.subjects[1].health.as_deref(), Some("ok"));
     assert!(overview.has_only_warnings());
     assert_eq!((overview.problems[0].since_ms, overview.problems[0].page_cause()), (Some(60_000), None));
@@ -109,15 +114,15 @@ fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     assert_eq!(tracked(&tracker, &settling, now(), 1_080_000).headline.title, text);
 
     let down = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
-    assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [Kind::Failing]);
+    assert_eq!(kinds(&tracked(&tracker, &down, now(), 1_080_000)), [ProblemKind::Failing]);
 }
 
 #[test]
 fn the_headline_and_the_counts_reach_a_client_that_asks_for_one_subject() {
     let mut sent = tracked(&tracker(), &with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed), now(), 7);
-    keep_only(&mut sent.view, Some(&subject("vera")));
+    keep_only_subject(&mut sent.view, Some(&subject("vera")));
 
-    let received = Overview::decode(sent.encode());
+    let received = NodeOverview::decode(sent.encode());
     let headline = v1::Headline {
         tone: "error".into(),
         title: "otto: failing: the process was killed by a signal (2 vendors agree)".into(),

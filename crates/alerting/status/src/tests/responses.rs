@@ -8,7 +8,7 @@ fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_st
     view.subjects[1].state = StateName::Frozen;
     let overview = tracked(&tracker(), &view, now(), 0);
 
-    let problem = overview.problems.iter().find(|problem| problem.kind == Kind::Repair).unwrap();
+    let problem = overview.problems.iter().find(|problem| problem.kind == ProblemKind::Repair).unwrap();
     assert!(problem.text.starts_with("otto: works, but needs attention"), "{}", problem.text);
     assert_eq!(problem.attention(), attention::Attention::Needed);
     assert!(problem.next_step.as_ref().is_some_and(|step| step.contains("`zeta-bft explain otto`")));
@@ -18,9 +18,10 @@ fn a_working_subject_that_needs_a_person_is_not_called_healthy_and_has_a_next_st
 fn a_pages_headline_is_the_outage_and_names_the_agent_that_a_repair_lacks() {
     let headline = |view: &WardenView, cause| {
         let overview = tracked(&tracker(), view, now(), 0);
-        let unlisted = Problem::new(Kind::Unknown, Severity::Warning, "", "").about("otto").since(Some(0));
-        let problem = overview.of_subject("otto").unwrap_or(&unlisted);
-        outage::Outage::of_page(&overview.view, problem, cause)
+        let unlisted =
+            Problem::new(ProblemKind::Unknown, Severity::Warning, "", "").with_subject("otto").with_start(Some(0));
+        let problem = overview.state_problem("otto").unwrap_or(&unlisted);
+        outage::OutageHeadline::for_problem(&overview.view, problem, cause)
             .map(|outage| outage.headline(" for 3 min", outage.why.as_deref()))
     };
 
@@ -49,16 +50,17 @@ fn a_repair_is_announced_only_while_it_is_possible() {
         tracker.set_facts(facts_with(next));
 
         let aborted = v1::ActionView { episode: "1.4".into(), outcome: "aborted".into(), ..v1::ActionView::default() };
-        let at = Background { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now: now() };
-        let overview = tracker.overview(without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
-        let Problem { repair, next_step, .. } = overview.of_subject("otto").unwrap().clone();
+        let at = ViewContext { roster: &roster(), policy: &policy(), isolation: true, disk_trouble: false, now: now() };
+        let overview =
+            tracker.overview(view_without_status(view, at, |_| aborts.then(|| aborted.clone())), view, at, 0);
+        let Problem { repair, next_step, .. } = overview.state_problem("otto").unwrap().clone();
         format!("{}. {}", repair.unwrap_or_default(), next_step.unwrap())
     };
 
     let unhindered = advice(Next::Step, false, vec![], &crashed);
     assert!(unhindered.starts_with("a repair starts in 40 s"), "{unhindered}");
 
-    let executor = Problem::new(Kind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
+    let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
     let mut held = crashed.clone();
     let uid = zeta_bft_core::protocol::markers::Holder::Fleet.encode();
     held.holds.push(HoldStatus { subject: None, uid, reason: "upgrade".into(), until: None });
@@ -97,7 +99,7 @@ fn the_listed_repair_is_the_plan() {
 
         let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
         let overview = tracked(&tracker, &view, now(), 9000);
-        let problem = overview.of_subject("otto").unwrap();
+        let problem = overview.state_problem("otto").unwrap();
         assert_eq!((problem.attention().as_str(), problem.repair.as_deref()), (action, Some(repair)));
     }
 }
@@ -127,7 +129,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         tracker.set_facts(facts.clone());
 
         let overview = tracked(&tracker, &view, now(), 9000);
-        let problem = overview.of_subject("otto").unwrap();
+        let problem = overview.state_problem("otto").unwrap();
         assert_eq!((problem.since_ms, problem.attention().text()), (Some(5000), action));
 
         let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("still_down") };
@@ -141,7 +143,7 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
             earlier: None,
             needs_person: false,
         };
-        let text = page_text::PageText::of_page(&page, &overview, &facts, 9000);
+        let text = page_text::PageText::from_due_page(&page, &overview, &facts, 9000);
 
         let field = |label| text.fields.iter().find(|field| field.label == label).map(|field| field.text.clone());
         let listed = [problem.repair.clone(), Some(action.to_owned()), problem.next_step.clone()];
@@ -171,28 +173,28 @@ fn a_subject_whose_step_is_running_is_listed_with_its_fault() {
 
 #[test]
 fn an_error_that_could_not_be_read_in_time_is_not_dropped_in_silence() {
-    use response::details::{Details, Run};
+    use response::details::{RunDetails, SubjectDetails};
 
     let view = with_otto(Verdict::Down, Some(FaultClass::Crash), Reason::Killed);
-    let Overview { mut view, problems, .. } = tracked(&tracker(), &view, now(), 0);
+    let NodeOverview { mut view, problems, .. } = tracked(&tracker(), &view, now(), 0);
     view.subjects[1].pid = None;
-    let situation = response::Situation {
+    let situation = response::SubjectSituation {
         view: &view,
         subject: &view.subjects[1],
-        prospect: &prospect::Prospect::default(),
+        prospect: &prospect::RepairProspect::default(),
         problems: &problems,
-        site: &Site::default(),
+        site: &LocalSetup::default(),
         span: None,
         page: None,
         now_ms: 0,
     };
 
-    let late = Details { is_error_late: true, ..Details::default() };
+    let late = SubjectDetails { is_error_late: true, ..SubjectDetails::default() };
     let unread = response::respond(situation, Some(&late));
-    assert!(unread.line(response::Label::Error, 0).unwrap().starts_with("could not be read in time"));
-    assert!(unread.in_problem(problems[0].clone()).is_error_unread);
+    assert!(unread.line(response::LineLabel::Error, 0).unwrap().starts_with("could not be read in time"));
+    assert!(unread.apply_to_problem(problems[0].clone()).is_error_unread);
 
-    let failed_run = Some(Run { error_line: Some("fatal".into()), ..Run::default() });
-    let read = response::respond(situation, Some(&Details { failed_run, ..late }));
-    assert!(!read.in_problem(problems[0].clone()).is_error_unread);
+    let failed_run = Some(RunDetails { error_line: Some("fatal".into()), ..RunDetails::default() });
+    let read = response::respond(situation, Some(&SubjectDetails { failed_run, ..late }));
+    assert!(!read.apply_to_problem(problems[0].clone()).is_error_unread);
 }

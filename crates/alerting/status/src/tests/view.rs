@@ -97,9 +97,9 @@ fn views_that_differ_only_in_ages_compare_equal() {
     let policy = policy();
     let view = all_well();
     let at = |now| {
-        quorum(
+        quorum_view(
             &view,
-            Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now },
+            ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now },
             None,
             |_| None,
         )
@@ -117,8 +117,8 @@ fn views_that_differ_only_in_ages_compare_equal() {
 fn a_view_can_be_limited_to_one_subject() {
     let roster = roster();
     let policy = policy();
-    let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
-    let view = quorum(&all_well(), background, Some(&subject("vera")), |_| None);
+    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let view = quorum_view(&all_well(), background, Some(&subject("vera")), |_| None);
     assert_eq!(view.subjects.iter().map(|s| s.name.as_str()).collect::<Vec<_>>(), ["vera"]);
 }
 
@@ -126,11 +126,11 @@ fn a_view_can_be_limited_to_one_subject() {
 fn every_state_has_a_sentence() {
     let roster = roster();
     let policy = policy();
-    let background = Background { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
+    let background = ViewContext { roster: &roster, policy: &policy, isolation: true, disk_trouble: false, now: now() };
     for state in StateName::ALL {
         let status =
             SubjectStatus { state: *state, deadline: Some(now() + SECOND), reason: "some_reason", ..healthy("otto") };
-        let sentence = summary(&status, background);
+        let sentence = subject_summary(&status, background);
         assert!(sentence.starts_with("otto: ") && sentence.ends_with('.') && !sentence.contains('_'), "{sentence}");
     }
 }

@@ -15,7 +15,7 @@ use zeta_bft_k3s::settings::discovery::eviction::usage::{DiskResource, ResourceU
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
 use zeta_bft_published::warnings::{Checked, Warning};
-use zeta_bft_status::problems::disk::space::Amount;
+use zeta_bft_status::problems::disk::space::FreeAndTotal;
 use zeta_bft_status::problems::disk::{free_inodes_step, free_space_step};
 
 const FILLING_PERCENT_FREE: u64 = 10;
@@ -66,7 +66,7 @@ impl LowDisks {
 fn resource_usages(disk: &LocalDisk) -> impl Iterator<Item = ResourceUsage> {
     let amounts =
         disk.space.into_iter().flat_map(|it| [(DiskResource::Bytes, it.bytes), (DiskResource::Inodes, it.inodes)]);
-    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, Amount { free, total })| ResourceUsage {
+    amounts.filter(|(_, amount)| amount.total > 0).map(|(resource, FreeAndTotal { free, total })| ResourceUsage {
         place: disk.path.clone(),
         resource,
         free,

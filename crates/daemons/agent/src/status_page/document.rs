@@ -19,14 +19,14 @@ use zeta_bft_posts::status::{self, Summary};
 use zeta_bft_posts::{diagnoses, layout};
 use zeta_bft_published::wrapper_notes::Notes;
 use zeta_bft_status::health::{self, Health};
-use zeta_bft_status::overview::{Overview, off_personas, settings_notes};
-use zeta_bft_status::problems::{Kind, Problem};
-use zeta_bft_status::prospect::Prospect;
-use zeta_bft_status::response::details::{self, Details, Run};
-use zeta_bft_status::response::{Situation, respond};
-use zeta_bft_status::results::Followed;
+use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
+use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::prospect::RepairProspect;
+use zeta_bft_status::response::details::{self, RunDetails, SubjectDetails};
+use zeta_bft_status::response::{SubjectSituation, respond};
+use zeta_bft_status::results::SupersededSteps;
 use zeta_bft_status::runbooks::record::RunbookRecord;
-use zeta_bft_status::site::Site;
+use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::step_names::StepNames;
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
@@ -37,8 +37,8 @@ pub(super) fn build(facts: StatusPageData) -> Value {
     let staffing = (count > 0).then(|| status::read_summary(&facts.paths, count));
     let facts = &facts;
 
-    let Overview { view, headline, counts, problems, .. } = &facts.overview;
-    let site = Site::read(&facts.paths, Some(&facts.policy));
+    let NodeOverview { view, headline, counts, problems, .. } = &facts.overview;
+    let site = LocalSetup::read(&facts.paths, Some(&facts.policy));
     let fleet = facts.fleet.as_ref().map(fleet_json);
 
     let notes: Vec<_> = settings_notes(view).collect();
@@ -59,7 +59,7 @@ pub(super) fn build(facts: StatusPageData) -> Value {
         "starting": facts.overview.is_starting(),
         "headline": { "tone": headline.tone, "title": headline.title, "text": headline.text },
         "fleet_alert": fleet.as_ref().map(|fleet| &fleet["alert"]),
-        "asides": Vec::from_iter(off_personas(problems)),
+        "asides": Vec::from_iter(off_personas_line(problems)),
         "figures": summary_tiles(&facts.overview),
         "problems": Vec::from_iter(problems.iter().map(|listed| problem_json(facts, &site, listed, now_ms))),
         "personas": counts.personas,
@@ -87,7 +87,7 @@ pub(super) fn build(facts: StatusPageData) -> Value {
 }
 
 /// The labels and values of the tiles. Without the warden there are none, because no vote counts.
-fn summary_tiles(Overview { view, counts, .. }: &Overview) -> Vec<(String, String)> {
+fn summary_tiles(NodeOverview { view, counts, .. }: &NodeOverview) -> Vec<(String, String)> {
     if !view.verified {
         return Vec::new();
     }
@@ -110,18 +110,18 @@ fn summary_tiles(Overview { view, counts, .. }: &Overview) -> Vec<(String, Strin
 }
 
 /// Converts a problem to JSON, with any recent k3s changes.
-fn problem_json(facts: &StatusPageData, site: &Site, listed: &Problem, now_ms: u64) -> Value {
+fn problem_json(facts: &StatusPageData, site: &LocalSetup, listed: &Problem, now_ms: u64) -> Value {
     let mut json = with_wrapper_details(facts, site, listed, now_ms).as_ref().unwrap_or(listed).to_json();
     json["changes"] = k3s_changes_json(&facts.changes, listed).unwrap_or_default();
     json["tone"] = listed.shown_severity().as_str().into();
-    json["is_off"] = listed.is_off().into();
+    json["is_off"] = listed.is_persona_off().into();
     json
 }
 
 /// Rebuilds a running persona's problem with the details that its wrapper publishes. `None` for any other problem. Any
 /// local user can read the page, so nothing is taken from a unit's log.
-fn with_wrapper_details(facts: &StatusPageData, site: &Site, listed: &Problem, now_ms: u64) -> Option<Problem> {
-    let Overview { view, problems, .. } = &facts.overview;
+fn with_wrapper_details(facts: &StatusPageData, site: &LocalSetup, listed: &Problem, now_ms: u64) -> Option<Problem> {
+    let NodeOverview { view, problems, .. } = &facts.overview;
     let subject = view.subjects.iter().find(|subject| Some(&subject.name) == listed.subject.as_ref())?;
     let ticks = find_ticks(facts, subject)?;
     if !listed.takes_details() || subject.pid.is_none() {
@@ -130,22 +130,26 @@ fn with_wrapper_details(facts: &StatusPageData, site: &Site, listed: &Problem, n
 
     let notes = PersonaId::new(&subject.name).ok().and_then(|persona| Notes::read(&facts.paths, &persona));
     let notes = notes.unwrap_or_default();
-    let failure = ticks.error_line.clone().map(|line| Run { error_line: Some(line), ..Run::default() });
-    let details = Details {
-        ticks: Some(details::Ticks { failure, ..details::Ticks::default() }),
+    let failure = ticks.error_line.clone().map(|line| RunDetails { error_line: Some(line), ..RunDetails::default() });
+    let details = SubjectDetails {
+        ticks: Some(details::TickDetails { failure, ..details::TickDetails::default() }),
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
         notes,
-        ..Details::default()
+        ..SubjectDetails::default()
     };
 
-    let prospect = &listed.prospect.clone().unwrap_or_else(|| Prospect::of_view(view, subject, site));
-    let situation = Situation { view, subject, prospect, problems, site, span: listed.span(), page: None, now_ms };
-    Some(respond(situation, Some(&details)).in_problem(listed.clone()))
+    let prospect = &listed.prospect.clone().unwrap_or_else(|| RepairProspect::from_view(view, subject, site));
+    let situation =
+        SubjectSituation { view, subject, prospect, problems, site, span: listed.span(), page: None, now_ms };
+    Some(respond(situation, Some(&details)).apply_to_problem(listed.clone()))
 }
 
 /// If `problem` is about k3s's own health, returns what changed since k3s was last stable, and how to undo it.
 fn k3s_changes_json(by_subject: &BTreeMap<String, ChangeSummary>, problem: &Problem) -> Option<Value> {
-    let is_about_health = matches!(problem.kind, Kind::Failing | Kind::Blocked | Kind::Stopped | Kind::Unknown);
+    let is_about_health = matches!(
+        problem.kind,
+        ProblemKind::Failing | ProblemKind::Blocked | ProblemKind::Stopped | ProblemKind::Unknown
+    );
     if !is_about_health {
         return None;
     }
@@ -183,20 +187,20 @@ fn subject_json(facts: &StatusPageData, subject: &SubjectView) -> Value {
     let verdicts = view.personas.iter().map(|agent| {
         let is_gone = view.verified && !agent.live;
         let verdict = subject.verdicts.iter().find(|verdict| verdict.persona == agent.persona && !is_gone)?;
-        let reported = health::reported(subject, verdict);
+        let reported = health::reported_health(subject, verdict);
         Some(json!({
             "health": reported.as_str(),
-            "word": wording::verdict(reported, verdict),
-            "cause": verdict.reason.known().filter(|_| reported != Health::Ok).map(wording::cause),
+            "word": wording::verdict_cell(reported, verdict),
+            "cause": verdict.reason.known().filter(|_| reported != Health::Ok).map(wording::reason_text),
         }))
     });
     let has_process = subject.pid.is_some() || !view.verified;
     json!({
         "name": subject.name,
         "health": found.health.as_str(),
-        "is_off": facts.overview.of_subject(&subject.name).is_some_and(Problem::is_off),
+        "is_off": facts.overview.state_problem(&subject.name).is_some_and(Problem::is_persona_off),
         // Omit the repair state if the warden did not answer, because the agent's copy is out of date.
-        "state": view.verified.then(|| wording::repair_state(subject)),
+        "state": view.verified.then(|| wording::repair_state_cell(subject)),
         "budget": view.verified.then_some(subject.budget),
         "verdicts": verdicts.collect::<Vec<_>>(),
         "ticks": find_ticks(facts, subject).map(|ticks| tick_lane(facts.now, ticks, has_process)),
@@ -214,7 +218,7 @@ fn tick_lane(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Valu
         };
         let cause = match (tick.reason, tick.exit_code) {
             (Reason::TickFailed, Some(code)) => format!("exit status {code}"),
-            (reason, _) => wording::cause(reason).to_owned(),
+            (reason, _) => wording::reason_text(reason).to_owned(),
         };
         json!({
             "number": tick.number,
@@ -235,24 +239,25 @@ fn tick_lane(now: Timestamp, ticks: &TickHistory, has_process: bool) -> Vec<Valu
 
 /// Converts the repair history to JSON. `entries` must be sorted newest first.
 fn repair_list(facts: &StatusPageData, entries: &[HistoryEntry]) -> Vec<Value> {
-    let followed = Followed::among(entries.iter().rev());
+    let followed = SupersededSteps::from_history(entries.iter().rev());
     let names = StepNames::new(&facts.policy);
-    let describe =
-        |entry: &HistoryEntry| repair_json(&names.for_text(facts.overview.results.describe(entry.clone(), &followed)));
+    let describe = |entry: &HistoryEntry| {
+        repair_json(&names.with_display_name(facts.overview.results.reword_outcome(entry.clone(), &followed)))
+    };
     entries.iter().map(describe).collect()
 }
 
 fn repair_json(entry: &HistoryEntry) -> Value {
-    let runbook = |it: RunbookRecord| json!({ "text": it.line(), "details": it.details() });
+    let runbook = |it: RunbookRecord| json!({ "text": it.line(), "details": it.detail_lines() });
     json!({
         "at": entry.at,
         "subject": entry.subject,
         "action": entry.action,
         "fault_class": entry.fault_class,
-        "outcome": wording::outcome(entry.outcome.as_deref().unwrap_or("unknown")),
+        "outcome": wording::outcome_text(entry.outcome.as_deref().unwrap_or("unknown")),
         "episode": entry.episode,
         "voters": entry.voters,
-        "runbook": RunbookRecord::of(entry).map(runbook),
+        "runbook": RunbookRecord::from_history_entry(entry).map(runbook),
     })
 }
 
@@ -290,9 +295,10 @@ mod tests {
     fn what_changed_is_shown_with_a_fault_of_k3s_but_not_with_a_warning() {
         let upgrade = ChangeSummary { what: "upgraded".into(), way_back: "undo".into(), has_new_binary: true };
         let all = BTreeMap::from([("k3s".to_owned(), upgrade)]);
-        let shown =
-            |kind, subject: &str| k3s_changes_json(&all, &Problem::new(kind, Severity::Error, "", "").about(subject));
-        assert_eq!(shown(Kind::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
-        assert_eq!([shown(Kind::Workload, "k3s"), shown(Kind::Failing, "otto")], [None, None]);
+        let shown = |kind, subject: &str| {
+            k3s_changes_json(&all, &Problem::new(kind, Severity::Error, "", "").with_subject(subject))
+        };
+        assert_eq!(shown(ProblemKind::Failing, "k3s"), Some(json!({ "what": "upgraded", "way_back": "undo" })));
+        assert_eq!([shown(ProblemKind::Workload, "k3s"), shown(ProblemKind::Failing, "otto")], [None, None]);
     }
 }

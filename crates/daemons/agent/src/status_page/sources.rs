@@ -19,9 +19,9 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{ActionView, HistoryEntry, HistoryRequest, QuorumRequest};
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::warden::Absence;
-use zeta_bft_status::results::Results;
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::warden::WardenAbsence;
+use zeta_bft_status::results::RepairResults;
 use zeta_bft_status::runbooks::record::is_checkpoint;
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(super) struct StatusPageData {
     pub(super) now: Timestamp,
     /// The warden's view of the node. If the warden does not answer, that is the only problem, and the view is the
     /// agent's own.
-    pub(super) overview: Overview,
+    pub(super) overview: NodeOverview,
     /// The repair history, newest first; `None` if the warden did not provide it.
     pub(super) repairs: Option<Vec<HistoryEntry>>,
     pub(super) ticks: BTreeMap<SubjectName, TickHistory>,
@@ -81,7 +81,14 @@ impl StatusSources {
                 let own =
                     with_time_limit(async { self.inspector.quorum_view(None).await.map_err(status_message) }).await;
                 let view = own.map_err(|own| format!("no status from the warden or this agent ({own})"))?;
-                (Overview::with_status(view, vec![absence.problem(&paths, None)], Results::default()), None)
+                (
+                    NodeOverview::from_decided_view(
+                        view,
+                        vec![absence.into_problem(&paths, None)],
+                        RepairResults::default(),
+                    ),
+                    None,
+                )
             }
         };
 
@@ -94,16 +101,17 @@ impl StatusSources {
     }
 
     /// Fetches the warden's overview, and its repair history unless the cached one is still current.
-    async fn ask_warden(&mut self) -> Result<(Overview, Option<Vec<HistoryEntry>>), Absence> {
+    async fn ask_warden(&mut self) -> Result<(NodeOverview, Option<Vec<HistoryEntry>>), WardenAbsence> {
         let question = async {
-            let connection =
-                connect(&self.paths.inspect_socket()).await.map_err(|_| Absence::NotRunning { start_step: None })?;
+            let connection = connect(&self.paths.inspect_socket())
+                .await
+                .map_err(|_| WardenAbsence::NotRunning { start_step: None })?;
             let mut client = InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW);
-            let response = client.quorum(Overview::request(QuorumRequest::default())).await;
-            Ok((client, Overview::of_response(response.map_err(|_| Absence::NoAnswer)?)))
+            let response = client.quorum(NodeOverview::grpc_request(QuorumRequest::default())).await;
+            Ok((client, NodeOverview::from_grpc_response(response.map_err(|_| WardenAbsence::NoAnswer)?)))
         };
         let (client, overview) =
-            tokio::time::timeout(REQUEST_LIMIT, question).await.unwrap_or(Err(Absence::NoAnswer))?;
+            tokio::time::timeout(REQUEST_LIMIT, question).await.unwrap_or(Err(WardenAbsence::NoAnswer))?;
 
         let last_repairs = overview.view.subjects.iter().filter_map(|subject| subject.last_action.clone()).collect();
         let latest = HistoryCacheKey { last_repairs, runbook_receipt: overview.results.newest_runbook_receipt };

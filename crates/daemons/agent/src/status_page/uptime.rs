@@ -67,7 +67,7 @@ fn outage_json(record: &Record, subject: &Subject, outage: &Outage, unit: Option
         "end": outage.end,
         "down_ms": outage.down_ms,
         "count": outage.count(),
-        "cause": outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason)).map(wording::cause),
+        "cause": outage.cause.as_ref().and_then(|cause| Reason::from_word(&cause.reason)).map(wording::reason_text),
         "paged": outage.paged,
         "repairs": subject.repair_summary(outage),
         "spans_reboot": record.has_reboot_in(outage),

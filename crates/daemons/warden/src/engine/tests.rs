@@ -96,7 +96,7 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         metrics,
         health: Health::starting(),
         returns,
-        tracker: Tracker::new(zeta_bft_status::site::Site::default(), clock::now()),
+        tracker: ProblemTracker::new(zeta_bft_status::site::LocalSetup::default(), clock::now()),
         refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
         outages: OutageKeeper::new(Default::default()),
         forecasts: crate::forecasts::Forecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),

@@ -15,7 +15,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_status::problems::disk::growth::{self, Growth, RECENT};
+use zeta_bft_status::problems::disk::growth::{self, DiskGrowth, RECENT_WRITE_AGE};
 use zeta_bft_status::problems::disk::space;
 
 /// Short enough to have the result before a full disk pages.
@@ -171,8 +171,8 @@ impl FileSystem {
     }
 
     /// Sums this user's recently written files. Returns `None` if they are too small and too few to matter.
-    fn measure_growth(&self, device: u64) -> Option<Growth> {
-        let since = clock::unix().saturating_sub(RECENT).as_secs().cast_signed();
+    fn measure_growth(&self, device: u64) -> Option<DiskGrowth> {
+        let since = clock::unix().saturating_sub(RECENT_WRITE_AGE).as_secs().cast_signed();
         let mut walk =
             RecentFilesWalk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
         let trees: Vec<_> = self.roots.iter().filter_map(|root| walk.measure(root, MAX_DEPTH)).collect();
@@ -182,7 +182,7 @@ impl FileSystem {
         let mostly_in = trees.iter().max_by_key(|tree| tree.weight())?.mostly_in.to_string_lossy().into_owned();
 
         let is_large = self.bytes.is_large_share(bytes) || self.inodes.is_large_share(files);
-        is_large.then_some(Growth { bytes, files, mostly_in })
+        is_large.then_some(DiskGrowth { bytes, files, mostly_in })
     }
 }
 

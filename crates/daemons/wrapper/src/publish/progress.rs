@@ -125,7 +125,7 @@ impl TickProgress {
 
         zeta_bft_host::service_manager::set_status(|| match end.fault {
             None => "the last tick succeeded".to_owned(),
-            Some(_) => format!("the last tick failed: {}", zeta_bft_status::wording::cause(end.reason)),
+            Some(_) => format!("the last tick failed: {}", zeta_bft_status::wording::reason_text(end.reason)),
         });
         self.end_with_result(end, verdict.error_line.as_deref());
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use zeta_bft_harness::node_brief;
 use zeta_bft_harness::settings::ReportingSettings;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{ProblemKind, Severity};
 
 /// How long a tick waits for the warden, and again for the details of faults.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub(crate) async fn await_committee(job: &TickJob) {
 }
 
 /// Asks the warden for the node's overview. `None` if the job has no use for it, or the warden does not answer.
-pub(crate) async fn fetch_overview(job: &TickJob) -> Option<Overview> {
+pub(crate) async fn fetch_overview(job: &TickJob) -> Option<NodeOverview> {
     if job.reporting == ReportingSettings::default() {
         return None;
     }
@@ -43,7 +43,7 @@ pub(crate) async fn fetch_overview(job: &TickJob) -> Option<Overview> {
 }
 
 /// Adds the brief to the job's prompt, if the persona gets one.
-pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&Overview>, is_first_tick: bool) {
+pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&NodeOverview>, is_first_tick: bool) {
     if !job.reporting.brief {
         return;
     }
@@ -67,7 +67,7 @@ pub(crate) async fn add_to_prompt(job: &mut TickJob, overview: Option<&Overview>
 
 /// Writes the part of the brief that details the node's faults. It runs on a detached thread, because the evidence
 /// comes from files, and a slow disk must delay no ping.
-async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&Overview>) -> Option<String> {
+async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&NodeOverview>) -> Option<String> {
     let evidence = wrapper.brief_evidence?;
     let paths = wrapper.paths.clone();
     let view = overview.map(|overview| Arc::new(overview.view.clone()));
@@ -82,6 +82,6 @@ async fn describe_faults(wrapper: &WrapperConfig, overview: Option<&Overview>) -
 }
 
 /// Whether zeta-bft is still starting. A persona's unfinished first tick is only a notice, and does not count.
-fn is_starting(overview: &Overview) -> bool {
-    overview.problems.iter().any(|problem| problem.kind == Kind::Starting && problem.severity > Severity::Notice)
+fn is_starting(overview: &NodeOverview) -> bool {
+    overview.problems.iter().any(|problem| problem.kind == ProblemKind::Starting && problem.severity > Severity::Notice)
 }

@@ -20,7 +20,7 @@ use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::VersionProbeResult;
 use zeta_bft_host::clock;
 use zeta_bft_rollback::{CliSetup, RollbackKeeper, find_version};
-use zeta_bft_status::overview::Overview;
+use zeta_bft_status::overview::NodeOverview;
 
 /// How long the CLI's answers are trusted. No file shows a login in a keyring, or all that a launcher starts.
 const RECHECK_INTERVAL: Duration = Duration::from_hours(1);
@@ -64,7 +64,7 @@ impl CliIdentity {
 
 impl QuietState {
     /// Whether the time, a failed tick, the node's problems or a guard post call for a run of the model.
-    pub fn is_run_due(&mut self, job: &TickJob, overview: Option<&Overview>) -> bool {
+    pub fn is_run_due(&mut self, job: &TickJob, overview: Option<&NodeOverview>) -> bool {
         let Some(interval) = job.reporting.quiet_interval else { return true };
         let schedule = self.schedules.entry(job.persona.clone()).or_default();
         schedule.is_due(clock::now(), interval, &ProblemSet::from_overview(overview)) || job.needs_result
@@ -75,7 +75,7 @@ impl QuietState {
     }
 
     /// Records a finished tick that began with `overview`.
-    pub fn record_tick(&mut self, persona: &PersonaId, overview: Option<&Overview>, is_good: bool) {
+    pub fn record_tick(&mut self, persona: &PersonaId, overview: Option<&NodeOverview>, is_good: bool) {
         if let Some(schedule) = self.schedules.get_mut(persona) {
             schedule.record_tick(clock::now(), ProblemSet::from_overview(overview), is_good);
         }

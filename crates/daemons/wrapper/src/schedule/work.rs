@@ -211,7 +211,7 @@ impl WorkTracker {
 
         // A tick on a full disk does not count towards a stall. The disk's critical page already explains it, and a
         // stall would outlast that page, because a stall delays the next tick.
-        let is_excused = self.settings.progress.is_some() && disk::full(&self.paths).next().is_some();
+        let is_excused = self.settings.progress.is_some() && disk::find_full_disks(&self.paths).next().is_some();
         let counted_ticks = if is_excused { 0 } else { 1 };
         self.measure_progress(runner, counted_ticks).await;
         self.save().await;

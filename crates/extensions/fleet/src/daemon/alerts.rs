@@ -9,7 +9,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::FleetAlert;
-use zeta_bft_status::problems::fleet::{MemberFault, SILENT_ADVICE};
+use zeta_bft_status::problems::fleet::{MemberFault, SILENT_NODE_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
@@ -96,7 +96,8 @@ pub(super) fn stale_nodes(absences: &Absences, enrolled: usize) -> Option<FleetA
     let mut sentences = Vec::new();
     if !absences.silent.is_empty() {
         let names = abbreviate_names(&absences.silent);
-        sentences.push(format!("{} of {enrolled} nodes are silent: {names}. {SILENT_ADVICE}", absences.silent.len()));
+        sentences
+            .push(format!("{} of {enrolled} nodes are silent: {names}. {SILENT_NODE_ADVICE}", absences.silent.len()));
     }
 
     if absences.unjoined.is_empty() {

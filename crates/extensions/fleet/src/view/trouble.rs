@@ -8,8 +8,8 @@ use crate::view::{FleetView, NodeView};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_host::dates::unix_ms;
-use zeta_bft_status::problems::Kind;
-use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
+use zeta_bft_status::problems::ProblemKind;
+use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_NODE_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
 use zeta_bft_untrusted as untrusted;
 
 /// One problem of the fleet, with the operator's next step.
@@ -19,7 +19,7 @@ pub struct FleetProblem {
     pub since_ms: Option<u64>,
     pub next_step: &'static str,
     /// The kind under which the warden also reports this problem, if it does. Used to avoid showing the problem twice.
-    pub listed_as: Option<Kind>,
+    pub listed_as: Option<ProblemKind>,
 }
 
 /// Reads the fleet's problems; empty if the fleet is healthy. An error says why the fleet could not be checked.
@@ -36,7 +36,7 @@ pub async fn read_problems(
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
     let text = untrusted::line(&format!("the fleet's etcd cannot be used: {why}"));
-    Ok(vec![FleetProblem { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(Kind::Fleet) }])
+    Ok(vec![FleetProblem { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(ProblemKind::Fleet) }])
 }
 
 /// Lists the problems that `view` shows: those of etcd, the circuit breaker, the hold, held slots and unhealthy nodes.
@@ -48,10 +48,10 @@ fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     };
 
     for alarm in view.etcd.active_alarms() {
-        add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(Kind::Fleet));
+        add(alarm.describe(), None, ALARM_ADVICE.as_str(), Some(ProblemKind::Fleet));
     }
     for member in view.etcd.down_members() {
-        let listed_as = (member.label() == own_node).then_some(Kind::Fleet);
+        let listed_as = (member.label() == own_node).then_some(ProblemKind::Fleet);
         add(member.describe(), None, member.advice(), listed_as);
     }
     if view.etcd.is_restricted {
@@ -60,11 +60,11 @@ fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
 
     if let Some(breaker) = &view.breaker {
         let text = format!("the fleet's circuit breaker has tripped: {}", breaker.reason);
-        add(text, Some(&breaker.since), BREAKER_ADVICE, Some(Kind::Fleet));
+        add(text, Some(&breaker.since), BREAKER_ADVICE, Some(ProblemKind::Fleet));
     }
     if let Some(hold) = &view.hold {
         let text = format!("the fleet is on hold, set on {}: {}", hold.by, hold.reason);
-        add(text, Some(&hold.since), "When the work is done, run `zeta-bft fleet release`.", Some(Kind::Hold));
+        add(text, Some(&hold.since), "When the work is done, run `zeta-bft fleet release`.", Some(ProblemKind::Hold));
     }
     for slot in &view.slots {
         let node = slot.node.as_deref().unwrap_or("an unreadable claim");
@@ -104,7 +104,7 @@ fn advice_for_node(node: &NodeView) -> &'static str {
     } else if !node.verified {
         "Compare `zeta-bft fleet key` there with the enrolled key, or join that node again with its current bundle."
     } else if node.stale {
-        SILENT_ADVICE
+        SILENT_NODE_ADVICE
     } else {
         "Run `zeta-bft status` there."
     }

@@ -21,7 +21,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::unix_ms;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_status::health::{Assessment, FirstTick, Health, assess};
+use zeta_bft_status::health::{FirstTick, Health, HealthAssessment, assess};
 
 /// How long the post's main loop waits for one answer from the warden or from systemd.
 const ANSWER_WAIT: Duration = Duration::from_millis(400);
@@ -264,7 +264,7 @@ impl<B: Backend> FactsObserver<B> {
     /// Whether personas should fail over from the wrapper `member`, because a quorum of agents report it as failing.
     /// Tick and CLI faults count at once, other faults after [`LASTING_FAILURE`]. A unit suspended with `systemctl
     /// freeze` never counts. Also records since when the wrapper has been failing.
-    fn check_broken(&mut self, member: &str, assessment: &Assessment) -> bool {
+    fn check_broken(&mut self, member: &str, assessment: &HealthAssessment) -> bool {
         use Reason::{CliBroken, TickFailed, TickHollow, TickNotStarted, TickTimeout};
         let now = clock::now();
         let is_failing = assessment.health == Health::Failing || assessment.awaits_cli();

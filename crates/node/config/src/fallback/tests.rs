@@ -153,7 +153,7 @@ fn the_world_readable_check_covers_symlink_targets_and_their_parent_directories(
 #[test]
 fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
     let node = Node::new();
-    let warden = |paths: &Paths| zeta_bft_status::problems::Node {
+    let warden = |paths: &Paths| zeta_bft_status::problems::SurveyedNode {
         paths: paths.clone(),
         policy: load(paths).unwrap().policy,
         undelivered: zeta_bft_core::wire::v1::UndeliveredPages::default(),
@@ -175,7 +175,8 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
     let node = Node::new();
     let paths = &node.paths;
     let policy = load(paths).unwrap().policy;
-    let warden = zeta_bft_status::problems::Node { paths: paths.clone(), policy, undelivered: Default::default() };
+    let warden =
+        zeta_bft_status::problems::SurveyedNode { paths: paths.clone(), policy, undelivered: Default::default() };
     let otto = PersonaId::new("otto").unwrap();
     let wrapper = Daemon::Wrapper(otto.clone());
     let start =

@@ -9,8 +9,8 @@ use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::TickLog;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, client};
-use zeta_bft_status::problems::{Kind, Problem};
-use zeta_bft_status::response::Label;
+use zeta_bft_status::problems::{Problem, ProblemKind};
+use zeta_bft_status::response::LineLabel;
 
 /// What the warden and the agents report about one subject, and about the rest of the node.
 pub(crate) struct CommitteeFindings {
@@ -42,19 +42,19 @@ impl CommitteeFindings {
     pub(crate) fn status_lines(&self) -> Vec<String> {
         let mut lines = vec![self.report.response.summary.clone()];
         lines.extend(self.lines_with_labels(&[
-            Label::Since,
-            Label::Error,
-            Label::LastLine,
-            Label::Exit,
-            Label::Ticks,
-            Label::Timeout,
-            Label::Stalled,
+            LineLabel::Since,
+            LineLabel::Error,
+            LineLabel::LastLine,
+            LineLabel::Exit,
+            LineLabel::Ticks,
+            LineLabel::Timeout,
+            LineLabel::Stalled,
         ]));
 
         for warning in self.own.iter().filter(|problem| problem.kind.is_node_warning()) {
             lines.push(format!("Warning: {} {}", warning.text, warning.error.as_deref().unwrap_or_default()));
         }
-        let full_disks = self.others.iter().filter(|problem| problem.kind == Kind::Disk);
+        let full_disks = self.others.iter().filter(|problem| problem.kind == ProblemKind::Disk);
         lines.extend(full_disks.map(|problem| format!("Warning: {}", problem.text)));
 
         let failing = self.others.iter().filter(|problem| problem.kind.is_health());
@@ -63,10 +63,10 @@ impl CommitteeFindings {
     }
 
     pub(crate) fn change_lines(&self) -> Vec<String> {
-        self.lines_with_labels(&[Label::Changed, Label::Cli, Label::Settings, Label::Tried])
+        self.lines_with_labels(&[LineLabel::Changed, LineLabel::Cli, LineLabel::Settings, LineLabel::Tried])
     }
 
-    fn lines_with_labels(&self, labels: &[Label]) -> Vec<String> {
+    fn lines_with_labels(&self, labels: &[LineLabel]) -> Vec<String> {
         let wanted = self.report.response.lines(clock::unix_ms()).filter(|(label, _)| labels.contains(label));
         wanted.map(|(label, text)| format!("{}: {text}", label.as_str())).collect()
     }

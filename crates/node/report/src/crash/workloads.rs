@@ -8,7 +8,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_k3s::advice::pods::{BURST_KEY, container_log};
 use zeta_bft_published::warnings::Warning;
-use zeta_bft_status::warnings::Reports;
+use zeta_bft_status::warnings::WarningReports;
 
 /// How many workloads are quoted in a page that several share.
 const MAX_QUOTES: usize = 3;
@@ -45,7 +45,7 @@ fn read_last_errors(
     let Ok(roster) = zeta_bft_config::roster::load(&settings.paths.roster(), &Proto) else { return errors };
 
     for (subject, pods) in &settings.pods {
-        let agreed = Reports::read(&settings.paths, &roster, subject).agreed();
+        let agreed = WarningReports::read(&settings.paths, &roster, subject).agreed_warnings();
         let wanted = agreed.into_iter().map(|(_, warning)| warning).filter(&is_wanted);
         let quoted = wanted.filter_map(|Warning { key, run, .. }| {
             Some((key, container_log::last_error(container_log::DIRECTORY.as_ref(), pods, &run?)?))

@@ -74,10 +74,11 @@ fn a_busy_day_counts_only_its_own_part_of_each_outage() {
     let mut record = record([("shop".to_owned(), shop), ("otto".to_owned(), otto)]);
     record.boots = [FROM - HOUR, FROM + 2 * HOUR].map(|at_ms| Boot { at_ms, ..Boot::default() }).to_vec();
 
-    let hold = Problem::new(Kind::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").since(Some(HOUR));
+    let hold =
+        Problem::new(ProblemKind::Hold, Severity::Warning, "db is held:\nPASSWORD=hunter2", "").with_start(Some(HOUR));
     let lines = whole(&digest(&record, vec![hold], vec![PersonaDay::summarise("otto", &[], FROM)]));
 
-    let exited = zeta_bft_status::wording::cause(Reason::from_word("exited").unwrap());
+    let exited = zeta_bft_status::wording::reason_text(Reason::from_word("exited").unwrap());
     assert_eq!(lines[0], "a: digest since Jan 2 08:00 UTC: 3 outages, 3 repairs, 1 reboot; 1 open problem");
     assert!(lines[1].starts_with("Open: db is held: ") && !lines[1].contains("hunter2"));
     assert_eq!(
@@ -129,7 +130,7 @@ fn a_report_has_no_mention_link_or_line_of_its_own() {
 fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
     let busy = |subjects| {
         let day = |number| (format!("unit-{number}"), subject(&[(FROM + HOUR, MINUTE)], "restart"));
-        let open = Problem::new(Kind::Other, Severity::Warning, "@here ".repeat(40), "");
+        let open = Problem::new(ProblemKind::Other, Severity::Warning, "@here ".repeat(40), "");
         let personas = ["lior", "otto", "vera"].map(|name| persona(name, &"é".repeat(900)));
         digest(&record((0..subjects).map(day)), vec![open], personas.into())
     };
@@ -148,13 +149,14 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
 
 #[test]
 fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
-    let problem = |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").about("otto").since(Some(NOW));
+    let problem =
+        |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").with_subject("otto").with_start(Some(NOW));
     let earlier = Some(Spells { since_ms: FROM, down_ms: MINUTE });
     let open = vec![
-        Problem { earlier, ..problem(Kind::Failing, "otto is failing") },
-        problem(Kind::Recovering, "otto was down for 5 min of the last 12"),
-        problem(Kind::Hold, "otto is held: ask @everyone"),
-        problem(Kind::Stopped, "otto is stopped"),
+        Problem { earlier, ..problem(ProblemKind::Failing, "otto is failing") },
+        problem(ProblemKind::Recovering, "otto was down for 5 min of the last 12"),
+        problem(ProblemKind::Hold, "otto is held: ask @everyone"),
+        problem(ProblemKind::Stopped, "otto is stopped"),
     ];
 
     assert_eq!(
@@ -171,10 +173,12 @@ fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
 
 #[test]
 fn a_notice_that_needs_no_action_is_not_open() {
-    for (kind, expected) in [(Kind::CliChanged, false), (Kind::Idle, false), (Kind::Unapplied, true)] {
+    for (kind, expected) in
+        [(ProblemKind::CliChanged, false), (ProblemKind::Idle, false), (ProblemKind::Unapplied, true)]
+    {
         assert_eq!(is_open_problem(&Problem::new(kind, Severity::Notice, "", "")), expected, "{kind:?}");
     }
-    assert!(is_open_problem(&zeta_bft_status::problems::wrappers::at_cost_limit("otto", None, "")));
+    assert!(is_open_problem(&zeta_bft_status::problems::wrappers::cost_limit_problem("otto", None, "")));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use zeta_bft_paging::digest::local_time;
 use zeta_bft_published::persona_days::{Counts, Report};
 use zeta_bft_settings::duration::span;
-use zeta_bft_status::problems::{Kind, Problem};
+use zeta_bft_status::problems::{Problem, ProblemKind};
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
 
@@ -45,8 +45,10 @@ impl DailyDigest {
 
     fn headline(&self) -> String {
         let past = self.past.as_ref().map_or_else(|| "the record of outages cannot be read".to_owned(), totals_text);
-        let open_count =
-            self.open.as_ref().map(|open| open.iter().filter(|problem| problem.kind != Kind::Acknowledged).count());
+        let open_count = self
+            .open
+            .as_ref()
+            .map(|open| open.iter().filter(|problem| problem.kind != ProblemKind::Acknowledged).count());
         let open = match open_count {
             None => "the warden does not answer".to_owned(),
             Some(0) => "nothing is open".to_owned(),
@@ -82,13 +84,16 @@ impl DailyDigest {
         self.open
             .iter()
             .flatten()
-            .any(|problem| problem.kind == Kind::Stopped && problem.subject.as_deref() == Some(name))
+            .any(|problem| problem.kind == ProblemKind::Stopped && problem.subject.as_deref() == Some(name))
     }
 
     fn open_problem_line(&self, problem: &Problem) -> String {
         // Only outages and problems that page are dated. The warden dates any other problem from when it first saw
         // it, which may only be the time of its own restart.
-        let is_outage = matches!(problem.kind, Kind::Failing | Kind::NoGoodTick | Kind::Blocked | Kind::Recovering);
+        let is_outage = matches!(
+            problem.kind,
+            ProblemKind::Failing | ProblemKind::NoGoodTick | ProblemKind::Blocked | ProblemKind::Recovering
+        );
         let since = match problem.span() {
             Some(dated) if is_outage || problem.page_cause().is_some() => {
                 format!(" since {}", self.format_time(dated.start_ms()))
@@ -98,11 +103,11 @@ impl DailyDigest {
 
         let text = match (problem.kind, &problem.subject) {
             // The subject's own line has its downtime.
-            (Kind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
-            (Kind::Hold | Kind::Acknowledged, _) => untrusted::inert(&untrusted::line(&problem.text)),
+            (ProblemKind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
+            (ProblemKind::Hold | ProblemKind::Acknowledged, _) => untrusted::inert(&untrusted::line(&problem.text)),
             _ => untrusted::line(&problem.text),
         };
-        let label = if problem.kind == Kind::Acknowledged { "Acknowledged" } else { "Open" };
+        let label = if problem.kind == ProblemKind::Acknowledged { "Acknowledged" } else { "Open" };
         format!("{label}{since}: {text}")
     }
 
@@ -146,7 +151,7 @@ fn totals_text(past: &DayHistory) -> String {
 }
 
 fn subject_line(day: &SubjectDay) -> String {
-    let cause = day.cause.map(|reason| format!(" ({})", wording::cause(reason))).unwrap_or_default();
+    let cause = day.cause.map(|reason| format!(" ({})", wording::reason_text(reason))).unwrap_or_default();
     let outages = match day.outages {
         0 => "had no outage".to_owned(),
         count => {

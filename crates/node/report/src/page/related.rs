@@ -8,15 +8,15 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_paging::notice::{Notice, Topic};
 use zeta_bft_runbooks::hints;
 use zeta_bft_status::health;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::page_text::Field;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::page_text::PageField;
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 use zeta_bft_untrusted as untrusted;
 
 /// Names the shipped runbooks for the page's warning, or for the k3s rule that a quorum has matched.
 pub(super) fn runbook_hint(
     settings: Option<&Settings>,
-    overview: &Overview,
+    overview: &NodeOverview,
     notice: &Notice,
     report: Option<&SubjectReport>,
 ) -> Option<String> {
@@ -42,14 +42,14 @@ pub(super) fn runbook_hint(
 }
 
 /// The other listed problems that belong in a page on `topic`.
-pub(super) fn problem_fields(overview: &Overview, topic: &Topic) -> impl Iterator<Item = Field> {
+pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic) -> impl Iterator<Item = PageField> {
     let related = overview.problems.iter().filter(|problem| is_related(overview, problem, topic));
-    related.map(|problem| Field::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
+    related.map(|problem| PageField::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
 }
 
 /// Whether `problem` belongs in a page on `topic`. A full disk can cause any fault, so other pages mention it, and its
 /// own page lists everything that it stops. Likewise, a page about k3s lists k3s's warnings.
-fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
+fn is_related(overview: &NodeOverview, problem: &Problem, topic: &Topic) -> bool {
     let view = &overview.view;
     let cause = topic.known_cause();
     let is_own = problem.subject == topic.subject;
@@ -58,17 +58,17 @@ fn is_related(overview: &Overview, problem: &Problem, topic: &Topic) -> bool {
 
     match problem.kind {
         // The persona's own page already quotes this as its error.
-        Kind::Disk if problem.subject.is_some() && is_own => false,
+        ProblemKind::Disk if problem.subject.is_some() && is_own => false,
         // These notices say whose files have grown, and whose tick was ended.
-        Kind::Disk if problem.severity == Severity::Notice => {
+        ProblemKind::Disk if problem.severity == Severity::Notice => {
             is_about_disk
                 || matches!(cause, Some(PageCause::EvictionNear | PageCause::NodeCondition | PageCause::DiskLow))
         }
         _ if problem.severity == Severity::Notice => false,
-        Kind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
-        Kind::Stalled => cause == Some(PageCause::DiskFull),
-        Kind::Journal => is_about_disk && cause != Some(PageCause::Journal),
-        Kind::Blocked if is_about_disk && !is_own => {
+        ProblemKind::Disk => !matches!(cause, Some(PageCause::DiskFull | PageCause::EvictionNear)),
+        ProblemKind::Stalled => cause == Some(PageCause::DiskFull),
+        ProblemKind::Journal => is_about_disk && cause != Some(PageCause::Journal),
+        ProblemKind::Blocked if is_about_disk && !is_own => {
             let subject = view.subjects.iter().find(|subject| Some(&subject.name) == problem.subject.as_ref());
             subject.is_some_and(|subject| health::assess(view, subject).reason == Some(Reason::DiskFull))
         }

@@ -7,9 +7,9 @@ use crate::notice::Ack;
 use crate::pager::ack::{self, AckOrder};
 use zeta_bft_alerter::Severity::{Critical, Warning};
 use zeta_bft_alerter::{Page, Spells, Why};
-use zeta_bft_status::outage::Outage;
+use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 const ALL: [Destination; 5] = [Alertmanager(0), Webhook, Ntfy, PagerDuty, Program];
 const WITH_OWN_ACK: [Destination; 2] = [Alertmanager(0), PagerDuty];
@@ -100,7 +100,7 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
     let mut bench = acknowledged();
 
     for (second, needs_person) in [(50, true), (60, false)] {
-        let outage = Outage { since_ms: Some(0), needs_person, ..Outage::default() };
+        let outage = OutageHeadline { since_ms: Some(0), needs_person, ..OutageHeadline::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is not shown to work") };
         bench.at(second).queue_page(&page_on(of_db("still_down"), Why::Repeat), text);
         assert_eq!(reached(&mut bench), WITH_OWN_ACK);
@@ -110,10 +110,10 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
 #[test]
 fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
     let problem = |kind| Problem::new(kind, Severity::Error, "", "");
-    let disk = Problem { key: Some("/srv".into()), ..problem(Kind::Disk) };
-    let units = Problem { parts: vec!["a.service".into(), "b.service".into()], ..problem(Kind::UnitFailed) };
-    let units = units.paged_as(zeta_bft_core::protocol::warden::PageCause::UnitFailed);
-    let listed = [disk, units].map(|problem| problem.listed().unwrap());
+    let disk = Problem { key: Some("/srv".into()), ..problem(ProblemKind::Disk) };
+    let units = Problem { parts: vec!["a.service".into(), "b.service".into()], ..problem(ProblemKind::UnitFailed) };
+    let units = units.with_page_cause(zeta_bft_core::protocol::warden::PageCause::UnitFailed);
+    let listed = [disk, units].map(|problem| problem.to_listed().unwrap());
 
     let mut bench = Bench::new();
     for topic in listed.iter().map(|it| &it.topic) {

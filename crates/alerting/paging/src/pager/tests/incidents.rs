@@ -6,9 +6,9 @@ use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatcher;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
 use zeta_bft_published::staffing::Summary;
-use zeta_bft_status::outage::Outage;
+use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
-use zeta_bft_status::problems::{Kind, Problem, Severity};
+use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
 pub(super) fn now(second: u64) -> Now {
     Now { boot: at(second), unix_ms: second * 1000 }
@@ -36,7 +36,8 @@ impl Bench {
     }
 
     pub(super) fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
-        let outage = Outage { what: "db is down".into(), since_ms: Some(since_ms), ..Outage::default() };
+        let outage =
+            OutageHeadline { what: "db is down".into(), since_ms: Some(since_ms), ..OutageHeadline::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
         self.at(second).queue_page(
             &Page {
@@ -170,7 +171,8 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 
     let mut sent = Vec::new();
     for (second, problem) in (0..).zip(each_second) {
-        let node = NodeFacts { listed: problem.iter().filter_map(Problem::listed).collect(), ..NodeFacts::default() };
+        let node =
+            NodeFacts { listed: problem.iter().filter_map(Problem::to_listed).collect(), ..NodeFacts::default() };
         for notice in alerter.step(now(second), Facts { warden: &Default::default(), node: &node }) {
             let what = if let alerter::Notice::Page(page) = notice { page.topic.cause } else { "end".to_owned() };
             sent.push(format!("{second} {what}"));
@@ -182,9 +184,9 @@ fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
 /// A subject's health pages from the protocol core's facts, which the simulator checks.
 #[test]
 fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
-    for &kind in Kind::ALL.iter().filter(|kind| !kind.is_health()) {
+    for &kind in ProblemKind::ALL.iter().filter(|kind| !kind.is_health()) {
         let error = Problem::new(kind, Severity::Error, "text", "next step");
-        let about_subject = Some(error.clone().about("otto")).filter(|_| kind != Kind::NoQuorum);
+        let about_subject = Some(error.clone().with_subject("otto")).filter(|_| kind != ProblemKind::NoQuorum);
         for error in about_subject.into_iter().chain([error]) {
             assert_eq!(notices_for(&[(301, Some(error.clone()))]).len(), 1, "{error:?}");
             assert_eq!(notices_for(&[(3901, Some(error.clone()))]).len(), 2, "{error:?}");
@@ -193,7 +195,13 @@ fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
 }
 
 fn posts(staffed: u32, vendors_working: u32, held: u32, failed_over: u32) -> Option<Problem> {
-    zeta_bft_status::problems::posts::shortage(Summary { count: 3, staffed, vendors_working, held, failed_over })
+    zeta_bft_status::problems::posts::shortage_problem(Summary {
+        count: 3,
+        staffed,
+        vendors_working,
+        held,
+        failed_over,
+    })
 }
 
 #[test]

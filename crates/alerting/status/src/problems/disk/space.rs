@@ -16,24 +16,26 @@ use zeta_bft_host::polled::{Dated, PolledFile};
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_BYTES: u64 = 32 * 1024;
 
+/// The free and total bytes or inodes of a file system.
+///
 /// Both leave out what is reserved for root, as the percentage of `df` does. `total` is zero if there is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amount {
+pub struct FreeAndTotal {
     pub free: u64,
     pub total: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Space {
-    pub bytes: Amount,
-    pub inodes: Amount,
+pub struct DiskSpace {
+    pub bytes: FreeAndTotal,
+    pub inodes: FreeAndTotal,
 }
 
-impl Space {
+impl DiskSpace {
     /// Measures the file system that holds `path`. It blocks on a hung mount.
-    pub fn of(path: &Path) -> io::Result<Self> {
+    pub fn measure(path: &Path) -> io::Result<Self> {
         let stats = rustix::fs::statvfs(path)?;
-        let amount = |all: u64, unused: u64, available: u64, size: u64| Amount {
+        let amount = |all: u64, unused: u64, available: u64, size: u64| FreeAndTotal {
             free: available.saturating_mul(size),
             total: all.saturating_sub(unused).saturating_add(available).saturating_mul(size),
         };
@@ -46,14 +48,14 @@ impl Space {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Report {
+struct SpaceReport {
     /// In nanoseconds on `CLOCK_BOOTTIME`.
     taken_at: u64,
-    directories: BTreeMap<PathBuf, Space>,
+    directories: BTreeMap<PathBuf, DiskSpace>,
 }
 
-impl Dated for Report {
-    /// A wrapper rests after it has listed its persona's files.
+impl Dated for SpaceReport {
+    /// This is far longer than [`REPORT_INTERVAL`], because a wrapper pauses after it has listed its persona's files.
     const MAX_AGE: Duration = Duration::from_mins(5);
 
     fn date(&self) -> Timestamp {
@@ -61,7 +63,7 @@ impl Dated for Report {
     }
 }
 
-fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Report> {
+fn report_file(paths: &Paths, persona: &PersonaId) -> PolledFile<SpaceReport> {
     PolledFile::new(paths.wrapper_socket(persona).with_file_name("disk-space.json"), MAX_BYTES)
 }
 
@@ -71,11 +73,11 @@ pub fn publish<'a>(
     persona: &PersonaId,
     directories: impl Iterator<Item = &'a PathBuf>,
 ) -> io::Result<()> {
-    let directories = directories.filter_map(|path| Some((path.clone(), Space::of(path).ok()?))).collect();
-    file(paths, persona).write(&Report { taken_at: clock::now().as_nanos(), directories })
+    let directories = directories.filter_map(|path| Some((path.clone(), DiskSpace::measure(path).ok()?))).collect();
+    report_file(paths, persona).write(&SpaceReport { taken_at: clock::now().as_nanos(), directories })
 }
 
-/// Empty if the wrapper has no current report.
-pub fn reported(paths: &Paths, persona: &PersonaId) -> BTreeMap<PathBuf, Space> {
-    file(paths, persona).read_fresh().map(|report| report.directories).unwrap_or_default()
+/// Reads the space that a persona's wrapper has reported, by directory. Empty if the wrapper has no current report.
+pub fn read_report(paths: &Paths, persona: &PersonaId) -> BTreeMap<PathBuf, DiskSpace> {
+    report_file(paths, persona).read_fresh().map(|report| report.directories).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
-//! Finds what depends on which file system, so that a full disk's page stands only for its own effects.
+//! Finds what depends on which file system, so that a full disk's page inhibits only the pages about its own effects.
 
 use super::{FullDisk, mount_point, paged_directories};
-use crate::problems::Node;
+use crate::problems::SurveyedNode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use zeta_bft_alerter::DiskUse;
@@ -12,18 +12,20 @@ use zeta_bft_published::wrapper_notes::Notes;
 pub struct K3sDirectories {
     /// The `mounts` of each k3s subject.
     pub checked: BTreeMap<String, Vec<PathBuf>>,
-    /// Those whose file systems have the kubelet's eviction thresholds.
+    /// The directories whose file systems have the kubelet's eviction thresholds.
     pub kubelet: Vec<PathBuf>,
 }
 
-/// It blocks on a hung mount.
-pub fn find(node: &Node, k3s: &K3sDirectories) -> DiskUse {
-    let has_page = |key: &String| paged_directories(&node.paths).into_iter().filter_map(disk_key).any(|it| it == *key);
+/// Finds the file systems on which the journal, the kubelet and each subject depend. It blocks on a hung mount.
+pub fn find_disk_use(node: &SurveyedNode, k3s: &K3sDirectories) -> DiskUse {
+    let has_page = |key: &String| {
+        paged_directories(&node.paths).into_iter().filter_map(mount_point_key).any(|paged| paged == *key)
+    };
     let mut subjects = BTreeMap::new();
 
     for (name, directories) in &k3s.checked {
-        if directories.iter().filter_map(|directory| FullDisk::at(directory)).all(|disk| has_page(&disk.key())) {
-            subjects.insert(name.clone(), disk_keys(directories));
+        if directories.iter().filter_map(|directory| FullDisk::detect(directory)).all(|disk| has_page(&disk.key())) {
+            subjects.insert(name.clone(), mount_point_keys(directories));
         }
     }
     for (name, subject) in &node.policy.subjects {
@@ -35,13 +37,13 @@ pub fn find(node: &Node, k3s: &K3sDirectories) -> DiskUse {
         }
     }
 
-    DiskUse { journal: disk_key(node.paths.state()), kubelet: disk_keys(&k3s.kubelet), subjects }
+    DiskUse { journal: mount_point_key(node.paths.state()), kubelet: mount_point_keys(&k3s.kubelet), subjects }
 }
 
-fn disk_keys(directories: &[PathBuf]) -> BTreeSet<String> {
-    directories.iter().filter_map(|directory| disk_key(directory)).collect()
+fn mount_point_keys(directories: &[PathBuf]) -> BTreeSet<String> {
+    directories.iter().filter_map(|directory| mount_point_key(directory)).collect()
 }
 
-fn disk_key(directory: &Path) -> Option<String> {
+fn mount_point_key(directory: &Path) -> Option<String> {
     Some(mount_point(directory)?.display().to_string())
 }

@@ -1,8 +1,8 @@
 //! The faults of the gallery.
 
 use super::example::{Example, START_MS};
-use crate::problems::{Kind, Problem, Severity};
-use crate::response::details::{Change, Details, Finding, Run, Ticks};
+use crate::problems::{Problem, ProblemKind, Severity};
+use crate::response::details::{K3sChange, QuorumFinding, RunDetails, SubjectDetails, TickDetails};
 use std::time::Duration;
 use zeta_bft_alerter::Spells;
 use zeta_bft_core::fixture::now;
@@ -47,18 +47,19 @@ fn setback(kind: SetbackKind) -> impl FnOnce(&mut Example) {
     |it| it.facts.setbacks.push(Setback { serial: 1, at: now(), kind })
 }
 
-fn exit(line: &str) -> Option<Run> {
-    Some(Run { exit_code: Some(1), error_line: Some(line.to_owned()), ..Run::default() })
+fn exit(line: &str) -> Option<RunDetails> {
+    Some(RunDetails { exit_code: Some(1), error_line: Some(line.to_owned()), ..RunDetails::default() })
 }
 
-fn finding(cause: &str, advice: Option<&str>, seen: &str) -> Option<Finding> {
+fn finding(cause: &str, advice: Option<&str>, seen: &str) -> Option<QuorumFinding> {
     let advice = advice.map(str::to_owned);
-    Some(Finding { cause: cause.into(), advice, seen: Some(seen.into()), is_fault: true, has_rule: true })
+    Some(QuorumFinding { cause: cause.into(), advice, seen: Some(seen.into()), is_fault: true, has_rule: true })
 }
 
 pub(super) fn crashed() -> Example {
     let failed_run = exit("fatal: cannot connect to db:5432");
-    Example::failing("shop", Crash, Reason::Exited).with_details(Details { failed_run, ..Details::default() })
+    Example::failing("shop", Crash, Reason::Exited)
+        .with_details(SubjectDetails { failed_run, ..SubjectDetails::default() })
 }
 
 fn hung() -> Example {
@@ -68,14 +69,19 @@ fn hung() -> Example {
 fn unanswered(seen: &str) -> Example {
     let finding = finding("The probe fails", None, seen);
     let probe_command = Some("curl -i http://127.0.0.1:8080/health".to_owned());
-    let details = Details { finding, probed_run: Some(Run::default()), probe_command, ..Details::default() };
+    let details =
+        SubjectDetails { finding, probed_run: Some(RunDetails::default()), probe_command, ..SubjectDetails::default() };
     Example::failing("shop", Broken, Reason::ProbeFailed).with_details(details)
 }
 
-fn failed_ticks(line: &str) -> Details {
-    let ticks =
-        Ticks { last_good_age_ms: Some(180_000), has_last_failed: Some(true), failure: exit(line), ..Ticks::default() };
-    Details { ticks: Some(ticks), ..Details::default() }
+fn failed_ticks(line: &str) -> SubjectDetails {
+    let ticks = TickDetails {
+        last_good_age_ms: Some(180_000),
+        has_last_failed: Some(true),
+        failure: exit(line),
+        ..TickDetails::default()
+    };
+    SubjectDetails { ticks: Some(ticks), ..SubjectDetails::default() }
 }
 
 fn blocked(reason: Reason, line: &str) -> Example {
@@ -91,7 +97,7 @@ fn lost_services(plan: Plan) -> Example {
     let finding = finding("Services do not work", Some("Check the node's iptables rules."), "10.43.0.1:443: timed out");
     Example::failing("k3s", Unknown, Reason::WantsHuman)
         .next(Healthy, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)))
-        .with_details(Details { finding, ..Details::default() })
+        .with_details(SubjectDetails { finding, ..SubjectDetails::default() })
         .with(|it| it.facts.plan = Some(plan))
 }
 
@@ -187,7 +193,7 @@ fn without_repair() -> Vec<(&'static str, Example)> {
     };
     let step_hangs = Obstacle::StepHangs { step: ActionKind::Restart, class: Crash, is_stopping: false };
     let start_executor = "To allow repairs again, run `systemctl start zeta-bft-hand.socket`.";
-    let executor = Problem::new(Kind::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
+    let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
 
     vec![
         (
@@ -247,7 +253,7 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         exposure: Some(Exposure::Halted),
     };
     let halted = blocked(Reason::Setup, &halt.to_string()).with(|it| {
-        let problem = crate::problems::wrappers::of_settings(&persona("otto"), &halt, None);
+        let problem = crate::problems::wrappers::settings_problem(&persona("otto"), &halt, None);
         it.details.settings_advice = problem.next_step;
         it.details.notes.settings.push(halt);
     });
@@ -279,10 +285,10 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
     let blocked = |blocker| lost_services(Plan::Blocked(blocker));
     let budget = BudgetSpent::Subject { capacity: 2, refill: Duration::from_hours(1) };
 
-    let edit = Details {
+    let edit = SubjectDetails {
         finding: finding("config.yaml does not parse", Some("Correct it."), "yaml: line 3: did not find expected ']'"),
-        change: Some(Change { what: "config.yaml, 2 min ago".into(), way_back: "Undo that edit.".into() }),
-        ..Details::default()
+        change: Some(K3sChange { what: "config.yaml, 2 min ago".into(), way_back: "Undo that edit.".into() }),
+        ..SubjectDetails::default()
     };
     let bad_edit = Example::failing("k3s", Environment, Reason::Setup)
         .next(Healthy, Next::NoRepair(Obstacle::Environment { reason: Some(Reason::Setup), stays_down: false }))
@@ -292,7 +298,7 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
     let damage = finding("The datastore is damaged", Some("Restore a snapshot."), "database disk image is malformed");
     let copied = Example::failing("k3s", Operator, Reason::Stopped)
         .next(StateName::Operator, Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside)))
-        .with_details(Details { finding: damage, is_datastore_damaged: true, ..Details::default() })
+        .with_details(SubjectDetails { finding: damage, is_datastore_damaged: true, ..SubjectDetails::default() })
         .after(&["copy-aside"])
         .with(setback(SetbackKind::Copied { outcome: Outcome::Ok, detail: "server/db.aside-1".into() }))
         .with(|it| it.facts.health = Health::Stopped { is_own_stop: true });
@@ -303,7 +309,7 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
 
     let waiting = finding("k3s is starting", Some("Check the server's address."), "dial tcp: no route to host");
     let starting = Example::failing("k3s", Unknown, Reason::JobPending)
-        .with_details(Details { finding: waiting, ..Details::default() })
+        .with_details(SubjectDetails { finding: waiting, ..SubjectDetails::default() })
         .with(|it| it.facts.health = Health::Unproven);
 
     let slot = || Next::Slot { blocker: Some("node-2 has the slot".into()) };

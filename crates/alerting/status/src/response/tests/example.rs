@@ -1,14 +1,14 @@
 //! Takes one constructed fault through the alerter, the warden's list, the wire and the delivery of its page.
 
-use crate::overview::Overview;
+use crate::overview::NodeOverview;
 use crate::page_text::PageText;
 use crate::problems::Problem;
-use crate::prospect::Prospect;
-use crate::response::details::Details;
-use crate::response::{Paged, Situation, respond};
-use crate::site::Site;
-use crate::tracker::Tracker;
-use crate::{Background, without_status};
+use crate::prospect::RepairProspect;
+use crate::response::details::SubjectDetails;
+use crate::response::{PageInDelivery, SubjectSituation, respond};
+use crate::site::LocalSetup;
+use crate::tracker::ProblemTracker;
+use crate::{ViewContext, view_without_status};
 use std::time::Duration;
 use zeta_bft_alerter::{self as alerter, Alerter, NodeFacts, Notice, Now, Page, Spells};
 use zeta_bft_core::fixture::{all_well, healthy, now, policy, said};
@@ -34,7 +34,7 @@ pub(super) struct Example {
     pub(super) facts: SubjectFacts,
     pub(super) others: Vec<Problem>,
     pub(super) earlier: Option<Spells>,
-    pub(super) details: Details,
+    pub(super) details: SubjectDetails,
 }
 
 impl Example {
@@ -73,7 +73,7 @@ impl Example {
             vote: None,
         };
         let view = WardenView { subjects: Vec::new(), ..all_well() };
-        let details = Details { receipts: Some(Vec::new()), ..Details::default() };
+        let details = SubjectDetails { receipts: Some(Vec::new()), ..SubjectDetails::default() };
         Self { policy, view, status: healthy(name), facts, others: Vec::new(), earlier: None, details }
     }
 
@@ -116,8 +116,8 @@ impl Example {
         self
     }
 
-    pub(super) fn with_details(self, details: Details) -> Self {
-        Self { details: Details { receipts: self.details.receipts, ..details }, ..self }
+    pub(super) fn with_details(self, details: SubjectDetails) -> Self {
+        Self { details: SubjectDetails { receipts: self.details.receipts, ..details }, ..self }
     }
 
     pub(super) fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
@@ -131,51 +131,52 @@ impl Example {
         let page = Page { earlier: self.earlier, ..page };
         let cause = page.topic.known_cause().expect("the alerter has paged with it");
 
-        let site = Site::of(Some(&self.policy), true);
+        let site = LocalSetup::from_policy(Some(&self.policy), true);
         let overview = self.overview(&facts, &site, now_ms);
-        let queued = PageText::of_page(&page, &overview, &facts, now_ms);
+        let queued = PageText::from_due_page(&page, &overview, &facts, now_ms);
 
-        let overview = Overview::decode(overview.encode());
-        let Overview { view, problems, .. } = &overview;
+        let overview = NodeOverview::decode(overview.encode());
+        let NodeOverview { view, problems, .. } = &overview;
         let subject = &view.subjects[0];
-        let listed = overview.of_subject(&subject.name).and_then(|problem| problem.prospect.clone());
-        let prospect = &listed.unwrap_or_else(|| Prospect::of_view(view, subject, &site));
+        let listed = overview.state_problem(&subject.name).and_then(|problem| problem.prospect.clone());
+        let prospect = &listed.unwrap_or_else(|| RepairProspect::from_view(view, subject, &site));
 
-        let span = Some(crate::span::Span { since_ms: page.since_ms, earlier: page.earlier });
-        let page = Some(Paged { cause, outage: queued.outage.as_ref() });
-        let situation = Situation { view, subject, prospect, problems, site: &site, span, page, now_ms };
+        let span = Some(crate::span::OutageSpan { since_ms: page.since_ms, earlier: page.earlier });
+        let page = Some(PageInDelivery { cause, outage: queued.outage.as_ref() });
+        let situation = SubjectSituation { view, subject, prospect, problems, site: &site, span, page, now_ms };
         let response = respond(situation, Some(&self.details));
-        (cause, PageText::of_response(queued, &response, now_ms))
+        (cause, PageText::from_response(queued, &response, now_ms))
     }
 
     /// The subject's problem, as `status` shows it.
     pub(super) fn listed(&self) -> Problem {
         let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
-        let site = &Site::of(Some(&self.policy), true);
+        let site = &LocalSetup::from_policy(Some(&self.policy), true);
         let overview = self.overview(&facts, site, START_MS);
-        let Overview { view, problems, .. } = &overview;
+        let NodeOverview { view, problems, .. } = &overview;
 
         let subject = &view.subjects[0];
-        let problem = overview.of_subject(&subject.name).expect("it has a problem");
+        let problem = overview.state_problem(&subject.name).expect("it has a problem");
         let prospect = problem.prospect.as_ref().expect("the warden has its facts");
-        let situation = Situation { view, subject, prospect, problems, site, span: None, page: None, now_ms: START_MS };
-        respond(situation, Some(&self.details)).in_problem(problem.clone())
+        let situation =
+            SubjectSituation { view, subject, prospect, problems, site, span: None, page: None, now_ms: START_MS };
+        respond(situation, Some(&self.details)).apply_to_problem(problem.clone())
     }
 
-    pub(super) fn overview(&self, facts: &Facts, site: &Site, now_ms: u64) -> Overview {
-        let tracker = Tracker::new(site.clone(), Timestamp::ZERO);
+    pub(super) fn overview(&self, facts: &Facts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
+        let tracker = ProblemTracker::new(site.clone(), Timestamp::ZERO);
         tracker.set_surveyed(self.others.clone());
         tracker.set_facts(facts.clone());
 
         let view = WardenView { subjects: vec![self.status.clone()], ..self.view.clone() };
         let at =
-            Background { roster: &roster(), policy: &self.policy, isolation: true, disk_trouble: false, now: now() };
+            ViewContext { roster: &roster(), policy: &self.policy, isolation: true, disk_trouble: false, now: now() };
         let last = self.details.receipts.iter().flatten().last().map(|last| ActionView {
             at: last.at.clone(),
             outcome: "ok".into(),
             ..ActionView::default()
         });
-        tracker.overview(without_status(&view, at, |_| last.clone()), &view, at, now_ms)
+        tracker.overview(view_without_status(&view, at, |_| last.clone()), &view, at, now_ms)
     }
 }
 

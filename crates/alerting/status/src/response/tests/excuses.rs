@@ -2,8 +2,8 @@
 
 use super::example::{Example, START_MS};
 use crate::problems::{Problem, excuses};
-use crate::response::details::{Details, Finding};
-use crate::site::Site;
+use crate::response::details::{QuorumFinding, SubjectDetails};
+use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::Topic;
@@ -24,8 +24,9 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
     let unproven =
         |reason| Example::failing("shop", FaultClass::Unknown, reason).with(|it| it.facts.health = Health::Unproven);
     let seen = Some("no answer within 5s".to_owned());
-    let finding = Some(Finding { cause: "The probe fails".into(), advice: None, seen, is_fault: true, has_rule: true });
-    let hung = unproven(Reason::ProbeFailed).with_details(Details { finding, ..Details::default() });
+    let finding =
+        Some(QuorumFinding { cause: "The probe fails".into(), advice: None, seen, is_fault: true, has_rule: true });
+    let hung = unproven(Reason::ProbeFailed).with_details(SubjectDetails { finding, ..SubjectDetails::default() });
 
     vec![
         ("The probe fails during a reload", hung.with(pending_for(Pending::Reload, 90))),
@@ -36,7 +37,7 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
 fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
     let example = Example::working("shop").with(pending_for(Pending::Reload, 0));
     let facts = Facts { at: now() + Duration::from_mins(minutes), subjects: vec![example.facts], ..Facts::default() };
-    excuses::problems(&facts, known, &Site::of(Some(&example.policy), true), |_| 0).pop()
+    excuses::problems(&facts, known, &LocalSetup::from_policy(Some(&example.policy), true), |_| 0).pop()
 }
 
 #[test]
@@ -47,7 +48,7 @@ fn a_reload_is_a_warning_after_ten_minutes_or_at_once_if_an_earlier_warden_has_p
     assert_eq!(warning.text, "shop has been reloading for over 10 min, and gets no repair until that ends");
     assert_eq!(warning.page_cause(), Some(PageCause::Stalled));
 
-    let known = [(warning.listed().unwrap().topic, 0)].into();
+    let known = [(warning.to_listed().unwrap().topic, 0)].into();
     assert_eq!(warning_after(0, &known), Some(warning));
 }
 
@@ -63,8 +64,8 @@ fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
 
         let facts =
             Facts { at: now() + Duration::from_mins(10), subjects: vec![example.facts.clone()], ..Facts::default() };
-        let problems = example.overview(&facts, &Site::default(), START_MS).problems;
-        let listed = problems.iter().find_map(Problem::listed).unwrap();
+        let problems = example.overview(&facts, &LocalSetup::default(), START_MS).problems;
+        let listed = problems.iter().find_map(Problem::to_listed).unwrap();
         assert_eq!((listed.since_ms, listed.is_start_known), expected);
     }
 }

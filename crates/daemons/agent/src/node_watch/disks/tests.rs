@@ -1,16 +1,16 @@
 use super::*;
 use std::time::Duration;
-use zeta_bft_status::problems::disk::space::Space;
+use zeta_bft_status::problems::disk::space::DiskSpace;
 
 const GIB: u64 = 1 << 30;
-const NO_LIMIT: Amount = Amount { free: 0, total: 0 };
+const NO_LIMIT: FreeAndTotal = FreeAndTotal { free: 0, total: 0 };
 
 fn at(minute: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_mins(minute)
 }
 
 fn disk(path: &str, free: u64, total: u64) -> LocalDisk {
-    let space = Some(Space { bytes: Amount { free, total }, inodes: NO_LIMIT });
+    let space = Some(DiskSpace { bytes: FreeAndTotal { free, total }, inodes: NO_LIMIT });
     LocalDisk { path: path.into(), pool: "tank".into(), space, ..LocalDisk::default() }
 }
 
@@ -85,7 +85,8 @@ fn a_disk_that_hovers_at_the_limit_stays_low() {
 
 #[test]
 fn a_pool_has_one_warning_about_its_scarcest_resource() {
-    let space = Space { bytes: Amount { free: 4, total: 100 }, inodes: Amount { free: 10, total: 1000 } };
+    let space =
+        DiskSpace { bytes: FreeAndTotal { free: 4, total: 100 }, inodes: FreeAndTotal { free: 10, total: 1000 } };
     let disks = [disk("/tank", 4, 90), LocalDisk { space: Some(space), ..disk("/tank/my mail", 0, 0) }];
 
     let checked = LowDisks::new(at(0)).check(at(0), &disks);

@@ -3,19 +3,19 @@
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_published::recent_ticks::RECOVERY;
-use zeta_bft_status::overview::Overview;
-use zeta_bft_status::problems::{Kind, Severity};
+use zeta_bft_status::overview::NodeOverview;
+use zeta_bft_status::problems::{ProblemKind, Severity};
 
 /// The most ticks that changes of the node's problems cause within one `quiet_interval`.
 const MAX_UPDATES: usize = 6;
 
 /// The kind and subject of each problem that degrades the node. Texts are left out, because they hold ages and counts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ProblemSet(Vec<(Kind, Option<String>)>);
+pub(super) struct ProblemSet(Vec<(ProblemKind, Option<String>)>);
 
 impl ProblemSet {
-    pub fn from_overview(overview: Option<&Overview>) -> Self {
-        let Some(overview) = overview else { return Self(vec![(Kind::WardenDown, None)]) };
+    pub fn from_overview(overview: Option<&NodeOverview>) -> Self {
+        let Some(overview) = overview else { return Self(vec![(ProblemKind::WardenDown, None)]) };
         let degrading = overview.problems.iter().filter(|problem| problem.severity > Severity::Notice);
 
         let mut problems: Vec<_> = degrading.map(|problem| (problem.kind, problem.subject.clone())).collect();

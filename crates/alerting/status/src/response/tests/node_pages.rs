@@ -2,7 +2,7 @@
 
 use super::example::{Example, first_page};
 use crate::page_text::PageText;
-use crate::site::Site;
+use crate::site::LocalSetup;
 use std::time::Duration;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
@@ -48,6 +48,6 @@ fn of_stop() -> (PageCause, PageText) {
 
 fn page(example: &Example, facts: &Facts) -> (PageCause, PageText) {
     let (page, now_ms) = first_page(facts);
-    let overview = example.overview(facts, &Site::of(Some(&example.policy), true), now_ms);
-    (page.topic.known_cause().unwrap(), PageText::of_page(&page, &overview, facts, now_ms))
+    let overview = example.overview(facts, &LocalSetup::from_policy(Some(&example.policy), true), now_ms);
+    (page.topic.known_cause().unwrap(), PageText::from_due_page(&page, &overview, facts, now_ms))
 }

@@ -1,0 +1,44 @@
+//! Writes the page that the alerter has decided on, from the problem list of the same moment.
+
+use super::{PageField, PageText};
+use crate::outage::OutageHeadline;
+use crate::overview::NodeOverview;
+use crate::problems::Problem;
+use crate::response::node::{self, PageConcern};
+use zeta_bft_alerter::{Page, Why};
+use zeta_bft_core::protocol::warden::PageCause;
+use zeta_bft_core::protocol::warden::facts::Facts;
+
+impl PageText {
+    /// Writes the text with which `page` is queued.
+    pub fn from_due_page(page: &Page, overview: &NodeOverview, facts: &Facts, now_ms: u64) -> Self {
+        let cause = page.topic.known_cause().unwrap_or(PageCause::Other);
+        let dated =
+            |problem| Problem { since_ms: Some(page.since_ms), is_start_known: !page.is_only_noticed, ..problem };
+
+        match node::page_concern(page, cause, overview, facts, now_ms) {
+            PageConcern::Problem(problem) => Self::from_problem(&dated(problem)),
+            PageConcern::Subject(problem) => {
+                Self::from_subject_problem(Problem { earlier: page.earlier, ..dated(problem) }, cause, page, overview)
+            }
+        }
+    }
+
+    fn from_subject_problem(problem: Problem, cause: PageCause, page: &Page, overview: &NodeOverview) -> Self {
+        let Some(outage) = OutageHeadline::for_problem(&overview.view, &problem, cause) else {
+            let name = page.topic.subject_or_node();
+            let text = match &problem.repair {
+                Some(repair) => format!("{name}: {repair}"),
+                None => problem.text.clone(),
+            };
+            return Self::from_problem(&Problem { text, ..problem });
+        };
+
+        let outage = OutageHeadline { has_new_error: page.why == Why::ErrorLine, ..outage };
+        let repair = problem.repair.iter().map(|repair| PageField::new(PageField::REPAIR, repair));
+        let fields =
+            repair.chain(Self::from_problem(&problem).fields).chain(PageField::for_new_error(&outage)).collect();
+        let headline = outage.headline("", outage.why.as_deref());
+        Self { headline, fields, outage: Some(outage), is_only_noticed: page.is_only_noticed, ..Self::default() }
+    }
+}
