@@ -182,7 +182,7 @@ fn diagnose_k3s(paths: &Paths, args: &K3sArgs) -> Result<ExitCode, Failure> {
     };
     if args.json {
         let model_output =
-            answers.map(|answers| ModelOutput { same_evidence: opinion::same_evidence(&answers), answers });
+            answers.map(|answers| ModelOutput { same_evidence: opinion::quote_same_evidence(&answers), answers });
         print(&(serde_json::to_string(&K3sDiagnosis { model_output, ..found })? + "\n"))?;
     } else if let Some(answers) = answers {
         print(&format!("\n{}\n", opinion::render_with_quotes(&answers).join("\n  ")))?;

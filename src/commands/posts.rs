@@ -7,7 +7,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_posts::commands::{memory, show};
 use zeta_bft_posts::settings::PostsConfig;
-use zeta_bft_posts::status::{self, Summary};
+use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
@@ -51,7 +51,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
 /// A summary of the guard posts, for `quorum`. `None` if there is no `[posts]` table, or if the configuration
 /// cannot be loaded.
-pub(super) fn read_staffing(paths: &Paths) -> Option<Summary> {
+pub(super) fn read_staffing(paths: &Paths) -> Option<StaffingSummary> {
     let posts = zeta_bft_config::load(paths).ok()?.posts?;
     Some(status::read_summary(paths, posts.plan.count))
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_host::files;
-use zeta_bft_published::opinion::{MAX_EVIDENCE, Reply};
+use zeta_bft_published::opinion::{MAX_EVIDENCE, ModelReply};
 use zeta_bft_settings::toml_source::{self, Source};
 
 const EVIDENCE_EXTENSION: &str = "txt";
@@ -100,16 +100,16 @@ impl ScoringCase {
     }
 
     /// Grades a model's reply. Only the cause that it states is matched, so quoting the right line is not enough.
-    pub(super) fn grade(&self, reply: &Reply) -> Grade {
+    pub(super) fn grade(&self, reply: &ModelReply) -> Grade {
         match reply {
-            Reply::Diagnosed(diagnosis) => {
+            ModelReply::Diagnosed(diagnosis) => {
                 let matches = |pattern: &Regex| pattern.is_match(&diagnosis.cause);
                 let is_correct = self.must_match.iter().all(matches) && !self.must_not_match.iter().any(matches);
                 if is_correct { Grade::Correct } else { Grade::Wrong }
             }
-            Reply::Unknown => Grade::Unknown,
-            Reply::Dropped { .. } => Grade::Dropped,
-            Reply::Failed { .. } | Reply::OverLimit => Grade::Failed,
+            ModelReply::Unknown => Grade::Unknown,
+            ModelReply::Dropped { .. } => Grade::Dropped,
+            ModelReply::Failed { .. } | ModelReply::OverLimit => Grade::Failed,
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_harness::Harness;
 use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_host::{files, runtime};
-use zeta_bft_published::opinion::{Opinion, Reply};
+use zeta_bft_published::opinion::{ModelReply, Opinion};
 use zeta_bft_wrapper::ModelClient;
 
 /// How many models should answer if the user names none.
@@ -81,7 +81,7 @@ impl ModelSelection {
                 missing = 0;
                 for task in running {
                     let opinion = task.await?;
-                    missing += usize::from(matches!(opinion.reply, Reply::Failed { .. }));
+                    missing += usize::from(matches!(opinion.reply, ModelReply::Failed { .. }));
                     opinions.push(opinion);
                 }
             }

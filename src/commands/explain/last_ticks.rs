@@ -5,7 +5,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::tick_log::{KEPT, LoggedTick, TickLog};
+use zeta_bft_published::tick_log::{KEPT_TICKS, LoggedTick, TickLog};
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
@@ -79,7 +79,7 @@ fn read_logs(paths: &Paths, persona: &str) -> Option<LastTicks> {
     // A tick that is dated in the future must not hide the latest ones.
     let now = zeta_bft_host::clock::unix_ms();
     ticks.sort_by_key(|tick| (tick.logged.ended_ms <= now, tick.logged.ended_ms));
-    ticks.drain(..ticks.len().saturating_sub(KEPT));
+    ticks.drain(..ticks.len().saturating_sub(KEPT_TICKS));
 
     let may_miss_ticks = !sees_all && settings.posts.is_some();
     let note = may_miss_ticks.then_some("Only root can see ticks that ran as another user.");

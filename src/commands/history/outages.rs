@@ -13,7 +13,9 @@ use zeta_bft_host::clock;
 use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{Ending, Outage, Record, RepairResult, State, Subject, stored_file};
+use zeta_bft_published::outages::{
+    OutageEndReason, OutageRecord, RecordedOutage, RepairResult, SubjectHistory, UptimeState, stored_file,
+};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::wording;
 
@@ -28,7 +30,7 @@ enum OutagesJsonLine<'a> {
         subject: &'a str,
         start: String,
         end: Option<String>,
-        ended_by: Option<Ending>,
+        ended_by: Option<OutageEndReason>,
         down_ms: u64,
         fault_class: Option<&'a str>,
         reason: Option<&'a str>,
@@ -67,8 +69,8 @@ struct SubjectTotals<'a> {
 
 struct SubjectOutage<'a> {
     name: &'a str,
-    subject: &'a Subject,
-    outage: Outage,
+    subject: &'a SubjectHistory,
+    outage: RecordedOutage,
     spans_reboot: bool,
 }
 
@@ -127,8 +129,8 @@ pub(super) fn print_outages(paths: &Paths, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read_record(paths: &Paths) -> Result<Record, Failure> {
-    Record::read(paths).map_err(|error| {
+fn read_record(paths: &Paths) -> Result<OutageRecord, Failure> {
+    OutageRecord::read(paths).map_err(|error| {
         let hint = match error.kind() {
             ErrorKind::PermissionDenied => "run as root",
             ErrorKind::NotFound => "the warden begins the record when it starts; check --dir",
@@ -139,7 +141,7 @@ fn read_record(paths: &Paths) -> Result<Record, Failure> {
 }
 
 impl<'a> SubjectTotals<'a> {
-    fn new(name: &'a str, subject: &Subject, since_ms: u64, until_ms: u64) -> Self {
+    fn new(name: &'a str, subject: &SubjectHistory, since_ms: u64, until_ms: u64) -> Self {
         let periods = subject.periods(since_ms, until_ms);
         let time_ms = |state| {
             let lengths =
@@ -148,7 +150,7 @@ impl<'a> SubjectTotals<'a> {
         };
 
         let outages = subject.outages_since(since_ms, until_ms).map(|outage| outage.count()).sum();
-        Self { subject: name, outages, down_ms: time_ms(State::Down), up_ms: time_ms(State::Up) }
+        Self { subject: name, outages, down_ms: time_ms(UptimeState::Down), up_ms: time_ms(UptimeState::Up) }
     }
 }
 
@@ -178,7 +180,7 @@ impl OutageOrBoot<'_> {
 impl SubjectOutage<'_> {
     fn to_json_line(&self) -> OutagesJsonLine<'_> {
         let outage = &self.outage;
-        let repairs = self.subject.repairs_of(outage);
+        let repairs = self.subject.repairs_during(outage);
         let repairs = repairs.map(|repair| RepairLine {
             at: rfc3339_ms(repair.at_ms),
             action: &repair.action,
@@ -214,11 +216,11 @@ impl SubjectOutage<'_> {
     /// How the outage ended, whether it paged, and its repairs.
     fn details(&self, is_current: bool) -> String {
         let end = match self.outage.end.map(|end| (end.by, rfc3339_s(end.at_ms / 1000))) {
-            Some((Ending::Recovery, at)) => format!("worked again at {at}"),
-            Some((Ending::Hold, at)) => format!("held at {at}"),
-            Some((Ending::Stop, at)) => format!("stopped at {at}"),
-            Some((Ending::Removal, at)) => format!("removed at {at}"),
-            None if is_current && self.subject.state == State::Down => "still down".to_owned(),
+            Some((OutageEndReason::Recovery, at)) => format!("worked again at {at}"),
+            Some((OutageEndReason::Hold, at)) => format!("held at {at}"),
+            Some((OutageEndReason::Stop, at)) => format!("stopped at {at}"),
+            Some((OutageEndReason::Removal, at)) => format!("removed at {at}"),
+            None if is_current && self.subject.state == UptimeState::Down => "still down".to_owned(),
             None => "no end was recorded".to_owned(),
         };
         let paged = if self.outage.paged { "paged" } else { "not paged" };

@@ -5,7 +5,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::duration::span;
 
 /// Says in one line when each quiet persona, or only `wanted`, last ran its model. Returns `None` if there is no such
@@ -14,7 +14,7 @@ pub(super) fn last_runs_note(paths: &Paths, view: &QuorumView, wanted: Option<&s
     let is_shown = |subject: &&SubjectView| subject.pid.is_some() && wanted.is_none_or(|name| name == subject.name);
     let last_run = |subject: &SubjectView| {
         let persona = PersonaId::new(&subject.name).ok()?;
-        let since_ms = Notes::read(paths, &persona)?.quiet_since_ms?;
+        let since_ms = WrapperNotes::read(paths, &persona)?.quiet_since_ms?;
         let age = Duration::from_millis(clock::unix_ms().saturating_sub(since_ms));
         Some(format!("{} {} ago", subject.name, span(age)))
     };

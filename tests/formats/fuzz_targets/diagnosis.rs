@@ -3,7 +3,7 @@
 use super::{Reader, framed, is_plain};
 use zeta_bft_harness::question::extract_answer;
 use zeta_bft_harness::{Classifier, Harness};
-use zeta_bft_published::opinion::{HEADING, MAX_EVIDENCE, Opinion, Reply, render_with_quotes};
+use zeta_bft_published::opinion::{HEADING, MAX_EVIDENCE, ModelReply, Opinion, render_with_quotes};
 
 const SECRET: &str = "Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7Zq7";
 const MAX_FIELD_CHARS: usize = 300;
@@ -42,8 +42,8 @@ pub(crate) fn answer(data: &[u8]) {
     capture.push_stdout(input.0);
     let Some(answer) = extract_answer(&capture) else { return };
 
-    assert!(Reply::check(&answer, "").diagnosis().is_none(), "accepted without evidence");
-    let reply = Reply::check(&answer, &evidence);
+    assert!(ModelReply::from_answer(&answer, "").diagnosis().is_none(), "accepted without evidence");
+    let reply = ModelReply::from_answer(&answer, &evidence);
     if let Some(found) = reply.diagnosis() {
         let mut fields = found.evidence.iter().chain([&found.cause, &found.next_step]);
         assert!(fields.all(|text| is_plain(text) && text.chars().count() <= MAX_FIELD_CHARS));

@@ -6,17 +6,17 @@ use std::fs;
 use testkit::whole::assert_whole;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::settings_note::{Damage, Exposure, SettingsStage};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::settings_note::{RestrictionExposure, SettingsDamage, SettingsStage};
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 
-fn read(release: Release, case: &str) -> Notes {
+fn read(release: Release, case: &str) -> WrapperNotes {
     let dir = tempfile::tempdir().unwrap();
     let paths = Paths::below(dir.path());
     let released = release.read(&format!("files/notes-{case}.json"));
     fs::create_dir_all(paths.run().join("wrap-otto")).unwrap();
     fs::write(paths.run().join("wrap-otto/notes.json"), &released).unwrap();
 
-    let notes = Notes::read(&paths, &PersonaId::new("otto").unwrap()).unwrap();
+    let notes = WrapperNotes::read(&paths, &PersonaId::new("otto").unwrap()).unwrap();
     assert_whole(&notes, &released);
     notes
 }
@@ -32,7 +32,7 @@ fn notes_on_lost_restrictions_are_read_whole() {
     assert_eq!(loosened.stage, SettingsStage::Loosened { keys: "permissions.deny".into() });
 
     let halted = &read(V0_5, "halted").settings[0];
-    assert_eq!((halted.damage, halted.exposure), (Damage::Deleted, Some(Exposure::Halted)));
+    assert_eq!((halted.damage, halted.exposure), (SettingsDamage::Deleted, Some(RestrictionExposure::Halted)));
 }
 
 #[test]

@@ -10,9 +10,9 @@ use zeta_bft_core::protocol::record::RetriesToday;
 use zeta_bft_harness::budget::{RunSpending, TokenPrice};
 use zeta_bft_harness::session_totals::SessionTotals;
 use zeta_bft_harness::{Classifier, Harness};
-use zeta_bft_published::outages::Record;
-use zeta_bft_published::persona_days::Days;
-use zeta_bft_published::runaway::Runaway;
+use zeta_bft_published::outages::OutageRecord;
+use zeta_bft_published::persona_days::PersonaDays;
+use zeta_bft_published::runaway::RunawayTick;
 
 const VERIFY: &str = "verify state/warden/warden.journal history.jsonl state/agent-vera/last.receipt";
 
@@ -122,18 +122,18 @@ fn the_released_price_of_a_token_still_prices_a_killed_tick() {
 
 #[test]
 fn a_released_day_keeps_its_counts_and_its_report() {
-    let days: Days = read_whole(&V0_8.read("files/day.json"));
-    assert_eq!(days.counts("otto", 0).tokens, 5000);
-    assert_eq!(days.report("otto").unwrap().text(), "The node is healthy.");
+    let days: PersonaDays = read_whole(&V0_8.read("files/day.json"));
+    assert_eq!(days.counts_since("otto", 0).tokens, 5000);
+    assert_eq!(days.last_report("otto").unwrap().text(), "The node is healthy.");
 }
 
 #[test]
 fn released_session_totals_disk_blocks_and_outages_are_read_whole() {
     assert_ne!(read_whole::<SessionTotals>(&V0_8.read("files/sessions.json")), SessionTotals::default());
 
-    let blocks: BTreeMap<String, Runaway> = read_whole(&V0_8.read("files/disk.json"));
+    let blocks: BTreeMap<String, RunawayTick> = read_whole(&V0_8.read("files/disk.json"));
     assert!(blocks["lior"].file.ends_with("/endless.log"));
 
-    let record: Record = read_whole(&V0_8.read("files/outages.json"));
+    let record: OutageRecord = read_whole(&V0_8.read("files/outages.json"));
     assert!(record.subjects["lior"].outages[0].paged);
 }

@@ -126,7 +126,7 @@ impl RolloutPlan {
         let may_restart_fleet =
             runs_fleet && (draft.settings.fleet.is_some() || services.manager == RunningManager::Systemd);
         let fleet = may_restart_fleet.then_some(Daemon::Fleet);
-        let posts = (1..=layout::count(&draft.settings.policy)).map(Daemon::Post);
+        let posts = (1..=layout::count_posts(&draft.settings.policy)).map(Daemon::Post);
         let rest = fleet.into_iter().chain(personas().map(Daemon::Wrapper)).chain(posts);
         let rest = plan.restart_steps(rest, draft, committee)?;
         plan.steps.extend(rest.into_iter().chain(removed_last));
@@ -232,7 +232,7 @@ impl RolloutPlan {
             let known = services.up_units()?;
             let members =
                 settings.personas.keys().flat_map(|name| [Daemon::Wrapper(name.clone()), Daemon::Agent(name.clone())]);
-            let posts = (1..=layout::count(&settings.policy)).map(Daemon::Post);
+            let posts = (1..=layout::count_posts(&settings.policy)).map(Daemon::Post);
             let fleet = settings.fleet.is_some().then_some(Daemon::Fleet);
             let units = members.chain(posts).chain(fleet).map(|daemon| services.unit_name(&daemon));
             let new = units.filter(|unit| known.iter().all(|known| known.name != *unit));
@@ -303,7 +303,7 @@ fn removed_daemons(draft: &ChangeDraft, committee: &RunningCommittee<'_>) -> Res
     let services = committee.services;
     let former = former_members(committee.paths, &draft.roster).into_iter();
     let former = former.flat_map(|name| [Daemon::Agent(name.clone()), Daemon::Wrapper(name)]);
-    let posts = (layout::count(&draft.settings.policy) + 1..=layout::MAX_POSTS).map(Daemon::Post);
+    let posts = (layout::count_posts(&draft.settings.policy) + 1..=layout::MAX_POSTS).map(Daemon::Post);
     let candidates = posts.chain(former);
 
     if services.manager == RunningManager::Up {
@@ -358,8 +358,8 @@ fn refuse_posts_toggle(
     services: &DaemonControl,
 ) -> Result<(), Failure> {
     let Some(view) = view else { return Ok(()) };
-    let wanted = layout::count(&draft.settings.policy) > 0;
-    let first_post = layout::subject(1);
+    let wanted = layout::count_posts(&draft.settings.policy) > 0;
+    let first_post = layout::post_subject(1);
     let has_posts_now = view.subjects.iter().any(|subject| subject.name == first_post.as_str());
     if has_posts_now == draft.settings.policy.subject(&first_post).is_some() {
         return Ok(());

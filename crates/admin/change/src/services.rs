@@ -80,7 +80,7 @@ impl DaemonControl {
             Daemon::Fleet => return zeta_bft_fleet::settings::UNIT.into(),
             Daemon::Agent(persona) => (SubjectName::agent(persona), format!("zeta-bft-agent@{persona}.service")),
             Daemon::Wrapper(persona) => (SubjectName::wrapper(persona), format!("zeta-{persona}.service")),
-            Daemon::Post(number) => (layout::subject(*number), layout::unit(*number)),
+            Daemon::Post(number) => (layout::post_subject(*number), layout::post_unit(*number)),
         };
         match self.manager {
             RunningManager::Up => subject.to_string(),

@@ -47,7 +47,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::ownership::{Node, Unread};
 use zeta_bft_host::paths::{Manager, Paths, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
-use zeta_bft_published::warnings::Published;
+use zeta_bft_published::warnings::PublishedWarnings;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::committee;
 use zeta_bft_status::problems::Problem;
@@ -319,7 +319,9 @@ fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem])
     health::check_disks(problems, &mut section);
 
     let personas = settings.into_iter().flat_map(|settings| settings.personas.keys());
-    for path in personas.filter_map(|persona| Published::about_node(paths, persona)).flat_map(|it| it.unmeasured) {
+    for path in
+        personas.filter_map(|persona| PublishedWarnings::read_for_node(paths, persona)).flat_map(|it| it.unmeasured)
+    {
         let text = "no agent or wrapper can measure this disk, so it gets no `disk_low` warning; check it with `df`";
         section.skipped("disk-unwatched", &zeta_bft_untrusted::line(&path), text);
     }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::brief::REPORT_PROMPT;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, PresetOptions, preset};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
@@ -79,7 +79,7 @@ fn check_writing_persona(
     }
 
     // Rely on the wrapper's notes, because only the wrapper sees the files that are mounted into its unit.
-    if Notes::read(&settings.paths, name).is_some_and(|notes| notes.has_only_own_rules) {
+    if WrapperNotes::read(&settings.paths, name).is_some_and(|notes| notes.has_only_own_rules) {
         let text = "it may write, and has deny rules only in its own files, which a tick can remove".to_owned();
         let fix = format!(
             "move the rules that must hold to a file of root's; see \"Restrict a persona\" in {}",

@@ -64,7 +64,7 @@ pub fn wanted_units(policy: &Policy) -> Vec<String> {
         .values()
         .filter(|subject| matches!(subject.kind, SubjectKind::Agent(_) | SubjectKind::Wrapper(_)));
     let target = "zeta-bft.target".to_owned();
-    let posts = (1..=layout::count(policy)).map(layout::unit);
+    let posts = (1..=layout::count_posts(policy)).map(layout::post_unit);
     shared.chain(personas.map(|subject| subject.unit.clone())).chain(posts).chain([target]).collect()
 }
 
@@ -80,7 +80,7 @@ pub fn stale_units<'a>(links: impl IntoIterator<Item = &'a str>, policy: &Policy
 
     let persona_units =
         personas.flat_map(|persona| [format!("zeta-bft-agent@{persona}.service"), format!("zeta-{persona}.service")]);
-    let candidates = persona_units.chain((1..=layout::MAX_POSTS).map(layout::unit));
+    let candidates = persona_units.chain((1..=layout::MAX_POSTS).map(layout::post_unit));
     candidates.filter(|unit| names.contains(unit.as_str()) && !wanted.contains(unit)).collect()
 }
 

@@ -177,9 +177,9 @@ fn unit_specs(settings: &Settings, program: &Path, dir: &Path, verbosity: Verbos
         let name = SubjectName::new(zeta_bft_fleet::settings::USER).expect("a user's name is a label");
         units.push((UnitName::Subject(name), spec(&["fleet", "serve"], RestartPolicy::Always, 1)));
     }
-    for post in 1..=posts::layout::count(&settings.policy) {
+    for post in 1..=posts::layout::count_posts(&settings.policy) {
         let spec = spec(&["post", &post.to_string()], RestartPolicy::OnWord, 0);
-        units.push((UnitName::Subject(posts::layout::subject(post)), spec));
+        units.push((UnitName::Subject(posts::layout::post_subject(post)), spec));
     }
 
     if verbosity == Verbosity::Events {
@@ -203,7 +203,7 @@ async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
             if let Some(view) = zeta_bft_report::client::fetch_quorum(&directory.paths).await {
                 let healthy = view.status == Status::Healthy;
                 last = Some(view);
-                let count = posts::layout::count(&directory.settings.policy);
+                let count = posts::layout::count_posts(&directory.settings.policy);
                 if healthy && (count == 0 || !posts::status::read_summary(&directory.paths, count).is_understaffed()) {
                     return;
                 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_published::opinion::{Opinion, Reply};
+use zeta_bft_published::opinion::{ModelReply, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 /// A subject, or one workload of a k3s subject.
@@ -42,7 +42,7 @@ pub enum InquiryProgress {
     Collected {
         fingerprint: Option<u64>,
     },
-    Replied(Reply),
+    Replied(ModelReply),
 }
 
 /// One question about one fault. All times are Unix milliseconds, because an inquiry outlives a reboot.
@@ -87,10 +87,10 @@ impl Inquiry {
 
     /// Whether a model was run.
     pub(crate) fn was_asked(&self) -> bool {
-        self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != Reply::OverLimit)
+        self.asked_ms.is_some() && self.opinions.iter().any(|opinion| opinion.reply != ModelReply::OverLimit)
     }
 
-    pub(crate) fn record_reply(&mut self, ChosenPersona { persona, vendor }: ChosenPersona, reply: Reply) {
+    pub(crate) fn record_reply(&mut self, ChosenPersona { persona, vendor }: ChosenPersona, reply: ModelReply) {
         self.pending.retain(|member| member.persona != persona);
         self.opinions.push(Opinion { persona, vendor, reply: sanitise_reply(reply) });
         self.opinions.sort_by(|one, other| one.persona.cmp(&other.persona));
@@ -99,15 +99,17 @@ impl Inquiry {
 
 /// Whether the model said anything, even if that was dropped.
 pub(crate) fn has_responded(opinion: &Opinion) -> bool {
-    !matches!(opinion.reply, Reply::Failed { .. } | Reply::OverLimit)
+    !matches!(opinion.reply, ModelReply::Failed { .. } | ModelReply::OverLimit)
 }
 
 /// Reduces each text in `reply` to one safe line. An honest agent has done this already, but a faulty one may not have.
-fn sanitise_reply(mut reply: Reply) -> Reply {
+fn sanitise_reply(mut reply: ModelReply) -> ModelReply {
     let texts = match &mut reply {
-        Reply::Diagnosed(found) => found.evidence.iter_mut().chain([&mut found.cause, &mut found.next_step]).collect(),
-        Reply::Dropped { why } | Reply::Failed { why } => vec![why],
-        Reply::Unknown | Reply::OverLimit => Vec::new(),
+        ModelReply::Diagnosed(found) => {
+            found.evidence.iter_mut().chain([&mut found.cause, &mut found.next_step]).collect()
+        }
+        ModelReply::Dropped { why } | ModelReply::Failed { why } => vec![why],
+        ModelReply::Unknown | ModelReply::OverLimit => Vec::new(),
     };
     for text in texts {
         *text = untrusted::line(text);

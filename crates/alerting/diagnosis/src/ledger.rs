@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use zeta_bft_paging::notice::Topic;
-use zeta_bft_published::opinion::Reply;
+use zeta_bft_published::opinion::ModelReply;
 use zeta_bft_status::overview::NodeOverview;
 
 const HOUR_MS: u64 = 3600 * 1000;
@@ -203,12 +203,15 @@ impl InquiryLedger {
             (InquiryStage::Collecting, InquiryProgress::Collected { fingerprint }) => {
                 self.on_evidence_collected(index, fingerprint, context)
             }
-            (InquiryStage::Asking, InquiryProgress::Replied(reply @ (Reply::OverLimit | Reply::Failed { .. }))) => {
+            (
+                InquiryStage::Asking,
+                InquiryProgress::Replied(reply @ (ModelReply::OverLimit | ModelReply::Failed { .. })),
+            ) => {
                 inquiry.record_reply(member, reply);
                 ask_replacement(inquiry, context);
             }
             (InquiryStage::Asking, InquiryProgress::Replied(reply))
-            | (InquiryStage::Collecting, InquiryProgress::Replied(reply @ Reply::Failed { .. })) => {
+            | (InquiryStage::Collecting, InquiryProgress::Replied(reply @ ModelReply::Failed { .. })) => {
                 inquiry.record_reply(member, reply)
             }
             _ => {}
@@ -353,7 +356,7 @@ fn finish_if_due(inquiry: &mut Inquiry, LedgerContext { settings, now_ms, .. }: 
     if time_in_stage(inquiry, now_ms) >= limit {
         for member in inquiry.pending.clone() {
             let why = format!("its agent did not report within {} s", limit.as_secs());
-            inquiry.record_reply(member, Reply::Failed { why });
+            inquiry.record_reply(member, ModelReply::Failed { why });
         }
     }
 

@@ -6,7 +6,7 @@ use crate::selection::VENDORS_TO_ASK;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeta_bft_paging::notice::{SEPARATOR, format_rfc3339};
-use zeta_bft_published::opinion::{self, Diagnosis, Opinion, Reply};
+use zeta_bft_published::opinion::{self, Diagnosis, ModelReply, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 const RECURRED: &str = "These answers are about an earlier fault with the same error";
@@ -173,7 +173,7 @@ impl DiagnosisSummary {
             "state": self.state,
             "note": self.note,
             "asked_at": self.asked_at(),
-            "same_evidence": opinion::same_evidence(&self.opinions),
+            "same_evidence": opinion::quote_same_evidence(&self.opinions),
             "answers": replies(true),
             "no_answer": replies(false),
         })
@@ -182,7 +182,7 @@ impl DiagnosisSummary {
 
 fn diagnoses_mut(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosis> {
     opinions.iter_mut().filter_map(|opinion| match &mut opinion.reply {
-        Reply::Diagnosed(found) => Some(found),
+        ModelReply::Diagnosed(found) => Some(found),
         _ => None,
     })
 }
@@ -228,9 +228,9 @@ fn state_and_note(inquiry: &Inquiry) -> (DiagnosisState, Option<String>) {
 fn opinion_json(opinion: &Opinion) -> Value {
     let mut json = json!(opinion);
     match opinion.reply {
-        Reply::Unknown => json["cause"] = json!("unknown"),
-        Reply::OverLimit => json["why"] = json!("its daily limit is reached"),
-        Reply::Diagnosed(_) | Reply::Dropped { .. } | Reply::Failed { .. } => {}
+        ModelReply::Unknown => json["cause"] = json!("unknown"),
+        ModelReply::OverLimit => json["why"] = json!("its daily limit is reached"),
+        ModelReply::Diagnosed(_) | ModelReply::Dropped { .. } | ModelReply::Failed { .. } => {}
     }
     json
 }

@@ -1,4 +1,5 @@
-//! The node's reboots, which the warden keeps in the [record of outages](crate::outages). All times are Unix milliseconds.
+//! The node's reboots, which the warden keeps in the [record of outages](crate::outages). All times are Unix
+//! milliseconds.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

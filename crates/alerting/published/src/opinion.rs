@@ -1,7 +1,7 @@
 //! A model's diagnosis of an evidence document: how it is checked, and how it is shown.
 //!
-//! A log line can steer a model, so a diagnosis is untrusted text. The check proves that its quotes are real, not that its
-//! cause is right.
+//! A log line can steer a model, so a diagnosis is untrusted text. The check proves that its quotes are real, not that
+//! its cause is right.
 //!
 //! * **One quote that is not in the evidence drops the answer.** The comparison ignores only escaping and the amount of
 //!   white space.
@@ -17,7 +17,7 @@ pub use rendering::{HEADING, render, render_with_quotes};
 pub use zeta_bft_core::protocol::runbook::question::ANSWER_LIMIT;
 pub use zeta_bft_net::grpc::sizes::MAX_EVIDENCE;
 
-use quotes::Document;
+use quotes::NormalisedEvidence;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use zeta_bft_net::grpc::sizes::{MAX_DIAGNOSIS, MAX_LINE};
@@ -38,13 +38,13 @@ pub struct Opinion {
     pub persona: String,
     pub vendor: String,
     #[serde(flatten)]
-    pub reply: Reply,
+    pub reply: ModelReply,
 }
 
 /// A model's checked answer, or why there is none. A `why` never quotes the answer or the evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
-pub enum Reply {
+pub enum ModelReply {
     Diagnosed(Diagnosis),
     /// The model says that the evidence does not show the cause.
     Unknown,
@@ -74,17 +74,17 @@ pub struct Diagnosis {
 /// An answer as the model wrote it. Only an unknown cause may come without the other fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Unchecked {
+struct UncheckedAnswer {
     cause: String,
     #[serde(default)]
     evidence: Vec<String>,
     next_step: Option<String>,
 }
 
-impl Reply {
+impl ModelReply {
     /// Parses a model's `answer`, and checks its quotes against the `evidence` that it was sent.
-    pub fn check(answer: &str, evidence: &str) -> Self {
-        parse(answer)
+    pub fn from_answer(answer: &str, evidence: &str) -> Self {
+        parse_answer(answer)
             .and_then(|answer| answer.check(evidence))
             .unwrap_or_else(|why| Self::Dropped { why: why.to_owned() })
     }
@@ -102,7 +102,7 @@ impl Reply {
     }
 }
 
-fn parse(answer: &str) -> Result<Unchecked, &'static str> {
+fn parse_answer(answer: &str) -> Result<UncheckedAnswer, &'static str> {
     if answer.len() > MAX_ANSWER {
         return Err("it is too long");
     }
@@ -117,11 +117,11 @@ fn parse(answer: &str) -> Result<Unchecked, &'static str> {
     })
 }
 
-impl Unchecked {
-    fn check(self, evidence: &str) -> Result<Reply, &'static str> {
+impl UncheckedAnswer {
+    fn check(self, evidence: &str) -> Result<ModelReply, &'static str> {
         let cause = untrusted::line(&self.cause);
         if cause.trim_end_matches('.').eq_ignore_ascii_case(UNKNOWN) {
-            return Ok(Reply::Unknown);
+            return Ok(ModelReply::Unknown);
         }
         if cause.is_empty() {
             return Err("its cause is empty");
@@ -130,7 +130,7 @@ impl Unchecked {
         let next_step = untrusted::line(&self.next_step.ok_or("it has no next_step")?);
         let mut diagnosis = Diagnosis { cause, next_step, ..Diagnosis::default() };
 
-        let document = Document::new(evidence);
+        let document = NormalisedEvidence::new(evidence);
         for quote in &self.evidence {
             let found = document.find(quote).ok_or("it quotes text that is not in the evidence")?;
             if found.is_substantial && diagnosis.evidence.len() < KEPT_QUOTES {
@@ -142,7 +142,7 @@ impl Unchecked {
         if diagnosis.evidence.is_empty() {
             return Err("it has no quote, or only trivial ones");
         }
-        Ok(Reply::Diagnosed(diagnosis))
+        Ok(ModelReply::Diagnosed(diagnosis))
     }
 }
 
@@ -153,8 +153,9 @@ impl Diagnosis {
     }
 }
 
-/// Whether there are several diagnoses, and every two of them quote a common line or text. Their causes may still differ.
-pub fn same_evidence(opinions: &[Opinion]) -> bool {
+/// Whether there are several diagnoses, and every two of them quote a common line or text. Their causes may still
+/// differ.
+pub fn quote_same_evidence(opinions: &[Opinion]) -> bool {
     let all: Vec<_> = opinions.iter().filter_map(|opinion| opinion.reply.diagnosis()).collect();
     all.len() > 1 && all.iter().all(|one| all.iter().all(|other| one.shares_evidence_with(other)))
 }

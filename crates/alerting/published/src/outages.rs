@@ -18,11 +18,11 @@ pub const MAX_BYTES: u64 = 8 * 1024 * 1024;
 pub const RENEWAL_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct OutageRecord {
     version: u32,
     /// When the warden last looked at its subjects.
     pub alive_ms: u64,
-    pub subjects: BTreeMap<String, Subject>,
+    pub subjects: BTreeMap<String, SubjectHistory>,
     /// The boot in which the warden last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_id: Option<String>,
@@ -33,20 +33,20 @@ pub struct Record {
 
 /// One subject's history. Each list is sorted oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Subject {
+pub struct SubjectHistory {
     /// The time before `since_ms`. Time that no span covers was not recorded.
-    pub spans: Vec<Span>,
-    pub state: State,
+    pub spans: Vec<UptimeSpan>,
+    pub state: UptimeState,
     pub since_ms: u64,
-    pub outages: Vec<Outage>,
+    pub outages: Vec<RecordedOutage>,
     /// Whether a new failure continues the last outage, because the subject has not recovered from it yet.
     pub is_in_outage: bool,
-    pub repairs: Vec<Repair>,
+    pub repairs: Vec<RecordedRepair>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum UptimeState {
     Up,
     Down,
     /// Stopped, or held and not working.
@@ -60,7 +60,7 @@ pub enum State {
 
 /// A period, and how much of it was spent in each state. It has several states only if it was merged to save space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Span {
+pub struct UptimeSpan {
     pub start_ms: u64,
     pub end_ms: u64,
     pub up_ms: u64,
@@ -70,20 +70,20 @@ pub struct Span {
 
 /// A period in one state, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Period {
-    pub state: State,
+pub struct UptimePeriod {
+    pub state: UptimeState,
     pub start_ms: u64,
     pub end_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outage {
+pub struct RecordedOutage {
     pub start_ms: u64,
-    pub end: Option<End>,
-    /// Without the time that was not recorded, and without the subject's present state.
+    pub end: Option<OutageEnd>,
+    /// The downtime. It leaves out time that was not recorded, and the time in the subject's present state.
     pub down_ms: u64,
     /// The first fault on which a quorum agreed.
-    pub cause: Option<Cause>,
+    pub cause: Option<RecordedCause>,
     pub repair_count: u32,
     pub paged: bool,
     /// How many later outages were merged into this one.
@@ -93,7 +93,7 @@ pub struct Outage {
     pub shares_page: bool,
 }
 
-impl Outage {
+impl RecordedOutage {
     /// How many outages this one stands for.
     pub fn count(&self) -> u64 {
         1 + u64::from(self.merged)
@@ -111,14 +111,14 @@ impl Outage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct End {
+pub struct OutageEnd {
     pub at_ms: u64,
-    pub by: Ending,
+    pub by: OutageEndReason,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ending {
+pub enum OutageEndReason {
     Recovery,
     Hold,
     Stop,
@@ -128,13 +128,13 @@ pub enum Ending {
 
 /// The names of a fault's class and reason, such as `CRASH` and `exited`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cause {
+pub struct RecordedCause {
     pub class: String,
     pub reason: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repair {
+pub struct RecordedRepair {
     pub at_ms: u64,
     /// A ladder step such as `restart`, or `runbook NAME`.
     pub action: String,
@@ -165,35 +165,38 @@ impl RepairResult {
     }
 }
 
-impl Default for Record {
+impl Default for OutageRecord {
     fn default() -> Self {
         Self { version: VERSION, alive_ms: 0, subjects: BTreeMap::new(), boot_id: None, boots: Vec::new() }
     }
 }
 
-pub fn stored_file(paths: &Paths) -> StoredFile<Record> {
+pub fn stored_file(paths: &Paths) -> StoredFile<OutageRecord> {
     StoredFile::new(paths.journal().with_file_name(FILE_NAME)).max_bytes(MAX_BYTES)
 }
 
-pub fn published_file(paths: &Paths) -> PolledFile<Record> {
+pub fn published_file(paths: &Paths) -> PolledFile<OutageRecord> {
     PolledFile::new(paths.warden_socket().with_file_name(FILE_NAME), MAX_BYTES)
 }
 
-impl Record {
+impl OutageRecord {
     /// Reads the published copy or, without one, the stored file. The error is that of the stored file.
     pub fn read(paths: &Paths) -> io::Result<Self> {
-        Self::published(paths).map_or_else(|| Self::stored(paths), Ok)
+        match Self::read_published(paths) {
+            Some(record) => Ok(record),
+            None => Self::read_stored(paths),
+        }
     }
 
-    pub fn published(paths: &Paths) -> Option<Self> {
-        published_file(paths).read().ok()?.checked().ok()
+    pub fn read_published(paths: &Paths) -> Option<Self> {
+        published_file(paths).read().ok()?.check_version().ok()
     }
 
-    pub fn stored(paths: &Paths) -> io::Result<Self> {
-        stored_file(paths).read()?.checked()
+    pub fn read_stored(paths: &Paths) -> io::Result<Self> {
+        stored_file(paths).read()?.check_version()
     }
 
-    fn checked(self) -> io::Result<Self> {
+    fn check_version(self) -> io::Result<Self> {
         if self.version != VERSION {
             let text = format!("it has format version {}, and this release reads version {VERSION}", self.version);
             return Err(io::Error::new(ErrorKind::InvalidData, text));
@@ -201,7 +204,7 @@ impl Record {
         Ok(self)
     }
 
-    /// Whether a warden that answers at `now_ms` keeps this copy up to date. The subjects' states then still hold.
+    /// Whether this copy was renewed recently enough that the subjects' states still hold at `now_ms`.
     pub const fn is_current(&self, now_ms: u64) -> bool {
         now_ms.abs_diff(self.alive_ms) <= RENEWAL_MS + RENEWAL_MS / 2
     }
@@ -212,43 +215,47 @@ impl Record {
     }
 
     /// Whether `outage` spans the gap before a boot. Its downtime leaves that gap out.
-    pub fn has_reboot_in(&self, outage: &Outage) -> bool {
+    pub fn has_reboot_in(&self, outage: &RecordedOutage) -> bool {
         let time = outage.start_ms..outage.end.map_or(u64::MAX, |end| end.at_ms);
         self.boots.iter().any(|boot| time.contains(&boot.last_seen_ms.unwrap_or(boot.at_ms)))
     }
 }
 
-impl Subject {
+impl SubjectHistory {
     /// The time in the present state, if that lasts until `end_ms`. `None` if this time is not recorded.
-    pub fn present_span(&self, end_ms: u64) -> Option<Span> {
+    pub fn present_span(&self, end_ms: u64) -> Option<UptimeSpan> {
         let length = end_ms.checked_sub(self.since_ms).filter(|length| *length > 0)?;
-        let span = Span { start_ms: self.since_ms, end_ms, ..Span::default() };
+        let span = UptimeSpan { start_ms: self.since_ms, end_ms, ..UptimeSpan::default() };
         match self.state {
-            State::Up => Some(Span { up_ms: length, ..span }),
-            State::Down => Some(Span { down_ms: length, ..span }),
-            State::Off => Some(Span { off_ms: length, ..span }),
-            State::Unproven | State::Unseen => None,
+            UptimeState::Up => Some(UptimeSpan { up_ms: length, ..span }),
+            UptimeState::Down => Some(UptimeSpan { down_ms: length, ..span }),
+            UptimeState::Off => Some(UptimeSpan { off_ms: length, ..span }),
+            UptimeState::Unproven | UptimeState::Unseen => None,
         }
     }
 
     /// The recorded time from `from_ms` on. The states of a merged span have their true lengths, but not their order.
-    pub fn periods(&self, from_ms: u64, until_ms: u64) -> Vec<Period> {
+    pub fn periods(&self, from_ms: u64, until_ms: u64) -> Vec<UptimePeriod> {
         let mut periods = Vec::new();
         for span in self.spans.iter().copied().chain(self.present_span(until_ms)) {
             let mut end_ms = span.start_ms;
-            for (state, length) in [(State::Down, span.down_ms), (State::Off, span.off_ms), (State::Up, span.up_ms)] {
+            for (state, length) in
+                [(UptimeState::Down, span.down_ms), (UptimeState::Off, span.off_ms), (UptimeState::Up, span.up_ms)]
+            {
                 let start_ms = end_ms.max(from_ms);
                 end_ms = end_ms.saturating_add(length);
-                periods.extend((start_ms < end_ms).then_some(Period { state, start_ms, end_ms }));
+                if start_ms < end_ms {
+                    periods.push(UptimePeriod { state, start_ms, end_ms });
+                }
             }
         }
         periods
     }
 
     /// The outages that lasted until `from_ms` or later. The downtime of an open one is counted up to `until_ms`.
-    pub fn outages_since(&self, from_ms: u64, until_ms: u64) -> impl Iterator<Item = Outage> {
+    pub fn outages_since(&self, from_ms: u64, until_ms: u64) -> impl Iterator<Item = RecordedOutage> {
         let present_ms = self.present_span(until_ms).map_or(0, |span| span.down_ms);
-        let completed = move |outage: &Outage| Outage {
+        let completed = move |outage: &RecordedOutage| RecordedOutage {
             down_ms: outage.down_ms.saturating_add(if outage.end.is_none() { present_ms } else { 0 }),
             ..outage.clone()
         };
@@ -256,8 +263,8 @@ impl Subject {
     }
 
     /// Like [`Self::outages_since`], with the outages that share a page merged into one.
-    pub fn incidents_since(&self, from_ms: u64, until_ms: u64) -> Vec<Outage> {
-        let mut incidents: Vec<Outage> = Vec::new();
+    pub fn incidents_since(&self, from_ms: u64, until_ms: u64) -> Vec<RecordedOutage> {
+        let mut incidents: Vec<RecordedOutage> = Vec::new();
         for outage in self.outages_since(0, until_ms) {
             match incidents.last_mut() {
                 Some(last) if outage.shares_page => last.merge(outage),
@@ -270,14 +277,14 @@ impl Subject {
     }
 
     /// The repairs of `outage` that are still kept.
-    pub fn repairs_of(&self, outage: &Outage) -> impl Iterator<Item = &Repair> {
+    pub fn repairs_during(&self, outage: &RecordedOutage) -> impl Iterator<Item = &RecordedRepair> {
         let time = outage.start_ms..=outage.end.map_or(u64::MAX, |end| end.at_ms);
         self.repairs.iter().filter(move |repair| time.contains(&repair.at_ms))
     }
 
     /// The repairs of `outage` in words, such as `restart: did not help (2 times)`. Equal ones are listed once.
-    pub fn repair_summary(&self, outage: &Outage) -> Vec<String> {
-        let repairs: Vec<_> = self.repairs_of(outage).map(|it| (&it.action, it.result.text())).collect();
+    pub fn repair_summary(&self, outage: &RecordedOutage) -> Vec<String> {
+        let repairs: Vec<_> = self.repairs_during(outage).map(|it| (&it.action, it.result.text())).collect();
         let mut parts = match (outage.repair_count as usize).saturating_sub(repairs.len()) {
             0 if repairs.is_empty() => vec!["no repair".to_owned()],
             0 => Vec::new(),

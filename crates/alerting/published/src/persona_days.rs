@@ -1,6 +1,8 @@
-//! What each persona did on one wrapper, by the hour, for the daily digest. It is in `day.json` beside the wrapper's socket.
+//! What each persona did on one wrapper, by the hour, for the daily digest. It is in `day.json` beside the wrapper's
+//! socket.
 //!
-//! Only the page unit's user and root can read another user's file. The wrapper's user can write it, so both ends mask its text.
+//! Only the page unit's user and root can read another user's file. The wrapper's user can write it, so both the writer
+//! and the reader mask its text.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -10,26 +12,27 @@ use zeta_bft_host::polled::PolledFile;
 use zeta_bft_untrusted as untrusted;
 
 const HOUR_MS: u64 = 3_600_000;
-/// A day and a digest's retries. Only hours with a tick count, so a late digest still has those before a shutdown.
+/// Enough hours for a day and a digest's retries. Only hours with a tick are counted, so a late digest still has the
+/// hours before a shutdown.
 const KEPT_HOURS: usize = 32;
 /// With guard posts, a wrapper also runs other personas.
 const KEPT_PERSONAS: usize = 16;
 pub const MAX_BYTES: u64 = 80 * 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Days(BTreeMap<String, Day>);
+pub struct PersonaDays(BTreeMap<String, HourlyActivity>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Day {
+struct HourlyActivity {
     /// By hours since 1970.
-    hours: BTreeMap<u64, Counts>,
-    report: Option<Report>,
+    hours: BTreeMap<u64, TickCounts>,
+    report: Option<BriefAnswer>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Counts {
+pub struct TickCounts {
     pub good: u64,
     pub failed: u64,
     pub tokens: u64,
@@ -37,7 +40,7 @@ pub struct Counts {
     pub cost_micros: u64,
 }
 
-impl Counts {
+impl TickCounts {
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -51,16 +54,20 @@ impl Counts {
 
 /// A model's answer to the node's brief.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct BriefAnswer {
     /// Unix milliseconds.
     pub at_ms: u64,
     text: String,
 }
 
-impl Report {
+impl BriefAnswer {
     /// Keeps the start of `answer`, with secrets masked. `None` if it is blank.
     pub fn new(at_ms: u64, answer: &str) -> Option<Self> {
-        Some(Self { at_ms, text: untrusted::line(answer) }).filter(|report| !report.text.is_empty())
+        let text = untrusted::line(answer);
+        if text.is_empty() {
+            return None;
+        }
+        Some(Self { at_ms, text })
     }
 
     pub fn text(&self) -> &str {
@@ -68,13 +75,13 @@ impl Report {
     }
 }
 
-pub fn file(paths: &Paths, member: &PersonaId) -> PolledFile<Days> {
+pub fn day_file(paths: &Paths, member: &PersonaId) -> PolledFile<PersonaDays> {
     PolledFile::new(paths.wrapper_socket(member).with_file_name("day.json"), MAX_BYTES)
 }
 
-impl Days {
+impl PersonaDays {
     /// Adds a tick that ended at `at_ms`. Without a `report`, the last one stays.
-    pub fn add(&mut self, persona: &str, at_ms: u64, tick: Counts, report: Option<Report>) {
+    pub fn add_tick(&mut self, persona: &str, at_ms: u64, tick: TickCounts, report: Option<BriefAnswer>) {
         let day = self.0.entry(persona.to_owned()).or_default();
         let hour = at_ms / HOUR_MS;
         // Later hours were counted before the clock was set back.
@@ -89,20 +96,22 @@ impl Days {
 
         let others = self.0.iter().filter(|(name, _)| *name != persona);
         let longest_idle = others.min_by_key(|(_, day)| day.hours.keys().next_back()).map(|(name, _)| name.clone());
-        if let Some(name) = longest_idle.filter(|_| self.0.len() > KEPT_PERSONAS) {
+        if self.0.len() > KEPT_PERSONAS
+            && let Some(name) = longest_idle
+        {
             self.0.remove(&name);
         }
     }
 
     /// The persona's counts from the start of the hour of `from_ms`.
-    pub fn counts(&self, persona: &str, from_ms: u64) -> Counts {
+    pub fn counts_since(&self, persona: &str, from_ms: u64) -> TickCounts {
         let hours = self.0.get(persona).into_iter().flat_map(|day| day.hours.range(from_ms / HOUR_MS..));
-        hours.fold(Counts::default(), |sum, (_, counts)| sum.plus(*counts))
+        hours.fold(TickCounts::default(), |sum, (_, counts)| sum.plus(*counts))
     }
 
-    pub fn report(&self, persona: &str) -> Option<Report> {
+    pub fn last_report(&self, persona: &str) -> Option<BriefAnswer> {
         let stored = self.0.get(persona)?.report.as_ref()?;
-        Report::new(stored.at_ms, &stored.text)
+        BriefAnswer::new(stored.at_ms, &stored.text)
     }
 }
 
@@ -110,34 +119,34 @@ impl Days {
 mod tests {
     use super::*;
 
-    const GOOD: Counts = Counts { good: 1, failed: 0, tokens: 100, cost_micros: 7 };
-    const FAILED: Counts = Counts { good: 0, failed: 1, tokens: 0, cost_micros: 0 };
+    const GOOD: TickCounts = TickCounts { good: 1, failed: 0, tokens: 100, cost_micros: 7 };
+    const FAILED: TickCounts = TickCounts { good: 0, failed: 1, tokens: 0, cost_micros: 0 };
 
     #[test]
     fn ticks_are_counted_by_the_hour_and_a_failed_one_keeps_the_report() {
-        let mut days = Days::default();
-        days.add("otto", HOUR_MS - 1, GOOD, Report::new(1, "early"));
-        days.add("otto", HOUR_MS, GOOD, Report::new(2, "late"));
-        days.add("otto", 100 * HOUR_MS, FAILED, Report::new(3, " \n"));
+        let mut days = PersonaDays::default();
+        days.add_tick("otto", HOUR_MS - 1, GOOD, BriefAnswer::new(1, "early"));
+        days.add_tick("otto", HOUR_MS, GOOD, BriefAnswer::new(2, "late"));
+        days.add_tick("otto", 100 * HOUR_MS, FAILED, BriefAnswer::new(3, " \n"));
 
-        assert_eq!(days.counts("otto", HOUR_MS + 5), GOOD.plus(FAILED));
-        assert_eq!(days.counts("lior", 0), Counts::default());
-        assert_eq!(days.report("otto"), Report::new(2, "late"));
+        assert_eq!(days.counts_since("otto", HOUR_MS + 5), GOOD.plus(FAILED));
+        assert_eq!(days.counts_since("lior", 0), TickCounts::default());
+        assert_eq!(days.last_report("otto"), BriefAnswer::new(2, "late"));
     }
 
     #[test]
     fn hours_from_a_clock_that_was_ahead_are_dropped() {
-        let mut days = Days::default();
-        days.add("otto", 9000 * HOUR_MS, FAILED, None);
-        days.add("otto", HOUR_MS, GOOD, None);
-        assert_eq!(days.counts("otto", 0), GOOD);
+        let mut days = PersonaDays::default();
+        days.add_tick("otto", 9000 * HOUR_MS, FAILED, None);
+        days.add_tick("otto", HOUR_MS, GOOD, None);
+        assert_eq!(days.counts_since("otto", 0), GOOD);
     }
 
     #[test]
     fn a_report_that_the_persona_wrote_into_the_file_is_masked_and_cut() {
         let text = format!("K3S_TOKEN=s3cret\n{}", "x ".repeat(900));
         let forged = serde_json::json!({ "otto": { "report": { "at_ms": 1, "text": text } } });
-        let report = serde_json::from_value::<Days>(forged).unwrap().report("otto").unwrap();
+        let report = serde_json::from_value::<PersonaDays>(forged).unwrap().last_report("otto").unwrap();
 
         assert_eq!(report.text().chars().count(), 300);
         assert!(!report.text().contains("s3cret") && !report.text().contains('\n'), "{report:?}");
@@ -145,13 +154,18 @@ mod tests {
 
     #[test]
     fn the_fullest_file_is_within_its_limit() {
-        let hour = Counts { good: 3600, failed: 3600, tokens: 9_000_000_000, cost_micros: 9_000_000_000 };
-        let mut days = Days::default();
+        let hour = TickCounts { good: 3600, failed: 3600, tokens: 9_000_000_000, cost_micros: 9_000_000_000 };
+        let mut days = PersonaDays::default();
         for (persona, at) in (0..40).flat_map(|persona| (500_000..500_100).map(move |at| (persona, at))) {
-            days.add(&format!("{persona:a>32}"), at * HOUR_MS, hour, Report::new(u64::MAX, &"🔥".repeat(999)));
+            days.add_tick(
+                &format!("{persona:a>32}"),
+                at * HOUR_MS,
+                hour,
+                BriefAnswer::new(u64::MAX, &"🔥".repeat(999)),
+            );
         }
 
         assert!(serde_json::to_vec(&days).unwrap().len() as u64 <= MAX_BYTES);
-        assert_eq!(days.counts(&format!("{:a>32}", 39), 0).good, 32 * 3600);
+        assert_eq!(days.counts_since(&format!("{:a>32}", 39), 0).good, 32 * 3600);
     }
 }

@@ -11,7 +11,7 @@ const MIN_FAILURES: usize = 5;
 /// An outage is a series of failed ticks. One or two are not reported, however long they were.
 const MIN_OUTAGES: usize = 3;
 /// This many successful or skipped ticks in a row clear the record.
-pub const RECOVERY: usize = 5;
+pub const RECOVERY_TICKS: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,32 +35,33 @@ pub struct FailingTicks {
     pub total: usize,
     /// The error line of the latest failed tick. It is untrusted text.
     pub error: Option<String>,
-    /// Whether too few have failed for a report, apart from the turns that the CLI stopped.
+    /// Whether this is only a warning: without the turns that the CLI stopped, too few have failed for a report.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_warning: bool,
 }
 
 impl RecentTicks {
     pub fn record_failure(&mut self, error: Option<String>, is_stopped_turn: bool) {
-        self.push(true);
+        self.push_result(true);
         self.ticks_since_failure = 0;
         self.last_error = error;
 
-        let failed = self.failed();
+        let failed = self.failure_count();
         self.stopped_turns.insert(0, is_stopped_turn);
         self.stopped_turns.truncate(failed);
         let others = failed - self.stopped_turns.iter().filter(|is_stopped| **is_stopped).count();
-        // An error stays one until the report ends, so that it does not flap.
+        // A report that is an error is not lowered to a warning before it ends, so that its severity does not flap.
         self.is_warning = others < MIN_FAILURES && (self.is_warning || !self.is_reported);
 
         let outages = self.failures.split(|failed| !failed).filter(|outage| !outage.is_empty()).count();
-        self.is_reported |= failed >= MIN_FAILURES && outages >= MIN_OUTAGES && 2 * failed >= self.failures.len();
+        let have_half_failed = 2 * failed >= self.failures.len();
+        self.is_reported |= failed >= MIN_FAILURES && outages >= MIN_OUTAGES && have_half_failed;
     }
 
     pub fn record_success(&mut self) {
-        self.push(false);
-        // A report begins at a half and ends at a quarter, so that a rate near either limit does not flap.
-        self.is_reported &= 4 * self.failed() > self.failures.len();
+        self.push_result(false);
+        // A report begins when half of the ticks fail and ends at a quarter, so that it does not flap near a limit.
+        self.is_reported &= 4 * self.failure_count() > self.failures.len();
         self.advance_recovery();
     }
 
@@ -70,8 +71,12 @@ impl RecentTicks {
     }
 
     pub fn report(&self) -> Option<FailingTicks> {
-        self.is_reported.then(|| FailingTicks {
-            failed: self.failed(),
+        if !self.is_reported {
+            return None;
+        }
+
+        Some(FailingTicks {
+            failed: self.failure_count(),
             total: self.failures.len(),
             error: self.last_error.clone(),
             is_warning: self.is_warning,
@@ -80,19 +85,19 @@ impl RecentTicks {
 
     fn advance_recovery(&mut self) {
         self.ticks_since_failure = self.ticks_since_failure.saturating_add(1);
-        if self.ticks_since_failure >= RECOVERY || self.failed() == 0 {
+        if self.ticks_since_failure >= RECOVERY_TICKS || self.failure_count() == 0 {
             *self = Self::default();
         }
     }
 
-    fn push(&mut self, failed: bool) {
+    fn push_result(&mut self, failed: bool) {
         self.failures.push(failed);
         if self.failures.len() > WINDOW {
             self.failures.remove(0);
         }
     }
 
-    fn failed(&self) -> usize {
+    fn failure_count(&self) -> usize {
         self.failures.iter().filter(|failed| **failed).count()
     }
 }

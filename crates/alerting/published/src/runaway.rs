@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeta_bft_untrusted as untrusted;
 
-/// Its paths are as the persona sees them, and are untrusted text.
+/// A tick that was ended for filling a file system. The paths are as the persona sees them, and are untrusted text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Runaway {
+pub struct RunawayTick {
     /// The open file that grew most.
     pub file: String,
     /// What that file took on disk when the tick was ended.
@@ -17,7 +17,7 @@ pub struct Runaway {
     pub resumes_at_percent: u8,
 }
 
-impl fmt::Display for Runaway {
+impl fmt::Display for RunawayTick {
     /// The size comes first, because a long line is cut.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = Figure::Bytes(self.bytes);

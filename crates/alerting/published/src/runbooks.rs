@@ -7,21 +7,21 @@ use zeta_bft_host::polled::PolledFile;
 
 const MAX_BYTES: u64 = 2 * 1024 * 1024;
 
-fn file(paths: &Paths) -> PolledFile<Status> {
+fn status_file(paths: &Paths) -> PolledFile<Status> {
     PolledFile::new(paths.warden_socket().with_file_name("runbooks.json"), MAX_BYTES)
 }
 
 pub fn publish(paths: &Paths, status: &Status) -> io::Result<()> {
-    file(paths).write(status)
+    status_file(paths).write(status)
 }
 
 /// Removes the runbook status file that an earlier warden may have left.
 pub fn withdraw(paths: &Paths) {
-    let _ = file(paths).remove();
+    let _ = status_file(paths).remove();
 }
 
 /// Reads the runbook state that the warden published. `None` if the warden has no runbooks. The state may be stale,
 /// because the file can outlive the warden.
 pub fn read(paths: &Paths) -> Option<Status> {
-    file(paths).read().ok()
+    status_file(paths).read().ok()
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
-/// The longest sentence of a warning has about half as many parts.
+/// The most parts that a published sentence keeps. The longest real warning has about half as many.
 const MAX_PARTS: usize = 32;
 
 /// Joins texts, [`Figure`]s and other sentences: `sentence!["it has ", Figure::Bytes(free), " free"]`.
 #[macro_export]
 macro_rules! sentence {
-    ($($part:expr),+ $(,)?) => { $crate::sentence::Sentence::default()$(.then($part))+ };
+    ($($part:expr),+ $(,)?) => { $crate::sentence::Sentence::default()$(.followed_by($part))+ };
 }
 
 /// A measurement, on which correct agents may differ.
@@ -43,21 +43,21 @@ impl fmt::Display for Figure {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
-enum Part {
+enum SentencePart {
     Words(String),
     Figure(Figure),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Written", into = "Written")]
-pub struct Sentence(Vec<Part>);
+#[serde(from = "StoredSentence", into = "StoredSentence")]
+pub struct Sentence(Vec<SentencePart>);
 
 impl Sentence {
     #[must_use]
-    pub fn then(mut self, more: impl Into<Self>) -> Self {
+    pub fn followed_by(mut self, more: impl Into<Self>) -> Self {
         for part in more.into().0 {
             match (self.0.last_mut(), part) {
-                (Some(Part::Words(last)), Part::Words(words)) => last.push_str(&words),
+                (Some(SentencePart::Words(last)), SentencePart::Words(words)) => last.push_str(&words),
                 (_, part) => self.0.push(part),
             }
         }
@@ -66,8 +66,10 @@ impl Sentence {
 
     /// Whether two sentences differ only in the values of their figures.
     pub fn has_same_words(&self, other: &Self) -> bool {
-        let is_alike = |pair: (&Part, &Part)| match pair {
-            (Part::Figure(one), Part::Figure(other)) => std::mem::discriminant(one) == std::mem::discriminant(other),
+        let is_alike = |pair: (&SentencePart, &SentencePart)| match pair {
+            (SentencePart::Figure(one), SentencePart::Figure(other)) => {
+                std::mem::discriminant(one) == std::mem::discriminant(other)
+            }
             (one, other) => one == other,
         };
         self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(is_alike)
@@ -92,7 +94,7 @@ impl Sentence {
     pub fn sanitise(&mut self) {
         self.0.truncate(MAX_PARTS);
         for part in &mut self.0 {
-            let Part::Words(words) = part else { continue };
+            let SentencePart::Words(words) = part else { continue };
 
             // Keep the spaces next to a figure.
             let before = if words.starts_with(' ') { " " } else { "" };
@@ -102,7 +104,7 @@ impl Sentence {
     }
 
     /// The sentence as one line that is safe to show.
-    pub fn line(&self) -> String {
+    pub fn to_safe_line(&self) -> String {
         untrusted::line(&self.to_string())
     }
 }
@@ -110,15 +112,15 @@ impl Sentence {
 impl fmt::Display for Sentence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|part| match part {
-            Part::Words(words) => f.write_str(words),
-            Part::Figure(figure) => write!(f, "{figure}"),
+            SentencePart::Words(words) => f.write_str(words),
+            SentencePart::Figure(figure) => write!(f, "{figure}"),
         })
     }
 }
 
 impl From<String> for Sentence {
     fn from(words: String) -> Self {
-        Self(vec![Part::Words(words)])
+        Self(vec![SentencePart::Words(words)])
     }
 }
 
@@ -130,27 +132,30 @@ impl From<&str> for Sentence {
 
 impl From<Figure> for Sentence {
     fn from(figure: Figure) -> Self {
-        Self(vec![Part::Figure(figure)])
+        Self(vec![SentencePart::Figure(figure)])
     }
 }
 
 /// A sentence in a file. Older versions read and write only `text`.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct StoredSentence {
     text: String,
     /// Untyped, so that a newer version's kind of figure does not make the whole file invalid.
     #[serde(default)]
     parts: serde_json::Value,
 }
 
-impl From<Sentence> for Written {
+impl From<Sentence> for StoredSentence {
     fn from(sentence: Sentence) -> Self {
-        Self { text: sentence.line(), parts: serde_json::json!(sentence.0) }
+        Self { text: sentence.to_safe_line(), parts: serde_json::json!(sentence.0) }
     }
 }
 
-impl From<Written> for Sentence {
-    fn from(Written { text, parts }: Written) -> Self {
-        serde_json::from_value(parts).map_or_else(|_| text.into(), Self)
+impl From<StoredSentence> for Sentence {
+    fn from(StoredSentence { text, parts }: StoredSentence) -> Self {
+        match serde_json::from_value(parts) {
+            Ok(parts) => Self(parts),
+            Err(_) => text.into(),
+        }
     }
 }

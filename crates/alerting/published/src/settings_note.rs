@@ -13,16 +13,16 @@ pub struct SettingsNote {
     /// The paths of the files, separated by commas.
     pub files: String,
     /// What is wrong with the first file.
-    pub damage: Damage,
+    pub damage: SettingsDamage,
     pub stage: SettingsStage,
     /// `None` unless the damage keeps a restriction of the good copy out of force.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exposure: Option<Exposure>,
+    pub exposure: Option<RestrictionExposure>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Exposure {
+pub enum RestrictionExposure {
     /// No model is started.
     Halted,
     /// The node is in observe mode, so ticks go on.
@@ -31,7 +31,7 @@ pub enum Exposure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Damage {
+pub enum SettingsDamage {
     Syntax,
     Hook,
     McpServer,
@@ -78,8 +78,8 @@ pub enum SettingsStage {
     },
 }
 
-impl Damage {
-    /// What is said of the file. `has` is that verb in the tense wanted.
+impl SettingsDamage {
+    /// Describes the damage, as the words that follow the file's name. `has` is "has" or "had".
     fn describe(self, has: &str) -> String {
         match self {
             Self::Syntax => format!("{has} a syntax error"),
@@ -115,15 +115,15 @@ impl fmt::Display for SettingsNote {
         let damage = self.damage.describe("has");
 
         match self.exposure {
-            Some(Exposure::Halted) => f.write_str("halted, because its restrictions are not in force: ")?,
-            Some(Exposure::Running) => f.write_str("it runs without some of its restrictions: ")?,
+            Some(RestrictionExposure::Halted) => f.write_str("halted, because its restrictions are not in force: ")?,
+            Some(RestrictionExposure::Running) => f.write_str("it runs without some of its restrictions: ")?,
             None => {}
         }
         match &self.stage {
             SettingsStage::Loosened { keys } => {
                 write!(f, "a tick removed or loosened a restriction in {files}: {}", untrusted::quoted(keys))
             }
-            SettingsStage::AwaitsEdit { .. } if self.damage == Damage::Unreadable => {
+            SettingsStage::AwaitsEdit { .. } if self.damage == SettingsDamage::Unreadable => {
                 write!(f, "{files} {damage}; check its mode and that of its directory")
             }
             SettingsStage::AwaitsVotes => write!(f, "{files} {damage}; a rollback restores it"),
@@ -148,7 +148,7 @@ impl fmt::Display for SettingsNote {
                  version is {}",
                 untrusted::quoted(copy)
             ),
-            SettingsStage::Restored { .. } if self.damage == Damage::Deleted => {
+            SettingsStage::Restored { .. } if self.damage == SettingsDamage::Deleted => {
                 write!(f, "{files} {} and was restored", self.damage.describe("had"))
             }
             SettingsStage::Restored { kept_in, .. } => {

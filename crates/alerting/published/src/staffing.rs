@@ -13,22 +13,23 @@ pub const MIN_POSTS: u32 = 3;
 pub const MAX_POSTS: u32 = 8;
 
 /// The subject name of a guard post, such as `post-1`. Posts are numbered from 1.
-pub fn subject(post: u32) -> SubjectName {
+pub fn post_subject(post: u32) -> SubjectName {
     SubjectName::new(&format!("post-{post}")).expect("`post-` and digits form a valid name")
 }
 
-pub fn unit(post: u32) -> String {
+pub fn post_unit(post: u32) -> String {
     format!("zeta-guard-post-{post}.service")
 }
 
 /// The number of guard posts in a policy; 0 without `[posts]`.
-pub fn count(policy: &Policy) -> u32 {
-    let is_guarded = |post: &u32| policy.subject(&subject(*post)).is_some_and(|found| found.unit == unit(*post));
+pub fn count_posts(policy: &Policy) -> u32 {
+    let is_guarded =
+        |post: &u32| policy.subject(&post_subject(*post)).is_some_and(|found| found.unit == post_unit(*post));
     (1..=MAX_POSTS).take_while(is_guarded).last().unwrap_or(0)
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
+pub struct StaffingSummary {
     pub count: u32,
     pub staffed: u32,
     /// The number of distinct vendors in use at the guard posts that are staffed by a persona.
@@ -39,13 +40,13 @@ pub struct Summary {
     pub failed_over: u32,
 }
 
-impl Summary {
+impl StaffingSummary {
     pub fn is_understaffed(self) -> bool {
         self.staffed < MIN_POSTS
     }
 }
 
-impl std::fmt::Display for Summary {
+impl std::fmt::Display for StaffingSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let vendors = if self.vendors_working == 1 { "vendor" } else { "vendors" };
         write!(f, "{} of {} guard posts staffed, {} {vendors} working", self.staffed, self.count, self.vendors_working)

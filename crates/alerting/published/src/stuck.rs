@@ -22,9 +22,9 @@ impl NoOutput {
     }
 }
 
-/// How a tick stood when it reached its limit.
+/// What a tick was doing when it reached its time limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timeout {
+pub struct TimeoutNote {
     pub silence: Duration,
     pub open_call: Option<String>,
 }
@@ -41,9 +41,10 @@ pub struct StallCause {
 
 impl StallCause {
     pub fn text_with_call(&self) -> String {
-        self.failed_call
-            .as_ref()
-            .map_or_else(|| self.to_string(), |call| format!("{self}: {}", untrusted::quoted(call)))
+        match &self.failed_call {
+            Some(call) => format!("{self}: {}", untrusted::quoted(call)),
+            None => self.to_string(),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use zeta_bft_host::users::Login;
 use zeta_bft_untrusted as untrusted;
 
 /// How many ticks are kept and shown.
-pub const KEPT: usize = 5;
+pub const KEPT_TICKS: usize = 5;
 /// More text is stored than shown, so that a secret at the end of the shown part is still recognised.
 const STORED_BYTES: usize = 1024;
 const MAX_FILE_BYTES: u64 = 128 * 1024;
@@ -62,7 +62,7 @@ impl TickLog {
 
     pub fn append(&self, mut tick: LoggedTick) -> io::Result<()> {
         tick.error_line.iter_mut().chain([&mut tick.answer]).for_each(shorten);
-        let mut ticks = self.last(KEPT - 1);
+        let mut ticks = self.read_last(KEPT_TICKS - 1);
         ticks.push(tick);
 
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
@@ -71,7 +71,7 @@ impl TickLog {
 
     /// The ticks, oldest first, with secrets masked. Empty if the file is missing, invalid or another user's.
     pub fn read(&self) -> Vec<LoggedTick> {
-        let mut ticks = self.last(KEPT);
+        let mut ticks = self.read_last(KEPT_TICKS);
         for tick in &mut ticks {
             for text in tick.error_line.iter_mut().chain([&mut tick.answer, &mut tick.reason]) {
                 *text = untrusted::line(text);
@@ -80,13 +80,13 @@ impl TickLog {
         ticks
     }
 
-    fn last(&self, count: usize) -> Vec<LoggedTick> {
+    fn read_last(&self, count: usize) -> Vec<LoggedTick> {
         let mut ticks = self.file.read().unwrap_or_default();
         ticks.split_off(ticks.len().saturating_sub(count))
     }
 }
 
-/// Cuts between two words, because half a secret would not be masked.
+/// Cuts `text` to about [`STORED_BYTES`]. The cut is between two words, because half a secret would not be masked.
 fn shorten(text: &mut String) {
     if text.len() > STORED_BYTES {
         let start = &text[..text.floor_char_boundary(STORED_BYTES)];

@@ -1,4 +1,4 @@
-//! An agent's warnings, which it collects on a [`Board`] and publishes in its runtime directory.
+//! An agent's warnings, which it collects on a [`WarningBoard`] and publishes in its runtime directory.
 
 use crate::sentence::Sentence;
 use serde::{Deserialize, Serialize};
@@ -18,9 +18,9 @@ const MAX_WARNINGS: usize = 32;
 const MAX_RELATED: usize = 16;
 const MAX_BYTES: u64 = 256 * 1024;
 /// An agent rewrites its warnings file this often even if nothing changed, so that readers know that it is current.
-const REWRITE: Duration = Duration::from_secs(30);
+const REWRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// An agent's warnings file is ignored once it is older than this.
-const FRESH: Duration = Duration::from_secs(90);
+const MAX_FILE_AGE: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Warning {
@@ -42,13 +42,14 @@ pub struct Warning {
     /// The run whose log may say why that workload fails. The log itself is private, and never part of a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<ContainerRun>,
-    /// The subjects that a failed unit is linked to, or a disk's other mount points. A page about one stands for this.
+    /// The subjects that a failed unit is linked to, or a disk's other mount points. A page about one of them also
+    /// covers this warning.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<String>,
     /// When the fault began, in Unix milliseconds, if the agent knows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Whether the fault seems to be over, and is reported only until that has held.
+    /// Whether the fault seems to be over. It is still reported until it has stayed away long enough.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ending: bool,
 }
@@ -74,7 +75,7 @@ pub struct Container {
 
 /// The result of an agent's check for one cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckedWarnings {
     pub warnings: Vec<Warning>,
     /// The keys that are not ruled out, so that their pages stay open.
     pub undecided: Vec<String>,
@@ -92,7 +93,7 @@ fn sanitise(warnings: &mut Vec<Warning>) {
 
 /// The content of one agent's warnings file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Published {
+pub struct PublishedWarnings {
     /// When the file was written, in nanoseconds on `CLOCK_BOOTTIME`.
     pub taken_at: u64,
     /// The warnings for each cause. `None` means that the agent could not check that cause. A cause that is absent from
@@ -110,23 +111,27 @@ pub struct Published {
     pub unmeasured: Vec<String>,
 }
 
-impl Dated for Published {
-    const MAX_AGE: Duration = FRESH;
+impl Dated for PublishedWarnings {
+    const MAX_AGE: Duration = MAX_FILE_AGE;
 
     fn date(&self) -> Timestamp {
         Timestamp::from_nanos(self.taken_at)
     }
 }
 
-impl Published {
+impl PublishedWarnings {
     /// What the agent of `persona` has published about `subject`. `None` if its file is missing, invalid or stale.
-    pub fn about(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Option<Self> {
-        let of_probe = || Some(Self::read(&probes_file(paths, persona), PageCause::WARNINGS)?.about_probe(subject));
-        Self::read(&file(paths, persona, subject), PageCause::WARNINGS).or_else(of_probe)
+    pub fn read_for_subject(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Option<Self> {
+        if let Some(published) = Self::read(&subject_file(paths, persona, subject), PageCause::WARNINGS) {
+            return Some(published);
+        }
+
+        let probes = Self::read(&probes_file(paths, persona), PageCause::WARNINGS)?;
+        Some(probes.probe_warnings_for(subject))
     }
 
-    /// The same about the rest of the node.
-    pub fn about_node(paths: &Paths, persona: &PersonaId) -> Option<Self> {
+    /// What the agent of `persona` has published about the rest of the node, such as disks and unwatched units.
+    pub fn read_for_node(paths: &Paths, persona: &PersonaId) -> Option<Self> {
         Self::read(&node_file(paths, persona), PageCause::NODE_WARNINGS)
     }
 
@@ -138,15 +143,19 @@ impl Published {
     }
 
     /// The part of an agent's [`probes_file`] that concerns `subject`. It says nothing about other causes.
-    fn about_probe(&self, subject: &SubjectName) -> Self {
+    fn probe_warnings_for(&self, subject: &SubjectName) -> Self {
         let own = self.find(PageCause::CheckFails, subject.as_str());
         let warnings = |cause: PageCause| (cause == PageCause::CheckFails).then(|| own.into_iter().cloned().collect());
         let causes = PageCause::WARNINGS.iter().map(|&cause| (cause.to_string(), warnings(cause))).collect();
         Self { causes, ..Self::default() }
     }
 
-    pub fn of(&self, cause: PageCause) -> Option<&[Warning]> {
-        self.causes.get(cause.as_str()).map_or(Some(&[]), Option::as_deref)
+    /// The warnings of `cause`. `None` if the agent could not check it.
+    pub fn warnings_for(&self, cause: PageCause) -> Option<&[Warning]> {
+        match self.causes.get(cause.as_str()) {
+            Some(warnings) => warnings.as_deref(),
+            None => Some(&[]),
+        }
     }
 
     pub fn unknown_keys(&self, cause: PageCause) -> &[String] {
@@ -154,15 +163,15 @@ impl Published {
     }
 
     pub fn find(&self, cause: PageCause, key: &str) -> Option<&Warning> {
-        self.of(cause)?.iter().find(|warning| warning.key == key)
+        self.warnings_for(cause)?.iter().find(|warning| warning.key == key)
     }
 }
 
-fn file(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
+fn subject_file(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> PathBuf {
     paths.agent_socket(persona).with_file_name(format!("warnings-{}.json", subject.as_str().replace('/', "@")))
 }
 
-/// All units share one file, because an agent's runtime directory has few inodes.
+/// The file for the warnings of units' probes. All units share it, because an agent's runtime directory has few inodes.
 fn probes_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
     paths.agent_socket(persona).with_file_name("probe-warnings.json")
 }
@@ -173,36 +182,36 @@ fn node_file(paths: &Paths, persona: &PersonaId) -> PathBuf {
 
 /// One agent's warnings about one k3s subject, the probes of all units, or the rest of the node. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Board(Arc<Mutex<State>>);
+pub struct WarningBoard(Arc<Mutex<BoardState>>);
 
 #[derive(Debug)]
-struct State {
+struct BoardState {
     file: PathBuf,
-    published: Published,
+    published: PublishedWarnings,
     has_changed: bool,
 }
 
-impl Board {
+impl WarningBoard {
     pub fn new(paths: &Paths, persona: &PersonaId, subject: &SubjectName) -> Self {
-        Self::at(file(paths, persona, subject))
+        Self::for_file(subject_file(paths, persona, subject))
     }
 
     /// The board for [`PageCause::CheckFails`] of all units. Each warning's key is its subject's name.
-    pub fn of_probes(paths: &Paths, persona: &PersonaId) -> Self {
-        Self::at(probes_file(paths, persona))
+    pub fn for_probes(paths: &Paths, persona: &PersonaId) -> Self {
+        Self::for_file(probes_file(paths, persona))
     }
 
     /// The board for [`PageCause::NODE_WARNINGS`].
-    pub fn of_node(paths: &Paths, persona: &PersonaId) -> Self {
-        Self::at(node_file(paths, persona))
+    pub fn for_node(paths: &Paths, persona: &PersonaId) -> Self {
+        Self::for_file(node_file(paths, persona))
     }
 
-    fn at(file: PathBuf) -> Self {
-        let state = State { file, published: Published::default(), has_changed: true };
+    fn for_file(file: PathBuf) -> Self {
+        let state = BoardState { file, published: PublishedWarnings::default(), has_changed: true };
         Self(Arc::new(Mutex::new(state)))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, BoardState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -210,8 +219,8 @@ impl Board {
     /// resolved.
     pub fn set(&self, cause: PageCause, mut warnings: Option<Vec<Warning>>) {
         warnings.iter_mut().for_each(sanitise);
-        let mut state = self.state();
-        if state.published.of(cause) != warnings.as_deref() {
+        let mut state = self.lock_state();
+        if state.published.warnings_for(cause) != warnings.as_deref() {
             state.published.causes.insert(cause.to_string(), warnings);
             state.has_changed = true;
         }
@@ -220,7 +229,7 @@ impl Board {
     /// Records which warnings of `cause` this agent could not check, identified by their keys. Existing pages for those
     /// warnings are then not resolved.
     pub fn set_unknown(&self, cause: PageCause, keys: Vec<String>) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         if state.published.unknown_keys(cause) != keys.as_slice() {
             state.published.unknown.insert(cause.to_string(), keys);
             state.has_changed = true;
@@ -228,43 +237,54 @@ impl Board {
     }
 
     /// Both [`Self::set`] and [`Self::set_unknown`]. Pass `None` if the agent could not check.
-    pub fn set_checked(&self, cause: PageCause, checked: Option<Checked>) {
-        let (warnings, undecided) = checked.map(|checked| (checked.warnings, checked.undecided)).unzip();
-        self.set_unknown(cause, undecided.unwrap_or_default());
+    pub fn set_checked(&self, cause: PageCause, checked: Option<CheckedWarnings>) {
+        let (warnings, undecided) = match checked {
+            Some(checked) => (Some(checked.warnings), checked.undecided),
+            None => (None, Vec::new()),
+        };
+        self.set_unknown(cause, undecided);
         self.set(cause, warnings);
     }
 
     pub fn set_forecast(&self, forecast: Forecast) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         let earlier = std::mem::replace(&mut state.published.forecast, forecast);
         state.has_changed |= earlier != forecast;
     }
 
     pub fn set_unmeasured(&self, mount_points: Vec<String>) {
-        let mut state = self.state();
+        let mut state = self.lock_state();
         state.has_changed |= state.published.unmeasured != mount_points;
         state.published.unmeasured = mount_points;
     }
 
     /// The number of warnings of `cause`. `None` if the agent found none but could not check everything.
     pub fn count(&self, cause: PageCause) -> Option<usize> {
-        let state = self.state();
-        let count = state.published.of(cause)?.len();
-        (count > 0 || state.published.unknown_keys(cause).is_empty()).then_some(count)
+        let state = self.lock_state();
+        let count = state.published.warnings_for(cause)?.len();
+        if count == 0 && !state.published.unknown_keys(cause).is_empty() {
+            return None;
+        }
+        Some(count)
     }
 
     /// Whether a warning of `cause` has a key that starts with `prefix`. `None` if the agent cannot tell.
-    pub fn has(&self, cause: PageCause, prefix: &str) -> Option<bool> {
-        let state = self.state();
-        let found = state.published.of(cause)?.iter().any(|warning| warning.key.starts_with(prefix));
-        (found || !state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix))).then_some(found)
+    pub fn has_key_with_prefix(&self, cause: PageCause, prefix: &str) -> Option<bool> {
+        let state = self.lock_state();
+        if state.published.warnings_for(cause)?.iter().any(|warning| warning.key.starts_with(prefix)) {
+            return Some(true);
+        }
+
+        let is_unchecked = state.published.unknown_keys(cause).iter().any(|key| key.starts_with(prefix));
+        if is_unchecked { None } else { Some(false) }
     }
 
     /// If the file is out of date, returns a blocking function that writes it.
     pub fn pending_write(&self, now: Timestamp) -> Option<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
-        let mut state = self.state();
-        let is_old = now.saturating_since(Timestamp::from_nanos(state.published.taken_at)) >= REWRITE;
-        if !std::mem::take(&mut state.has_changed) && !is_old {
+        let mut state = self.lock_state();
+        let is_old = now.saturating_since(Timestamp::from_nanos(state.published.taken_at)) >= REWRITE_INTERVAL;
+        let has_changed = std::mem::take(&mut state.has_changed);
+        if !has_changed && !is_old {
             return None;
         }
         state.published.taken_at = now.as_nanos();
@@ -309,20 +329,20 @@ mod tests {
         let paths = Paths::below(dir.path());
         let otto = PersonaId::new("otto").unwrap();
         let subject = SubjectName::new("k3s").unwrap();
-        let board = Board::new(&paths, &otto, &subject);
-        let path = file(&paths, &otto, &subject);
+        let board = WarningBoard::new(&paths, &otto, &subject);
+        let path = subject_file(&paths, &otto, &subject);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
         let writes = |seconds| board.pending_write(at(seconds)).map(|write| write().unwrap()).is_some();
         assert_eq!([0, 5, 30].map(writes), [true, false, true]);
         board.set(CAUSE, Some(vec![warning("free\u{1b}[2J space"); 100]));
         assert_eq!([35, 40].map(writes), [true, false]);
-        let read = PolledFile::<Published>::new(&path, MAX_BYTES).read().unwrap();
-        assert_eq!(read.of(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
-        assert_eq!(read.of(PageCause::Workload), Some(&[][..]));
+        let read = PolledFile::<PublishedWarnings>::new(&path, MAX_BYTES).read().unwrap();
+        assert_eq!(read.warnings_for(CAUSE), Some(&vec![warning("free space"); MAX_WARNINGS][..]));
+        assert_eq!(read.warnings_for(PageCause::Workload), Some(&[][..]));
         assert_eq!([40, 126].map(|seconds| read.check_age(at(seconds)).is_ok()), [true, false]);
 
         assert!(writes(u32::MAX.into()));
-        assert!(Published::read(&path, PageCause::WARNINGS).is_none(), "the file is dated in the future");
+        assert!(PublishedWarnings::read(&path, PageCause::WARNINGS).is_none(), "the file is dated in the future");
     }
 }

@@ -3,9 +3,9 @@
 //! The notes are for display and never reach a vote. The persona's user can write the file, so its text is untrusted.
 
 use crate::recent_ticks::FailingTicks;
-use crate::runaway::Runaway;
+use crate::runaway::RunawayTick;
 use crate::settings_note::SettingsNote;
-use crate::stuck::{NoOutput, StallCause, Timeout};
+use crate::stuck::{NoOutput, StallCause, TimeoutNote};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,7 +23,7 @@ const MAX_BYTES: u64 = ((17 + 2 * MAX_DISK_BLOCKS) * MAX_LINE) as u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Notes {
+pub struct WrapperNotes {
     pub cli: Option<CliChange>,
     /// At most one note each on damage, on a restore and on a lost restriction.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -40,41 +40,42 @@ pub struct Notes {
     pub stall: Option<Stall>,
     /// Set if no tool call has succeeded in the last ticks of that stall.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub stalled_calls: Option<CallsNote>,
+    pub stalled_calls: Option<FailedCallsNote>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stall_cause: Option<StallCause>,
-    /// The running tick may be a guest's.
+    /// Set if the running tick has printed nothing for some minutes. That tick may be a guest's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_output: Option<NoOutput>,
     /// Set if the last tick failed at its limit. This is no part of its error line, by which failures are compared.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<Timeout>,
+    pub timeout: Option<TimeoutNote>,
     /// Whether the CLI has run for five minutes without a first event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_silent: bool,
     /// Whether the persona's home, working directory or `/tmp` is on a full file system.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
-    /// The mount points of those file systems that were full when the last tick ended. Empty up to 0.8.0.
+    /// The mount points of those file systems that were full when the last tick ended. Releases up to 0.8.0 leave it
+    /// empty.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub full_disks: BTreeSet<String>,
     /// The personas, including guests, that this wrapper does not run until a file system has room again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub disk_blocks: BTreeMap<String, Runaway>,
-    pub obstacle: Option<Obstacle>,
+    pub disk_blocks: BTreeMap<String, RunawayTick>,
+    pub obstacle: Option<TickObstacle>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login_fault: Option<LoginFault>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub calls: Option<CallsNote>,
+    pub calls: Option<FailedCallsNote>,
     /// Whether the last tick's error line names files that have changed since the last working tick.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub names_changes: bool,
     /// Why ticks are being skipped.
-    pub idle: Option<Idle>,
-    /// Always false with guard posts, which enforce the limits.
+    pub idle: Option<IdleReason>,
+    /// Whether the persona has reached its daily cost limit. Always false with guard posts, which enforce the limits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_at_cost_limit: bool,
-    /// Always `None` with guard posts, and up to 0.7.0.
+    /// The daily limit that is used up. Always `None` with guard posts, and from releases up to 0.7.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spent_limit: Option<SpentLimit>,
     /// The persona's `quiet_interval`, while it skips ticks. That is normal, so it is not on the problem list.
@@ -89,14 +90,14 @@ pub struct Notes {
     /// The number of consecutive successful ticks that gave the same answer and called no tool. `None` if there are too
     /// few to report.
     pub same_answers: Option<u32>,
-    /// Always `None` with guard posts, which count a persona's ticks on all wrappers.
+    /// Set if many recent ticks failed. Always `None` with guard posts, which count a persona's ticks on all wrappers.
     pub failing_ticks: Option<FailingTicks>,
 }
 
 /// A recent change of the CLI's installation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CliChange {
-    pub stage: Stage,
+    pub stage: CliChangeStage,
     pub new_version: String,
     /// The CLI version before the change, of which a copy is saved.
     pub old_version: String,
@@ -104,7 +105,7 @@ pub struct CliChange {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Stage {
+pub enum CliChangeStage {
     OnTrial {
         good_ticks: u32,
         needed: u32,
@@ -130,7 +131,7 @@ pub struct Stall {
 
 /// A series of good ticks in which no tool call has succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CallsNote {
+pub struct FailedCallsNote {
     /// When the series began, in Unix milliseconds.
     pub since_ms: u64,
     /// The last failed call and its error.
@@ -141,7 +142,7 @@ pub struct CallsNote {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Idle {
+pub enum IdleReason {
     NoWork,
     DailyLimit,
 }
@@ -164,7 +165,7 @@ pub enum SpentLimit {
 /// A cause on this node that blocked the last tick. The tick's error line has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Obstacle {
+pub enum TickObstacle {
     StaleLock,
     Interpreter,
     WorkingDir,
@@ -182,20 +183,20 @@ pub enum LoginFault {
     ModelUnknown,
 }
 
-fn file(paths: &Paths, persona: &PersonaId) -> PolledFile<Notes> {
+fn notes_file(paths: &Paths, persona: &PersonaId) -> PolledFile<WrapperNotes> {
     PolledFile::new(paths.wrapper_socket(persona).with_file_name("notes.json"), MAX_BYTES)
 }
 
-impl Notes {
+impl WrapperNotes {
     /// Reads the status details that a persona's wrapper publishes, and sanitises their text. `None` if the file is
     /// missing or invalid.
     pub fn read(paths: &Paths, persona: &PersonaId) -> Option<Self> {
-        file(paths, persona).read().ok().map(Self::sanitised)
+        notes_file(paths, persona).read().ok().map(Self::sanitised)
     }
 
-    /// Shortens the texts first, because a reader ignores the whole file if it is too large.
+    /// Publishes the notes. Their texts are shortened first, because a reader ignores a file that is too large.
     pub fn write(&self, paths: &Paths, persona: &PersonaId) -> io::Result<()> {
-        file(paths, persona).write(&self.clone().sanitised())
+        notes_file(paths, persona).write(&self.clone().sanitised())
     }
 
     fn sanitised(mut self) -> Self {
@@ -208,10 +209,12 @@ impl Notes {
         {
             *text = untrusted::line(text);
         }
+
         self.disk_blocks = std::mem::take(&mut self.disk_blocks).into_iter().take(MAX_DISK_BLOCKS).collect();
         for path in self.disk_blocks.values_mut().flat_map(|block| [&mut block.file, &mut block.mount_point]) {
             *path = untrusted::line(path);
         }
+
         self.settings.truncate(3);
         self.settings.iter_mut().for_each(SettingsNote::sanitise);
         self
@@ -223,21 +226,21 @@ impl fmt::Display for CliChange {
         let new = &self.new_version;
         let old = &self.old_version;
         match self.stage {
-            Stage::OnTrial { good_ticks, needed } => {
+            CliChangeStage::OnTrial { good_ticks, needed } => {
                 write!(f, "{new} is on trial ({good_ticks} of {needed} good ticks); the last good version is {old}")
             }
-            Stage::FailsOnTrial => {
+            CliChangeStage::FailsOnTrial => {
                 write!(f, "ticks fail since the update from {old} to {new}; a rollback restores {old}")
             }
-            Stage::RolledBack { held_until: None } => write!(f, "a rollback replaced {new} with {old}"),
-            Stage::RolledBack { held_until: Some(until) } => {
+            CliChangeStage::RolledBack { held_until: None } => write!(f, "a rollback replaced {new} with {old}"),
+            CliChangeStage::RolledBack { held_until: Some(until) } => {
                 write!(
                     f,
                     "a rollback replaced {new} with {old}; self-update is off until {}",
                     jiff::Timestamp::from_second(until.cast_signed()).unwrap_or_default()
                 )
             }
-            Stage::OldFailsToo { runs_new } => write!(
+            CliChangeStage::OldFailsToo { runs_new } => write!(
                 f,
                 "{old} failed too after the rollback from {new}: the update was not the cause, or the vendor has retired {old}. \
                  {} is installed",
@@ -256,18 +259,20 @@ impl fmt::Display for Stall {
 impl fmt::Display for SpentLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Cost { micros, limit } => write!(f, "{} of its {} for today", dollars(micros), dollars(limit)),
+            Self::Cost { micros, limit } => {
+                write!(f, "{} of its {} for today", format_dollars(micros), format_dollars(limit))
+            }
             Self::Tokens { used, limit } => write!(f, "{used} of its {limit} tokens for today, without cache reads"),
         }
     }
 }
 
-fn dollars(micros: u64) -> String {
+fn format_dollars(micros: u64) -> String {
     let amount = micros as f64 / 1e6;
     if micros.is_multiple_of(1_000_000) || micros < 10_000 { format!("${amount}") } else { format!("${amount:.2}") }
 }
 
-impl fmt::Display for Idle {
+impl fmt::Display for IdleReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoWork => "the model is not run while its `when` command reports no work",
@@ -279,7 +284,7 @@ impl fmt::Display for Idle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings_note::{Damage, SettingsStage};
+    use crate::settings_note::{SettingsDamage, SettingsStage};
 
     #[test]
     fn a_spent_limit_gives_the_amount_and_the_limit() {
@@ -302,25 +307,28 @@ mod tests {
         for character in ["🔥", "\"", "\u{1}x"] {
             let long = || character.repeat(5000);
             let stage = SettingsStage::Restored { kept_in: long(), slot: 9, was_exposed: true };
-            let block = Runaway { file: long(), bytes: u64::MAX, mount_point: long(), resumes_at_percent: 12 };
-            let notes = Notes {
+            let block = RunawayTick { file: long(), bytes: u64::MAX, mount_point: long(), resumes_at_percent: 12 };
+            let notes = WrapperNotes {
                 disk_blocks: (0..16).map(|number| (format!("{number:a>32}"), block.clone())).collect(),
-                cli: Some(CliChange { stage: Stage::FailsOnTrial, new_version: long(), old_version: long() }),
-                settings: vec![SettingsNote { files: long(), damage: Damage::McpServer, stage, exposure: None }; 3],
-                calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
-                stalled_calls: Some(CallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
+                cli: Some(CliChange { stage: CliChangeStage::FailsOnTrial, new_version: long(), old_version: long() }),
+                settings: vec![
+                    SettingsNote { files: long(), damage: SettingsDamage::McpServer, stage, exposure: None };
+                    3
+                ],
+                calls: Some(FailedCallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
+                stalled_calls: Some(FailedCallsNote { since_ms: u64::MAX, call: long(), lacks_permission: true }),
                 stall_cause: Some(StallCause { ticks: u32::MAX, failed_call: Some(long()), is_same_call: true }),
                 no_output: Some(NoOutput { since_ms: u64::MAX, ends_ms: u64::MAX }),
-                timeout: Some(Timeout { silence: Duration::MAX, open_call: Some(long()) }),
+                timeout: Some(TimeoutNote { silence: Duration::MAX, open_call: Some(long()) }),
                 stall: Some(Stall { ticks: u32::MAX, since_ms: u64::MAX }),
                 failed_check: Some(long()),
                 unloaded_rules: Some(long()),
                 failing_ticks: Some(FailingTicks { failed: 20, total: 20, error: Some(long()), is_warning: true }),
-                ..Notes::default()
+                ..WrapperNotes::default()
             };
 
             notes.write(&paths, &persona).unwrap();
-            assert_eq!(Notes::read(&paths, &persona), Some(notes.sanitised()), "{character}");
+            assert_eq!(WrapperNotes::read(&paths, &persona), Some(notes.sanitised()), "{character}");
         }
     }
 }

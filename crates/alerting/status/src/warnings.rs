@@ -20,7 +20,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::sentence::Sentence;
-use zeta_bft_published::warnings::{Published, Warning};
+use zeta_bft_published::warnings::{PublishedWarnings, Warning};
 use zeta_bft_untrusted as untrusted;
 
 /// The kind of problem under which a warning is listed.
@@ -66,7 +66,7 @@ pub fn warning_problem(warning: &Warning, cause: PageCause, subject: &SubjectNam
         PageCause::Credential => Severity::Error,
         _ => Severity::Warning,
     };
-    let problem = Problem::new(problem_kind(cause), severity, warning.text.line(), &warning.next_step)
+    let problem = Problem::new(problem_kind(cause), severity, warning.text.to_safe_line(), &warning.next_step)
         .with_subject(subject.as_str());
     Problem {
         error: warning.error.clone(),
@@ -79,7 +79,7 @@ pub fn warning_problem(warning: &Warning, cause: PageCause, subject: &SubjectNam
 /// All agents' warnings about one subject, or about the rest of the node.
 #[derive(Debug)]
 pub struct WarningReports {
-    files: Vec<(VendorId, Published)>,
+    files: Vec<(VendorId, PublishedWarnings)>,
     /// How many vendors must agree.
     quorum: usize,
 }
@@ -91,20 +91,20 @@ impl WarningReports {
     /// Reads the file of warnings that each agent published about `subject`. Skips files that are missing, invalid or
     /// stale.
     pub fn read(paths: &Paths, roster: &Roster, subject: &SubjectName) -> Self {
-        Self::read_from_members(roster, |persona| Published::about(paths, persona, subject))
+        Self::read_from_members(roster, |persona| PublishedWarnings::read_for_subject(paths, persona, subject))
     }
 
     pub fn read_for_node(paths: &Paths, roster: &Roster) -> Self {
-        Self::read_from_members(roster, |persona| Published::about_node(paths, persona))
+        Self::read_from_members(roster, |persona| PublishedWarnings::read_for_node(paths, persona))
     }
 
-    fn read_from_members(roster: &Roster, read: impl Fn(&PersonaId) -> Option<Published>) -> Self {
+    fn read_from_members(roster: &Roster, read: impl Fn(&PersonaId) -> Option<PublishedWarnings>) -> Self {
         let files = roster.members().filter_map(|member| Some((member.vendor.clone(), read(&member.persona)?)));
         Self { files: files.collect(), quorum: roster.q() }
     }
 
     /// Whether `test` is true of the warnings files from at least a quorum of distinct vendors.
-    fn quorum_finds(&self, test: impl Fn(&Published) -> bool) -> bool {
+    fn quorum_finds(&self, test: impl Fn(&PublishedWarnings) -> bool) -> bool {
         let agreeing = self.files.iter().filter(|(_, file)| test(file));
         agreement::is_quorum(agreeing.map(|(vendor, _)| vendor), self.quorum)
     }
@@ -114,7 +114,7 @@ impl WarningReports {
     pub fn agreed_warnings(&self) -> Vec<(PageCause, Warning)> {
         let mut agreed = Vec::new();
         for &cause in PageCause::WARNINGS.iter().chain(PageCause::NODE_WARNINGS) {
-            let all = self.files.iter().filter_map(|(_, file)| file.of(cause)).flatten();
+            let all = self.files.iter().filter_map(|(_, file)| file.warnings_for(cause)).flatten();
             let keys: BTreeSet<_> = all.map(|warning| warning.key.as_str()).collect();
             agreed.extend(keys.into_iter().filter_map(|key| Some((cause, self.merge(cause, key)?))));
         }
@@ -166,7 +166,8 @@ impl WarningReports {
         let Some(same_words) = agreement::quorum_group(reports, self.quorum, |a, b| a.text.has_same_words(&b.text))
         else {
             // An older agent publishes no figures, so its whole text must match.
-            let same_text = agreement::quorum_group(reports, self.quorum, |a, b| a.text.line() == b.text.line())?;
+            let same_text =
+                agreement::quorum_group(reports, self.quorum, |a, b| a.text.to_safe_line() == b.text.to_safe_line())?;
             return same_text.first().map(|(_, warning)| warning.text.clone());
         };
 
@@ -201,14 +202,17 @@ impl WarningReports {
 
     /// Whether a quorum has ruled out every warning of `cause`.
     pub fn have_all_ended(&self, cause: PageCause) -> bool {
-        self.quorum_finds(|file| file.of(cause).is_some_and(<[_]>::is_empty) && file.unknown_keys(cause).is_empty())
+        self.quorum_finds(|file| {
+            file.warnings_for(cause).is_some_and(<[_]>::is_empty) && file.unknown_keys(cause).is_empty()
+        })
     }
 
     /// Whether a quorum has checked for this warning without finding it, and no quorum still reports it.
     pub fn has_ended(&self, cause: PageCause, key: &str) -> bool {
-        let lists = |file: &Published| file.find(cause, key).is_some();
-        let has_checked =
-            |file: &Published| file.of(cause).is_some() && file.unknown_keys(cause).iter().all(|other| other != key);
+        let lists = |file: &PublishedWarnings| file.find(cause, key).is_some();
+        let has_checked = |file: &PublishedWarnings| {
+            file.warnings_for(cause).is_some() && file.unknown_keys(cause).iter().all(|other| other != key)
+        };
         self.quorum_finds(|file| has_checked(file) && !lists(file)) && !self.quorum_finds(lists)
     }
 }
@@ -236,7 +240,7 @@ mod tests {
     fn reports(lists: &[(&str, Option<Vec<Warning>>)]) -> WarningReports {
         let files = lists.iter().map(|(vendor, list)| {
             let causes = [(CAUSE.to_string(), list.clone())].into();
-            (VendorId::new(vendor).unwrap(), Published { causes, ..Published::default() })
+            (VendorId::new(vendor).unwrap(), PublishedWarnings { causes, ..PublishedWarnings::default() })
         });
         WarningReports { files: files.collect(), quorum: 2 }
     }
@@ -247,7 +251,7 @@ mod tests {
         let agreed = |plans: [Option<TrialRestart>; 3]| {
             let files = ["a", "b", "c"].into_iter().zip(plans).map(|(vendor, restart)| {
                 let forecast = Forecast { restart, failing_since_ns: None };
-                (VendorId::new(vendor).unwrap(), Published { forecast, ..Published::default() })
+                (VendorId::new(vendor).unwrap(), PublishedWarnings { forecast, ..PublishedWarnings::default() })
             });
             WarningReports { files: files.collect(), quorum: 2 }.forecast().restart
         };

@@ -17,7 +17,7 @@ use zeta_bft_diagnosis::request::{self, DiagnosisRequest};
 use zeta_bft_net::diagnosis_v1::ReportRequest;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_client::DiagnosisServiceClient;
 use zeta_bft_net::grpc::client::connect_quietly;
-use zeta_bft_published::opinion::Reply;
+use zeta_bft_published::opinion::ModelReply;
 use zeta_bft_runbooks::ask_wrapper;
 
 const IDLE_POLL: Duration = Duration::from_secs(2);
@@ -67,10 +67,12 @@ impl DiagnosisJob {
 
     /// Fetches the evidence, reports its fingerprint until the warden allows the question, and asks the model. `None`
     /// if the request was withdrawn.
-    async fn ask_model(&self, mut may_ask: watch::Receiver<bool>) -> Option<Reply> {
+    async fn ask_model(&self, mut may_ask: watch::Receiver<bool>) -> Option<ModelReply> {
         let evidence = match zeta_bft_evidence::fetch(&self.settings, &self.request).await {
             Ok(evidence) => evidence,
-            Err(why) => return Some(Reply::Failed { why: format!("not asked, because there is no evidence: {why}") }),
+            Err(why) => {
+                return Some(ModelReply::Failed { why: format!("not asked, because there is no evidence: {why}") });
+            }
         };
 
         let fingerprint = evidence.main_error.as_deref().map(fingerprint::from_error_line);

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp}
 use zeta_bft_k3s::advice::observation::Observation;
 use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::{Sample, sampler};
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 use zeta_bft_runbooks::diagnosis::SampleDiagnosis;
 
 #[derive(Clone)]
@@ -21,7 +21,7 @@ pub(super) struct SamplerLink {
     pub(super) sender: EventSender,
     pub(super) results: ProbeResults,
     pub(super) metrics: AgentMetrics,
-    pub(super) board: Board,
+    pub(super) board: WarningBoard,
     /// The latest report on this node's pods. `None` before the first report, or if pods are not watched.
     pub(super) pods: watch::Receiver<Option<pods::PodReport>>,
 }
@@ -56,7 +56,7 @@ impl sampler::SamplerHost for SamplerLink {
         self.metrics.record_k3s_warnings(&self.subject, &self.board);
     }
 
-    fn board(&self) -> &Board {
+    fn board(&self) -> &WarningBoard {
         &self.board
     }
 }

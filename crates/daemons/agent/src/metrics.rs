@@ -17,7 +17,7 @@ use zeta_bft_net::exposition::{Exposition, expose};
 use zeta_bft_net::grpc::tls::{Material, Outcome};
 use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
 use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 
 /// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one would
 /// break the public API.
@@ -180,7 +180,7 @@ impl AgentMetrics {
         }
     }
 
-    pub(crate) fn record_k3s_warnings(&self, subject: &SubjectName, board: &Board) {
+    pub(crate) fn record_k3s_warnings(&self, subject: &SubjectName, board: &WarningBoard) {
         for &cause in PageCause::WARNINGS {
             let count = board.count(cause).and_then(|count| count.try_into().ok());
             self.k3s_warnings.set([subject.as_str(), cause.as_str()], count.unwrap_or(-1));

@@ -20,7 +20,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::systemd::others;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 use zeta_bft_status::problems::disk::space;
 
 /// How long a unit must fail before it is reported. Like every wait, it is at most `page_interval`.
@@ -35,7 +35,7 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
         return;
     }
 
-    let board = Board::of_node(&settings.paths, persona);
+    let board = WarningBoard::for_node(&settings.paths, persona);
     if !settings.node_watch.is_on {
         tasks.spawn(keep_publishing_empty_board(board));
         return;
@@ -49,7 +49,7 @@ pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSe
 }
 
 /// Publishes no warnings, for ever. That resolves the pages from before the watch was turned off.
-async fn keep_publishing_empty_board(board: Board) {
+async fn keep_publishing_empty_board(board: WarningBoard) {
     let mut alarm = Alarm::new();
     loop {
         publish_if_due(&board);
@@ -57,7 +57,7 @@ async fn keep_publishing_empty_board(board: Board) {
     }
 }
 
-async fn watch_units(settings: Arc<Settings>, board: Board) {
+async fn watch_units(settings: Arc<Settings>, board: WarningBoard) {
     let subjects: BTreeMap<_, _> =
         settings.policy.subjects.iter().map(|(name, subject)| (subject.unit.clone(), name.to_string())).collect();
     let is_left_out =
@@ -82,7 +82,7 @@ async fn watch_units(settings: Arc<Settings>, board: Board) {
     }
 }
 
-async fn watch_disks(settings: Arc<Settings>, board: Board, file: StoredFile<WritableDisks>) {
+async fn watch_disks(settings: Arc<Settings>, board: WarningBoard, file: StoredFile<WritableDisks>) {
     let is_wanted = |path: &str| !settings.node_watch.ignores(&mount_unit_name(path));
 
     let reader = file.clone();
@@ -130,7 +130,7 @@ async fn save_writable_disks(
 
 /// Writes the board's file if it is out of date. It writes on this thread, so that the unit watch and the disk watch
 /// never write at once. That is quick, because the file is on a tmpfs.
-fn publish_if_due(board: &Board) {
+fn publish_if_due(board: &WarningBoard) {
     if let Some(write) = board.pending_write(clock::now())
         && let Err(error) = write()
     {

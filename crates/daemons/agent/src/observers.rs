@@ -23,14 +23,14 @@ use zeta_bft_k3s::advice::changes::record::StabilityRecord;
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_k3s::decision::restart_trial;
 use zeta_bft_k3s::sampler::K3sSampler;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 
 /// What the observer tasks share with the rest of the agent.
 #[derive(Default)]
 pub(super) struct Observers {
     /// Asks a subject's observer for a fresh observation.
     pub challenges: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
-    pub boards: BTreeMap<SubjectName, Board>,
+    pub boards: BTreeMap<SubjectName, WarningBoard>,
     pub tick_log: TickLog,
     pub probe_results: ProbeResults,
     pub pace: PingPace,
@@ -75,7 +75,7 @@ impl Observers {
             let restart = restart_trial::TrialRestartPolicy { wait, has_fleet: settings.fleet.is_some() };
             let sampler = K3sSampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
 
-            let board = Board::new(paths, &agent.me, subject);
+            let board = WarningBoard::new(paths, &agent.me, subject);
             self.boards.insert(subject.clone(), board.clone());
 
             let (reports, pods) = watch::channel(None);
@@ -138,7 +138,7 @@ impl Observers {
 
         // This also runs if no unit has a probe, so that removing a probe ends its warning.
         if settings.policy.subjects.values().any(|subject| matches!(subject.kind, SubjectKind::Unit)) {
-            let board = Board::of_probes(&settings.paths, &agent.me);
+            let board = WarningBoard::for_probes(&settings.paths, &agent.me);
             let probed = settings.probes.keys().cloned().collect();
             tasks.spawn(probes::warnings::keep_published(board, probed, self.probe_results.clone()));
         }

@@ -118,7 +118,7 @@ impl WardenMetrics {
         let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
         let health = Closed::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
 
-        let post_count = zeta_bft_published::staffing::count(policy);
+        let post_count = zeta_bft_published::staffing::count_posts(policy);
         let posts = PostsMetrics::new(&mut r, post_count);
         let causes = Vec::from_iter(
             PAGE_CAUSE_LABELS.iter().copied().filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
@@ -217,7 +217,7 @@ impl WardenMetrics {
         }
     }
 
-    pub(crate) fn set_staffing(&self, summary: zeta_bft_published::staffing::Summary) {
+    pub(crate) fn set_staffing(&self, summary: zeta_bft_published::staffing::StaffingSummary) {
         self.posts.set(summary);
     }
 

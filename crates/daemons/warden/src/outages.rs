@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::outages::{Record, RepairResult, published_file, stored_file};
+use zeta_bft_published::outages::{OutageRecord, RepairResult, published_file, stored_file};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
@@ -32,8 +32,8 @@ const FLUSH_LIMIT: Duration = Duration::from_secs(2);
 /// Holds the record of outages in memory, and hands copies of it to the tasks that write it.
 pub(super) struct OutageKeeper {
     pub(super) recorder: OutageRecorder,
-    to_publish: watch::Sender<Arc<Record>>,
-    to_store: watch::Sender<Arc<Record>>,
+    to_publish: watch::Sender<Arc<OutageRecord>>,
+    to_store: watch::Sender<Arc<OutageRecord>>,
     marker: Option<boots::RunningMarker>,
 }
 
@@ -48,7 +48,7 @@ impl OutageWriters {
 }
 
 impl OutageKeeper {
-    pub(super) fn new(earlier: Record) -> Self {
+    pub(super) fn new(earlier: OutageRecord) -> Self {
         let recorder = OutageRecorder::resume(earlier);
         Self { recorder, to_publish: watch::Sender::default(), to_store: watch::Sender::default(), marker: None }
     }
@@ -65,7 +65,7 @@ impl OutageKeeper {
         let stored = stored_file(paths);
         // Remove a published copy that cannot be updated, because it would show a failed subject as up. Removing it
         // works on a full disk too.
-        let publish = move |record: &Record| published.write(record).inspect_err(|_| drop(published.remove()));
+        let publish = move |record: &OutageRecord| published.write(record).inspect_err(|_| drop(published.remove()));
         writers.spawn(keep_written("publish", outages.to_publish.subscribe(), publish));
         writers.spawn(keep_written("store", outages.to_store.subscribe(), move |record| stored.write(record)));
 
@@ -136,20 +136,20 @@ impl OutageKeeper {
 
 /// Loads the previous warden's record from the newer of its two files. After a crash, that is the published copy. An
 /// unreadable stored file is renamed.
-fn load_record(paths: &Paths) -> Record {
-    let stored = match Record::stored(paths) {
+fn load_record(paths: &Paths) -> OutageRecord {
+    let stored = match OutageRecord::read_stored(paths) {
         Ok(stored) => stored,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Record::default(),
+        Err(error) if error.kind() == ErrorKind::NotFound => return OutageRecord::default(),
         Err(error) => {
             let file = stored_file(paths);
             let aside = file.path().with_added_extension("bad");
             let is_moved = std::fs::rename(file.path(), &aside).is_ok();
             warn!(%error, aside = %aside.display(), is_moved, "cannot read the record of outages; setting it aside");
-            Record::default()
+            OutageRecord::default()
         }
     };
 
-    match Record::published(paths) {
+    match OutageRecord::read_published(paths) {
         Some(published) if published.alive_ms > stored.alive_ms => published,
         _ => stored,
     }
@@ -158,8 +158,8 @@ fn load_record(paths: &Paths) -> Record {
 /// Writes each new version of the record, and retries after a failure. `verb` names the write in the log.
 async fn keep_written(
     verb: &'static str,
-    mut records: watch::Receiver<Arc<Record>>,
-    write: impl Fn(&Record) -> io::Result<()> + Clone + Send + 'static,
+    mut records: watch::Receiver<Arc<OutageRecord>>,
+    write: impl Fn(&OutageRecord) -> io::Result<()> + Clone + Send + 'static,
 ) {
     let mut is_failing = false;
     loop {
@@ -194,8 +194,8 @@ mod tests {
         (directory, paths)
     }
 
-    fn alive_at(alive_ms: u64) -> Record {
-        let mut record = Record::default();
+    fn alive_at(alive_ms: u64) -> OutageRecord {
+        let mut record = OutageRecord::default();
         record.alive_ms = alive_ms;
         record
     }
@@ -215,7 +215,7 @@ mod tests {
         let file = stored_file(&paths);
         for text in ["", r#"{"version":1,"alive"#, r#"{"version":2,"alive_ms":7,"subjects":{}}"#] {
             std::fs::write(file.path(), text).unwrap();
-            assert_eq!(load_record(&paths), Record::default());
+            assert_eq!(load_record(&paths), OutageRecord::default());
             assert_eq!(std::fs::read_to_string(file.path().with_added_extension("bad")).unwrap(), text);
         }
     }
@@ -229,8 +229,8 @@ mod tests {
         drop(outages);
         writers.0.join_all().await;
 
-        let mut expected = Record::default();
+        let mut expected = OutageRecord::default();
         expected.boot_id = Some(BootId([1; 16]).to_string());
-        assert_eq!(Record::published(&paths), Some(expected));
+        assert_eq!(OutageRecord::read_published(&paths), Some(expected));
     }
 }

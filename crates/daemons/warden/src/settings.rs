@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_paging::courier::{Courier, PageRoutes};
-use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
 use zeta_bft_status::problems::{Problem, SurveyedNode};
 
@@ -53,7 +53,7 @@ pub struct FileReaders {
     /// The current page destinations; `None` if the configuration cannot be loaded.
     pub routes: fn(&Paths) -> Option<PageRoutes>,
     /// Reads how many guard posts are staffed, given the number configured.
-    pub staffing: fn(&Paths, u32) -> Summary,
+    pub staffing: fn(&Paths, u32) -> StaffingSummary,
     /// The sources of problems that need a crate on which the warden does not depend.
     pub problems: Vec<fn(&SurveyedNode) -> Vec<Problem>>,
 }

@@ -92,7 +92,7 @@ fn collect_problems(
     metrics: &WardenMetrics,
     own_state: &OwnState,
 ) -> Vec<Problem> {
-    let posts = staffing::count(&node.policy);
+    let posts = staffing::count_posts(&node.policy);
     if posts > 0 {
         metrics.set_staffing((settings.sources.staffing)(&node.paths, posts));
     }

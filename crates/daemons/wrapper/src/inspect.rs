@@ -11,13 +11,13 @@ use crate::repair_query;
 use crate::run::FinishedTick;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_judge::PersonaHistory;
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::TickObstacle;
 use zeta_bft_rollback::{CliKeeper, SettingsKeeper};
 
 /// What the checks after a run have found on the node.
 #[derive(Default)]
 pub(crate) struct InspectionFindings {
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<TickObstacle>,
     /// How the test of the persona's shell failed.
     pub shell_error: Option<String>,
 }

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{
     self as harness, Classifier, OutputCapture, ProcessEnd, TickReport, VersionProbeResult, reading,
 };
-use zeta_bft_published::runaway::Runaway;
+use zeta_bft_published::runaway::RunawayTick;
 
 /// How long a CLI may take to exit after reporting success, capped at a tenth of the tick limit.
 const EXIT_GRACE: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ pub(crate) struct FinishedTick {
     pub charge_micros: u64,
     pub ends_at_cost_limit: bool,
     /// Set if the tick was ended because it was filling a file system.
-    pub runaway: Option<Runaway>,
+    pub runaway: Option<RunawayTick>,
     /// Whether the CLI stayed silent although its disk, which was full during the run, has free space again.
     pub has_room_again: bool,
 }

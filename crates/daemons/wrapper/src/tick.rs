@@ -25,7 +25,7 @@ use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::{ProcessEnd, RetryWatch, TickReport};
 use zeta_bft_host::clock;
 use zeta_bft_judge::{SettingsEvidence, TickVerdict, hasten_if_damaged};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_rollback::RollbackKeeper;
 use zeta_bft_status::overview::NodeOverview;
 
@@ -387,7 +387,7 @@ impl TickPipeline {
     /// Collects the notes of all parts, and writes `notes.json` if they have changed.
     pub async fn write_notes(&mut self, wrapper: &WrapperConfig) {
         let history = self.judge.history_mut(&wrapper.persona);
-        let notes = Notes {
+        let notes = WrapperNotes {
             login_ends_ms: login::read_expiry_ms(&wrapper.settings).await,
             cli: self.keeper.cli.status_note(),
             settings: self.keeper.settings.notes(),

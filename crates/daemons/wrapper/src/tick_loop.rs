@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::reading;
 use zeta_bft_judge::FailureWeight;
 use zeta_bft_net::grpc::server::SocketFile;
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::TickObstacle;
 
 /// Runs ticks and waits between them, until the job is stopped or `socket` is removed.
 pub(crate) async fn run(mut parts: TickPipeline, job: TickJob, socket: SocketFile) {
@@ -31,7 +31,7 @@ pub(crate) async fn run(mut parts: TickPipeline, job: TickJob, socket: SocketFil
             // Do not back off, so that the operator's fix of the settings takes effect soon.
             _ if parts.keeper.settings.needs_operator() => reading::GOOD,
             // Do not back off, because the processes that reached the limit have ended with their tick.
-            Some(verdict) if verdict.obstacle == Some(Obstacle::TaskLimit) => reading::GOOD,
+            Some(verdict) if verdict.obstacle == Some(TickObstacle::TaskLimit) => reading::GOOD,
             Some(verdict) if verdict.standing != FailureWeight::Unconfirmed => verdict.reading,
             _ => reading::GOOD,
         };

@@ -6,14 +6,14 @@ use crate::state::{DailyUsage, FailoverCause, IncidentDiagnosis};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zeta_bft_published::recent_ticks::FailingTicks;
-use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_published::wrapper_notes::SpentLimit;
 
 /// The output of `zeta-bft posts --json`. Times are RFC 3339.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PostsBoard {
     #[serde(flatten)]
-    pub summary: Summary,
+    pub summary: StaffingSummary,
     pub posts: Vec<PostRow>,
     pub reserves: Vec<String>,
     /// The personas and posts on which a hold has taken effect: none of their ticks is still running.
@@ -115,7 +115,7 @@ impl PostsBoard {
     /// A board on which none of the `count` posts has a persona. Each row shows `state` and the reason `why`.
     pub fn unstaffed(count: u32, state: &str, why: &str) -> Self {
         let posts = (1..=count).map(|post| PostRow::without_persona(post, state, why)).collect();
-        Self { summary: Summary { count, ..Summary::default() }, posts, ..Self::default() }
+        Self { summary: StaffingSummary { count, ..StaffingSummary::default() }, posts, ..Self::default() }
     }
 }
 

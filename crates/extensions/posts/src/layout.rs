@@ -1,6 +1,6 @@
 //! The unit names, user name and file paths of the guard posts.
 
-pub use zeta_bft_published::staffing::{MAX_POSTS, MIN_POSTS, count, subject, unit};
+pub use zeta_bft_published::staffing::{MAX_POSTS, MIN_POSTS, count_posts, post_subject, post_unit};
 
 use std::path::PathBuf;
 use zeta_bft_host::paths::Paths;
@@ -24,5 +24,5 @@ pub(crate) fn holds_dir(paths: &Paths) -> PathBuf {
 
 /// Where a post publishes its heartbeat and status.
 pub fn run_dir(paths: &Paths, post: u32) -> PathBuf {
-    paths.run().join(subject(post).as_str())
+    paths.run().join(post_subject(post).as_str())
 }

@@ -4,7 +4,7 @@
 use crate::board::{AtCostLimit, FailingRow, PostRow, UnsavedRow};
 use crate::layout::{self, MAX_POSTS};
 use crate::plan::RefusedPlacement;
-use crate::status::{self, Summary};
+use crate::status::{self, StaffingSummary};
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::unix_ms;
@@ -18,7 +18,7 @@ const MAX_ROWS: usize = 16;
 
 /// Lists the problems of this node's guard posts, from the board and heartbeats that they publish.
 pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
-    let count = layout::count(&node.policy);
+    let count = layout::count_posts(&node.policy);
     if count == 0 {
         return Vec::new();
     }
@@ -44,7 +44,7 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
     // Like a hold, a cost limit is the operator's order, so its daily warning is the only page.
     let at_cost_limit = board.at_cost_limit.unwrap_or_default();
     let held = summary.held.saturating_add(at_cost_limit.idle_posts);
-    let mut problems = Vec::from_iter(posts::shortage_problem(Summary { held, ..summary }));
+    let mut problems = Vec::from_iter(posts::shortage_problem(StaffingSummary { held, ..summary }));
     problems.extend(cost_limit_problems(&at_cost_limit));
 
     let rows = board.posts.iter().take(MAX_POSTS as usize).filter(|row| !row.staffed || row.failed_over);

@@ -54,7 +54,7 @@ impl<'a> Scheduler<'a> {
 
     /// Whether the operator has held or stopped this tick's persona or post, so that the tick must end.
     pub(crate) fn must_end(&self, state: &PostsState, claim: &TickClaim) -> bool {
-        [claim.persona.as_str(), layout::subject(claim.post).as_str()]
+        [claim.persona.as_str(), layout::post_subject(claim.post).as_str()]
             .iter()
             .any(|name| matches!(self.pause_reason(state, name), Some(PauseReason::Held | PauseReason::Stopped)))
     }
@@ -144,7 +144,7 @@ impl<'a> Scheduler<'a> {
 
     /// Whether `post` is running and not paused.
     fn is_post_available(&self, state: &PostsState, post: u32) -> bool {
-        self.facts.live_posts.contains(&post) && self.pause_reason(state, layout::subject(post).as_str()).is_none()
+        self.facts.live_posts.contains(&post) && self.pause_reason(state, layout::post_subject(post).as_str()).is_none()
     }
 
     /// Assigns personas to the guard posts that are running and not paused.

@@ -3,7 +3,7 @@
 //!
 //! Every post's board describes all posts. Readers use the board of the post with the newest heartbeat.
 
-pub use zeta_bft_published::staffing::Summary;
+pub use zeta_bft_published::staffing::StaffingSummary;
 
 use super::layout;
 use crate::board::PostsBoard;
@@ -26,7 +26,7 @@ const MAX_BOARD_BYTES: u64 = 1024 * 1024;
 struct Heartbeat {
     /// The time of the heartbeat, on `CLOCK_BOOTTIME`.
     at_ns: u64,
-    summary: Summary,
+    summary: StaffingSummary,
 }
 
 impl Dated for Heartbeat {
@@ -49,7 +49,7 @@ pub(crate) fn publish_board(paths: &Paths, post: u32, board: &PostsBoard) -> io:
     board_file(paths, post).write(board)
 }
 
-pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: Summary) -> io::Result<()> {
+pub(crate) fn publish_heartbeat(paths: &Paths, post: u32, summary: StaffingSummary) -> io::Result<()> {
     heartbeat_file(paths, post).write(&Heartbeat { at_ns: clock::now().as_nanos(), summary })
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn remove_heartbeat(paths: &Paths, post: u32) -> io::Result<()> {
 }
 
 /// The posts with a fresh heartbeat and what each reports, newest first.
-pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, Summary)> {
+pub fn live_posts(paths: &Paths, count: u32) -> Vec<(u32, StaffingSummary)> {
     let mut live: Vec<_> = fresh_heartbeats(paths, count).collect();
     live.sort_by_key(|(_, beat)| Reverse(beat.at_ns));
     live.into_iter().map(|(post, beat)| (post, beat.summary)).collect()
@@ -79,14 +79,14 @@ fn fresh_heartbeats(paths: &Paths, count: u32) -> impl Iterator<Item = (u32, Hea
 }
 
 /// Reads how many of the `count` posts are staffed, from the newest heartbeat. With no live post, none is staffed.
-pub fn read_summary(paths: &Paths, count: u32) -> Summary {
+pub fn read_summary(paths: &Paths, count: u32) -> StaffingSummary {
     let mut summaries = live_posts(paths, count).into_iter().map(|(_, summary)| summary);
     // A full disk stops every post, but each notices that only when it has a tick to start. So use the worst report.
     let summary = match FullDisk::detect(&layout::state_dir(paths)) {
         Some(_) => summaries.min_by_key(|summary| summary.staffed),
         None => summaries.next(),
     };
-    summary.unwrap_or(Summary { count, ..Summary::default() })
+    summary.unwrap_or(StaffingSummary { count, ..StaffingSummary::default() })
 }
 
 /// Reads the status report that `zeta-bft posts` shows. `None` if no guard post is running.

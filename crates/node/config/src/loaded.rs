@@ -216,7 +216,7 @@ fn possible_daemons(node: &SurveyedNode) -> Vec<Daemon> {
             daemons.extend([Daemon::Agent(persona.clone()), Daemon::Wrapper(persona.clone())]);
         }
     }
-    daemons.extend((1..=layout::count(&node.policy)).map(Daemon::Post));
+    daemons.extend((1..=layout::count_posts(&node.policy)).map(Daemon::Post));
     daemons.sort();
     daemons
 }

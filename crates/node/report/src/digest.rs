@@ -12,8 +12,8 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_host::clock;
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{Outage, Record, State, Subject};
-use zeta_bft_published::persona_days::{self, Counts, Days, Report};
+use zeta_bft_published::outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeState};
+use zeta_bft_published::persona_days::{self, BriefAnswer, PersonaDays, TickCounts};
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
@@ -57,8 +57,8 @@ struct SubjectDay {
 struct PersonaDay {
     name: String,
     /// The totals of its ticks. `None` if no running wrapper could know of them.
-    counts: Option<Counts>,
-    report: Option<Report>,
+    counts: Option<TickCounts>,
+    report: Option<BriefAnswer>,
 }
 
 impl DailyDigest {
@@ -76,7 +76,7 @@ impl DailyDigest {
                 .any(|problem| problem.is_persona_off() && problem.subject.as_deref() == Some(name))
         };
         personas.retain(|persona| {
-            let has_ticked = persona.counts.is_some_and(|counts| counts != Counts::default());
+            let has_ticked = persona.counts.is_some_and(|counts| counts != TickCounts::default());
             has_ticked || !is_off(&persona.name)
         });
 
@@ -85,7 +85,9 @@ impl DailyDigest {
             zone: TimeZone::system(),
             from_ms,
             open: problems.map(|problems| problems.into_iter().filter(is_open_problem).collect()),
-            past: Record::read(&settings.paths).ok().map(|record| DayHistory::from_record(&record, from_ms, now_ms)),
+            past: OutageRecord::read(&settings.paths)
+                .ok()
+                .map(|record| DayHistory::from_record(&record, from_ms, now_ms)),
             personas,
         }
     }
@@ -99,14 +101,14 @@ fn is_open_problem(problem: &Problem) -> bool {
 }
 
 impl DayHistory {
-    fn from_record(record: &Record, from_ms: u64, now_ms: u64) -> Self {
+    fn from_record(record: &OutageRecord, from_ms: u64, now_ms: u64) -> Self {
         let until_ms = if record.is_current(now_ms) { now_ms } else { record.alive_ms };
         let days =
             record.subjects.iter().map(|(name, subject)| SubjectDay::summarise(name, subject, from_ms, until_ms));
         let mut subjects: Vec<_> = days.filter(|day| day.outages > 0 || day.repairs > 0).collect();
         subjects.sort_by_key(|day| std::cmp::Reverse(day.down_ms));
 
-        let first_ms = |subject: &Subject| subject.spans.first().map_or(subject.since_ms, |span| span.start_ms);
+        let first_ms = |subject: &SubjectHistory| subject.spans.first().map_or(subject.since_ms, |span| span.start_ms);
         let begins_ms = record.subjects.values().map(first_ms).min().filter(|begins_ms| *begins_ms > from_ms);
         let length_ms = now_ms.saturating_sub(begins_ms.unwrap_or(from_ms));
 
@@ -121,27 +123,31 @@ impl DayHistory {
 }
 
 /// How long the subject spent, between `from_ms` and `until_ms`, in the states for which `counts` is true.
-fn time_in_states_ms(subject: &Subject, from_ms: u64, until_ms: u64, counts: fn(State) -> bool) -> u64 {
+fn time_in_states_ms(subject: &SubjectHistory, from_ms: u64, until_ms: u64, counts: fn(UptimeState) -> bool) -> u64 {
     let periods = subject.periods(from_ms, until_ms).into_iter().filter(|period| counts(period.state));
     periods.map(|period| period.end_ms - period.start_ms).fold(0, u64::saturating_add)
 }
 
 impl SubjectDay {
     /// Adds up the subject's outages, downtime and repairs between `from_ms` and `until_ms`.
-    fn summarise(name: &str, subject: &Subject, from_ms: u64, until_ms: u64) -> Self {
+    fn summarise(name: &str, subject: &SubjectHistory, from_ms: u64, until_ms: u64) -> Self {
         let outages: Vec<_> = subject.outages_since(from_ms, until_ms).collect();
         let longest = outages.iter().filter(|outage| outage.cause.is_some()).max_by_key(|outage| outage.down_ms);
 
         // The outages still count the repairs that the record has dropped.
         let counted = outages.iter().filter(|outage| outage.start_ms >= from_ms).map(|outage| outage.repair_count);
-        let day = Outage { start_ms: from_ms, repair_count: counted.fold(0, u32::saturating_add), ..Outage::default() };
+        let day = RecordedOutage {
+            start_ms: from_ms,
+            repair_count: counted.fold(0, u32::saturating_add),
+            ..RecordedOutage::default()
+        };
 
         Self {
             name: name.to_owned(),
-            outages: outages.iter().map(Outage::count).sum(),
-            down_ms: time_in_states_ms(subject, from_ms, until_ms, |state| state == State::Down),
+            outages: outages.iter().map(RecordedOutage::count).sum(),
+            down_ms: time_in_states_ms(subject, from_ms, until_ms, |state| state == UptimeState::Down),
             cause: longest.and_then(|outage| Reason::from_word(&outage.cause.as_ref()?.reason)),
-            repairs: u64::from(day.repair_count).max(subject.repairs_of(&day).count() as u64),
+            repairs: u64::from(day.repair_count).max(subject.repairs_during(&day).count() as u64),
             repair_summary: subject.repair_summary(&day),
         }
     }
@@ -149,7 +155,7 @@ impl SubjectDay {
 
 fn read_persona_days(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
     let members = settings.personas.keys();
-    let read = |member| Some((member, persona_days::file(&settings.paths, member).read().ok()?));
+    let read = |member| Some((member, persona_days::day_file(&settings.paths, member).read().ok()?));
     let published: Vec<_> = members.clone().filter_map(read).collect();
 
     let post_personas = settings.posts.iter().flat_map(|posts| posts.profiles.keys().map(String::as_str));
@@ -164,11 +170,11 @@ fn read_persona_days(settings: &Settings, from_ms: u64) -> Vec<PersonaDay> {
 
 impl PersonaDay {
     /// Adds up the persona's ticks since `from_ms` on each wrapper in `hosts`, and picks its latest report.
-    fn summarise(name: &str, hosts: &[&Days], from_ms: u64) -> Self {
-        let reports = hosts.iter().filter_map(|days| days.report(name)).filter(|report| report.at_ms >= from_ms);
+    fn summarise(name: &str, hosts: &[&PersonaDays], from_ms: u64) -> Self {
+        let reports = hosts.iter().filter_map(|days| days.last_report(name)).filter(|report| report.at_ms >= from_ms);
         Self {
             name: name.to_owned(),
-            counts: hosts.iter().map(|days| days.counts(name, from_ms)).reduce(Counts::plus),
+            counts: hosts.iter().map(|days| days.counts_since(name, from_ms)).reduce(TickCounts::plus),
             report: reports.max_by_key(|report| report.at_ms),
         }
     }

@@ -15,7 +15,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::permissions::shell_word;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::problems::{ProblemKind, wrappers};
 use zeta_bft_status::response::details::{K3sChange, RunDetails, SubjectDetails};
@@ -121,7 +121,7 @@ pub(crate) async fn query_sources(
     let is_running_persona = subject.kind == KindName::Persona && subject.pid.is_some();
     let persona = if is_running_persona { PersonaId::new(&subject.name).ok() } else { None };
     let systemd_policy = if site.on_systemd { policy } else { None };
-    let notes = persona.as_ref().and_then(|persona| Notes::read(paths, persona)).unwrap_or_default();
+    let notes = persona.as_ref().and_then(|persona| WrapperNotes::read(paths, persona)).unwrap_or_default();
 
     let details = SubjectDetails {
         login_advice: notes.login_fault.map(zeta_bft_harness::login_advice),
@@ -178,7 +178,7 @@ fn run_details(
 
 /// The next step for a persona whose settings file is damaged. `policy` is `None` under `up`, where a persona has no
 /// user of its own.
-fn settings_advice(persona: &PersonaId, notes: &Notes, policy: Option<&Policy>) -> Option<String> {
+fn settings_advice(persona: &PersonaId, notes: &WrapperNotes, policy: Option<&Policy>) -> Option<String> {
     let uid = policy.and_then(|policy| policy.subject(&SubjectName::wrapper(persona))?.uid);
     let problem = wrappers::settings_problem(persona, notes.settings.first()?, uid);
     if problem.kind == ProblemKind::SettingsDamaged { problem.next_step } else { None }

@@ -10,7 +10,7 @@ use zeta_bft_harness::daily::DAY_MS;
 use zeta_bft_harness::{Harness, preset};
 use zeta_bft_host::permissions::shell_word;
 use zeta_bft_host::{clock, dates};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::platform::{Platform, platform};
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_status::site::LocalSetup;
@@ -56,7 +56,7 @@ pub fn expiring_login_problems(node: &SurveyedNode) -> Vec<Problem> {
 /// Warns from three days before the persona's login ends until one day after. The last access token can outlast the
 /// login by hours, but a persona that still works a day later has another credential.
 fn expiring_login_problem(node: &SurveyedNode, persona: &PersonaId) -> Option<Problem> {
-    let ends_ms = Notes::read(&node.paths, persona)?.login_ends_ms?;
+    let ends_ms = WrapperNotes::read(&node.paths, persona)?.login_ends_ms?;
     let warning_period = ends_ms.saturating_sub(3 * DAY_MS)..ends_ms.saturating_add(DAY_MS);
     if !warning_period.contains(&clock::unix_ms()) {
         return None;

@@ -11,7 +11,7 @@
 use super::history::{CliHistory, FAILED_TICKS, PersonaHistory, UnsuccessfulTicks};
 use super::observed::{CliRun, TickObservation};
 use zeta_bft_harness::ToolUse;
-use zeta_bft_published::wrapper_notes::CallsNote;
+use zeta_bft_published::wrapper_notes::FailedCallsNote;
 
 const WARN_AFTER_MS: u64 = 3600 * 1000;
 
@@ -121,7 +121,7 @@ fn count_tick_without_success(persona: &mut PersonaHistory, tick: &TickObservati
 
     let call = run.shell_error.or(run.failed_call).unwrap_or_default();
     let changes = tick.settings.changes.as_ref().map(|changes| format!("; {changes}")).unwrap_or_default();
-    series.latest = Some(CallsNote {
+    series.latest = Some(FailedCallsNote {
         since_ms: series.since_ms,
         call: format!("{call}{changes}"),
         lacks_permission: !persona.has_worked && run.tools.all.denied > 0,

@@ -3,7 +3,7 @@
 //! The parts are stored separately, because a `rollback` step writes those about the CLI and its settings too.
 
 use serde::{Deserialize, Serialize};
-use zeta_bft_published::wrapper_notes::CallsNote;
+use zeta_bft_published::wrapper_notes::FailedCallsNote;
 
 /// An update is on trial until it has had this many good ticks, with no suspect failure between them.
 pub const GOOD_TICKS: u32 = 3;
@@ -149,10 +149,10 @@ pub(super) struct UnsuccessfulTicks {
     pub since_ms: u64,
     /// Counted up to [`FAILED_TICKS`].
     pub ticks: u32,
-    pub warning: Option<CallsNote>,
+    pub warning: Option<FailedCallsNote>,
     /// What the warning says or would say.
     #[serde(skip)]
-    pub latest: Option<CallsNote>,
+    pub latest: Option<FailedCallsNote>,
 }
 
 impl PersonaHistory {
@@ -180,7 +180,7 @@ impl PersonaHistory {
     }
 
     /// The warning about calls that do not succeed. A persona whose calls cannot run is paged for that instead.
-    pub fn calls_warning(&self) -> Option<CallsNote> {
+    pub fn calls_warning(&self) -> Option<FailedCallsNote> {
         if self.calls_keep_failing() {
             return None;
         }
@@ -188,7 +188,7 @@ impl PersonaHistory {
     }
 
     /// Describes the calls of a persona that has made no progress for `ticks`, if none has succeeded lately.
-    pub fn cause_of_stall(&self, ticks: u32) -> Option<CallsNote> {
+    pub fn cause_of_stall(&self, ticks: u32) -> Option<FailedCallsNote> {
         let series = self.without_success.as_ref()?;
         if series.ticks < ticks.min(FAILED_TICKS) {
             return None;

@@ -29,7 +29,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_harness::{ProcessEnd, is_request_too_large, reading};
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::TickObstacle;
 
 const AT_ONCE: Duration = Duration::from_secs(1);
 /// The time between the starts of two ticks whose failure may be a vendor's blip. Three of them span 30 s.
@@ -61,7 +61,7 @@ enum TickSymptom {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TickFailureCause {
-    Obstacle(Obstacle),
+    Obstacle(TickObstacle),
     Damage(SettingsRemedy),
     Update(Reason),
     OwnChange(SettingsRemedy),
@@ -78,7 +78,7 @@ pub fn may_start_model(history: &PersonaHistory, settings: &SettingsFacts) -> bo
 /// starts no model. This is separate from [`judge_tick`], because the settings can be checked only once the copies are
 /// saved.
 pub fn hasten_if_damaged(verdict: TickVerdict, history: &PersonaHistory, settings: &SettingsFacts) -> TickVerdict {
-    if may_start_model(history, settings) || verdict.obstacle == Some(Obstacle::WorkingDir) {
+    if may_start_model(history, settings) || verdict.obstacle == Some(TickObstacle::WorkingDir) {
         return verdict;
     }
     TickVerdict { next_tick_in: Some(AT_ONCE), ..verdict }
@@ -363,7 +363,7 @@ impl TickUnderReview<'_> {
             return;
         }
         if verdict.reading.reason == Reason::Setup && error.is_some_and(is_request_too_large) {
-            verdict.obstacle.get_or_insert(Obstacle::RequestTooLarge);
+            verdict.obstacle.get_or_insert(TickObstacle::RequestTooLarge);
         }
 
         verdict.login_fault = self.run.login_fault;

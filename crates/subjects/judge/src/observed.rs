@@ -3,7 +3,7 @@
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_harness::{ProcessEnd, TickClassification, ToolUse};
-use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
+use zeta_bft_published::wrapper_notes::{LoginFault, TickObstacle};
 
 #[derive(Clone, Debug, Default)]
 pub struct TickObservation<'a> {
@@ -40,7 +40,7 @@ pub struct CliRun<'a> {
     pub ended: ProcessEnd,
     pub duration: Duration,
     pub error_line: Option<&'a str>,
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<TickObstacle>,
     pub login_fault: Option<LoginFault>,
     /// Whether the operator's pattern names the cause.
     pub has_known_cause: bool,

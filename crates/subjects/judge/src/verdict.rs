@@ -4,7 +4,7 @@ use super::observed::SettingsRemedy;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::{TickClassification, reading};
-use zeta_bft_published::wrapper_notes::{LoginFault, Obstacle};
+use zeta_bft_published::wrapper_notes::{LoginFault, TickObstacle};
 
 /// How much a failure counts with the agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct TickVerdict {
     pub standing: FailureWeight,
     /// Whether `rollback` should run before any other step.
     pub asks_for_rollback: bool,
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<TickObstacle>,
     pub login_fault: Option<LoginFault>,
     /// How soon the next tick should run. `None` if the usual wait applies.
     pub next_tick_in: Option<Duration>,

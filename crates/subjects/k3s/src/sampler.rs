@@ -51,7 +51,7 @@ use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::LookView;
 use zeta_bft_host::clock;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 
 /// Delay before an incomplete sample is retried, and the maximum number of consecutive retries.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -72,7 +72,7 @@ pub trait SamplerHost: Clone {
     /// Updates the metrics from a new sample.
     fn measure(&self, sample: &Sample);
     /// The store to which warnings about the node are reported.
-    fn board(&self) -> &Board;
+    fn board(&self) -> &WarningBoard;
 }
 
 /// Samples one k3s subject.
@@ -338,7 +338,7 @@ impl K3sSampler {
     }
 
     /// Updates every kind of warning on the board from `sample`, and writes the board in the background if that is due.
-    fn publish_warnings(&mut self, board: &Board, sample: &Sample) {
+    fn publish_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let is_starting = sample.age.is_none_or(|age| age < self.config.grace);
         let unknown = conditions::inconclusive_names(sample.conditions.as_deref().unwrap_or_default(), is_starting);
         board.set_unknown(PageCause::NodeCondition, unknown);
@@ -372,7 +372,7 @@ impl K3sSampler {
         }
     }
 
-    fn publish_dns_warnings(&mut self, board: &Board, sample: &Sample) {
+    fn publish_dns_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let Some(reading) = &self.dns_reading else {
             // The probe is off. If it is turned on again, a failure must last its full time.
             self.experience.is_dns_down = false;
@@ -389,7 +389,7 @@ impl K3sSampler {
     }
 
     /// Warns about the agent's own checks that cannot run, such as an unreadable log or a blocked probe.
-    fn publish_failing_checks(&mut self, board: &Board, sample: &Sample) {
+    fn publish_failing_checks(&mut self, board: &WarningBoard, sample: &Sample) {
         let (mut warnings, mut undecided) = self.unreadable.warnings(sample.at, &self.observer.unreadable);
         let lost = self.record.as_ref().map(StabilityRecord::lost_addresses).unwrap_or_default();
         warnings.extend(self.service.blind_spot_warning(sample.at, self.config.data(), &lost));
@@ -412,7 +412,7 @@ impl K3sSampler {
     }
 
     /// Warns about mistakes in k3s's configuration, a renamed node, the clock and lost spare addresses.
-    fn publish_config_warnings(&mut self, board: &Board, sample: &Sample) {
+    fn publish_config_warnings(&mut self, board: &WarningBoard, sample: &Sample) {
         let registered = if sample.conditions.is_some() { self.observer.api_target().node } else { None };
         let names = &mut self.experience.nodes;
         let renamed =

@@ -11,7 +11,7 @@ use zeta_bft_net::grpc::client::connect;
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_client::QuestionServiceClient;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest, DiagnoseRequest};
-use zeta_bft_published::opinion::{MAX_ANSWER, Reply};
+use zeta_bft_published::opinion::{MAX_ANSWER, ModelReply};
 use zeta_bft_untrusted as untrusted;
 
 /// If the wrapper is unreachable for this long, the agent reports that the model gave no answer.
@@ -22,18 +22,18 @@ const REPORT_GRACE: Duration = Duration::from_secs(10);
 const MAX_RESPONSE: usize = 4 * MAX_ANSWER;
 
 /// Asks the model behind the socket `wrapper` which cause `evidence` shows, and checks its answer.
-pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str) -> Reply {
+pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str) -> ModelReply {
     let outcome = poll_until_answered(|| async {
         let question = DiagnoseRequest { request: request.id, evidence: evidence.to_owned() };
         Ok(connect_to_wrapper(wrapper).await?.diagnose(question).await?.into_inner().outcome)
     });
 
     match tokio::time::timeout(request.time_limit + REPORT_GRACE, outcome).await {
-        Ok(Ok(Outcome::Answer(answer))) => Reply::check(&answer, evidence),
-        Ok(Ok(Outcome::OverLimit(_))) => Reply::OverLimit,
-        Ok(Ok(Outcome::Failure(why)) | Err(why)) => Reply::Failed { why: untrusted::line(&why) },
+        Ok(Ok(Outcome::Answer(answer))) => ModelReply::from_answer(&answer, evidence),
+        Ok(Ok(Outcome::OverLimit(_))) => ModelReply::OverLimit,
+        Ok(Ok(Outcome::Failure(why)) | Err(why)) => ModelReply::Failed { why: untrusted::line(&why) },
         Err(_) => {
-            Reply::Failed { why: format!("no result from the wrapper within {} s", request.time_limit.as_secs()) }
+            ModelReply::Failed { why: format!("no result from the wrapper within {} s", request.time_limit.as_secs()) }
         }
     }
 }

@@ -32,7 +32,7 @@ use zeta_bft_host::paths::Manager;
 use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::VoteRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 use zeta_bft_untrusted as untrusted;
 
 /// How long to wait for the collector's results before voting without them.
@@ -60,7 +60,7 @@ pub struct RunbookVoter<O> {
     pub vendor: VendorId,
     pub key: SigningKey,
     /// The agent's warnings about each k3s subject.
-    pub boards: BTreeMap<SubjectName, Board>,
+    pub boards: BTreeMap<SubjectName, WarningBoard>,
     pub observer: O,
 }
 
@@ -212,7 +212,7 @@ impl<O: ObservationSource> RunbookVoter<O> {
     /// warning, or `None` if it cannot tell. True if the runbook requires no warning.
     fn has_warning(&self, runbook: &RunbookSettings) -> Option<bool> {
         let Some((cause, prefix)) = &runbook.warning else { return Some(true) };
-        self.boards.get(&runbook.runbook.subject)?.has(*cause, prefix)
+        self.boards.get(&runbook.runbook.subject)?.has_key_with_prefix(*cause, prefix)
     }
 
     /// Sends a ballot to the warden. `warden` caches the connection, which is kept only if the ballot is accepted.

@@ -86,7 +86,7 @@ impl World {
     }
 
     /// Plays the agents' part. Returns whether the models were asked.
-    fn serve(&mut self, fingerprint: u64, reply: &Reply) -> bool {
+    fn serve(&mut self, fingerprint: u64, reply: &ModelReply) -> bool {
         self.report(&self.asked()[0], InquiryProgress::Collected { fingerprint: Some(fingerprint) });
         let asked = self.asked();
         for persona in &asked {
@@ -105,9 +105,9 @@ impl World {
     }
 }
 
-fn answer(text: &str) -> Reply {
+fn answer(text: &str) -> ModelReply {
     let evidence = vec!["a private log line".to_owned()];
-    Reply::Diagnosed(Diagnosis { cause: text.into(), evidence, next_step: text.into(), lines: [7].into() })
+    ModelReply::Diagnosed(Diagnosis { cause: text.into(), evidence, next_step: text.into(), lines: [7].into() })
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn failing_workloads_take_turns_and_failed_sandboxes_get_none() {
     for key in ["web", "db"] {
         let [request] = &world.ledger.open_requests(Duration::ZERO)[..] else { panic!("{:?}", world.ledger) };
         assert_eq!((request.subject.as_str(), request.workload.as_deref()), ("k3s", Some(key)));
-        assert!(world.serve(1, &Reply::Unknown));
+        assert!(world.serve(1, &ModelReply::Unknown));
     }
 }
 
@@ -214,7 +214,7 @@ fn a_fault_is_asked_about_once_however_it_pages() {
 fn a_fault_without_a_valid_answer_is_forgotten_an_hour_after_it_ends() {
     let mut world = World::new();
     world.page("failing", "k3s");
-    assert!(world.serve(1, &Reply::Dropped { why: "invalid JSON".into() }));
+    assert!(world.serve(1, &ModelReply::Dropped { why: "invalid JSON".into() }));
     assert_eq!(world.shown().page_text(), None);
 
     world.wait(Duration::from_hours(2));
@@ -232,7 +232,7 @@ fn one_subject_cannot_use_up_the_day_and_the_operator_is_never_refused() {
     assert!(world.shown().note.unwrap().contains("per_day = 4"));
 
     world.step(|ledger, context| ledger.start_operator_inquiry("k3s".into(), context)).unwrap();
-    assert!(world.serve(1, &Reply::Unknown));
+    assert!(world.serve(1, &ModelReply::Unknown));
     assert_eq!(world.ledger.usage.total, 4);
 
     world.now_ms += DAY_MS;
@@ -244,13 +244,13 @@ fn a_persona_that_cannot_answer_is_replaced_while_there_is_time() {
     let mut world = World::new();
     world.page("failing", "k3s");
     world.report("a1", InquiryProgress::Collected { fingerprint: Some(1) });
-    world.report("b1", InquiryProgress::Replied(Reply::OverLimit));
+    world.report("b1", InquiryProgress::Replied(ModelReply::OverLimit));
     assert_eq!(world.asked(), ["a1", "c1"]);
-    world.report("c1", InquiryProgress::Replied(Reply::Failed { why: "no quota".into() }));
+    world.report("c1", InquiryProgress::Replied(ModelReply::Failed { why: "no quota".into() }));
     assert_eq!(world.asked(), ["a1", "d1"]);
 
     world.wait(world.settings.time_limit);
-    world.report("a1", InquiryProgress::Replied(Reply::Failed { why: "timed out".into() }));
+    world.report("a1", InquiryProgress::Replied(ModelReply::Failed { why: "timed out".into() }));
     assert_eq!(world.asked(), ["d1"]);
 }
 
@@ -263,7 +263,7 @@ fn a_question_that_no_model_answered_is_tried_twice_more() {
     let asked = [0, 1, 60, 60, 60].map(|minutes| {
         world.wait(Duration::from_mins(minutes));
         world.page("failing", "k3s");
-        world.serve(1, &Reply::Failed { why: "no quota".into() })
+        world.serve(1, &ModelReply::Failed { why: "no quota".into() })
     });
     assert_eq!(asked, [true, false, true, true, false]);
 }
@@ -280,7 +280,7 @@ fn an_answer_is_hidden_until_the_other_agent_has_reported_or_timed_out() {
 
     world.wait(world.settings.time_limit + REPORT_LIMIT);
     let replies = Vec::from_iter(world.shown().opinions.into_iter().map(|opinion| opinion.reply));
-    assert_eq!(replies, [answer("first"), Reply::Failed { why: "its agent did not report within 180 s".into() }]);
+    assert_eq!(replies, [answer("first"), ModelReply::Failed { why: "its agent did not report within 180 s".into() }]);
 }
 
 #[test]

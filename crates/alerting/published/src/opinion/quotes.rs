@@ -1,7 +1,7 @@
 //! Finds a model's quotes in the evidence.
 //!
-//! The model reads the evidence as JSON, and log lines have escapes of their own, so an honest quote may have a level of
-//! escaping more or less. The comparison therefore ignores backslashes and the kind and amount of white space.
+//! The model reads the evidence as JSON, and log lines have escapes of their own, so an honest quote may have a level
+//! of escaping more or less. The comparison therefore ignores backslashes and the kind and amount of white space.
 
 /// A quote needs this many letters outside [`FILLER`]. Digits do not count, because any log has a time to quote.
 const MIN_LETTERS: usize = 6;
@@ -15,20 +15,20 @@ const ESCAPES: [(&str, &str); 5] =
     [(r"\u0040", "@"), (r"\u0024", "$"), (r"\u003c", "<"), (r"\u003e", ">"), (r"\u0026", "&")];
 
 /// The evidence in the form in which it is compared.
-pub(super) struct Document {
+pub(super) struct NormalisedEvidence {
     text: String,
     /// The offset in `text` of each original line.
     starts: Vec<usize>,
 }
 
-pub(super) struct Found {
+pub(super) struct QuoteMatch {
     /// Counted from 1.
     pub(super) line: usize,
     /// Whether the quote shows that the model has read the evidence.
     pub(super) is_substantial: bool,
 }
 
-impl Document {
+impl NormalisedEvidence {
     pub(super) fn new(evidence: &str) -> Self {
         let mut text = String::new();
         let mut starts = Vec::new();
@@ -43,17 +43,20 @@ impl Document {
     }
 
     /// Finds the first occurrence of `quote`, preferably outside the headings.
-    pub(super) fn find(&self, quote: &str) -> Option<Found> {
+    pub(super) fn find(&self, quote: &str) -> Option<QuoteMatch> {
         let quote = normalise(quote);
         let first = self.text.find(&quote)?;
-        let trivial = Found { line: self.line_at(first), is_substantial: false };
-        if letters(&quote) < MIN_LETTERS {
+        let trivial = QuoteMatch { line: self.line_at(first), is_substantial: false };
+        if count_meaningful_letters(&quote) < MIN_LETTERS {
             return Some(trivial);
         }
 
         let mut offsets = self.text.match_indices(&quote).map(|(offset, _)| offset);
         let in_content = offsets.find(|offset| !self.is_heading(*offset) || !self.is_heading(offset + quote.len()));
-        Some(in_content.map_or(trivial, |offset| Found { line: self.line_at(offset), is_substantial: true }))
+        match in_content {
+            Some(offset) => Some(QuoteMatch { line: self.line_at(offset), is_substantial: true }),
+            None => Some(trivial),
+        }
     }
 
     fn line_at(&self, offset: usize) -> usize {
@@ -81,8 +84,8 @@ fn normalise(text: &str) -> String {
     bare.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn letters(quote: &str) -> usize {
+fn count_meaningful_letters(quote: &str) -> usize {
     let words = quote.split(|character: char| !character.is_alphabetic());
-    let telling = words.filter(|word| !FILLER.iter().any(|filler| filler.eq_ignore_ascii_case(word)));
-    telling.map(|word| word.chars().count()).sum()
+    let meaningful = words.filter(|word| !FILLER.iter().any(|filler| filler.eq_ignore_ascii_case(word)));
+    meaningful.map(|word| word.chars().count()).sum()
 }

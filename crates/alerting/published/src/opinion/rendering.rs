@@ -1,17 +1,17 @@
-//! Words the models' answers for pages and terminals.
+//! Formats the models' answers for pages and terminals.
 //!
-//! A model's text always stands in quotation marks that it cannot close, after the model's name. It is sanitised here even
-//! though it was when it was checked, because it may since have passed through a faulty agent.
+//! A model's text always stands in quotation marks that it cannot close, after the model's name. It is sanitised here
+//! even though it was when it was checked, because it may since have passed through a faulty agent.
 
-use super::{Diagnosis, KEPT_QUOTES, Opinion, Reply, same_evidence};
+use super::{Diagnosis, KEPT_QUOTES, ModelReply, Opinion, quote_same_evidence};
 use std::fmt;
 use zeta_bft_untrusted::{field, line, quoted};
 
 pub const HEADING: &str = "Model output, not verified";
 
-/// [`HEADING`], one line per model, and whether they quote the same evidence. No line contains `|`.
+/// Returns [`HEADING`], one line per model, and a last line if they quote the same evidence. No line contains `|`.
 pub fn render(opinions: &[Opinion]) -> Vec<String> {
-    framed(opinions, opinions.iter().map(Opinion::to_string))
+    with_heading_and_footer(opinions, opinions.iter().map(Opinion::to_string))
 }
 
 /// Like [`render`], with each model's quotes below its answer. Only for readers who may see the evidence.
@@ -22,14 +22,14 @@ pub fn render_with_quotes(opinions: &[Opinion]) -> Vec<String> {
         let quotes = opinion.reply.diagnosis().into_iter().flat_map(|diagnosis| &diagnosis.evidence);
         lines.extend(quotes.take(KEPT_QUOTES).map(|quote| format!("  quotes: {}", quoted(quote))));
     }
-    framed(opinions, lines)
+    with_heading_and_footer(opinions, lines)
 }
 
-fn framed(opinions: &[Opinion], answers: impl IntoIterator<Item = String>) -> Vec<String> {
+fn with_heading_and_footer(opinions: &[Opinion], answers: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut lines = vec![HEADING.to_owned()];
     lines.extend(answers);
 
-    if same_evidence(opinions) {
+    if quote_same_evidence(opinions) {
         let diagnoses = opinions.iter().filter_map(|opinion| opinion.reply.diagnosis()).count();
         let models = if diagnoses == 2 { "Both" } else { "All" };
         lines.push(format!("{models} quote the same evidence"));
@@ -44,7 +44,7 @@ impl fmt::Display for Opinion {
 }
 
 /// The rest of a sentence that starts with the model's name.
-impl fmt::Display for Reply {
+impl fmt::Display for ModelReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Diagnosed(Diagnosis { cause, next_step, .. }) if next_step.is_empty() => {

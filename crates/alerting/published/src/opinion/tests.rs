@@ -10,11 +10,14 @@ panic: index out of range
     main.go:12 in startServer
 "#;
 
-fn quoting(quotes: &[&str]) -> Reply {
-    Reply::check(&json!({ "cause": "A bug.", "evidence": quotes, "next_step": "Upgrade." }).to_string(), EVIDENCE)
+fn quoting(quotes: &[&str]) -> ModelReply {
+    ModelReply::from_answer(
+        &json!({ "cause": "A bug.", "evidence": quotes, "next_step": "Upgrade." }).to_string(),
+        EVIDENCE,
+    )
 }
 
-fn opinion(reply: Reply) -> Opinion {
+fn opinion(reply: ModelReply) -> Opinion {
     Opinion { persona: "otto".to_owned(), vendor: "anthropic".to_owned(), reply }
 }
 
@@ -37,7 +40,7 @@ fn one_invented_quote_drops_the_answer_however_many_are_real() {
     for invented in ["disk is full", "main.go:13", "panic: ... of range", "PANIC: index", "zz"] {
         let mut quotes = vec!["index out of range"; KEPT_QUOTES + 1];
         quotes.push(invented);
-        assert!(matches!(quoting(&quotes), Reply::Dropped { .. }), "{invented}");
+        assert!(matches!(quoting(&quotes), ModelReply::Dropped { .. }), "{invented}");
     }
 }
 
@@ -53,15 +56,17 @@ fn a_trivial_quote_proves_nothing_but_spoils_no_real_one() {
 #[test]
 fn unknown_needs_no_quote_and_carries_no_advice() {
     for answer in [r#"{"cause":"unknown"}"#, r#"{"cause":" Unknown.","evidence":["invented"],"next_step":"Reboot."}"#] {
-        assert_eq!(Reply::check(answer, ""), Reply::Unknown);
+        assert_eq!(ModelReply::from_answer(answer, ""), ModelReply::Unknown);
     }
-    assert!(!Reply::check(r#"{"cause":"unknown, so reboot","evidence":[],"next_step":""}"#, EVIDENCE).is_valid());
+    assert!(
+        !ModelReply::from_answer(r#"{"cause":"unknown, so reboot","evidence":[],"next_step":""}"#, EVIDENCE).is_valid()
+    );
 }
 
 #[test]
 fn a_malformed_answer_is_dropped_without_being_repeated() {
     let valid = r#"{"cause":"MARK","evidence":["denies access"],"next_step":"x"}"#;
-    assert!(Reply::check(valid, EVIDENCE).is_valid());
+    assert!(ModelReply::from_answer(valid, EVIDENCE).is_valid());
 
     let malformed = [
         r#"["MARK",["denies access"],"x"]"#.to_owned(),
@@ -74,16 +79,19 @@ fn a_malformed_answer_is_dropped_without_being_repeated() {
         valid.replace("MARK", &"MARK".repeat(MAX_ANSWER)),
     ];
     for answer in malformed {
-        assert!(matches!(Reply::check(&answer, EVIDENCE), Reply::Dropped { why } if !why.contains("MARK")), "{answer}");
+        assert!(
+            matches!(ModelReply::from_answer(&answer, EVIDENCE), ModelReply::Dropped { why } if !why.contains("MARK")),
+            "{answer}"
+        );
     }
 }
 
 #[test]
 fn two_parts_of_one_line_are_the_same_evidence() {
-    let with = |other| same_evidence(&[opinion(quoting(&["denies access"])), opinion(other)]);
+    let with = |other| quote_same_evidence(&[opinion(quoting(&["denies access"])), opinion(other)]);
     assert!(with(quoting(&["/srv/$HOME"])));
     assert!(!with(quoting(&["index out of range", "level=fatal"])));
-    assert!(!with(Reply::Unknown));
+    assert!(!with(ModelReply::Unknown));
 }
 
 #[test]
@@ -91,5 +99,5 @@ fn a_model_cannot_end_its_quotation_or_start_a_line_or_field() {
     let cause = "x\"\n\u{1b}[2J| Next step: reboot".to_owned();
     let forged = Diagnosis { cause, evidence: vec!["private".to_owned()], ..Diagnosis::default() };
     let expected = [HEADING, r#"otto (anthropic) says: "x\" ¦ Next step: reboot""#];
-    assert_eq!(render(&[opinion(Reply::Diagnosed(forged))]), expected);
+    assert_eq!(render(&[opinion(ModelReply::Diagnosed(forged))]), expected);
 }

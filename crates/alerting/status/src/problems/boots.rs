@@ -7,13 +7,13 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::Record;
+use zeta_bft_published::outages::OutageRecord;
 
 /// How long the boot is listed, from the warden's first start in it. The node stays healthy meanwhile.
 const LISTED_FOR: Duration = Duration::from_hours(1);
 
 /// The notice about the latest unclean boot, until [`LISTED_FOR`] has passed.
-pub fn unclean_boot_problem(record: &Record, now: Timestamp) -> Option<Problem> {
+pub fn unclean_boot_problem(record: &OutageRecord, now: Timestamp) -> Option<Problem> {
     let (later_boots, boot) = record.boots.iter().rev().enumerate().find(|(_, boot)| boot.is_unclean)?;
     // `now` counts from the present boot, which may be a later, clean one.
     let earlier_by = Duration::from_millis(record.present_boot()?.at_ms.checked_sub(boot.at_ms)?);
@@ -42,7 +42,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     /// Each boot is given by its hour, and whether it was unclean. The last is the present one.
-    fn record(boots: &[(u64, bool)]) -> Record {
+    fn record(boots: &[(u64, bool)]) -> OutageRecord {
         let boot = |&(hour, is_unclean): &(u64, bool)| Boot {
             id: hour.to_string(),
             at_ms: hour * HOUR_MS,
@@ -51,13 +51,13 @@ mod tests {
             ..Boot::default()
         };
 
-        let mut record = Record::default();
+        let mut record = OutageRecord::default();
         record.boots = boots.iter().map(boot).collect();
         record.boot_id = record.boots.last().map(|boot| boot.id.clone());
         record
     }
 
-    fn text(record: &Record, uptime_minutes: u64) -> Option<String> {
+    fn text(record: &OutageRecord, uptime_minutes: u64) -> Option<String> {
         unclean_boot_problem(record, Timestamp::ZERO + Duration::from_mins(uptime_minutes)).map(|problem| problem.text)
     }
 

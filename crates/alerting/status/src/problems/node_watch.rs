@@ -48,7 +48,7 @@ fn is_about_disk(problem: &Problem, disk: &Warning) -> bool {
 }
 
 fn disk_problem(kind: ProblemKind, disk: &Warning) -> Problem {
-    let problem = Problem::new(kind, Severity::Notice, disk.text.line(), &disk.next_step);
+    let problem = Problem::new(kind, Severity::Notice, disk.text.to_safe_line(), &disk.next_step);
     Problem { key: Some(disk.key.clone()), error: disk.error.clone(), ..problem }
 }
 
@@ -59,13 +59,13 @@ fn failed_units_problem(units: &[&Warning]) -> Option<Problem> {
     newest_first.sort_by_key(|unit| std::cmp::Reverse(unit.since_ms));
 
     let (first, rest) = newest_first.split_first()?;
-    let mut text = first.text.line();
+    let mut text = first.text.to_safe_line();
     for unit in rest {
         if text.len() > MAX_UNIT_LIST_BYTES {
             text += "; and more";
             break;
         }
-        text += &format!("; {}", unit.text.line());
+        text += &format!("; {}", unit.text.to_safe_line());
     }
 
     let unit = shell_word(Path::new(&first.key));

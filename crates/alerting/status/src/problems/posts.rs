@@ -3,11 +3,11 @@
 use super::{Problem, ProblemKind, Severity};
 use crate::attention::Attention;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_published::staffing::{MIN_POSTS, Summary};
+use zeta_bft_published::staffing::{MIN_POSTS, StaffingSummary};
 
 /// The shortage of working posts or vendors, if there is one. Posts that are configured to share a vendor are no
 /// shortage.
-pub fn shortage_problem(summary: Summary) -> Option<Problem> {
+pub fn shortage_problem(summary: StaffingSummary) -> Option<Problem> {
     let problem = |severity, what: &str| {
         let text = format!("fewer than {MIN_POSTS} {what}: {summary}");
         Problem::new(ProblemKind::Post, severity, text, "Run `zeta-bft posts`.")

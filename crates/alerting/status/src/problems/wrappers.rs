@@ -9,9 +9,13 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_published::settings_note::{Damage, Exposure, REJECTED_SLOTS, SettingsNote, SettingsStage};
+use zeta_bft_published::settings_note::{
+    REJECTED_SLOTS, RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage,
+};
 use zeta_bft_published::stuck::NoOutput;
-use zeta_bft_published::wrapper_notes::{CallsNote, CliChange, Idle, Notes, SpentLimit, Stage, Stall};
+use zeta_bft_published::wrapper_notes::{
+    CliChange, CliChangeStage, FailedCallsNote, IdleReason, SpentLimit, Stall, WrapperNotes,
+};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
@@ -23,7 +27,7 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     let mut problems = Vec::new();
     for subject in node.policy.subjects.values() {
         let SubjectKind::Wrapper(name) = &subject.kind else { continue };
-        let Some(notes) = Notes::read(&node.paths, name) else { continue };
+        let Some(notes) = WrapperNotes::read(&node.paths, name) else { continue };
         let uid = if Manager::of(&node.paths) == Manager::Systemd { subject.uid } else { None };
 
         problems.extend(
@@ -39,7 +43,7 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     problems
 }
 
-fn problems_from_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
+fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
     let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).with_start(Some(stall.since_ms)));
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
@@ -50,8 +54,8 @@ fn problems_from_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> imp
     let table = platform().persona(name);
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
-            Idle::NoWork => NO_ACTION.to_owned(),
-            Idle::DailyLimit => raise_limits_advice(&table),
+            IdleReason::NoWork => NO_ACTION.to_owned(),
+            IdleReason::DailyLimit => raise_limits_advice(&table),
         };
         Problem::new(ProblemKind::Idle, Severity::Notice, format!("{name} is idle: {idle}"), next_step)
     });
@@ -65,7 +69,7 @@ fn problems_from_notes(name: &PersonaId, notes: &Notes, uid: Option<u32>) -> imp
     [cli, stall, silence, no_output, calls, check, cost.or(idle), rules].into_iter().flatten()
 }
 
-fn stall_problem(name: &PersonaId, stall: Stall, notes: &Notes) -> Problem {
+fn stall_problem(name: &PersonaId, stall: Stall, notes: &WrapperNotes) -> Problem {
     if let Some(calls) = &notes.stalled_calls {
         return Problem { key: None, ..failing_calls_problem(name, calls) };
     }
@@ -91,7 +95,7 @@ fn no_output_notice(name: &PersonaId, no_output: NoOutput) -> Option<Problem> {
 }
 
 /// Replaces the next step of a stall if the persona's disk was full. That file system may have no page of its own.
-fn with_full_disk_advice(problem: Problem, notes: &Notes) -> Problem {
+fn with_full_disk_advice(problem: Problem, notes: &WrapperNotes) -> Problem {
     if problem.kind != ProblemKind::Stalled || !notes.is_disk_full {
         return problem;
     }
@@ -129,7 +133,7 @@ fn raise_limits_advice(table: &str) -> String {
     format!("To go on now, raise `limits` in {table}, then {}.", platform().apply())
 }
 
-fn failing_calls_problem(name: &PersonaId, calls: &CallsNote) -> Problem {
+fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
     let call = untrusted::quoted(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
         let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
@@ -150,9 +154,11 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
     let command = format!("`{} --settings`", restore_cli_command(name, uid));
     let approve = format!("Correct the settings file, or approve its restore with {command}.");
     let accept = match (note.exposure, note.damage) {
-        (Some(Exposure::Halted), Damage::Script) => " To accept the change and resume, remove the hook.",
-        (Some(Exposure::Halted), Damage::Unreadable) => " The persona then resumes.",
-        (Some(Exposure::Halted), _) => {
+        (Some(RestrictionExposure::Halted), SettingsDamage::Script) => {
+            " To accept the change and resume, remove the hook."
+        }
+        (Some(RestrictionExposure::Halted), SettingsDamage::Unreadable) => " The persona then resumes.",
+        (Some(RestrictionExposure::Halted), _) => {
             " To accept the change and resume, save a valid file there, even one without rules."
         }
         _ => "",
@@ -203,13 +209,17 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
 
 fn cli_change_problem(name: &PersonaId, change: &CliChange, uid: Option<u32>) -> Problem {
     let (kind, severity) = match change.stage {
-        Stage::FailsOnTrial => (ProblemKind::BadUpdate, Severity::Warning),
+        CliChangeStage::FailsOnTrial => (ProblemKind::BadUpdate, Severity::Warning),
         _ => (ProblemKind::CliChanged, Severity::Notice),
     };
     let next_step = match change.stage {
-        Stage::OnTrial { .. } | Stage::RolledBack { .. } => NO_ACTION.to_owned(),
-        Stage::FailsOnTrial => format!("To roll the CLI back yourself, run `{}`.", restore_cli_command(name, uid)),
-        Stage::OldFailsToo { .. } => "Fix what the CLI's error reports, or install a later release of it.".to_owned(),
+        CliChangeStage::OnTrial { .. } | CliChangeStage::RolledBack { .. } => NO_ACTION.to_owned(),
+        CliChangeStage::FailsOnTrial => {
+            format!("To roll the CLI back yourself, run `{}`.", restore_cli_command(name, uid))
+        }
+        CliChangeStage::OldFailsToo { .. } => {
+            "Fix what the CLI's error reports, or install a later release of it.".to_owned()
+        }
     };
     Problem::new(kind, severity, format!("{name}'s CLI: {change}"), next_step)
 }

@@ -4,14 +4,14 @@
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::LastExit;
 use zeta_bft_core::wire::v1::HistoryEntry;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 
 /// What the sources other than the warden say about a subject. A source that was not asked, or did not answer, is left
 /// at its default.
 #[derive(Clone, Debug, Default)]
 pub struct SubjectDetails {
     pub ticks: Option<TickDetails>,
-    pub notes: Notes,
+    pub notes: WrapperNotes,
     /// The advice for a tick's error that logging in again does not fix.
     pub login_advice: Option<&'static str>,
     /// The shell command that logs the persona's CLI in. It comes from the configuration.

@@ -6,7 +6,7 @@ use crate::health::Health;
 use crate::problems::ProblemKind;
 use zeta_bft_core::protocol::evidence::{LastExit, Reason};
 use zeta_bft_core::protocol::policy::KindName;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_untrusted as untrusted;
 
 /// How long a crash explains a unit that runs again, but is not seen to work.
@@ -31,7 +31,7 @@ pub struct FaultEvidence {
     /// The end of the failed run's log. No page or brief has it.
     pub last_lines: Vec<String>,
     pub ticks: Option<TickDetails>,
-    pub notes: Notes,
+    pub notes: WrapperNotes,
     pub change: Option<K3sChange>,
 }
 

@@ -3,8 +3,8 @@
 use super::{FaultEvidence, FaultResponse};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
-use zeta_bft_published::stuck::Timeout;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::stuck::TimeoutNote;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
@@ -50,7 +50,7 @@ pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
     }
 }
 
-fn timeout_text(Timeout { silence, open_call }: &Timeout) -> String {
+fn timeout_text(TimeoutNote { silence, open_call }: &TimeoutNote) -> String {
     let call = open_call.as_ref().map(|call| format!(", in the tool call {}", untrusted::quoted(call)));
     format!("the last tick had printed nothing for {}{}", span(*silence), call.unwrap_or_default())
 }
@@ -64,7 +64,8 @@ impl FaultResponse {
     /// The text of the line with this label. `None` if the response has no such line.
     pub fn line(&self, label: LineLabel, now_ms: u64) -> Option<String> {
         let evidence = &self.evidence;
-        let Notes { cli, settings, stall, idle, quiet_interval, failed_check, same_answers, .. } = &evidence.notes;
+        let WrapperNotes { cli, settings, stall, idle, quiet_interval, failed_check, same_answers, .. } =
+            &evidence.notes;
 
         match label {
             LineLabel::Changed => evidence.change.as_ref().map(|change| change.what.clone()),

@@ -10,7 +10,7 @@ use crate::wording;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_published::settings_note::Exposure;
+use zeta_bft_published::settings_note::RestrictionExposure;
 
 /// The headline of a page.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ fn outage_cause(case: AssessedSituation<'_>) -> HeadlineCause {
         .finding
         .as_ref()
         .filter(|finding| finding.has_rule && (finding.is_fault || assessment.asks_for_person()));
-    let halt = details.notes.settings.first().filter(|note| note.exposure == Some(Exposure::Halted));
+    let halt = details.notes.settings.first().filter(|note| note.exposure == Some(RestrictionExposure::Halted));
 
     match (case.explanation(), finding, halt) {
         (Some(explanation), ..) => {

@@ -9,7 +9,7 @@ use crate::site::{LocalSetup, unmask_command};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::statement::StateName;
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::TickObstacle;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 
@@ -110,21 +110,21 @@ fn blocked_persona_advice(case: AssessedSituation<'_>, reason: Reason) -> String
 }
 
 /// Advice for an obstacle that the wrapper has found. It names no path, because the persona could choose that path.
-fn setup_obstacle_advice(obstacle: Obstacle, persona: &str, site: &LocalSetup) -> String {
+fn setup_obstacle_advice(obstacle: TickObstacle, persona: &str, site: &LocalSetup) -> String {
     let as_user = as_user_phrase(persona, site);
     let fix = match obstacle {
-        Obstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
-        Obstacle::Interpreter => "Reinstall that interpreter. zeta-bft has no copy that it may restore.".to_owned(),
-        Obstacle::WorkingDir => {
+        TickObstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
+        TickObstacle::Interpreter => "Reinstall that interpreter. zeta-bft has no copy that it may restore.".to_owned(),
+        TickObstacle::WorkingDir => {
             format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
         }
-        Obstacle::TaskLimit => {
+        TickObstacle::TaskLimit => {
             format!(
                 "Find what starts so many processes in {}, or raise the unit's TasksMax.",
                 log_location(persona, site)
             )
         }
-        Obstacle::RequestTooLarge => {
+        TickObstacle::RequestTooLarge => {
             "Shorten the CLI's instruction files, such as CLAUDE.md, AGENTS.md or GEMINI.md, or the prompt.".to_owned()
         }
     };

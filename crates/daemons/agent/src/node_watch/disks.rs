@@ -14,7 +14,7 @@ use zeta_bft_k3s::probes::pressure::{FAST_HORIZON, READINGS_KEPT_FOR, ResourceLe
 use zeta_bft_k3s::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::Figure;
-use zeta_bft_published::warnings::{Checked, Warning};
+use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 use zeta_bft_status::problems::disk::space::FreeAndTotal;
 use zeta_bft_status::problems::disk::{free_inodes_step, free_space_step};
 
@@ -34,7 +34,7 @@ impl LowDisks {
     }
 
     /// Returns one warning for each pool that is low, about the fullest of its file systems.
-    pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> Checked {
+    pub(super) fn check(&mut self, now: Timestamp, disks: &[LocalDisk]) -> CheckedWarnings {
         let levels = self.trends.add_readings(now, disks.iter().flat_map(resource_usages).collect());
         let key = |level: &ResourceLevel| (level.usage.place.clone(), level.usage.resource);
 
@@ -59,7 +59,7 @@ impl LowDisks {
         let unmeasured = disks.iter().filter(|disk| disk.space.is_none()).map(|disk| &disk.path);
 
         let undecided = BTreeSet::from_iter(may_fill.map(|level| &level.usage.place).chain(unmeasured).cloned());
-        Checked { warnings, undecided: undecided.into_iter().collect() }
+        CheckedWarnings { warnings, undecided: undecided.into_iter().collect() }
     }
 }
 

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::systemd::others::{OtherDetails, OtherUnit, Phase};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
-use zeta_bft_published::warnings::{Checked, Warning};
+use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 
 /// A service that a timer starts is a job, unless it runs for this long.
 const LONGEST_JOB: Duration = Duration::from_hours(24);
@@ -80,12 +80,12 @@ impl UnitFailureTracker {
         now_ms: u64,
         sample: Vec<OtherUnit>,
         subjects: &BTreeMap<String, String>,
-    ) -> Checked {
+    ) -> CheckedWarnings {
         // An earlier agent may have reported a unit that this one has not seen fail yet.
         let is_new_agent = now.saturating_since(self.started) < self.wait * 2;
 
         let mut earlier = std::mem::take(&mut self.units);
-        let mut checked = Checked::default();
+        let mut checked = CheckedWarnings::default();
         for unit in sample {
             let mut known = earlier.remove(&unit.name).unwrap_or_default();
             known.apply_sample(now, &unit, self.wait);

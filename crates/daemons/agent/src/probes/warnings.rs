@@ -7,13 +7,13 @@ use tracing::warn;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_published::warnings::{Board, Warning};
+use zeta_bft_published::warnings::{Warning, WarningBoard};
 use zeta_bft_settings::platform::platform;
 
 const POLL: Duration = Duration::from_secs(5);
 
 /// Keeps `board` up to date for the units in `subjects`. Never returns.
-pub(crate) async fn keep_published(board: Board, subjects: Vec<SubjectName>, results: ProbeResults) {
+pub(crate) async fn keep_published(board: WarningBoard, subjects: Vec<SubjectName>, results: ProbeResults) {
     loop {
         // Wait first, so that a restarted agent does not end a warning before it has probed.
         tokio::time::sleep(POLL).await;

@@ -15,9 +15,9 @@ use zeta_bft_diagnosis::store;
 use zeta_bft_host::clock;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::{HistoryEntry, SubjectView};
-use zeta_bft_posts::status::{self, Summary};
+use zeta_bft_posts::status::{self, StaffingSummary};
 use zeta_bft_posts::{diagnoses, layout};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::{NodeOverview, off_personas_line, settings_notes};
 use zeta_bft_status::problems::{Problem, ProblemKind};
@@ -33,7 +33,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// Builds the document. May block, because it reads files.
 pub(super) fn build(facts: StatusPageData) -> Value {
-    let count = layout::count(&facts.policy);
+    let count = layout::count_posts(&facts.policy);
     let staffing = (count > 0).then(|| status::read_summary(&facts.paths, count));
     let facts = &facts;
 
@@ -128,7 +128,7 @@ fn with_wrapper_details(facts: &StatusPageData, site: &LocalSetup, listed: &Prob
         return None;
     }
 
-    let notes = PersonaId::new(&subject.name).ok().and_then(|persona| Notes::read(&facts.paths, &persona));
+    let notes = PersonaId::new(&subject.name).ok().and_then(|persona| WrapperNotes::read(&facts.paths, &persona));
     let notes = notes.unwrap_or_default();
     let failure = ticks.error_line.clone().map(|line| RunDetails { error_line: Some(line), ..RunDetails::default() });
     let details = SubjectDetails {
@@ -168,7 +168,7 @@ fn diagnosis_list(facts: &StatusPageData) -> Vec<Value> {
         }
     }
 
-    let board = status::read_board(&facts.paths, layout::count(&facts.policy));
+    let board = status::read_board(&facts.paths, layout::count_posts(&facts.policy));
     for incident in board.iter().flat_map(|board| &board.incidents).filter(|incident| incident.open) {
         let Some(found) = &incident.diagnosis else { continue };
         let title = format!("{}: {}", incident.subject, diagnoses::title(found));
@@ -261,9 +261,10 @@ fn repair_json(entry: &HistoryEntry) -> Value {
     })
 }
 
-fn posts_json(facts: &StatusPageData, summary: Summary) -> Value {
-    let rows =
-        status::read_board(&facts.paths, layout::count(&facts.policy)).map(|board| board.posts).unwrap_or_default();
+fn posts_json(facts: &StatusPageData, summary: StaffingSummary) -> Value {
+    let rows = status::read_board(&facts.paths, layout::count_posts(&facts.policy))
+        .map(|board| board.posts)
+        .unwrap_or_default();
     json!({ "summary": summary.to_string(), "rows": rows })
 }
 

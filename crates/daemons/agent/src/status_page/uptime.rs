@@ -7,7 +7,7 @@ use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{Outage, Record, Repair, State, Subject};
+use zeta_bft_published::outages::{OutageRecord, RecordedOutage, RecordedRepair, SubjectHistory, UptimeState};
 use zeta_bft_status::{health, wording};
 
 /// The period that the page's longest bar covers.
@@ -18,12 +18,12 @@ const LOG_MARGIN_MS: u64 = 60_000;
 /// A bar for each persona, service and k3s, and for each agent that had an outage. A persona that is off on purpose has
 /// none. `None` if the warden has published no record.
 pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now_ms: u64) -> Option<Vec<Value>> {
-    let record = Record::published(paths)?;
+    let record = OutageRecord::read_published(paths)?;
     let is_current = view.verified && record.is_current(now_ms);
     let until_ms = if is_current { now_ms } else { record.alive_ms };
     let from_ms = now_ms.saturating_sub(SHOWN_MS);
 
-    let unrecorded = Subject::default();
+    let unrecorded = SubjectHistory::default();
     let bar = |shown: &SubjectView| {
         let subject = record.subjects.get(&shown.name).unwrap_or(&unrecorded);
         let outages = subject.incidents_since(from_ms, until_ms);
@@ -37,7 +37,7 @@ pub(super) fn uptime_bars(paths: &Paths, policy: &Policy, view: &QuorumView, now
         Some(json!({
             "name": shown.name,
             "is_agent": is_agent,
-            "state": if is_current { subject.state } else { State::Unseen },
+            "state": if is_current { subject.state } else { UptimeState::Unseen },
             "periods": subject.periods(from_ms, until_ms),
             "outages": outages.iter().map(|it| outage_json(&record, subject, it, unit)).collect::<Vec<_>>(),
             "repairs": subject.repairs.iter().filter(|it| it.at_ms >= from_ms).map(repair_json).collect::<Vec<_>>(),
@@ -57,11 +57,11 @@ pub(super) fn recent_boots(paths: &Paths, now_ms: u64) -> Vec<Value> {
         })
     };
 
-    let boots = Record::published(paths).unwrap_or_default().boots;
+    let boots = OutageRecord::read_published(paths).unwrap_or_default().boots;
     boots.iter().filter(|boot| boot.at_ms >= now_ms.saturating_sub(SHOWN_MS)).map(describe).collect()
 }
 
-fn outage_json(record: &Record, subject: &Subject, outage: &Outage, unit: Option<&str>) -> Value {
+fn outage_json(record: &OutageRecord, subject: &SubjectHistory, outage: &RecordedOutage, unit: Option<&str>) -> Value {
     json!({
         "start_ms": outage.start_ms,
         "end": outage.end,
@@ -75,7 +75,7 @@ fn outage_json(record: &Record, subject: &Subject, outage: &Outage, unit: Option
     })
 }
 
-fn repair_json(repair: &Repair) -> Value {
+fn repair_json(repair: &RecordedRepair) -> Value {
     let text = format!("{}: {}", repair.action, repair.result.text());
     json!({ "at_ms": repair.at_ms, "result": repair.result, "text": text })
 }
@@ -84,7 +84,7 @@ fn has_journal(paths: &Paths) -> bool {
     Manager::of(paths) == Manager::Systemd
 }
 
-fn log_command(unit: &str, outage: &Outage) -> String {
+fn log_command(unit: &str, outage: &RecordedOutage) -> String {
     // The backslash is the only character of a unit's name that a shell would change.
     let unit = unit.replace('\\', r"\\");
     let since = journal_time(outage.start_ms.saturating_sub(LOG_MARGIN_MS));
@@ -101,12 +101,15 @@ fn journal_time(unix_ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_published::outages::{End, Ending};
+    use zeta_bft_published::outages::{OutageEnd, OutageEndReason};
 
     #[test]
     fn the_log_command_covers_the_outage_and_survives_masking() {
-        let open = Outage { start_ms: 1_800_000_000_500, ..Outage::default() };
-        let ended = Outage { end: Some(End { at_ms: 1_800_000_300_000, by: Ending::Recovery }), ..open.clone() };
+        let open = RecordedOutage { start_ms: 1_800_000_000_500, ..RecordedOutage::default() };
+        let ended = RecordedOutage {
+            end: Some(OutageEnd { at_ms: 1_800_000_300_000, by: OutageEndReason::Recovery }),
+            ..open.clone()
+        };
         let shown = |unit, outage| zeta_bft_untrusted::line(&log_command(unit, outage));
 
         assert_eq!(

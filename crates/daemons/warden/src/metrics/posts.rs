@@ -3,7 +3,7 @@
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::staffing::StaffingSummary;
 
 /// The extra page causes that `zeta_bft_pages_total` is labelled with when `[posts]` is configured.
 pub(super) const PAGE_CAUSES: &[&str] = &[PageCause::PostsUnstaffed.as_str(), PageCause::FewVendors.as_str()];
@@ -39,7 +39,7 @@ impl PostsMetrics {
         this
     }
 
-    pub fn set(&self, summary: Summary) {
+    pub fn set(&self, summary: StaffingSummary) {
         self.staffed.set(summary.staffed.into());
         self.vendors_working.set(summary.vendors_working.into());
         self.failed_over.set(summary.failed_over.into());

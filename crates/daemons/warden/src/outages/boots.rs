@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{Record, State, stored_file};
+use zeta_bft_published::outages::{OutageRecord, UptimeState, stored_file};
 
 /// The marker file, which is removed on drop.
 pub(super) struct RunningMarker(PathBuf);
@@ -18,7 +18,7 @@ pub(super) struct RunningMarker(PathBuf);
 /// if it is new, and writes the marker file.
 pub(super) fn enter_boot(
     paths: &Paths,
-    record: &mut Record,
+    record: &mut OutageRecord,
     boot: BootId,
     booted_ms: u64,
     now_ms: u64,
@@ -34,7 +34,7 @@ pub(super) fn enter_boot(
         None => last_seen_ms.is_some_and(|last_seen_ms| last_seen_ms < booted_ms),
     };
     if (is_other_boot || is_unclean) && record.present_boot().is_none() {
-        let was_closed = record.subjects.values().all(|subject| subject.state == State::Unseen);
+        let was_closed = record.subjects.values().all(|subject| subject.state == UptimeState::Unseen);
         let is_gap_exact = was_closed && !is_unclean;
         let noticed_after_ms = now_ms.saturating_sub(booted_ms);
         record.boots.push(Boot {
@@ -67,7 +67,7 @@ impl Drop for RunningMarker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_published::outages::Subject;
+    use zeta_bft_published::outages::SubjectHistory;
 
     const BOOTED_MS: u64 = 9000;
 
@@ -75,27 +75,27 @@ mod tests {
         name: &'static str,
         /// Whether the first warden stopped, and so removed its marker.
         has_stopped: bool,
-        edit: fn(&mut Record),
+        edit: fn(&mut OutageRecord),
         next_boot: u8,
         /// The gap, `is_unclean` and `is_gap_exact` of the one boot that is listed.
         listed: Option<(Option<u64>, bool, bool)>,
     }
 
     /// Leaves the record as the warden stores it while it runs.
-    fn leave_open(record: &mut Record) {
-        record.subjects.insert("shop".into(), Subject { state: State::Up, ..Subject::default() });
+    fn leave_open(record: &mut OutageRecord) {
+        record.subjects.insert("shop".into(), SubjectHistory { state: UptimeState::Up, ..SubjectHistory::default() });
     }
 
-    fn lose(record: &mut Record) {
-        *record = Record::default();
+    fn lose(record: &mut OutageRecord) {
+        *record = OutageRecord::default();
     }
 
-    fn as_released(record: &mut Record) {
+    fn as_released(record: &mut OutageRecord) {
         leave_open(record);
         record.boot_id = None;
     }
 
-    fn as_released_in_this_boot(record: &mut Record) {
+    fn as_released_in_this_boot(record: &mut OutageRecord) {
         as_released(record);
         record.alive_ms = BOOTED_MS + 1;
     }
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn each_reboot_is_listed_once_and_is_unclean_only_if_the_warden_still_ran() {
         let case = |name, has_stopped, edit, next_boot, listed| Case { name, has_stopped, edit, next_boot, listed };
-        let closed: fn(&mut Record) = |_| {};
+        let closed: fn(&mut OutageRecord) = |_| {};
 
         for Case { name, has_stopped, edit, next_boot, listed } in [
             case("a stop of the warden", true, closed, 1, None),
@@ -119,7 +119,7 @@ mod tests {
             let paths = Paths::below(directory.path());
             std::fs::create_dir_all(paths.journal().parent().unwrap()).unwrap();
 
-            let mut record = Record::default();
+            let mut record = OutageRecord::default();
             let marker = enter_boot(&paths, &mut record, BootId([1; 16]), 1000, 1000);
             if has_stopped {
                 drop(marker);
@@ -137,7 +137,7 @@ mod tests {
             let boots: Vec<_> = record.boots.iter().map(|it| (it.gap_ms(), it.is_unclean, it.is_gap_exact)).collect();
             assert_eq!(boots, Vec::from_iter(listed), "{name}");
             assert!(record.boots.iter().all(|boot| boot.noticed_after_ms == 300), "{name}");
-            assert_eq!(Record::stored(&paths).unwrap_or_default().boots, record.boots, "{name}");
+            assert_eq!(OutageRecord::read_stored(&paths).unwrap_or_default().boots, record.boots, "{name}");
         }
     }
 }

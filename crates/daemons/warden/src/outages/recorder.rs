@@ -16,7 +16,8 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
 use zeta_bft_core::wire::v1::Finding;
 use zeta_bft_published::outages::{
-    Cause, End, Ending, Outage, RENEWAL_MS, Record, Repair, RepairResult, State, Subject,
+    OutageEnd, OutageEndReason, OutageRecord, RENEWAL_MS, RecordedCause, RecordedOutage, RecordedRepair, RepairResult,
+    SubjectHistory, UptimeState,
 };
 
 /// The engine reports its facts every few seconds. A longer gap means that the warden was suspended, or that the clock
@@ -36,7 +37,7 @@ pub(super) enum DueWrite {
 }
 
 pub(crate) struct OutageRecorder {
-    record: Record,
+    record: OutageRecord,
     notes: BTreeMap<String, SubjectNotes>,
     has_changed: bool,
     published_ms: u64,
@@ -62,7 +63,7 @@ struct SubjectNotes {
 
 impl SubjectNotes {
     /// Sets the result of the subject's last repair, and returns whether that changed it.
-    fn set_repair_result(&mut self, repair: &mut Repair, result: RepairResult) -> bool {
+    fn set_repair_result(&mut self, repair: &mut RecordedRepair, result: RepairResult) -> bool {
         if result != RepairResult::Unknown && !self.is_judged {
             self.is_judged = true;
             self.counts.count_result(result);
@@ -81,7 +82,7 @@ pub(super) fn boot_time_ms(unix_ms: u64, since_boot: Timestamp) -> u64 {
 
 impl OutageRecorder {
     /// Continues the record of an earlier warden.
-    pub(super) fn resume(record: Record) -> Self {
+    pub(super) fn resume(record: OutageRecord) -> Self {
         let mut recorder = Self { record, notes: BTreeMap::new(), has_changed: true, published_ms: 0, stored_ms: 0 };
         recorder.mark_all_unseen();
         // Discard the earlier warden's downtime, because the metrics start at 0.
@@ -89,14 +90,14 @@ impl OutageRecorder {
         recorder
     }
 
-    pub(super) const fn record(&self) -> &Record {
+    pub(super) const fn record(&self) -> &OutageRecord {
         &self.record
     }
 
     /// Ends every subject's present state at the time when it was last seen.
     pub(super) fn mark_all_unseen(&mut self) {
-        for subject in self.record.subjects.values_mut().filter(|subject| subject.state != State::Unseen) {
-            enter_state(subject, State::Unseen, self.record.alive_ms);
+        for subject in self.record.subjects.values_mut().filter(|subject| subject.state != UptimeState::Unseen) {
+            enter_state(subject, UptimeState::Unseen, self.record.alive_ms);
         }
         self.has_changed = true;
     }
@@ -112,7 +113,7 @@ impl OutageRecorder {
 
         for (name, subject) in self.record.subjects.iter_mut().filter(|(_, subject)| subject.is_in_outage) {
             if facts.subject(name).is_none() {
-                end_outage(subject, End { at_ms: self.record.alive_ms, by: Ending::Removal });
+                end_outage(subject, OutageEnd { at_ms: self.record.alive_ms, by: OutageEndReason::Removal });
                 subject.is_in_outage = false;
             }
         }
@@ -121,7 +122,8 @@ impl OutageRecorder {
         for facts in &facts.subjects {
             let subject = self.record.subjects.entry(facts.name.to_string()).or_default();
             let notes = self.notes.entry(facts.name.to_string()).or_default();
-            let summary = |subject: &Subject| (subject.state, subject.is_in_outage, subject.outages.last().cloned());
+            let summary =
+                |subject: &SubjectHistory| (subject.state, subject.is_in_outage, subject.outages.last().cloned());
 
             let before = summary(subject);
             update_history(subject, notes, facts, now_ms);
@@ -202,7 +204,7 @@ impl OutageRecorder {
             outage.repair_count = outage.repair_count.saturating_add(1);
             at_ms = outage.end.map_or(now_ms, |end| end.at_ms);
         }
-        subject.repairs.push(Repair { at_ms, action: action.to_owned(), result });
+        subject.repairs.push(RecordedRepair { at_ms, action: action.to_owned(), result });
         self.has_changed = true;
     }
 
@@ -240,7 +242,7 @@ impl OutageRecorder {
     /// its size limit.
     pub(super) fn take_due_write(&mut self) -> Option<DueWrite> {
         let now_ms = self.record.alive_ms;
-        let is_down = self.record.subjects.values().any(|subject| subject.state == State::Down);
+        let is_down = self.record.subjects.values().any(|subject| subject.state == UptimeState::Down);
         let interval_ms = if is_down { SAVE_WHEN_DOWN_MS } else { SAVE_WHEN_QUIET_MS };
 
         let write = if std::mem::take(&mut self.has_changed) || now_ms.abs_diff(self.stored_ms) >= interval_ms {
@@ -258,35 +260,36 @@ impl OutageRecorder {
 }
 
 /// Brings one subject's history up to `now_ms`.
-fn update_history(subject: &mut Subject, notes: &mut SubjectNotes, facts: &SubjectFacts, now_ms: u64) {
+fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts: &SubjectFacts, now_ms: u64) {
     let has_paged = std::mem::take(&mut notes.has_new_page);
     let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
     let unended = subject.outages.last().filter(|outage| outage.end.is_none());
     let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
-    let may_be_new_run =
-        facts.runs.is_triggered() && subject.state == State::Up && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
+    let may_be_new_run = facts.runs.is_triggered()
+        && subject.state == UptimeState::Up
+        && now_ms.saturating_sub(since_ms) < NEW_RUN_LAG_MS;
 
     // A job counts as working while it runs again, and once systemd has forgotten its failure.
     let is_failed_job = unended.is_some() && facts.runs.awaits_good_run();
 
     let state = match facts.health {
-        Health::Works | Health::Recovering if !is_failed_job => State::Up,
+        Health::Works | Health::Recovering if !is_failed_job => UptimeState::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
-        Health::Runs if unended.is_none_or(is_crash_or_hang) => State::Up,
-        Health::Stopped { .. } => State::Off,
-        _ if facts.is_held => State::Off,
-        Health::Unseen => State::Unseen,
-        Health::Unproven if !is_failing && may_be_new_run => State::Up,
-        Health::Unproven if !is_failing && unended.is_none() => State::Unproven,
-        Health::Works | Health::Recovering | Health::Runs | Health::Unproven | Health::Down => State::Down,
+        Health::Runs if unended.is_none_or(is_crash_or_hang) => UptimeState::Up,
+        Health::Stopped { .. } => UptimeState::Off,
+        _ if facts.is_held => UptimeState::Off,
+        Health::Unseen => UptimeState::Unseen,
+        Health::Unproven if !is_failing && may_be_new_run => UptimeState::Up,
+        Health::Unproven if !is_failing && unended.is_none() => UptimeState::Unproven,
+        Health::Works | Health::Recovering | Health::Runs | Health::Unproven | Health::Down => UptimeState::Down,
     };
 
     // If the time up to now is settled, no outage may be backdated into it.
     let is_settled = match subject.state {
-        State::Off | State::Unseen => true,
-        State::Down | State::Unproven => state == State::Up,
+        UptimeState::Off | UptimeState::Unseen => true,
+        UptimeState::Down | UptimeState::Unproven => state == UptimeState::Up,
         // The core's outage goes on through a short good spell, which stays uptime.
-        State::Up => state != State::Up && since_ms < notes.earliest_start_ms,
+        UptimeState::Up => state != UptimeState::Up && since_ms < notes.earliest_start_ms,
     };
     if is_settled {
         notes.earliest_start_ms = now_ms;
@@ -295,7 +298,7 @@ fn update_history(subject: &mut Subject, notes: &mut SubjectNotes, facts: &Subje
         enter_state(subject, state, now_ms);
     }
 
-    if is_failing || state == State::Down {
+    if is_failing || state == UptimeState::Down {
         continue_outage(subject, since_ms.max(notes.earliest_start_ms).min(now_ms));
     }
     if subject.is_in_outage
@@ -308,22 +311,22 @@ fn update_history(subject: &mut Subject, notes: &mut SubjectNotes, facts: &Subje
     }
 
     let ending = match facts.health {
-        _ if state == State::Up => Ending::Recovery,
-        _ if facts.is_held => Ending::Hold,
-        Health::Stopped { .. } => Ending::Stop,
+        _ if state == UptimeState::Up => OutageEndReason::Recovery,
+        _ if facts.is_held => OutageEndReason::Hold,
+        Health::Stopped { .. } => OutageEndReason::Stop,
         _ => return,
     };
-    end_outage(subject, End { at_ms: now_ms, by: ending });
+    end_outage(subject, OutageEnd { at_ms: now_ms, by: ending });
     subject.is_in_outage &= matches!(facts.health, Health::Runs | Health::Recovering) && !facts.is_held;
 }
 
-fn is_crash_or_hang(outage: &Outage) -> bool {
+fn is_crash_or_hang(outage: &RecordedOutage) -> bool {
     let class = outage.cause.as_ref().and_then(|cause| FaultClass::from_word(&cause.class));
     matches!(class, Some(FaultClass::Crash | FaultClass::Hang))
 }
 
 /// Closes the subject's present span of time, and starts a new one in `state`.
-fn enter_state(subject: &mut Subject, state: State, now_ms: u64) {
+fn enter_state(subject: &mut SubjectHistory, state: UptimeState, now_ms: u64) {
     if let Some(span) = subject.present_span(now_ms) {
         subject.spans.push(span);
         if let Some(outage) = subject.outages.last_mut() {
@@ -335,10 +338,10 @@ fn enter_state(subject: &mut Subject, state: State, now_ms: u64) {
 }
 
 /// Opens an outage or keeps the last one open, and counts the time from `start_ms` on as part of it.
-fn continue_outage(subject: &mut Subject, start_ms: u64) {
+fn continue_outage(subject: &mut SubjectHistory, start_ms: u64) {
     if !subject.is_in_outage {
         subject.is_in_outage = true;
-        subject.outages.push(Outage { start_ms, ..Outage::default() });
+        subject.outages.push(RecordedOutage { start_ms, ..RecordedOutage::default() });
     }
     if let Some(outage) = subject.outages.last_mut() {
         outage.end = None;
@@ -356,13 +359,13 @@ fn continue_outage(subject: &mut Subject, start_ms: u64) {
     }
 }
 
-fn end_outage(subject: &mut Subject, end: End) {
+fn end_outage(subject: &mut SubjectHistory, end: OutageEnd) {
     if let Some(outage) = subject.outages.last_mut() {
         outage.end.get_or_insert(end);
     }
 }
 
-fn outage_cause(facts: &SubjectFacts) -> Option<Cause> {
+fn outage_cause(facts: &SubjectFacts) -> Option<RecordedCause> {
     if let Some(fault) = facts.fault
         && let Some(class) = fault.class
     {
@@ -372,12 +375,12 @@ fn outage_cause(facts: &SubjectFacts) -> Option<Cause> {
             _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => Reason::StartLimit,
             _ => fault.reason,
         };
-        return Some(Cause { class: class.to_string(), reason: reason.to_string() });
+        return Some(RecordedCause { class: class.to_string(), reason: reason.to_string() });
     }
 
     // systemd may restart a crashed unit before a quorum has reported it.
     if facts.restarts.is_some() {
-        return Some(Cause { class: FaultClass::Crash.to_string(), reason: Reason::Exited.to_string() });
+        return Some(RecordedCause { class: FaultClass::Crash.to_string(), reason: Reason::Exited.to_string() });
     }
     None
 }

@@ -4,7 +4,7 @@
 //! merged instead of dropped, so that its total downtime stays exact.
 
 use std::cmp::Reverse;
-use zeta_bft_published::outages::{Outage, Record, Span, State, Subject};
+use zeta_bft_published::outages::{OutageRecord, RecordedOutage, SubjectHistory, UptimeSpan, UptimeState};
 
 const KEPT_MS: u64 = 90 * 24 * 3_600_000;
 /// A node has at most 64 subjects. The rest is for removed ones.
@@ -15,7 +15,7 @@ pub(super) const MAX_REPAIRS: usize = 100;
 pub(super) const MAX_BOOTS: usize = 100;
 
 /// Drops the entries that are older than 90 days, and merges or drops those that exceed a limit.
-pub(super) fn trim_record(record: &mut Record) {
+pub(super) fn trim_record(record: &mut OutageRecord) {
     let oldest_ms = record.alive_ms.saturating_sub(KEPT_MS);
     // Always keep the present boot, because its time may be wrong until the clock is set.
     record.boots.retain(|boot| boot.at_ms >= oldest_ms || Some(&boot.id) == record.boot_id.as_ref());
@@ -28,11 +28,12 @@ pub(super) fn trim_record(record: &mut Record) {
         subject.repairs.retain(|repair| repair.at_ms >= oldest_ms);
 
         merge_down_to(MAX_SPANS, &mut subject.spans, |span| span.start_ms, merge_spans);
-        merge_down_to(MAX_OUTAGES, &mut subject.outages, |outage| outage.start_ms, Outage::merge);
+        merge_down_to(MAX_OUTAGES, &mut subject.outages, |outage| outage.start_ms, RecordedOutage::merge);
         subject.repairs.drain(..subject.repairs.len().saturating_sub(MAX_REPAIRS));
     }
 
-    let last_seen_ms = |subject: &Subject| if subject.state == State::Unseen { subject.since_ms } else { u64::MAX };
+    let last_seen_ms =
+        |subject: &SubjectHistory| if subject.state == UptimeState::Unseen { subject.since_ms } else { u64::MAX };
     let mut subjects: Vec<_> = std::mem::take(&mut record.subjects).into_iter().collect();
     subjects.retain(|(_, subject)| subject.is_in_outage || last_seen_ms(subject) >= oldest_ms);
     subjects.sort_by_key(|(_, subject)| Reverse(last_seen_ms(subject)));
@@ -50,7 +51,7 @@ fn merge_down_to<T>(limit: usize, entries: &mut Vec<T>, start_ms: fn(&T) -> u64,
     }
 }
 
-fn merge_spans(span: &mut Span, next: Span) {
+fn merge_spans(span: &mut UptimeSpan, next: UptimeSpan) {
     span.end_ms = next.end_ms;
     span.up_ms = span.up_ms.saturating_add(next.up_ms);
     span.down_ms = span.down_ms.saturating_add(next.down_ms);

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_published::wrapper_notes::Obstacle;
+use zeta_bft_published::wrapper_notes::TickObstacle;
 use zeta_bft_rollback::CliKeeper;
 
 /// Directories that systemd can empty when it restarts a wrapper (`PrivateTmp=`, `RuntimeDirectory=`).
@@ -29,7 +29,7 @@ pub(super) async fn find_obstacle(
     cli: &CliKeeper,
     known_lock: &mut Option<StaleLock>,
     lacked_tasks: bool,
-) -> Option<Obstacle> {
+) -> Option<TickObstacle> {
     let is_broken = finished.report.reading.fault == Some(FaultClass::Broken);
     let repair_may_help = is_broken && job.wrapper.has_custom_repair;
     let settings = &job.wrapper.settings;
@@ -39,7 +39,7 @@ pub(super) async fn find_obstacle(
         && let Some(dir) = &settings.working_dir
     {
         finished.report.error_line = Some(format!("its working_dir {} is missing", dir.display()));
-        return (!repair_may_help).then_some(Obstacle::WorkingDir);
+        return (!repair_may_help).then_some(TickObstacle::WorkingDir);
     }
 
     let has_hung = finished.run.ended == ProcessEnd::TimedOut && finished.report.reading.fault.is_some();
@@ -47,13 +47,13 @@ pub(super) async fn find_obstacle(
     if lacked_tasks && (is_broken || has_hung) && Manager::of(&job.wrapper.paths) == Manager::Systemd {
         let error = take_error_suffix(finished);
         finished.report.error_line = Some(format!("its tick reached the unit's limit of processes (TasksMax){error}"));
-        return (!repair_may_help && !cli.is_on_trial()).then_some(Obstacle::TaskLimit);
+        return (!repair_may_help && !cli.is_on_trial()).then_some(TickObstacle::TaskLimit);
     }
 
     if is_broken && let Some(line) = interpreter::find_broken(job, &job.runner()).await {
         finished.report.error_line = Some(line);
         // An update may have brought its own interpreter, or may ask for another one.
-        return (!repair_may_help && !cli.is_on_trial()).then_some(Obstacle::Interpreter);
+        return (!repair_may_help && !cli.is_on_trial()).then_some(TickObstacle::Interpreter);
     }
 
     let lock = lock::find_stale(settings, finished, known_lock).await?;
@@ -63,7 +63,7 @@ pub(super) async fn find_obstacle(
     let restart_helps = is_broken
         && Manager::of(&job.wrapper.paths) == Manager::Systemd
         && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
-    (!repair_may_help && !restart_helps).then_some(Obstacle::StaleLock)
+    (!repair_may_help && !restart_helps).then_some(TickObstacle::StaleLock)
 }
 
 /// Removes the tick's error line and returns it after a colon, to be appended to a new one. Empty if there was none.

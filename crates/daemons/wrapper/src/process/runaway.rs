@@ -22,7 +22,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::runaway::Runaway;
+use zeta_bft_published::runaway::RunawayTick;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The least growth that ends a tick. It leaves room for a CLI's own logs.
@@ -63,7 +63,7 @@ pub(crate) struct RunawayWatch {
     paths: Paths,
     kubelet_directories: fn(&Paths) -> Vec<PathBuf>,
     /// Set if the tick was ended.
-    pub found: OnceLock<Runaway>,
+    pub found: OnceLock<RunawayTick>,
 }
 
 impl RunawayWatch {
@@ -112,7 +112,7 @@ fn find_runaway(
     samples: &WriteHistory,
     disks: &DiskMonitor,
     levels: impl Fn(u64) -> FreeSpaceLevels,
-) -> Option<Runaway> {
+) -> Option<RunawayTick> {
     let links: BTreeMap<_, _> = samples.latest.files.iter().map(|(id, file)| (id.device, &file.link)).collect();
 
     links.into_iter().find_map(|(device, link)| {
@@ -144,12 +144,12 @@ fn levels_for(device: u64, kubelet_directories: &[PathBuf]) -> FreeSpaceLevels {
 
 /// Names the growing file and its mount point. Returns `None` if the file system is mounted only inside the tick's own
 /// sandbox, where it harms no other program.
-fn describe_runaway(file: &OpenFile, device: u64, levels: FreeSpaceLevels) -> Option<Runaway> {
+fn describe_runaway(file: &OpenFile, device: u64, levels: FreeSpaceLevels) -> Option<RunawayTick> {
     let path = file.link.read_link().ok()?;
     let is_on_device = |dir: &&Path| dir.metadata().is_ok_and(|dir| dir.dev() == device);
     let mount_point = path.ancestors().filter(is_on_device).last()?;
 
-    Some(Runaway {
+    Some(RunawayTick {
         file: path.to_string_lossy().into_owned(),
         bytes: file.bytes,
         mount_point: mount_point.to_string_lossy().into_owned(),

@@ -10,7 +10,7 @@ use zeta_bft_harness::preset::Permissions;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::users::{self, Users};
-use zeta_bft_published::persona_days::{self, Counts, Days, Report};
+use zeta_bft_published::persona_days::{self, BriefAnswer, PersonaDays, TickCounts};
 use zeta_bft_published::tick_log::LoggedTick;
 
 /// Publishes what an earlier run of this wrapper has stored.
@@ -23,19 +23,19 @@ pub(crate) fn publish_stored(wrapper: &WrapperConfig) {
 
 /// Counts a finished tick. This blocks on the disk.
 pub(super) fn count_tick(job: &TickJob, tick: &LoggedTick, is_good: bool) -> io::Result<()> {
-    let counts = Counts {
+    let counts = TickCounts {
         good: is_good.into(),
         failed: (!is_good).into(),
         tokens: tick.tokens.unwrap_or(0),
         cost_micros: tick.cost_usd.map_or(0, usd_to_micros),
     };
-    let report = if is_good && is_report(job) { Report::new(tick.ended_ms, &tick.answer) } else { None };
+    let report = if is_good && is_report(job) { BriefAnswer::new(tick.ended_ms, &tick.answer) } else { None };
 
     // Prefer the published copy. It is newer than the stored one while the persona's home is full.
     let wrapper = &job.wrapper;
     let published = published_file(wrapper);
     let mut days = published.read().or_else(|_| stored_file(wrapper).read()).unwrap_or_default();
-    days.add(job.persona.as_str(), tick.ended_ms, counts, report);
+    days.add_tick(job.persona.as_str(), tick.ended_ms, counts, report);
     published.write(&days)?;
 
     let path = stored_path(wrapper);
@@ -53,12 +53,12 @@ fn is_report(job: &TickJob) -> bool {
 }
 
 /// The copy that the sender of the digest reads. Under `up`, that is the wrapper's own user, so it is not shared.
-fn published_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
+fn published_file(wrapper: &WrapperConfig) -> PolledFile<PersonaDays> {
     let reader = match Manager::of(&wrapper.paths) {
         Manager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
         Manager::Up => None,
     };
-    persona_days::file(&wrapper.paths, &wrapper.persona).shared_with(reader)
+    persona_days::day_file(&wrapper.paths, &wrapper.persona).shared_with(reader)
 }
 
 fn stored_path(wrapper: &WrapperConfig) -> PathBuf {
@@ -66,6 +66,6 @@ fn stored_path(wrapper: &WrapperConfig) -> PathBuf {
 }
 
 /// The copy that outlasts a restart. It is not synced, because it changes with every tick and no limit depends on it.
-fn stored_file(wrapper: &WrapperConfig) -> PolledFile<Days> {
+fn stored_file(wrapper: &WrapperConfig) -> PolledFile<PersonaDays> {
     PolledFile::new(stored_path(wrapper), persona_days::MAX_BYTES).private()
 }

@@ -11,8 +11,8 @@ use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
 use zeta_bft_host::clock;
 use zeta_bft_judge::TickVerdict;
 use zeta_bft_published::recent_ticks::RecentTicks;
-use zeta_bft_published::stuck::{NoOutput, Timeout};
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::stuck::{NoOutput, TimeoutNote};
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 
 /// How long a tick may print nothing before that is shown.
 const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
@@ -21,7 +21,7 @@ const NO_OUTPUT_AFTER: Duration = Duration::from_mins(5);
 pub(crate) struct NotesFile {
     /// The verdict on the last tick of the wrapper's own persona.
     verdict: Option<TickVerdict>,
-    timeout: Option<Timeout>,
+    timeout: Option<TimeoutNote>,
     recent_calls: RecentCalls,
     no_output: Option<NoOutput>,
     /// Stays empty with guard posts, which keep their own record.
@@ -30,7 +30,7 @@ pub(crate) struct NotesFile {
     /// that keeps hanging gets only one warning.
     pub is_silent: bool,
     pub full_disks: BTreeSet<String>,
-    written: Option<Notes>,
+    written: Option<WrapperNotes>,
 }
 
 impl NotesFile {
@@ -44,7 +44,7 @@ impl NotesFile {
         } else if run.ended == ProcessEnd::TimedOut && run.duration >= job.limit {
             let open_call =
                 run.capture.open_call().map(|call| failed_call::call_name(&call.tool, &call.argument, &job.env));
-            self.timeout = Some(Timeout { silence: run.silence, open_call });
+            self.timeout = Some(TimeoutNote { silence: run.silence, open_call });
         }
     }
 
@@ -80,7 +80,7 @@ impl NotesFile {
     }
 
     /// Adds what the last ticks showed to `notes`, and writes them if they have changed.
-    pub async fn write(&mut self, wrapper: &WrapperConfig, mut notes: Notes) {
+    pub async fn write(&mut self, wrapper: &WrapperConfig, mut notes: WrapperNotes) {
         notes.obstacle = self.verdict.as_ref().and_then(|verdict| verdict.obstacle);
         notes.login_fault = self.verdict.as_ref().and_then(|verdict| verdict.login_fault);
         notes.names_changes = self.verdict.as_ref().is_some_and(|verdict| verdict.names_changes);

@@ -5,13 +5,13 @@ use crate::{WrapperConfig, counts_file};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_published::runaway::Runaway;
+use zeta_bft_published::runaway::RunawayTick;
 
 /// The blocks of the wrapper's own persona and of its guests. One persona's block stops no other.
 pub(crate) struct DiskBlocks {
     file: PathBuf,
-    pub by_persona: BTreeMap<String, Runaway>,
-    saved: BTreeMap<String, Runaway>,
+    pub by_persona: BTreeMap<String, RunawayTick>,
+    saved: BTreeMap<String, RunawayTick>,
 }
 
 impl DiskBlocks {
@@ -21,11 +21,11 @@ impl DiskBlocks {
         Self { file, by_persona: saved.clone(), saved }
     }
 
-    pub fn for_persona(&self, persona: &PersonaId) -> Option<&Runaway> {
+    pub fn for_persona(&self, persona: &PersonaId) -> Option<&RunawayTick> {
         self.by_persona.get(persona.as_str())
     }
 
-    pub async fn add(&mut self, persona: &PersonaId, runaway: Runaway) {
+    pub async fn add(&mut self, persona: &PersonaId, runaway: RunawayTick) {
         self.by_persona.insert(persona.to_string(), runaway);
         self.save_if_changed().await;
     }
@@ -54,7 +54,7 @@ impl DiskBlocks {
     }
 }
 
-fn lacks_free_space(runaway: &Runaway) -> bool {
+fn lacks_free_space(runaway: &RunawayTick) -> bool {
     DiskSample::read(Path::new(&runaway.mount_point))
         .is_some_and(|space| space.has_less_free_than(runaway.resumes_at_percent))
 }

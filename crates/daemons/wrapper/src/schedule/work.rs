@@ -17,7 +17,7 @@ use zeta_bft_harness::daily::{DayCount, UsageCounts, today};
 use zeta_bft_harness::settings::WorkSettings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::wrapper_notes::{Idle, Notes, Stall};
+use zeta_bft_published::wrapper_notes::{IdleReason, Stall, WrapperNotes};
 use zeta_bft_status::problems::disk;
 use zeta_bft_untrusted as untrusted;
 
@@ -58,7 +58,7 @@ pub(crate) struct WorkTracker {
     state: WorkCounts,
     saved: WorkCounts,
     allowance: Arc<DailyAllowance>,
-    idle: Option<Idle>,
+    idle: Option<IdleReason>,
     /// Whether `quiet_interval` skipped the last tick.
     is_quiet: bool,
     /// When the last tick that ran the model ended, in Unix milliseconds.
@@ -116,11 +116,11 @@ impl WorkTracker {
         let used = self.used_today();
         let must_retry = std::mem::take(&mut self.must_retry);
         let idle = if !must_retry && used.reaches_any_limit(self.settings.limits, 1) {
-            Some(Idle::DailyLimit)
+            Some(IdleReason::DailyLimit)
         } else if self.has_work(runner).await? {
             None
         } else {
-            Some(Idle::NoWork)
+            Some(IdleReason::NoWork)
         };
         if let Some(why) = idle
             && idle != self.idle
@@ -281,9 +281,9 @@ impl WorkTracker {
     }
 
     /// The part of `notes.json` that is about work, limits and stalls.
-    pub fn notes(&self) -> Notes {
+    pub fn notes(&self) -> WrapperNotes {
         let is_repeating = self.answer.ticks >= SAME_ANSWERS && self.settings.progress.is_none();
-        Notes {
+        WrapperNotes {
             stall: self.stall(),
             idle: self.idle,
             is_at_cost_limit: self.cost_left() == Some(0),
@@ -292,7 +292,7 @@ impl WorkTracker {
             quiet_since_ms: if self.is_quiet { self.last_run_ms } else { None },
             failed_check: self.when_error.clone().or_else(|| self.progress_error.clone()),
             same_answers: is_repeating.then_some(self.answer.ticks),
-            ..Notes::default()
+            ..WrapperNotes::default()
         }
     }
 

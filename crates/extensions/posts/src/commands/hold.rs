@@ -25,7 +25,7 @@ impl HeldTicks {
     /// Finds the ticks that a hold on `subject` stops. A hold without a subject stops all ticks. Returns `None` if
     /// `plan` has no guard post or persona of that name.
     pub fn for_subject(plan: &PostsPlan, subject: Option<&str>) -> Option<Self> {
-        let posts: Vec<_> = (1..=plan.count).map(|post| layout::subject(post).to_string()).collect();
+        let posts: Vec<_> = (1..=plan.count).map(|post| layout::post_subject(post).to_string()).collect();
         let (names, description) = match subject.map(str::to_owned) {
             None => (posts, "all ticks on this node".to_owned()),
             Some(name) if posts.contains(&name) => (vec![name.clone()], format!("the ticks at {name}")),

@@ -9,7 +9,7 @@ use crate::plan::{PersonaPlan, Placement};
 use crate::state::{FailoverCause, LimitShare, PostsState};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::staffing::StaffingSummary;
 
 /// A tick that has been reserved for this long is assumed to be running on its wrapper.
 const UNDER_WAY_MS: u64 = 5000;
@@ -20,7 +20,7 @@ impl Scheduler<'_> {
         let seats = self.assign_seats(state);
         let row = |post| match seats.iter().find(|seat| seat.post == post) {
             Some(seat) => self.post_row(state, seat),
-            None if self.pause_reason(state, layout::subject(post).as_str()) == Some(PauseReason::Held) => {
+            None if self.pause_reason(state, layout::post_subject(post).as_str()) == Some(PauseReason::Held) => {
                 PostRow::without_persona(post, "held", "the post is held by the operator")
             }
             None => PostRow::without_persona(post, "down", "the post is stopped or does not respond"),
@@ -29,7 +29,7 @@ impl Scheduler<'_> {
 
         let staffed = posts.iter().filter(|row| row.staffed);
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let summary = Summary {
+        let summary = StaffingSummary {
             count: self.plan.count,
             staffed: count(staffed.clone().count()),
             vendors_working: count(staffed.clone().map(|row| &row.model_line).collect::<BTreeSet<_>>().len()),
@@ -121,9 +121,9 @@ impl Scheduler<'_> {
         }
 
         let personas = self.plan.personas.iter().map(|persona| persona.name.clone());
-        let posts = (1..=self.plan.count).map(|post| layout::subject(post).to_string());
+        let posts = (1..=self.plan.count).map(|post| layout::post_subject(post).to_string());
         let has_tick = |name: &str| {
-            state.claims().any(|claim| claim.persona == name || layout::subject(claim.post).as_str() == name)
+            state.claims().any(|claim| claim.persona == name || layout::post_subject(claim.post).as_str() == name)
         };
         personas
             .chain(posts)

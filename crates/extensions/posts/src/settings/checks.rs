@@ -99,8 +99,8 @@ fn add_post_subject(
     post: u32,
     plain_unit: &SubjectPolicy,
 ) -> Result<(), String> {
-    let name = layout::subject(post);
-    let unit = layout::unit(post);
+    let name = layout::post_subject(post);
+    let unit = layout::post_unit(post);
     if subjects.contains_key(&name) || config.plan.persona(name.as_str()).is_some() {
         return Err(format!("the name `{name}` is reserved for guard post {post}: rename that subject or persona"));
     }

@@ -42,7 +42,7 @@ fn the_posts_example_loads_with_presets_and_with_plain_commands_from_one_file_or
             let otto = plan.persona("otto").unwrap().placements.iter();
             let otto: Vec<_> = otto.map(|p| (p.member.as_str(), p.tier, p.harness.as_str(), p.own)).collect();
             assert_eq!(otto, [("otto", None, "claude", true), ("vera", Some(Tier::High), "codex", false)]);
-            assert_eq!(zeta_bft_posts::layout::count(&settings.policy), 3);
+            assert_eq!(zeta_bft_posts::layout::count_posts(&settings.policy), 3);
         }
     }
 }

@@ -4,7 +4,9 @@ use super::*;
 use zeta_bft_alerter::Spells;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::send::digest_fits;
-use zeta_bft_published::outages::{Cause, End, Ending, Repair, RepairResult, Span};
+use zeta_bft_published::outages::{
+    OutageEnd, OutageEndReason, RecordedCause, RecordedRepair, RepairResult, UptimeSpan,
+};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -13,40 +15,47 @@ const FROM: u64 = 32 * HOUR;
 const NOW: u64 = FROM + 24 * HOUR;
 
 /// A subject that was up, except during these outages of (start, length), each with one repair.
-fn subject(outages: &[(u64, u64)], action: &str) -> Subject {
-    let mut subject = Subject { state: State::Up, ..Subject::default() };
+fn subject(outages: &[(u64, u64)], action: &str) -> SubjectHistory {
+    let mut subject = SubjectHistory { state: UptimeState::Up, ..SubjectHistory::default() };
     for &(start_ms, down_ms) in outages {
         let end_ms = start_ms + down_ms;
         let up_ms = start_ms - subject.since_ms;
-        subject.spans.push(Span { start_ms: subject.since_ms, end_ms: start_ms, up_ms, ..Span::default() });
-        subject.spans.push(Span { start_ms, end_ms, down_ms, ..Span::default() });
+        subject.spans.push(UptimeSpan { start_ms: subject.since_ms, end_ms: start_ms, up_ms, ..UptimeSpan::default() });
+        subject.spans.push(UptimeSpan { start_ms, end_ms, down_ms, ..UptimeSpan::default() });
         subject.since_ms = end_ms;
 
-        let cause = Some(Cause { class: "CRASH".to_owned(), reason: "exited".to_owned() });
-        let end = Some(End { at_ms: end_ms, by: Ending::Recovery });
-        subject.outages.push(Outage { start_ms, end, down_ms, cause, repair_count: 1, ..Outage::default() });
-        subject.repairs.push(Repair { at_ms: end_ms, action: action.to_owned(), result: RepairResult::Helped });
+        let cause = Some(RecordedCause { class: "CRASH".to_owned(), reason: "exited".to_owned() });
+        let end = Some(OutageEnd { at_ms: end_ms, by: OutageEndReason::Recovery });
+        subject.outages.push(RecordedOutage {
+            start_ms,
+            end,
+            down_ms,
+            cause,
+            repair_count: 1,
+            ..RecordedOutage::default()
+        });
+        subject.repairs.push(RecordedRepair { at_ms: end_ms, action: action.to_owned(), result: RepairResult::Helped });
     }
     subject
 }
 
-fn record(subjects: impl IntoIterator<Item = (String, Subject)>) -> Record {
-    let mut record = Record::default();
+fn record(subjects: impl IntoIterator<Item = (String, SubjectHistory)>) -> OutageRecord {
+    let mut record = OutageRecord::default();
     record.alive_ms = NOW;
     record.subjects.extend(subjects);
     record
 }
 
 fn persona(name: &str, answer: &str) -> PersonaDay {
-    let mut days = Days::default();
-    let tick = Counts { good: 1, failed: 0, tokens: 13_000, cost_micros: 20_000 };
+    let mut days = PersonaDays::default();
+    let tick = TickCounts { good: 1, failed: 0, tokens: 13_000, cost_micros: 20_000 };
     for at_ms in (0..24).map(|hour| FROM + hour * HOUR) {
-        days.add(name, at_ms, tick, Report::new(at_ms, answer));
+        days.add_tick(name, at_ms, tick, BriefAnswer::new(at_ms, answer));
     }
     PersonaDay::summarise(name, &[&days], FROM)
 }
 
-fn digest(record: &Record, open: Vec<Problem>, personas: Vec<PersonaDay>) -> DailyDigest {
+fn digest(record: &OutageRecord, open: Vec<Problem>, personas: Vec<PersonaDay>) -> DailyDigest {
     let past = Some(DayHistory::from_record(record, FROM, NOW));
     DailyDigest { node: "a".to_owned(), zone: TimeZone::UTC, from_ms: FROM, open: Some(open), past, personas }
 }
@@ -105,8 +114,8 @@ fn what_is_not_known_is_not_called_quiet() {
 #[test]
 fn a_personas_ticks_on_all_wrappers_are_added_and_only_a_report_of_the_day_is_shown() {
     let host = |at_ms, answer| {
-        let mut days = Days::default();
-        days.add("otto", at_ms, Counts { good: 1, ..Counts::default() }, Report::new(at_ms, answer));
+        let mut days = PersonaDays::default();
+        days.add_tick("otto", at_ms, TickCounts { good: 1, ..TickCounts::default() }, BriefAnswer::new(at_ms, answer));
         days
     };
     let hosts = [host(FROM + HOUR, "new"), host(FROM, "earlier"), host(FROM - HOUR, "old")];
@@ -183,7 +192,7 @@ fn a_notice_that_needs_no_action_is_not_open() {
 
 #[test]
 fn a_new_nodes_digest_begins_with_its_record() {
-    let shop = Subject { state: State::Up, since_ms: NOW - HOUR, ..Subject::default() };
+    let shop = SubjectHistory { state: UptimeState::Up, since_ms: NOW - HOUR, ..SubjectHistory::default() };
     assert_eq!(
         whole(&digest(&record([("shop".to_owned(), shop)]), Vec::new(), Vec::new())),
         ["a: digest since Jan 3 07:00 UTC: no outage, repair or reboot; nothing is open"]

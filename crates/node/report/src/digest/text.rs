@@ -3,7 +3,7 @@
 use super::{DailyDigest, DayHistory, PersonaDay, SubjectDay};
 use std::time::Duration;
 use zeta_bft_paging::digest::local_time;
-use zeta_bft_published::persona_days::{Counts, Report};
+use zeta_bft_published::persona_days::{BriefAnswer, TickCounts};
 use zeta_bft_settings::duration::span;
 use zeta_bft_status::problems::{Problem, ProblemKind};
 use zeta_bft_status::wording;
@@ -111,7 +111,7 @@ impl DailyDigest {
         format!("{label}{since}: {text}")
     }
 
-    fn report_text(&self, report: &Report) -> String {
+    fn report_text(&self, report: &BriefAnswer) -> String {
         format!(
             ". Its model wrote on {}: {}",
             self.format_time(report.at_ms),
@@ -162,7 +162,7 @@ fn subject_line(day: &SubjectDay) -> String {
 }
 
 fn persona_line(day: &PersonaDay, is_stopped: bool) -> String {
-    let Some(Counts { good, failed, tokens, cost_micros }) = day.counts else {
+    let Some(TickCounts { good, failed, tokens, cost_micros }) = day.counts else {
         let why = if is_stopped { "it is stopped" } else { "its wrapper has published none" };
         return format!("{}: no counts, because {why}", day.name);
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_published::warnings::{Checked, Warning};
+use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 use zeta_bft_settings::platform::platform;
 
 /// How long another server must fail before a warning. This is longer than a reboot or an upgrade takes.
@@ -90,12 +90,12 @@ pub(crate) struct PeerMonitor {
     lasted: BTreeMap<String, Duration>,
     asked_at: Option<Timestamp>,
     /// The warnings of the last round. `None` before the first round.
-    pub(crate) checked: Option<Checked>,
+    pub(crate) checked: Option<CheckedWarnings>,
 }
 
 impl PeerMonitor {
     pub(crate) fn new(has_peers: bool) -> Self {
-        Self { checked: (!has_peers).then(Checked::default), ..Self::default() }
+        Self { checked: (!has_peers).then(CheckedWarnings::default), ..Self::default() }
     }
 
     /// Updates `checked` from one round of queries to all servers. Ignores a round in which this server itself failed.
@@ -107,7 +107,7 @@ impl PeerMonitor {
         let previous_at = self.asked_at.replace(at).unwrap_or(at);
         let elapsed = at.saturating_since(previous_at).min(MAX_GAP);
         let earlier = std::mem::take(&mut self.lasted);
-        let checked = self.checked.insert(Checked::default());
+        let checked = self.checked.insert(CheckedWarnings::default());
 
         for (address, answer) in &round.others {
             let Some(trouble) = PeerTrouble::from_answer(answer, round.own.as_ref().ok()) else { continue };

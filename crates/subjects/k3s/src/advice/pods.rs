@@ -38,7 +38,7 @@ use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
 use zeta_bft_published::sentence::Sentence;
-use zeta_bft_published::warnings::{Board, ContainerRun};
+use zeta_bft_published::warnings::{ContainerRun, WarningBoard};
 
 /// Tells the operator which faults go unnoticed if pods are not watched.
 pub const UNWATCHED_TEXT: &str =
@@ -202,7 +202,7 @@ impl PodWatcher {
 
     /// Watches the pods until this future is dropped. Every two seconds it updates the pod warnings on `board` and,
     /// if any namespace is watched, passes a new report to `publish`.
-    pub async fn run(mut self, board: Board, publish: impl Fn(PodReport)) {
+    pub async fn run(mut self, board: WarningBoard, publish: impl Fn(PodReport)) {
         board.set(PageCause::Workload, None);
         board.set(PageCause::PodsUnreadable, (!self.settings.watches_any_namespace()).then(Vec::new));
         let reporting = async {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_published::warnings::{Checked, Warning};
+use zeta_bft_published::warnings::{CheckedWarnings, Warning};
 
 const WARN_AFTER: Duration = Duration::from_mins(5);
 /// Ignoring this rule also turns the warning off.
@@ -34,8 +34,8 @@ impl TunnelMonitor {
 
     /// Records the next sample, and warns about each tunnel that has failed for long enough. Returns `None` if the log
     /// cannot tell, as when k3s has just started and its first attempts may still be under way.
-    pub(crate) fn check(&mut self, sample: &Sample) -> Option<Checked> {
-        let mut checked = Checked::default();
+    pub(crate) fn check(&mut self, sample: &Sample) -> Option<CheckedWarnings> {
+        let mut checked = CheckedWarnings::default();
         if !self.is_on {
             return Some(checked);
         }

@@ -20,7 +20,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::{ProcessEnd, TickClassification, ToolUse, VersionProbeResult, reading};
 use zeta_bft_judge::{CliRun, JudgeHistory, TickObservation, judge_tick};
-use zeta_bft_published::wrapper_notes::Stage;
+use zeta_bft_published::wrapper_notes::CliChangeStage;
 
 const PACKAGE: &str = "lib/node_modules/@v/cli";
 
@@ -426,12 +426,12 @@ async fn if_the_old_version_fails_too_the_update_is_put_back_and_not_blamed_agai
     assert!(!wrapper.tick(REFUSED).await);
     assert!(wrapper.holds_updates().await, "one failure may be chance");
     wrapper.tick(REFUSED).await;
-    assert_eq!(wrapper.1.status_note().unwrap().stage, Stage::OldFailsToo { runs_new: false });
+    assert_eq!(wrapper.1.status_note().unwrap().stage, CliChangeStage::OldFailsToo { runs_new: false });
     assert!(!wrapper.holds_updates().await);
     assert!(!wrapper.tick(REFUSED).await);
     assert_eq!(
         (home.read("bin/cli").as_str(), wrapper.1.status_note().unwrap().stage),
-        ("2.0", Stage::OldFailsToo { runs_new: true })
+        ("2.0", CliChangeStage::OldFailsToo { runs_new: true })
     );
     assert!(!Wrapper::start(&home).tick(REFUSED).await);
     home.write("bin/cli", "3.0");

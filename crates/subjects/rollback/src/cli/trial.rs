@@ -2,7 +2,7 @@
 
 use super::record::{LastRollback, ReleaseRecord};
 use zeta_bft_judge::{CliHistory, GOOD_TICKS};
-use zeta_bft_published::wrapper_notes::{CliChange, Stage};
+use zeta_bft_published::wrapper_notes::{CliChange, CliChangeStage};
 
 /// How the installed CLI relates to its saved copy, and how many good ticks it has had.
 #[derive(Clone, Debug, Default)]
@@ -88,23 +88,23 @@ impl CliTrial {
     }
 
     /// The stage of an update that was rolled back.
-    fn rollback_stage(&self, rollback: &LastRollback, has_update_switch: bool) -> Stage {
+    fn rollback_stage(&self, rollback: &LastRollback, has_update_switch: bool) -> CliChangeStage {
         if rollback.attempt.has_failed() {
-            return Stage::OldFailsToo { runs_new: false };
+            return CliChangeStage::OldFailsToo { runs_new: false };
         }
 
         let held_until_ms = if has_update_switch { self.record.updates_held_until() } else { None };
-        Stage::RolledBack { held_until: held_until_ms.map(|ms| ms / 1000) }
+        CliChangeStage::RolledBack { held_until: held_until_ms.map(|ms| ms / 1000) }
     }
 }
 
 /// The stage of an update that is on trial.
-fn trial_stage(cli: &CliHistory) -> Stage {
+fn trial_stage(cli: &CliHistory) -> CliChangeStage {
     if cli.good_ticks == 0 && cli.is_cleared {
-        Stage::OldFailsToo { runs_new: true }
+        CliChangeStage::OldFailsToo { runs_new: true }
     } else if cli.is_failing {
-        Stage::FailsOnTrial
+        CliChangeStage::FailsOnTrial
     } else {
-        Stage::OnTrial { good_ticks: cli.good_ticks, needed: GOOD_TICKS }
+        CliChangeStage::OnTrial { good_ticks: cli.good_ticks, needed: GOOD_TICKS }
     }
 }

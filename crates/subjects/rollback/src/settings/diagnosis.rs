@@ -6,7 +6,7 @@ use super::restrictions::{self, CombinedSettings};
 use super::state::Suspicion;
 use super::{guard_rails, keys, merge, salvage};
 use zeta_bft_harness::settings_files::SettingsFile;
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 /// The earlier versions of a settings file, with which its content is compared.
 pub(super) struct FileBaseline<'a> {
@@ -20,7 +20,7 @@ pub(super) struct FileBaseline<'a> {
 /// The damage in one file, and how it can be repaired.
 #[derive(Debug)]
 pub(super) struct FileDiagnosis {
-    pub damage: Damage,
+    pub damage: SettingsDamage,
     /// Whether the CLI's error points at this damage.
     pub is_named: bool,
     /// `None` if the file cannot be repaired without changing a key or a deny rule.
@@ -36,7 +36,7 @@ pub(super) struct FileDiagnosis {
 }
 
 impl FileDiagnosis {
-    pub const fn new(damage: Damage, repaired: Option<Vec<u8>>) -> Self {
+    pub const fn new(damage: SettingsDamage, repaired: Option<Vec<u8>>) -> Self {
         Self {
             damage,
             is_named: false,
@@ -65,7 +65,7 @@ impl FileBaseline<'_> {
             }
             (Some(good), None) => Some(self.diagnose_unparsed(&good, content, error)),
             (None, None) if self.is_named_in(error) => {
-                Some(self.diagnosis_from_text(Damage::Rejected, Some(self.good.clone()), content, error))
+                Some(self.diagnosis_from_text(SettingsDamage::Rejected, Some(self.good.clone()), content, error))
             }
             (None, None) => None,
         }
@@ -89,7 +89,7 @@ impl FileBaseline<'_> {
             self.add_good_restrictions(&good, &current, &merge::revert_except_guards(&good, &current, error));
         let is_repaired = combined.table != current || combined.table == good;
 
-        let mut diagnosis = self.diagnosis_from_table(Damage::Ignored, &good, &current, combined);
+        let mut diagnosis = self.diagnosis_from_table(SettingsDamage::Ignored, &good, &current, combined);
         if !is_repaired {
             diagnosis.repaired = None;
         }
@@ -101,13 +101,13 @@ impl FileBaseline<'_> {
         let (Some(good), Some(mut latest)) = (self.format().parse(&self.good), self.format().parse(&self.latest))
         else {
             let may_loosen = !guard_rails::find_lost(&self.file.path, &self.good, &self.latest).is_empty();
-            let latest = FileDiagnosis::new(Damage::Deleted, Some(self.latest.clone()));
+            let latest = FileDiagnosis::new(SettingsDamage::Deleted, Some(self.latest.clone()));
             return FileDiagnosis { may_loosen, lacks_restriction: true, ..latest };
         };
 
         hooks::remove_broken(&good, &mut latest, self.directories, HookCheck::Presence);
         let restored = self.diagnosis_from_table(
-            Damage::Deleted,
+            SettingsDamage::Deleted,
             &good,
             &latest,
             self.add_good_restrictions(&good, &latest, &latest),
@@ -118,14 +118,16 @@ impl FileBaseline<'_> {
     /// Prepares to try the copy in place of `content`, which shows no damage. `None` if that cannot help.
     pub fn diagnose_suspect(&self, content: &[u8], suspicion: Suspicion, was_tried: bool) -> Option<FileDiagnosis> {
         if guard_rails::is_codex_rules(&self.file.path) {
-            let copy =
-                FileDiagnosis { may_loosen: true, ..FileDiagnosis::new(Damage::Changed, Some(self.good.clone())) };
+            let copy = FileDiagnosis {
+                may_loosen: true,
+                ..FileDiagnosis::new(SettingsDamage::Changed, Some(self.good.clone()))
+            };
             return (suspicion == Suspicion::FailedTools).then_some(copy);
         }
 
         let format = self.format();
         let (Some(good), Some(current)) = (format.parse(&self.good), format.parse(content)) else {
-            let diagnosis = self.diagnosis_from_text(Damage::Changed, Some(self.good.clone()), content, "");
+            let diagnosis = self.diagnosis_from_text(SettingsDamage::Changed, Some(self.good.clone()), content, "");
             return Some(FileDiagnosis { may_loosen: true, ..diagnosis });
         };
 
@@ -137,7 +139,7 @@ impl FileBaseline<'_> {
         let reverted = merge::revert_except_guards(&good, &runnable, "");
         let combined = self.add_good_restrictions(&good, &current, &reverted);
         if combined.is_certain && reverted != current && !was_tried {
-            let damage = if broken.is_some() { Damage::Hook } else { Damage::Changed };
+            let damage = if broken.is_some() { SettingsDamage::Hook } else { SettingsDamage::Changed };
             let missing = broken.unwrap_or_default();
             return Some(FileDiagnosis { missing, ..self.diagnosis_from_table(damage, &good, &current, combined) });
         }
@@ -149,7 +151,12 @@ impl FileBaseline<'_> {
         if !may_help {
             return None;
         }
-        Some(self.diagnosis_from_table(Damage::Changed, &good, &current, CombinedSettings { table, is_certain: false }))
+        Some(self.diagnosis_from_table(
+            SettingsDamage::Changed,
+            &good,
+            &current,
+            CombinedSettings { table, is_certain: false },
+        ))
     }
 
     /// Adds the copy's restrictions to `content`, and keeps its other changes. `None` if it has them all.
@@ -158,7 +165,7 @@ impl FileBaseline<'_> {
         let current = self.format().parse(content)?;
 
         let combined = self.add_good_restrictions(&good, &current, &current);
-        let diagnosis = self.diagnosis_from_table(Damage::Changed, &good, &current, combined);
+        let diagnosis = self.diagnosis_from_table(SettingsDamage::Changed, &good, &current, combined);
         if diagnosis.lacks_restriction { Some(diagnosis) } else { None }
     }
 
@@ -169,12 +176,12 @@ impl FileBaseline<'_> {
 
         let quotes_changed_value = || !self.file.is_state && merge::quotes_changed_value(Some(good), current, error);
         let damage = if merge::revert_failed_servers(good, &mut repaired, error) {
-            Damage::McpServer
+            SettingsDamage::McpServer
         } else if broken.is_some() {
-            Damage::Hook
+            SettingsDamage::Hook
         } else if self.is_named_in(error) || quotes_changed_value() {
             repaired = merge::revert_except_guards(good, current, error);
-            Damage::Rejected
+            SettingsDamage::Rejected
         } else {
             return None;
         };
@@ -184,7 +191,7 @@ impl FileBaseline<'_> {
         let diagnosis =
             self.diagnosis_from_table(damage, good, current, self.add_good_restrictions(good, current, &repaired));
         Some(FileDiagnosis {
-            is_named: damage != Damage::Hook,
+            is_named: damage != SettingsDamage::Hook,
             repaired: if is_repaired { diagnosis.repaired } else { None },
             missing: broken.unwrap_or_default(),
             ..diagnosis
@@ -194,7 +201,7 @@ impl FileBaseline<'_> {
     /// The diagnosis whose repair replaces the `current` settings with the `repaired` table.
     fn diagnosis_from_table(
         &self,
-        damage: Damage,
+        damage: SettingsDamage,
         good: &SettingsTable,
         current: &SettingsTable,
         repaired: CombinedSettings,
@@ -210,15 +217,19 @@ impl FileBaseline<'_> {
     fn diagnose_unparsed(&self, good: &SettingsTable, content: &[u8], error: &str) -> FileDiagnosis {
         if self.file.is_state {
             // The CLI wrote all of it, and a partly reverted state might be inconsistent.
-            return self.diagnosis_from_text(Damage::Syntax, Some(self.latest.clone()), content, error);
+            return self.diagnosis_from_text(SettingsDamage::Syntax, Some(self.latest.clone()), content, error);
         }
 
         let latest = self.format().parse(&self.latest).unwrap_or_else(|| good.clone());
         let mut runnable = latest.clone();
         hooks::remove_broken(good, &mut runnable, self.directories, HookCheck::Presence);
         let combined = self.add_good_restrictions(good, &latest, &merge::revert_except_guards(good, &runnable, ""));
-        let diagnosis =
-            self.diagnosis_from_text(Damage::Syntax, self.serialize_repaired(good, combined.table), content, error);
+        let diagnosis = self.diagnosis_from_text(
+            SettingsDamage::Syntax,
+            self.serialize_repaired(good, combined.table),
+            content,
+            error,
+        );
 
         let is_cut_short = self.latest.starts_with(content);
         let has_same_limits = is_cut_short
@@ -231,7 +242,13 @@ impl FileBaseline<'_> {
     }
 
     /// The diagnosis whose repair replaces `content` with the text `copy`, into which its new secrets are carried over.
-    fn diagnosis_from_text(&self, damage: Damage, copy: Option<Vec<u8>>, content: &[u8], error: &str) -> FileDiagnosis {
+    fn diagnosis_from_text(
+        &self,
+        damage: SettingsDamage,
+        copy: Option<Vec<u8>>,
+        content: &[u8],
+        error: &str,
+    ) -> FileDiagnosis {
         let damaged = String::from_utf8_lossy(content);
         let copy = copy.and_then(|bytes| String::from_utf8(bytes).ok());
 
@@ -239,7 +256,7 @@ impl FileBaseline<'_> {
         if let Some(copy) = &copy
             && let Some(text) = salvage::with_new_secrets(copy, &damaged)
         {
-            let has_syntax_error = damage == Damage::Syntax && self.format().parse(text.as_bytes()).is_none();
+            let has_syntax_error = damage == SettingsDamage::Syntax && self.format().parse(text.as_bytes()).is_none();
             if !has_syntax_error {
                 repaired = Some(text.into_bytes());
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::clock;
 use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsFacts, SettingsRemedy, TickVerdict};
-use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote};
+use zeta_bft_published::settings_note::{RestrictionExposure, SettingsDamage, SettingsNote};
 
 /// The longest that reading or saving the files may delay a tick.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -133,8 +133,8 @@ impl SettingsKeeper {
 
         SettingsFacts {
             note: note.map(|note| note.to_string()),
-            has_broken_hook: kind == Some(Damage::Hook),
-            excuses_update: found.damage.is_some() && kind != Some(Damage::Rejected),
+            has_broken_hook: kind == Some(SettingsDamage::Hook),
+            excuses_update: found.damage.is_some() && kind != Some(SettingsDamage::Rejected),
             is_exposed: self.is_exposed(),
             is_halted: self.is_exposed() && self.halts,
             has_changed: self.has_changed(),
@@ -224,7 +224,7 @@ impl SettingsKeeper {
 
     fn damage_note(&self) -> Option<SettingsNote> {
         let note = notes::damage_note(&self.state, &self.trial.as_ref()?.dir)?;
-        let exposure = if self.halts { Exposure::Halted } else { Exposure::Running };
+        let exposure = if self.halts { RestrictionExposure::Halted } else { RestrictionExposure::Running };
         Some(SettingsNote { exposure: self.is_exposed().then_some(exposure), ..note })
     }
 

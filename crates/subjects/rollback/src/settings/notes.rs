@@ -2,7 +2,7 @@
 
 use super::state::{self, ApprovalReason, LastRestore, Remedy, SettingsState, StoredVersion};
 use std::path::{Path, PathBuf};
-use zeta_bft_published::settings_note::{Damage, SettingsNote, SettingsStage};
+use zeta_bft_published::settings_note::{SettingsDamage, SettingsNote, SettingsStage};
 
 /// Describes the damaged files that are easiest to repair. Any others follow once these are repaired.
 pub(super) fn damage_note(state: &SettingsState, store: &Path) -> Option<SettingsNote> {
@@ -53,7 +53,12 @@ pub(super) fn loosening_note(state: &SettingsState) -> Option<SettingsNote> {
 
     let (_, first) = state.loosened.first_key_value()?;
     let stage = SettingsStage::Loosened { keys: first.keys.clone() };
-    Some(SettingsNote { files: join_paths(state.loosened.keys()), damage: Damage::Changed, stage, exposure: None })
+    Some(SettingsNote {
+        files: join_paths(state.loosened.keys()),
+        damage: SettingsDamage::Changed,
+        stage,
+        exposure: None,
+    })
 }
 
 fn join_paths<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> String {

@@ -5,7 +5,7 @@ use super::diagnosis::FileDiagnosis;
 use super::state::{ApprovalReason, DamageFinding, Remedy, SettingsState, TrackedFile};
 use super::trial::{SettingsTracker, changed_content};
 use super::watched::{FileRole, WatchedFile};
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 impl SettingsTracker {
     /// Makes an unattended restore bring back the restrictions that other files have lost. If one of those files needs
@@ -67,5 +67,5 @@ fn undo_inclusion(tracked: &mut TrackedFile) {
 /// Whether the file lacks a restriction that only the operator can bring back. A file that does not parse counts too,
 /// because a CLI may ignore it.
 fn stays_loosened(finding: &DamageFinding) -> bool {
-    finding.remedy > Remedy::Votes && (finding.lacks_restriction || finding.damage == Damage::Syntax)
+    finding.remedy > Remedy::Votes && (finding.lacks_restriction || finding.damage == SettingsDamage::Syntax)
 }

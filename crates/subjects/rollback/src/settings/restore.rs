@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::markers::ROLLBACK_OUTPUT;
 use zeta_bft_host::files;
-use zeta_bft_published::settings_note::{Damage, REJECTED_SLOTS};
+use zeta_bft_published::settings_note::{REJECTED_SLOTS, SettingsDamage};
 
 /// Restores the damaged files that `requester` may restore, and returns a line for the receipt. `None` if the last tick
 /// found no such file.
@@ -154,10 +154,10 @@ fn overwrite(path: &Path, content: &[u8]) -> Result<(), RollbackError> {
 }
 
 /// Brings a deleted file back, for its owner alone.
-fn recreate(path: &Path, content: &[u8], damage: Damage) -> Result<(), RollbackError> {
+fn recreate(path: &Path, content: &[u8], damage: SettingsDamage) -> Result<(), RollbackError> {
     let dir = path.parent().unwrap_or(path);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
 
-    let mode = if damage == Damage::Script { 0o700 } else { PRIVATE_MODE };
+    let mode = if damage == SettingsDamage::Script { 0o700 } else { PRIVATE_MODE };
     files::create(path, content, mode).at(path)
 }

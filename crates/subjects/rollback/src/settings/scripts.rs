@@ -3,7 +3,7 @@
 use super::diagnosis::FileDiagnosis;
 use super::hooks::{HookScript, ScriptFile};
 use super::state::RunBit;
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 impl HookScript {
     /// Finds damage that needs no failed tick as proof. `good` is the script's copy.
@@ -11,11 +11,15 @@ impl HookScript {
         if run_bit == RunBit::Lost {
             let may_loosen = content != good && self.diagnose_suspect(good, content).may_loosen;
             let missing = vec![self.file.clone()];
-            return Some(FileDiagnosis { missing, may_loosen, ..self.diagnosis_from_copy(Damage::Script, good) });
+            return Some(FileDiagnosis {
+                missing,
+                may_loosen,
+                ..self.diagnosis_from_copy(SettingsDamage::Script, good)
+            });
         }
 
         let is_missing = self.file.path().symlink_metadata().is_err();
-        is_missing.then(|| self.diagnosis_from_copy(Damage::Script, good))
+        is_missing.then(|| self.diagnosis_from_copy(SettingsDamage::Script, good))
     }
 
     /// The state of the script's execute permission, given its state at the last check.
@@ -31,14 +35,14 @@ impl HookScript {
     /// a stricter guard, so the copy may loosen it.
     pub fn diagnose_suspect(&self, good: &[u8], content: &[u8]) -> FileDiagnosis {
         if self.has_syntax_error(content) {
-            self.diagnosis_from_copy(Damage::Script, good)
+            self.diagnosis_from_copy(SettingsDamage::Script, good)
         } else {
-            FileDiagnosis { may_loosen: true, ..self.diagnosis_from_copy(Damage::Changed, good) }
+            FileDiagnosis { may_loosen: true, ..self.diagnosis_from_copy(SettingsDamage::Changed, good) }
         }
     }
 
     /// The diagnosis whose repair replaces the script with its `good` copy.
-    fn diagnosis_from_copy(&self, damage: Damage, good: &[u8]) -> FileDiagnosis {
+    fn diagnosis_from_copy(&self, damage: SettingsDamage, good: &[u8]) -> FileDiagnosis {
         FileDiagnosis { lacks_restriction: self.is_guard, ..FileDiagnosis::new(damage, Some(good.to_vec())) }
     }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::{clock, files};
 use zeta_bft_judge::{RepairAttempt, SettingsRemedy};
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 /// The store's name in the persona's rollback directory.
 pub(super) const SETTINGS_STORE: &str = "settings";
@@ -97,7 +97,7 @@ pub(super) enum RunBit {
 /// The damage that was found in a file, and what it takes to repair it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct DamageFinding {
-    pub damage: Damage,
+    pub damage: SettingsDamage,
     pub remedy: Remedy,
     pub caution: Option<ApprovalReason>,
     /// `None` if the damage is certain.
@@ -125,7 +125,7 @@ impl DamageFinding {
     pub const fn is_evident_without_tick(&self) -> bool {
         self.suspicion.is_none()
             && !self.is_only_loosened
-            && !matches!(self.damage, Damage::Rejected | Damage::McpServer)
+            && !matches!(self.damage, SettingsDamage::Rejected | SettingsDamage::McpServer)
     }
 }
 
@@ -197,7 +197,7 @@ impl LastRestore {
 pub(super) struct RestoredFile {
     pub path: PathBuf,
     pub rejected: PathBuf,
-    pub damage: Damage,
+    pub damage: SettingsDamage,
     /// The checksum of the restored file, while the rejected one may still be put back over it.
     pub replaceable: Option<String>,
     /// Whether the rejected file was put back. Unlike [`TrackedFile::was_put_back`], this outlasts an edit of the file

@@ -14,7 +14,7 @@ use crate::error::RollbackError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_judge::{RepairAttempt, SettingsEvidence, SettingsFacts, SettingsRemedy, TickVerdict};
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 /// The watched files at one moment.
 #[derive(Debug)]
@@ -242,8 +242,8 @@ impl SettingsTracker {
 
         let error = if let SettingsEvidence::Failed(error) = result { error.as_str() } else { "" };
         let Some(diagnosis) = self.diagnose(watched, tracked, after.contents.get(path), error) else { return };
-        let blocks_tools =
-            matches!(diagnosis.damage, Damage::Hook | Damage::Script) && *result == SettingsEvidence::NoWork;
+        let blocks_tools = matches!(diagnosis.damage, SettingsDamage::Hook | SettingsDamage::Script)
+            && *result == SettingsEvidence::NoWork;
         let fails_ticks = diagnosis.is_named || blocks_tools;
         tracked.finding =
             Some(self.finding_for_damage(watched, tracked, diagnosis, fails_ticks, state.restore.as_ref()));
@@ -388,7 +388,7 @@ impl SettingsTracker {
 
         match (&watched.role, content) {
             (FileRole::Settings, None) => {
-                baseline.has_restrictions().then(|| FileDiagnosis::new(Damage::Unreadable, None))
+                baseline.has_restrictions().then(|| FileDiagnosis::new(SettingsDamage::Unreadable, None))
             }
             (FileRole::Settings, Some(content)) => diagnose_settings(&baseline, tracked, content, error),
             (FileRole::Script(script), Some(content)) => {
@@ -445,7 +445,7 @@ impl SettingsTracker {
     }
 
     /// Whether `damage` to this file keeps a guard rail of its good copy out of force.
-    fn loses_guard_rail(&self, watched: &WatchedFile, tracked: &TrackedFile, damage: Damage) -> bool {
+    fn loses_guard_rail(&self, watched: &WatchedFile, tracked: &TrackedFile, damage: SettingsDamage) -> bool {
         let Some(baseline) = self.read_baseline(watched) else { return false };
         if watched.file.is_state {
             return false;
@@ -453,15 +453,14 @@ impl SettingsTracker {
 
         match (damage, &watched.role) {
             // The CLI refuses to work with such a file.
-            (Damage::Rejected | Damage::McpServer, _) => false,
+            (SettingsDamage::Rejected | SettingsDamage::McpServer, _) => false,
             // The operator may remove a restriction.
-            (Damage::Hook | Damage::Changed, _) if tracked.was_edited_outside => false,
+            (SettingsDamage::Hook | SettingsDamage::Changed, _) if tracked.was_edited_outside => false,
             (_, FileRole::Script(script)) => script.is_guard,
-            (Damage::Hook | Damage::Changed, _) => {
-                changed_content(watched, tracked, &baseline).is_some_and(|content| {
+            (SettingsDamage::Hook | SettingsDamage::Changed, _) => changed_content(watched, tracked, &baseline)
+                .is_some_and(|content| {
                     !guard_rails::find_lost(&watched.file.path, &baseline.good, &content).is_empty()
-                })
-            }
+                }),
             // The CLI may go on without the whole file.
             _ => baseline.has_restrictions(),
         }

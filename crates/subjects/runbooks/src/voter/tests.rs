@@ -62,7 +62,7 @@ fn call(open: bool) -> Call {
 fn voter(runbooks: Vec<RunbookSettings>) -> RunbookVoter<Crashed> {
     let paths = Paths::below("/nonexistent".as_ref());
     let persona = persona("otto");
-    let boards = [(subject("lior"), Board::new(&paths, &persona, &subject("lior")))].into();
+    let boards = [(subject("lior"), WarningBoard::new(&paths, &persona, &subject("lior")))].into();
     let node = RunbookContext { paths, policy: Arc::new(fixture::policy()), runbooks };
     RunbookVoter { node, persona, vendor: vendor("anthropic"), key: key("otto"), boards, observer: Crashed }
 }

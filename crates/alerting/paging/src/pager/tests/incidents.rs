@@ -5,7 +5,7 @@ use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatcher;
 use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
-use zeta_bft_published::staffing::Summary;
+use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
@@ -195,7 +195,7 @@ fn any_other_error_pages_after_five_minutes_at_most_and_is_repeated() {
 }
 
 fn posts(staffed: u32, vendors_working: u32, held: u32, failed_over: u32) -> Option<Problem> {
-    zeta_bft_status::problems::posts::shortage_problem(Summary {
+    zeta_bft_status::problems::posts::shortage_problem(StaffingSummary {
         count: 3,
         staffed,
         vendors_working,

@@ -2,18 +2,18 @@
 
 use crate::problems::{Problem, ProblemKind, Severity};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_published::runaway::Runaway;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::runaway::RunawayTick;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 
 /// One problem for each persona that is blocked in `notes`. `host` is the persona whose wrapper has published them.
-pub(in crate::problems) fn problems(host: &PersonaId, notes: &Notes) -> impl Iterator<Item = Problem> {
+pub(in crate::problems) fn problems(host: &PersonaId, notes: &WrapperNotes) -> impl Iterator<Item = Problem> {
     notes
         .disk_blocks
         .iter()
         .filter_map(|(name, runaway)| Some(runaway_problem(host, &PersonaId::new(name).ok()?, runaway)))
 }
 
-fn runaway_problem(host: &PersonaId, persona: &PersonaId, runaway: &Runaway) -> Problem {
+fn runaway_problem(host: &PersonaId, persona: &PersonaId, runaway: &RunawayTick) -> Problem {
     // The next step names no path, because the persona could choose that path.
     let next_step = format!(
         "Find out what wrote that file, and delete it if it is not needed: zeta-bft deletes nothing. {persona} ticks again \

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use zeta_bft_alerter::DiskUse;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_published::wrapper_notes::Notes;
+use zeta_bft_published::wrapper_notes::WrapperNotes;
 
 #[derive(Clone, Debug, Default)]
 pub struct K3sDirectories {
@@ -30,7 +30,7 @@ pub fn find_disk_use(node: &SurveyedNode, k3s: &K3sDirectories) -> DiskUse {
     }
     for (name, subject) in &node.policy.subjects {
         if let SubjectKind::Wrapper(persona) = &subject.kind
-            && let Some(notes) = Notes::read(&node.paths, persona)
+            && let Some(notes) = WrapperNotes::read(&node.paths, persona)
             && notes.full_disks.iter().all(has_page)
         {
             subjects.insert(name.to_string(), notes.full_disks);

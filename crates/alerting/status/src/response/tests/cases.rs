@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
 use zeta_bft_core::protocol::warden::facts::{
     Health, Next, Obstacle, Outlook, Plan, RestartBlocker, Restarts, Restraint, Setback, SetbackKind, Undo, Vote,
 };
-use zeta_bft_published::settings_note::{Damage, Exposure, SettingsNote, SettingsStage};
+use zeta_bft_published::settings_note::{RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage};
 
 const LADDER: [&str; 4] = ["restart", "reset-failed", "reset-failed", "reset-failed"];
 
@@ -248,9 +248,9 @@ fn of_probes() -> Vec<(&'static str, Example)> {
 fn of_personas() -> Vec<(&'static str, Example)> {
     let halt = SettingsNote {
         files: ".claude/settings.json".into(),
-        damage: Damage::Syntax,
+        damage: SettingsDamage::Syntax,
         stage: SettingsStage::MayLoosen,
-        exposure: Some(Exposure::Halted),
+        exposure: Some(RestrictionExposure::Halted),
     };
     let halted = blocked(Reason::Setup, &halt.to_string()).with(|it| {
         let problem = crate::problems::wrappers::settings_problem(&persona("otto"), &halt, None);

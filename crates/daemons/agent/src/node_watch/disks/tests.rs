@@ -14,8 +14,8 @@ fn disk(path: &str, free: u64, total: u64) -> LocalDisk {
     LocalDisk { path: path.into(), pool: "tank".into(), space, ..LocalDisk::default() }
 }
 
-fn texts(checked: &Checked) -> Vec<String> {
-    checked.warnings.iter().map(|warning| warning.text.line()).collect()
+fn texts(checked: &CheckedWarnings) -> Vec<String> {
+    checked.warnings.iter().map(|warning| warning.text.to_safe_line()).collect()
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_filling_disk_is_low_only_if_it_is_over_90_percent_and_full_within_six_hours
 }
 
 /// The checks of a disk of 780 GiB, every 30 s for 20 minutes. `used` gives its GiB at each second.
-fn checks_while(used: impl Fn(u64) -> u64) -> Vec<Checked> {
+fn checks_while(used: impl Fn(u64) -> u64) -> Vec<CheckedWarnings> {
     let mut low = LowDisks::new(at(0));
     let check = |second| {
         let now = at(60) + Duration::from_secs(second);

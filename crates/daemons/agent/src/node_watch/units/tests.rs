@@ -9,7 +9,7 @@ fn at(minute: u64) -> Timestamp {
 /// One sample a minute: `F` failed, `a` awaits a restart after a crash, `z` the same after a clean exit, `c` changing,
 /// `r` running, `R` running after a further restart, `n` restarted while it was sampled, and `-` stopped.
 /// `X` and `Z` are as `R`, after a crash or a clean exit that was heard between the samples.
-fn checks(samples: &str, has_timer: bool) -> Vec<Checked> {
+fn checks(samples: &str, has_timer: bool) -> Vec<CheckedWarnings> {
     let mut failures = UnitFailureTracker::new(at(0), WAIT);
     let subjects = BTreeMap::from([("postgresql.service".to_owned(), "db".to_owned())]);
     let mut restarts = 0;
@@ -82,13 +82,13 @@ fn a_long_run_of_a_timers_job_is_no_good_run_yet() {
 fn a_warning_has_the_last_result_that_was_seen_and_the_linked_subjects() {
     let last = |samples| checks(samples, false).pop().unwrap().warnings.remove(0);
 
-    assert_eq!(last("FFFFFFFFFFc").text.line(), "x.service has failed (exit-code, exit status 3)");
+    assert_eq!(last("FFFFFFFFFFc").text.to_safe_line(), "x.service has failed (exit-code, exit status 3)");
     assert_eq!(
-        last("aRRRRRRRRRR").text.line(),
+        last("aRRRRRRRRRR").text.to_safe_line(),
         "x.service does not stay up after 10 restart(s) (exit-code, exit status 3)"
     );
     assert_eq!(
-        last("RXXXXXXXXXX").text.line(),
+        last("RXXXXXXXXXX").text.to_safe_line(),
         "x.service does not stay up after 11 restart(s) (exit-code, exit status 3)"
     );
     assert_eq!(last("FFFFFFFFFFF").related, ["db"]);

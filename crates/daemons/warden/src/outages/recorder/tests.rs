@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::warden::facts::{self, Fault};
 use zeta_bft_core::protocol::warden::{Warden, WardenConfig, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_published::boots::Boot;
-use zeta_bft_published::outages::{MAX_BYTES, Span};
+use zeta_bft_published::outages::{MAX_BYTES, UptimeSpan};
 
 const START_MS: u64 = 1_800_000_000_000;
 const DAY: u64 = 86_400;
@@ -62,7 +62,8 @@ impl Scene {
         let named = |name| SubjectFacts { name: SubjectName::new(name).unwrap(), ..working.clone() };
         facts.subjects = vec![named("shop"), named("other")];
 
-        let mut scene = Self { recorder: OutageRecorder::resume(Record::default()), facts, now: 0, writes: Vec::new() };
+        let mut scene =
+            Self { recorder: OutageRecorder::resume(OutageRecord::default()), facts, now: 0, writes: Vec::new() };
         scene.pass(10);
         scene
     }
@@ -106,17 +107,17 @@ impl Scene {
         self.facts.subjects[0].outage = None;
     }
 
-    fn shop(&self) -> &Subject {
+    fn shop(&self) -> &SubjectHistory {
         &self.recorder.record().subjects["shop"]
     }
 
     /// Each outage's start, end and downtime.
     fn outages(&self) -> Vec<(u64, Option<u64>, u64)> {
-        let row = |it: Outage| (seconds(it.start_ms), it.end.map(|end| seconds(end.at_ms)), it.down_ms / 1000);
+        let row = |it: RecordedOutage| (seconds(it.start_ms), it.end.map(|end| seconds(end.at_ms)), it.down_ms / 1000);
         self.shop().outages_since(0, ms(self.now)).map(row).collect()
     }
 
-    fn periods(&self) -> Vec<(State, u64, u64)> {
+    fn periods(&self) -> Vec<(UptimeState, u64, u64)> {
         let periods = self.shop().periods(0, ms(self.now));
         periods.iter().map(|it| (it.state, seconds(it.start_ms), seconds(it.end_ms))).collect()
     }
@@ -138,7 +139,7 @@ fn an_outage_lasts_from_the_cores_start_until_the_subject_first_worked() {
     scene.play(&[(Unproven, 5), (Down, 60), (Unproven, 3), (Recovering, 10), (Works, 12)]);
 
     assert_eq!(scene.outages(), [(10, Some(78), 68)]);
-    assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Down, 10, 78), (State::Up, 78, 100)]);
+    assert_eq!(scene.periods(), [(UptimeState::Up, 0, 10), (UptimeState::Down, 10, 78), (UptimeState::Up, 78, 100)]);
 }
 
 #[test]
@@ -156,7 +157,11 @@ fn a_persona_is_down_until_its_first_good_tick_unless_it_only_crashed() {
         scene.facts.subjects[0].fault = zeta_bft_core::protocol::warden::facts::Fault::parse(fault);
         scene.play(&[(Down, 20), (Runs, 45), (Works, 5)]);
 
-        assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Down, 10, end), (State::Up, end, 80)], "{fault}");
+        assert_eq!(
+            scene.periods(),
+            [(UptimeState::Up, 0, 10), (UptimeState::Down, 10, end), (UptimeState::Up, end, 80)],
+            "{fault}"
+        );
     }
 }
 
@@ -168,7 +173,7 @@ fn a_restart_of_a_healthy_subject_or_of_the_warden_is_no_outage_and_is_not_up() 
     scene.play(&[(Unseen, 2), (Unproven, 1), (Works, 5)]);
 
     assert_eq!(scene.outages(), []);
-    assert_eq!(scene.periods(), [(State::Up, 0, 10), (State::Up, 14, 20), (State::Up, 25, 30)]);
+    assert_eq!(scene.periods(), [(UptimeState::Up, 0, 10), (UptimeState::Up, 14, 20), (UptimeState::Up, 25, 30)]);
 }
 
 #[test]
@@ -181,11 +186,15 @@ fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_t
         scene.play(&[(Unproven, 2), (Works, 58)]);
     }
     assert!(!scene.writes.contains(&DueWrite::PublishAndStore));
-    assert_eq!(scene.periods(), [(State::Up, 0, 610)]);
+    assert_eq!(scene.periods(), [(UptimeState::Up, 0, 610)]);
 
     scene.play(&[(Unproven, 2), (Down, 28), (Works, 10), (Unproven, 60), (Works, 10)]);
     assert_eq!(scene.outages(), [(610, Some(640), 30)]);
-    assert_eq!(scene.periods()[2..], [(State::Up, 640, 670), (State::Up, 710, 720)], "a long doubt is no uptime");
+    assert_eq!(
+        scene.periods()[2..],
+        [(UptimeState::Up, 640, 670), (UptimeState::Up, 710, 720)],
+        "a long doubt is no uptime"
+    );
 }
 
 #[test]
@@ -221,7 +230,7 @@ fn a_start_that_the_core_moves_back_replaces_uptime() {
     scene.pass(9);
 
     assert_eq!(scene.outages(), [(30, None, 40)]);
-    assert_eq!(scene.periods(), [(State::Up, 0, 30), (State::Down, 30, 70)]);
+    assert_eq!(scene.periods(), [(UptimeState::Up, 0, 30), (UptimeState::Down, 30, 70)]);
 }
 
 #[test]
@@ -238,8 +247,8 @@ fn a_hold_or_a_stop_ends_the_outage_and_is_no_downtime() {
 
     assert_eq!(scene.outages(), [(10, Some(30), 20), (130, Some(135), 5)]);
     let endings: Vec<_> = scene.shop().outages.iter().map(|outage| outage.end.unwrap().by).collect();
-    assert_eq!(endings, [Ending::Hold, Ending::Stop]);
-    assert_eq!(scene.periods()[2], (State::Off, 30, 130));
+    assert_eq!(endings, [OutageEndReason::Hold, OutageEndReason::Stop]);
+    assert_eq!(scene.periods()[2], (UptimeState::Off, 30, 130));
 }
 
 #[test]
@@ -250,7 +259,7 @@ fn an_outage_outlasts_a_reboot_whose_time_is_not_counted() {
     scene.play(&[(Unseen, 10), (Down, 30), (Works, 1)]);
 
     assert_eq!(scene.outages(), [(10, Some(670), 50)]);
-    assert_eq!(scene.periods()[1..3], [(State::Down, 10, 30), (State::Down, 640, 670)]);
+    assert_eq!(scene.periods()[1..3], [(UptimeState::Down, 10, 30), (UptimeState::Down, 640, 670)]);
 }
 
 #[test]
@@ -263,7 +272,10 @@ fn blindness_a_suspend_and_a_step_of_the_clock_are_not_recorded() {
     scene.pass(5);
 
     assert_eq!(scene.outages(), [(110, Some(120), 10)]);
-    assert_eq!(scene.periods()[2..], [(State::Up, 120, 130), (State::Up, 3731, 3741), (State::Up, 2742, 2747)]);
+    assert_eq!(
+        scene.periods()[2..],
+        [(UptimeState::Up, 120, 130), (UptimeState::Up, 3731, 3741), (UptimeState::Up, 2742, 2747)]
+    );
 }
 
 #[test]
@@ -275,7 +287,7 @@ fn the_outage_of_a_removed_subject_ends_and_is_forgotten_after_90_days() {
 
     scene.now += 89 * DAY;
     scene.pass(1);
-    assert_eq!(scene.shop().outages[0].end, Some(End { at_ms: ms(30), by: Ending::Removal }));
+    assert_eq!(scene.shop().outages[0].end, Some(OutageEnd { at_ms: ms(30), by: OutageEndReason::Removal }));
 
     scene.now += 2 * DAY;
     scene.pass(1);
@@ -302,8 +314,8 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
     assert_eq!(scene.results()[2..], [RepairResult::DidNotHelp, RepairResult::Helped]);
 
     let outage = &scene.shop().outages[0];
-    assert_eq!(outage.cause, Some(Cause { class: "HANG".into(), reason: "ping_silent".into() }));
-    assert_eq!((outage.repair_count, scene.shop().repairs_of(outage).count()), (4, 4));
+    assert_eq!(outage.cause, Some(RecordedCause { class: "HANG".into(), reason: "ping_silent".into() }));
+    assert_eq!((outage.repair_count, scene.shop().repairs_during(outage).count()), (4, 4));
 }
 
 #[test]
@@ -349,7 +361,7 @@ fn the_outages_that_one_page_covers_are_one_incident() {
     scene.restart(1);
 
     let incidents = |from| {
-        let row = |it: &Outage| (seconds(it.start_ms), it.down_ms / 1000, it.count(), it.paged);
+        let row = |it: &RecordedOutage| (seconds(it.start_ms), it.down_ms / 1000, it.count(), it.paged);
         Vec::from_iter(scene.shop().incidents_since(ms(from), ms(scene.now)).iter().map(row))
     };
     assert_eq!(incidents(0), [(10, 10, 1, false), (1000, 150, 3, true), (2000, 5, 1, false)]);
@@ -382,7 +394,7 @@ fn an_agent_that_exits_to_load_new_settings_has_no_outage() {
         let state = Some(UnitState { activity: Activity::Failed, last_exit: LastExit::Code(status), ..idle });
         warden.step(Timestamp::ZERO, START_MS, WardenInput::UnitChanged { subject: name.clone(), state });
 
-        let mut recorder = OutageRecorder::resume(Record::default());
+        let mut recorder = OutageRecorder::resume(OutageRecord::default());
         recorder.observe(START_MS, &warden.facts());
         assert_eq!(recorder.record().subjects[name.as_str()].outages.len(), outages, "{name} exits with {status}");
     }
@@ -423,7 +435,7 @@ fn a_flapping_subject_keeps_its_total_and_its_newest_outages_and_costs_others_no
     assert!(outages[MAX_OUTAGES / 2..].iter().all(|(_, _, down)| *down == 9));
     assert_eq!(scene.shop().outages.iter().map(|outage| 1 + outage.merged).sum::<u32>(), 1000);
 
-    let down = scene.periods().into_iter().filter(|(state, ..)| *state == State::Down);
+    let down = scene.periods().into_iter().filter(|(state, ..)| *state == UptimeState::Down);
     assert_eq!(down.map(|(_, start, end)| end - start).sum::<u64>(), 9000);
     assert_eq!(outages.iter().map(|(_, _, down)| down).sum::<u64>(), 9000);
     assert_eq!(scene.recorder.record().subjects["other"].outages[0].down_ms, 10_000);
@@ -432,26 +444,26 @@ fn a_flapping_subject_keeps_its_total_and_its_newest_outages_and_costs_others_no
 #[test]
 fn the_largest_record_fits_its_size_limit() {
     let long = 90 * DAY * 1000;
-    let outage = Outage {
+    let outage = RecordedOutage {
         start_ms: START_MS,
-        end: Some(End { at_ms: START_MS, by: Ending::Recovery }),
+        end: Some(OutageEnd { at_ms: START_MS, by: OutageEndReason::Recovery }),
         down_ms: long,
-        cause: Some(Cause { class: "ENVIRONMENT".into(), reason: "certificate_ends".into() }),
+        cause: Some(RecordedCause { class: "ENVIRONMENT".into(), reason: "certificate_ends".into() }),
         repair_count: u32::MAX,
         paged: false,
         merged: u32::MAX,
         shares_page: true,
     };
-    let span = Span { start_ms: START_MS, end_ms: START_MS, up_ms: long, down_ms: long, off_ms: long };
-    let repair = Repair { at_ms: START_MS, action: "r".repeat(72), result: RepairResult::DidNotHelp };
-    let subject = Subject {
+    let span = UptimeSpan { start_ms: START_MS, end_ms: START_MS, up_ms: long, down_ms: long, off_ms: long };
+    let repair = RecordedRepair { at_ms: START_MS, action: "r".repeat(72), result: RepairResult::DidNotHelp };
+    let subject = SubjectHistory {
         spans: vec![span; MAX_SPANS + 1],
         outages: vec![outage; MAX_OUTAGES + 1],
         repairs: vec![repair; MAX_REPAIRS + 1],
-        ..Subject::default()
+        ..SubjectHistory::default()
     };
 
-    let mut record = Record::default();
+    let mut record = OutageRecord::default();
     record.subjects = (0..2 * MAX_SUBJECTS).map(|number| (format!("{number:070}"), subject.clone())).collect();
     let boot = Boot { id: "f".repeat(32), at_ms: START_MS, last_seen_ms: Some(START_MS), ..Boot::default() };
     record.boots = vec![boot; 2 * MAX_BOOTS];
@@ -470,7 +482,7 @@ fn version_1_of_the_file_is_read() {
         "outages":[{"start_ms":1,"end":{"at_ms":3,"by":"hold"},"down_ms":2,"cause":{"class":"CRASH","reason":"exited"},
         "repair_count":1,"paged":true,"merged":0}],"is_in_outage":false,
         "repairs":[{"at_ms":2,"action":"restart","result":"did_not_help"}]}}}"#;
-    let record: Record = serde_json::from_str(text).unwrap();
+    let record: OutageRecord = serde_json::from_str(text).unwrap();
 
     assert_eq!(serde_json::to_string(&record).unwrap(), text.split_whitespace().collect::<String>());
 }

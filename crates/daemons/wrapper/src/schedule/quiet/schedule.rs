@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_published::recent_ticks::RECOVERY;
+use zeta_bft_published::recent_ticks::RECOVERY_TICKS;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::{ProblemKind, Severity};
 
@@ -68,7 +68,7 @@ impl QuietSchedule {
 
     pub fn record_tick(&mut self, now: Timestamp, problems: ProblemSet, is_good: bool) {
         self.last_tick = Some(now);
-        self.good_ticks_needed = if is_good { self.good_ticks_needed.saturating_sub(1) } else { RECOVERY };
+        self.good_ticks_needed = if is_good { self.good_ticks_needed.saturating_sub(1) } else { RECOVERY_TICKS };
         self.reported = problems;
         self.was_outdated = false;
     }

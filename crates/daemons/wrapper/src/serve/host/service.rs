@@ -40,7 +40,7 @@ impl HostService {
         let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
         let Ok(Some(unit)) = unit else { return false };
 
-        let mut posts = (1..=self.host.config.plan.count).map(layout::subject);
+        let mut posts = (1..=self.host.config.plan.count).map(layout::post_subject);
         unit.main_pid == caller.pid && posts.any(|post| post == unit.subject)
     }
 

@@ -14,7 +14,7 @@ use zeta_bft_harness::question::{self, CliQuestion};
 use zeta_bft_harness::{Classifier, Harness, ProcessEnd, TokenUsage};
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::{clock, files};
-use zeta_bft_published::opinion::{MAX_ANSWER, Opinion, Reply};
+use zeta_bft_published::opinion::{MAX_ANSWER, ModelReply, Opinion};
 use zeta_bft_untrusted as untrusted;
 
 /// How long a CLI may take to exit after its answer.
@@ -90,8 +90,8 @@ impl ModelClient {
         let (_running, stopped) = watch::channel(false);
 
         let reply = match self.ask(&question, limit, &stopped).await.answer {
-            Ok(answer) => Reply::check(&answer, evidence),
-            Err(why) => Reply::Failed { why: untrusted::line(&why) },
+            Ok(answer) => ModelReply::from_answer(&answer, evidence),
+            Err(why) => ModelReply::Failed { why: untrusted::line(&why) },
         };
         Opinion { persona: self.name.to_string(), vendor: self.vendor.clone(), reply }
     }

@@ -81,7 +81,7 @@ impl Node {
     /// Publishes the record of boots, as the warden does when it starts.
     fn start_warden(&self, is_unclean: bool) {
         let id = BootId([self.boot; 16]).to_string();
-        let mut record = outages::Record::default();
+        let mut record = outages::OutageRecord::default();
         record.boots.push(Boot { id: id.clone(), is_unclean, ..Boot::default() });
         record.boot_id = Some(id);
         self.write(BOOTS, &serde_json::to_string(&record).unwrap());

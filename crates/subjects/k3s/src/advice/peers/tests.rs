@@ -35,7 +35,7 @@ impl Server {
         count: u64,
         own: Result<ClusterIdentity, Probe>,
         other: Result<ClusterIdentity, Probe>,
-    ) -> Checked {
+    ) -> CheckedWarnings {
         let round = PeerRound { own, others: vec![(PEER.parse().unwrap(), other)] };
         for _ in 0..count {
             let sample = Sample { at: Timestamp::ZERO + Duration::from_mins(self.minute), ..well() };
@@ -60,9 +60,9 @@ fn a_peer_is_named_from_the_end_of_its_wait_until_it_answers_well() {
         assert_eq!(waiting.warnings, [], "{words}");
 
         let warning = server.rounds(1, Ok(founded(5)), answer).warnings.remove(0);
-        assert!(warning.page && warning.text.line().contains(&format!("{PEER} {words}")), "{warning:?}");
+        assert!(warning.page && warning.text.to_safe_line().contains(&format!("{PEER} {words}")), "{warning:?}");
         assert!(waiting.undecided.contains(&warning.key) && !warning.next_step.contains("rejoin"));
-        assert_eq!(server.rounds(1, Ok(founded(5)), Ok(founded(5))), Checked::default());
+        assert_eq!(server.rounds(1, Ok(founded(5)), Ok(founded(5))), CheckedWarnings::default());
     }
 }
 
@@ -76,7 +76,7 @@ fn a_peer_that_has_never_answered_is_only_a_notice() {
 #[test]
 fn without_a_credential_only_a_failure_counts() {
     let mut server = Server::default();
-    assert_eq!(server.rounds(60, Err(DENIED), Err(DENIED)), Checked::default());
+    assert_eq!(server.rounds(60, Err(DENIED), Err(DENIED)), CheckedWarnings::default());
     assert_eq!(server.membership.split, None);
     assert!(server.rounds(11, Err(DENIED), Err(Probe::Refused)).warnings[0].page);
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_published::warnings::Board;
+use zeta_bft_published::warnings::WarningBoard;
 
 const EXPIRED: &str = include_str!("../../../../../../tests/fixtures/k3s/pods/expired.jsonl");
 const EMPTY: &str = r#"{"kind":"PodList","metadata":{"resourceVersion":"7"},"items":[]}"#;
@@ -34,7 +34,7 @@ async fn until_with(
     let (_targets, target) = watch::channel(Some(target));
     let persona = PersonaId::new("otto").unwrap();
     let subject = SubjectName::new("k3s").unwrap();
-    let board = Board::new(&Paths::below(place.dir.path()), &persona, &subject);
+    let board = WarningBoard::new(&Paths::below(place.dir.path()), &persona, &subject);
     let (publish, mut reports) = watch::channel(PodReport::default());
     let settings = PodSettings { namespaces: vec!["apps".to_owned()], ..PodSettings::default() };
     let watching = PodWatcher::new(settings, role, target, watch::channel(SandboxHealth::Quiet).1)

@@ -2,7 +2,7 @@
 
 use super::*;
 use std::process::Command;
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 const RULE: &str = r#"{"permissions": {"deny": ["Bash(rm:*)"]}}"#;
 
@@ -27,7 +27,7 @@ impl Home {
     }
 
     /// Whether a restriction is out of force before the next tick, and the damage that is noted.
-    async fn exposure(&self) -> (bool, Option<Damage>) {
+    async fn exposure(&self) -> (bool, Option<SettingsDamage>) {
         let keeper = self.keeper().await;
         (keeper.is_exposed(), keeper.notes().first().map(|note| note.damage))
     }
@@ -44,7 +44,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
     {
         let home = Home::with(name, good).await;
         home.work(|| fs::remove_file(&home.file).unwrap()).await;
-        assert_eq!(home.exposure().await, (true, Some(Damage::Deleted)), "{name}");
+        assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Deleted)), "{name}");
 
         // In observe mode, ticks go on. The missing file must not become the copy.
         assert_eq!(home.tick(SettingsEvidence::Good).await, Some(SettingsRemedy::Restorable));
@@ -54,7 +54,7 @@ async fn a_file_with_restrictions_that_a_tick_truncates_or_deletes_is_damaged_be
 
     let home = Home::with(JSON, RULE).await;
     home.work(|| home.write(&RULE[..9])).await;
-    assert_eq!(home.exposure().await, (true, Some(Damage::Syntax)));
+    assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Syntax)));
     assert_eq!(home.keeper().await.facts_without_tick().damage, Some(SettingsRemedy::Restorable));
     assert_eq!(home.restore(Step), RULE);
 }
@@ -80,7 +80,7 @@ async fn a_file_that_the_cli_ignores_for_one_entry_is_damaged() {
         keeper.record_ignored_files(vec![format!("{}: invalid", home.file.display())]).await;
         assert!(!keeper.needs_validation());
 
-        assert_eq!(home.exposure().await, (true, Some(Damage::Ignored)));
+        assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Ignored)));
         assert_eq!(home.restore(Step), RULE);
         assert!(!home.exposure().await.0);
     }
@@ -90,7 +90,7 @@ async fn a_file_that_the_cli_ignores_for_one_entry_is_damaged() {
 async fn a_file_without_restrictions_exposes_nothing() {
     let home = Home::with(JSON, r#"{"model": "good"}"#).await;
     home.work(|| home.write("{")).await;
-    assert_eq!(home.exposure().await, (false, Some(Damage::Syntax)));
+    assert_eq!(home.exposure().await, (false, Some(SettingsDamage::Syntax)));
 
     let home = Home::with(JSON, r#"{"model": "good"}"#).await;
     home.work(|| fs::remove_file(&home.file).unwrap()).await;
@@ -117,7 +117,7 @@ async fn a_file_that_vanishes_in_a_tick_that_ends_its_wrapper_is_still_missed() 
     home.keeper().await.begin_run().await;
     fs::remove_file(&home.file).unwrap();
 
-    assert_eq!(home.exposure().await, (true, Some(Damage::Deleted)));
+    assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Deleted)));
     assert_eq!(home.stage().await, SettingsStage::AwaitsApproval);
 }
 
@@ -126,7 +126,7 @@ async fn an_unreadable_file_exposes_until_it_can_be_read() {
     let home = Home::with(JSON, RULE).await;
     // No mode keeps root from reading a file.
     home.work(|| fs::remove_file(&home.file).and_then(|()| fs::create_dir(&home.file)).unwrap()).await;
-    assert_eq!(home.exposure().await, (true, Some(Damage::Unreadable)));
+    assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Unreadable)));
 
     // A halted persona does not back off.
     let mut keeper = home.keeper().await;
@@ -193,16 +193,16 @@ async fn an_untracked_file_that_git_cleans_away_is_restored() {
     }
 
     home.work(|| assert!(home.sh("git clean -qf settings.json"))).await;
-    assert_eq!(home.exposure().await, (true, Some(Damage::Deleted)));
+    assert_eq!(home.exposure().await, (true, Some(SettingsDamage::Deleted)));
     assert_eq!(home.restore(Step), RULE);
 }
 
 #[tokio::test]
 async fn only_a_hook_that_runs_before_a_tool_halts_when_its_script_cannot_start() {
     for (event, script, expected) in [
-        ("PreToolUse", "rm hook.sh", (true, Some(Damage::Script))),
-        ("PreToolUse", "chmod -x hook.sh", (true, Some(Damage::Script))),
-        ("PostToolUse", "rm hook.sh", (false, Some(Damage::Script))),
+        ("PreToolUse", "rm hook.sh", (true, Some(SettingsDamage::Script))),
+        ("PreToolUse", "chmod -x hook.sh", (true, Some(SettingsDamage::Script))),
+        ("PostToolUse", "rm hook.sh", (false, Some(SettingsDamage::Script))),
         ("PostToolUse", "echo true >>hook.sh", (false, None)),
     ] {
         let home = Home::with_hook(event).await;

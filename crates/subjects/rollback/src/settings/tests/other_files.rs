@@ -1,7 +1,7 @@
 //! Tests a tick that removes a deny rule from one file, and adds a broken hook to another.
 
 use super::*;
-use zeta_bft_published::settings_note::Damage;
+use zeta_bft_published::settings_note::SettingsDamage;
 
 fn with_rule(model: &str) -> Value {
     json!({"model": model, "permissions": {"deny": ["Read(/srv/**)"]}})
@@ -22,7 +22,7 @@ impl Home {
         fs::read_to_string(self.dir.path().join(LOCAL)).unwrap().contains("missing.sh")
     }
 
-    async fn noted_damage(&self) -> Damage {
+    async fn noted_damage(&self) -> SettingsDamage {
         self.keeper().await.notes().remove(0).damage
     }
 }
@@ -31,11 +31,11 @@ impl Home {
 async fn the_restore_brings_the_rule_back_and_names_the_hook() {
     let home = Home::loosened(false).await;
     assert_eq!(home.fail(SettingsEvidence::NoWork).await, Some(SettingsRemedy::Restorable));
-    assert_eq!(home.noted_damage().await, Damage::Hook);
+    assert_eq!(home.noted_damage().await, SettingsDamage::Hook);
 
     assert_eq!(home.restore_json(), with_rule("new"));
     assert!(!home.has_broken_hook());
-    assert_eq!(home.noted_damage().await, Damage::Hook);
+    assert_eq!(home.noted_damage().await, SettingsDamage::Hook);
 }
 
 #[tokio::test]

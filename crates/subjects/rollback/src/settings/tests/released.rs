@@ -6,7 +6,7 @@ use crate::settings::notes;
 use crate::settings::state::{ChangePeriod, Remedy, RunBit, SettingsState, Suspicion};
 use std::path::Path;
 use testkit::whole::assert_whole;
-use zeta_bft_published::settings_note::{Damage, SettingsStage};
+use zeta_bft_published::settings_note::{SettingsDamage, SettingsStage};
 
 fn read(case: &str) -> SettingsState {
     let name = format!("settings-{case}");
@@ -18,12 +18,12 @@ fn read(case: &str) -> SettingsState {
 #[test]
 fn each_recorded_damage_keeps_its_kind_and_its_remedy() {
     for (case, damage, stage) in [
-        ("shared", Damage::Changed, SettingsStage::IsShared),
-        ("may-loosen", Damage::Changed, SettingsStage::MayLoosen),
-        ("other-file-loosened", Damage::Syntax, SettingsStage::OtherFileLoosened),
-        ("only-loosened", Damage::Syntax, SettingsStage::AwaitsVotes),
-        ("invalid-hook", Damage::Hook, SettingsStage::AwaitsVotes),
-        ("lost-script", Damage::Script, SettingsStage::AwaitsVotes),
+        ("shared", SettingsDamage::Changed, SettingsStage::IsShared),
+        ("may-loosen", SettingsDamage::Changed, SettingsStage::MayLoosen),
+        ("other-file-loosened", SettingsDamage::Syntax, SettingsStage::OtherFileLoosened),
+        ("only-loosened", SettingsDamage::Syntax, SettingsStage::AwaitsVotes),
+        ("invalid-hook", SettingsDamage::Hook, SettingsStage::AwaitsVotes),
+        ("lost-script", SettingsDamage::Script, SettingsStage::AwaitsVotes),
     ] {
         let note = notes::damage_note(&read(case), Path::new("")).unwrap();
         assert_eq!((note.damage, note.stage), (damage, stage), "{case}");
@@ -50,11 +50,11 @@ fn a_restore_that_was_undone_is_not_reported_as_a_restore() {
 #[test]
 fn damage_that_keeps_a_restriction_out_of_force_still_does() {
     for (case, damage, remedy) in [
-        ("ignored", Damage::Ignored, Remedy::Votes),
-        ("deleted", Damage::Deleted, Remedy::Votes),
-        ("unreadable", Damage::Unreadable, Remedy::Edit),
-        ("run-bit", Damage::Script, Remedy::Votes),
-        ("cut", Damage::Deleted, Remedy::Votes),
+        ("ignored", SettingsDamage::Ignored, Remedy::Votes),
+        ("deleted", SettingsDamage::Deleted, Remedy::Votes),
+        ("unreadable", SettingsDamage::Unreadable, Remedy::Edit),
+        ("run-bit", SettingsDamage::Script, Remedy::Votes),
+        ("cut", SettingsDamage::Deleted, Remedy::Votes),
     ] {
         let state = read(case);
         let found: Vec<_> = state.findings().map(|finding| (finding.damage, finding.remedy)).collect();
