@@ -218,7 +218,7 @@ where
 {
     let done =
         block_on(async { call_operator_socket(paths, order).await.map_err(|silence| silence.into_failure().code(1)) })?;
-    print(&Terminal::stdout().fit(&format!("{}\n", plain(&done.text))))?;
+    print(&Terminal::stdout().wrap_lines(&format!("{}\n", plain(&done.text))))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -41,7 +41,7 @@ fn format_for_terminal(report: &str, terminal: Terminal) -> String {
         }
 
         let (level, rest) = line.split_at(line.find(' ').unwrap_or(0));
-        terminal.wrap(&(terminal.word(level) + rest), TEXT_COLUMN) + "\n"
+        terminal.wrap(&(terminal.paint_status_word(level) + rest), TEXT_COLUMN) + "\n"
     };
     report.lines().map(line).collect()
 }

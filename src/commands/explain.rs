@@ -230,7 +230,7 @@ fn explain_guest(paths: &Paths, persona: &str, json: bool) -> Result<(), Failure
 
     let terminal = Terminal::stdout();
     let ticks = render_list(last_ticks::TITLE, last_ticks.lines(usize::MAX), terminal);
-    print(&(terminal.fit(&summary) + "\n" + &ticks))
+    print(&(terminal.wrap_lines(&summary) + "\n" + &ticks))
 }
 
 /// Prints an explanation from the journal alone. `recorded` has at least one action.
@@ -262,7 +262,7 @@ fn explain_recorded(
 
     explanation.receipts = named;
     let terminal = Terminal::stdout();
-    print(&(terminal.fit(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, detail, terminal)))
+    print(&(terminal.wrap_lines(&(plain(&explanation.summary) + "\n")) + &render_past(&explanation, detail, terminal)))
 }
 
 fn receipts_json(receipts: &[HistoryEntry]) -> serde_json::Result<serde_json::Value> {
@@ -302,13 +302,16 @@ fn render_head(
 ) -> String {
     let health = report.response.found.health;
     let health = if health == Health::Ok { "healthy" } else { health.as_str() };
-    let summary =
-        plain(&explanation.summary).replacen(&format!(": {health}"), &format!(": {}", terminal.word(health)), 1);
-    let mut text = terminal.fit(&summary) + "\n";
+    let summary = plain(&explanation.summary).replacen(
+        &format!(": {health}"),
+        &format!(": {}", terminal.paint_status_word(health)),
+        1,
+    );
+    let mut text = terminal.wrap_lines(&summary) + "\n";
 
     let details = report.response.lines(clock::unix_ms()).map(|(label, detail)| (label.as_str(), detail));
     for (label, detail) in [("Node", report.node.clone())].into_iter().chain(details) {
-        text += &terminal.field(label, &plain(&detail));
+        text += &terminal.field_line(label, &plain(&detail));
     }
     text + &render_list("Warnings", warnings.iter().flat_map(SubjectWarning::lines), terminal)
 }
@@ -373,7 +376,7 @@ fn render_past(explanation: &Explanation, detail: HistoryDetail, terminal: Termi
 
 /// Renders a section of indented lines. The result is empty if there are no lines.
 fn render_list(title: &str, lines: impl IntoIterator<Item = String>, terminal: Terminal) -> String {
-    let body = lines.into_iter().map(|line| terminal.fit(&format!("  {}\n", plain(&line))));
+    let body = lines.into_iter().map(|line| terminal.wrap_lines(&format!("  {}\n", plain(&line))));
     render_section(title, body.collect(), terminal)
 }
 

@@ -141,7 +141,7 @@ pub(super) fn print(outcome: &clap::Error) -> ExitCode {
     let terminal = if outcome.use_stderr() { Terminal::stderr() } else { Terminal::stdout() };
     let text = outcome.render();
     let text = if terminal.has_colour() { text.ansi().to_string() } else { text.to_string() };
-    let text = terminal.fit_with(&text, |line| {
+    let text = terminal.wrap_lines_with(&text, |line| {
         // Indent the wrapped lines of a description to the column at which that description starts.
         let line = console::strip_ansi_codes(line);
         let start = indent_of(&line);

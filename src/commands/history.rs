@@ -230,7 +230,7 @@ fn print_events(
                     let folded = match hindsight.retries.folding(&entry) {
                         Folding::Shown => String::new(),
                         Folding::Folded => continue,
-                        Folding::After(count) => terminal.fit(&retries::folded_line(&entry.subject, count)),
+                        Folding::After(count) => terminal.wrap_lines(&retries::folded_line(&entry.subject, count)),
                     };
                     folded
                         + &receipt_text(
@@ -289,7 +289,7 @@ fn print_events(
 }
 
 fn warn(text: &str) {
-    say(std::io::stderr(), format_args!("{}", Terminal::stderr().fit(&format!("warning: {}", plain(text)))));
+    say(std::io::stderr(), format_args!("{}", Terminal::stderr().wrap_lines(&format!("warning: {}", plain(text)))));
 }
 
 fn parse_since(text: &str, now_ms: u64) -> Result<Timestamp, &'static str> {
@@ -342,7 +342,7 @@ fn coloured_line(entry: &HistoryEntry, terminal: Terminal) -> String {
         None => step_line_parts(entry),
     };
     let before = plain(&format!("{}  {}  {}", entry.seq, entry.at, line.before));
-    format!("{before}{}{}", terminal.word(&plain(&line.outcome)), plain(&line.after))
+    format!("{before}{}{}", terminal.paint_status_word(&plain(&line.outcome)), plain(&line.after))
 }
 
 fn step_line_parts(entry: &HistoryEntry) -> LineParts {
@@ -364,7 +364,8 @@ pub(super) fn receipt_text(entry: &HistoryEntry, terminal: Terminal, indent: &st
     let line = coloured_line(entry, terminal);
     let mut text = terminal.wrap(&format!("{indent}{line}"), indent.len() + CONTINUATION_INDENT) + "\n";
     for detail in RunbookRecord::from_history_entry(entry).iter().flat_map(RunbookRecord::detail_lines) {
-        text += &terminal.fit(&format!("{indent}{:width$}{}\n", "", plain(&detail), width = CONTINUATION_INDENT));
+        text +=
+            &terminal.wrap_lines(&format!("{indent}{:width$}{}\n", "", plain(&detail), width = CONTINUATION_INDENT));
     }
     text
 }

@@ -179,13 +179,14 @@ async fn status_without_warden(
 fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
     let node = answer.node.as_ref().map(|node| format!("{}: ", plain(node))).unwrap_or_default();
     let status = if answer.starting { "starting" } else { &answer.status };
-    let mut text = terminal.fit(&format!("{node}{}: {}\n", terminal.word(&plain(status)), answer.summary));
+    let mut text =
+        terminal.wrap_lines(&format!("{node}{}: {}\n", terminal.paint_status_word(&plain(status)), answer.summary));
     for note in &answer.notes {
-        text += &terminal.fit(&format!("{}\n", plain(note)));
+        text += &terminal.wrap_lines(&format!("{}\n", plain(note)));
     }
 
     if let Some(line) = off_personas_line(&answer.problems) {
-        text += &terminal.fit(&format!("{}\n", plain(&line)));
+        text += &terminal.wrap_lines(&format!("{}\n", plain(&line)));
     }
 
     for problem in
@@ -212,7 +213,7 @@ fn render(answer: &NodeStatus, terminal: Terminal, now_ms: u64) -> String {
         ];
         for (label, detail) in details {
             if let Some(detail) = detail {
-                text += &terminal.field(label, &plain(detail));
+                text += &terminal.field_line(label, &plain(detail));
             }
         }
     }

@@ -77,8 +77,8 @@ impl Diagnoses {
 }
 
 pub(super) fn render_block(title: &str, lines: &[String], terminal: Terminal) -> String {
-    let title = terminal.paint(Tone::Heading, &terminal.fit(&plain(title)));
-    let body: String = lines.iter().map(|line| terminal.fit(&format!("  {}\n", plain(line)))).collect();
+    let title = terminal.paint(Tone::Heading, &terminal.wrap_lines(&plain(title)));
+    let body: String = lines.iter().map(|line| terminal.wrap_lines(&format!("  {}\n", plain(line)))).collect();
     format!("{title}\n{body}")
 }
 

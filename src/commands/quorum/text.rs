@@ -27,7 +27,7 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
 
     let mut head = format!(
         "{}{unverified}: {} of {} vendors can vote, {} must agree; {}\n",
-        terminal.word(&plain(overview.status_text())),
+        terminal.paint_status_word(&plain(overview.status_text())),
         view.vendors_live,
         vendors.len(),
         view.threshold,
@@ -48,7 +48,7 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
         Some(format!("{}: {line}", safe_cell(&subject.name)))
     };
     let repairs: Vec<_> = view.subjects.iter().take(MAX_ATTESTATIONS).filter_map(repair_line).collect();
-    terminal.fit(&head)
+    terminal.wrap_lines(&head)
         + &render_table(view, terminal)
         + &render_paragraph(&note_lines(overview), terminal)
         + &render_paragraph(&repairs, terminal)
@@ -57,11 +57,15 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
 /// Renders one agent's view while the warden is down. The agent's count of the votes and its notes are left out,
 /// because it treats the loss of its connection as the loss of its own vote.
 pub(super) fn render_without_warden(view: &QuorumView, agent: &Holder, outage: &Problem, terminal: Terminal) -> String {
-    let mut text = terminal.fit(&format!("{} (unverified): {}\n", terminal.word("unknown"), plain(&outage.text)));
-    text.extend(outage.error.iter().map(|error| terminal.field("Error", &plain(&format!("\"{error}\"")))));
-    text.extend(outage.next_step.iter().map(|step| terminal.field("Next step", &plain(step))));
+    let mut text = terminal.wrap_lines(&format!(
+        "{} (unverified): {}\n",
+        terminal.paint_status_word("unknown"),
+        plain(&outage.text)
+    ));
+    text.extend(outage.error.iter().map(|error| terminal.field_line("Error", &plain(&format!("\"{error}\"")))));
+    text.extend(outage.next_step.iter().map(|step| terminal.field_line("Next step", &plain(step))));
 
-    text + &terminal.fit(&format!("\nThis view comes from {agent} alone:\n")) + &render_table(view, terminal)
+    text + &terminal.wrap_lines(&format!("\nThis view comes from {agent} alone:\n")) + &render_table(view, terminal)
 }
 
 fn note_lines(overview: &NodeOverview) -> Vec<String> {
@@ -78,7 +82,7 @@ fn note_lines(overview: &NodeOverview) -> Vec<String> {
 }
 
 fn render_paragraph(lines: &[String], terminal: Terminal) -> String {
-    let text: String = lines.iter().map(|line| terminal.fit(&plain(line)) + "\n").collect();
+    let text: String = lines.iter().map(|line| terminal.wrap_lines(&plain(line)) + "\n").collect();
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
@@ -119,7 +123,7 @@ fn render_table(view: &QuorumView, terminal: Terminal) -> String {
         |end: usize| Vec::from_iter(rows.iter().map(|row| [&row[..FIRST_OPTIONAL], &row[end..]].concat()));
     match (FIRST_OPTIONAL..=COLUMN_TITLES.len()).map(without_columns_until).find(|rows| terminal.fits_table(rows)) {
         Some(rows) => terminal.table(&rows),
-        None => terminal.table_with(&rows, Some(COLUMN_TITLES.len())),
+        None => terminal.table_split_at(&rows, Some(COLUMN_TITLES.len())),
     }
 }
 

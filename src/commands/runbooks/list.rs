@@ -76,11 +76,11 @@ impl<'a> RunbookRow<'a> {
             RunbookState::Tried => terminal.paint(Tone::Warning, "tried"),
             RunbookState::NotLoaded => terminal.paint(Tone::Warning, "not loaded"),
         };
-        let mut text = terminal.fit(&format!("{} ({subject}, chosen by {chosen_by}): {state}\n", plain(name)));
-        text += &terminal.field("Does", &plain(self.description));
-        text += &terminal.field("Now", &plain(&self.why));
+        let mut text = terminal.wrap_lines(&format!("{} ({subject}, chosen by {chosen_by}): {state}\n", plain(name)));
+        text += &terminal.field_line("Does", &plain(self.description));
+        text += &terminal.field_line("Now", &plain(&self.why));
         if self.can_undo {
-            text += &terminal.field("Undo", &plain(&format!("`zeta-bft runbooks undo {name}`")));
+            text += &terminal.field_line("Undo", &plain(&format!("`zeta-bft runbooks undo {name}`")));
         }
         text
     }

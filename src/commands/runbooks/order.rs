@@ -74,8 +74,8 @@ async fn submit_order(paths: &Paths, request: OrderRequest) -> Result<u64, Failu
 async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequest) -> Result<(), Failure> {
     let Runbook { name, subject, description, undo, .. } = &configured.runbook;
     let terminal = Terminal::stdout();
-    let field = |label, text: &str| print(&terminal.field(label, &plain(text)));
-    print(&terminal.fit(&format!("{name} ({subject}): {description}\n")))?;
+    let field = |label, text: &str| print(&terminal.field_line(label, &plain(text)));
+    print(&terminal.wrap_lines(&format!("{name} ({subject}): {description}\n")))?;
 
     let mut holds = Ok(true);
     if !request.undo {
@@ -181,5 +181,5 @@ fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failu
         (Some(Outcome::Aborted), _) => return Err(Failure::new(line).hint("nothing was changed")),
         _ => return Err(Failure::new(line).hint(format!("`zeta-bft explain {subject}` shows what follows"))),
     };
-    print(&Terminal::stdout().fit(&format!("{line}\n{next}\n")))
+    print(&Terminal::stdout().wrap_lines(&format!("{line}\n{next}\n")))
 }

@@ -29,7 +29,7 @@ impl ServiceProperties {
 
         let interface = "org.freedesktop.DBus.Properties";
         let call = ["--json=short", "call", "org.freedesktop.systemd1", &object, interface, "GetAll", "s", ""];
-        let reply: Result<Value, _> = serde_json::from_str(&systemctl::output("busctl", &call)?);
+        let reply: Result<Value, _> = serde_json::from_str(&systemctl::run_tool_blocking("busctl", &call)?);
         let mut reply = reply.map_err(|error| AdoptError::Reply { unit: unit.to_owned(), column: error.column() })?;
         Ok(Self(reply.pointer_mut("/data/0").map(Value::take).unwrap_or_default()))
     }

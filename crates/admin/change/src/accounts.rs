@@ -129,10 +129,10 @@ impl MissingAccounts {
             );
             let file = format!("/etc/sysusers.d/zeta-bft-{name}.conf");
             write_if_absent(&file, &sysusers)?;
-            systemctl::output("systemd-sysusers", &[&file])?;
+            systemctl::run_tool_blocking("systemd-sysusers", &[&file])?;
             let file = format!("/etc/tmpfiles.d/zeta-bft-{name}.conf");
             write_if_absent(&file, &format!("d {home} 0700 zeta-{name} zeta-{name} -\n"))?;
-            systemctl::output("systemd-tmpfiles", &["--create", &file])?;
+            systemctl::run_tool_blocking("systemd-tmpfiles", &["--create", &file])?;
         }
         for name in &self.without_unit {
             say(&format!("write {}", unit_file_path(name)));

@@ -5,7 +5,7 @@
 
 use crate::guard::UNITS as K3S_UNITS;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::tools::{block_on, show};
+use zeta_bft_cli::tools::{block_on, unit_properties};
 use zeta_bft_config::full_unit_name;
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_host::systemd::bus;
@@ -37,7 +37,7 @@ pub fn find_service(typed: &str) -> Result<GuardableUnit, Failure> {
             .hint(format!("choose one from `systemctl list-units '{}'`", name.replace("@.", "@*."))));
     }
 
-    let shown = block_on("systemctl", show(&name, PROPERTIES))?;
+    let shown = block_on("systemctl", unit_properties(&name, PROPERTIES))?;
     let unit = shown.get("Id").unwrap_or(&name);
     if let Some((problem, hint)) = reason_not_to_guard(unit, &shown) {
         return Err(Failure::new(format!("{unit} {problem}")).hint(hint));

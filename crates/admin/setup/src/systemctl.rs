@@ -1,10 +1,10 @@
 //! Runs `systemctl` with a time limit, for the commands that set up or change a node.
 
-pub use zeta_bft_cli::tools::{CommandError, output};
+pub use zeta_bft_cli::tools::{CommandError, run_tool_blocking};
 
 use std::time::Duration;
 use zeta_bft_backend::systemd::wrapper::Definition;
-use zeta_bft_cli::tools::{block_on, show};
+use zeta_bft_cli::tools::{block_on, unit_properties};
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::tools::systemctl::Properties;
@@ -19,7 +19,7 @@ pub fn is_booted() -> bool {
 
 /// Runs `systemctl` without letting it ask for a password.
 pub fn run(args: &[&str]) -> Result<String, CommandError> {
-    output("systemctl", &[args, &["--no-ask-password"]].concat())
+    run_tool_blocking("systemctl", &[args, &["--no-ask-password"]].concat())
 }
 
 /// What `systemctl show` reports about one unit.
@@ -28,7 +28,7 @@ pub struct UnitStatus(Properties);
 
 impl UnitStatus {
     pub fn read(unit: &str) -> Result<Self, CommandError> {
-        block_on("systemctl", show(unit, PROPERTIES)).map(Self)
+        block_on("systemctl", unit_properties(unit, PROPERTIES)).map(Self)
     }
 
     #[cfg(test)]

@@ -47,7 +47,12 @@ pub(crate) fn render_board(board: &PostsBoard, terminal: Terminal) -> String {
     lines.push(format!("next rotation: {}", board.next_rotation.as_deref().unwrap_or("none (static assignments)")));
 
     let remarks: String = lines.iter().map(|line| plain(line) + "\n").collect();
-    format!("{}\n\n{}\n{}", terminal.fit(&board.summary.to_string()), terminal.table(&rows), terminal.fit(&remarks))
+    format!(
+        "{}\n\n{}\n{}",
+        terminal.wrap_lines(&board.summary.to_string()),
+        terminal.table(&rows),
+        terminal.wrap_lines(&remarks)
+    )
 }
 
 fn row_cells(row: &PostRow) -> [String; 7] {

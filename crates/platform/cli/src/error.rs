@@ -39,11 +39,12 @@ impl Failure {
         if log::report_fatal(&self.to_string()) {
             return ExitCode::from(self.code);
         }
+
         let terminal = Terminal::stderr();
         let text = self.to_string().replacen("error", &terminal.paint(Tone::Bad, "error"), 1);
         // A line with ` | ` is part of a file excerpt. Do not wrap it, because it must stay aligned with the error
         // marker below it.
-        let fit = |line: &str| if line.contains(" | ") { line.to_owned() } else { terminal.fit(line) };
+        let fit = |line: &str| if line.contains(" | ") { line.to_owned() } else { terminal.wrap_lines(line) };
         // Ignore a write error, because there is nowhere left to report it.
         let _ = writeln!(std::io::stderr(), "{}", text.split('\n').map(fit).collect::<Vec<_>>().join("\n"));
         ExitCode::from(self.code)
@@ -58,18 +59,20 @@ pub fn with_default_hint(mut failure: Failure, hint: &str) -> Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut said = self.source.to_string();
-        write!(f, "error: {said}")?;
+        let mut previous = self.source.to_string();
+        write!(f, "error: {previous}")?;
+
         let mut cause = self.source.source();
         while let Some(error) = cause {
             // Skip a cause that the previous message already quotes.
             let text = error.to_string();
-            if !said.contains(&text) {
+            if !previous.contains(&text) {
                 write!(f, "\n  because: {text}")?;
-                said = text;
+                previous = text;
             }
             cause = error.source();
         }
+
         if let Some(hint) = &self.hint {
             write!(f, "\n  hint: {hint}")?;
         }

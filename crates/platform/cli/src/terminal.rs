@@ -28,7 +28,7 @@ pub enum Tone {
 
 impl Tone {
     /// Chooses the tone for a word that names a health, state, verdict or outcome.
-    fn of(word: &str) -> Option<Self> {
+    fn for_status_word(word: &str) -> Option<Self> {
         match word {
             "ok" | "up" | "healthy" | "ran and helped" => Some(Self::Good),
             "degraded" | "warning" | "blocked" | "stopped" | "unknown" | "held" | "stale" | "unstaffed"
@@ -58,10 +58,15 @@ impl Terminal {
         if std::io::stderr().is_terminal() { Self::detect(&console::Term::stderr()) } else { Self::PIPE }
     }
 
+    /// Finds the width and the colour support of `term`. `COLUMNS`, `NO_COLOR` and `TERM=dumb` override them.
     fn detect(term: &console::Term) -> Self {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let columns = variable("COLUMNS").and_then(|text| text.to_str()?.parse().ok()).filter(|columns| *columns > 0);
-        let width = columns.or_else(|| Some(usize::from(term.size_checked()?.1))).unwrap_or(DEFAULT_WIDTH);
+        let columns: Option<usize> = variable("COLUMNS").and_then(|text| text.to_str()?.parse().ok());
+        let width = match columns {
+            Some(columns) if columns > 0 => columns,
+            _ => term.size_checked().map_or(DEFAULT_WIDTH, |(_rows, columns)| usize::from(columns)),
+        };
+
         let colour = variable("NO_COLOR").is_none() && variable("TERM").is_none_or(|term| term != "dumb");
         Self { width: Some(width.max(MIN_WIDTH)), colour }
     }
@@ -91,34 +96,42 @@ impl Terminal {
     }
 
     /// Colours a word such as `healthy` or `failed` by its meaning.
-    pub fn word(self, word: &str) -> String {
-        Tone::of(word).map_or_else(|| word.to_owned(), |tone| self.paint(tone, word))
+    pub fn paint_status_word(self, word: &str) -> String {
+        match Tone::for_status_word(word) {
+            Some(tone) => self.paint(tone, word),
+            None => word.to_owned(),
+        }
     }
 
     /// Wraps each line of `text`. Continuation lines are indented two columns more than the original line.
-    pub fn fit(self, text: &str) -> String {
-        self.fit_with(text, |line| indent_of(line) + 2)
+    pub fn wrap_lines(self, text: &str) -> String {
+        self.wrap_lines_with(text, |line| indent_of(line) + 2)
     }
 
     /// Wraps each line of `text`. `indent` returns the column at which a wrapped line continues.
-    pub fn fit_with(self, text: &str, indent: impl Fn(&str) -> usize) -> String {
+    pub fn wrap_lines_with(self, text: &str, indent: impl Fn(&str) -> usize) -> String {
         text.split('\n').map(|line| self.wrap(line, indent(line))).collect::<Vec<_>>().join("\n")
     }
 
     /// Wraps one line at spaces. Never splits a word or a backquoted command, however long, so both can be copied.
     pub fn wrap(self, line: &str, indent: usize) -> String {
-        let Some(width) = self.width.filter(|width| width_of(line) > *width) else { return line.to_owned() };
+        let width = match self.width {
+            Some(width) if width_of(line) > width => width,
+            _ => return line.to_owned(),
+        };
+
         let indent = indent.min(width / 2);
         let mut text = String::new();
         let mut column = 0;
-        for piece in pieces(line) {
+        for piece in split_words(line) {
             let word = piece.trim_start_matches(' ');
             if column + width_of(piece) <= width {
                 text += piece;
                 column += width_of(piece);
             } else {
                 let spaces = indent.min(width.saturating_sub(width_of(word)));
-                text += &format!("{}{:spaces$}{word}", if column == 0 { "" } else { "\n" }, "");
+                let newline = if column == 0 { "" } else { "\n" };
+                text += &format!("{newline}{:spaces$}{word}", "");
                 column = spaces + width_of(word);
             }
         }
@@ -126,13 +139,13 @@ impl Terminal {
     }
 
     /// Formats an indented `Label:     text` line, including the newline.
-    pub fn field(self, label: &str, text: &str) -> String {
+    pub fn field_line(self, label: &str, text: &str) -> String {
         self.wrap(&format!("  {:11}{text}", format!("{label}:")), 13) + "\n"
     }
 
     /// Formats `rows` as a table. The first row is the header.
     pub fn table(self, rows: &[Vec<String>]) -> String {
-        self.table_with(rows, None)
+        self.table_split_at(rows, None)
     }
 
     /// Whether `rows` fit in one table.
@@ -140,9 +153,9 @@ impl Terminal {
         self.fits_columns(column_widths(rows).into_iter())
     }
 
-    /// As [`Self::table`]. A table that is too wide is split into several tables, each repeating the first column. The
-    /// second table begins at column `split_at`.
-    pub fn table_with(self, rows: &[Vec<String>], split_at: Option<usize>) -> String {
+    /// Formats `rows` as a table. A table that is too wide is split into several tables, each repeating the first
+    /// column. One of them then begins at column `split_at`.
+    pub fn table_split_at(self, rows: &[Vec<String>], split_at: Option<usize>) -> String {
         let widths = column_widths(rows);
 
         let mut tables = Vec::new();
@@ -152,13 +165,15 @@ impl Terminal {
                 let cell = |column: &usize| {
                     let cell = row.get(*column).map_or("", String::as_str);
                     let padding = if Some(column) == part.last() { 0 } else { widths[*column] - width_of(cell) };
-                    let cell = if index > 0 && *column > 0 { self.word(cell) } else { cell.to_owned() };
+                    let cell = if index > 0 && *column > 0 { self.paint_status_word(cell) } else { cell.to_owned() };
                     format!("{cell}{:padding$}", "")
                 };
 
                 let line = part.iter().map(cell).collect::<Vec<_>>().join(COLUMN_GAP);
                 let line = self.wrap(line.trim_end(), widths[0] + COLUMN_GAP.len());
-                text += &(if index == 0 { self.paint(Tone::Heading, &line) } else { line } + "\n");
+                let line = if index == 0 { self.paint(Tone::Heading, &line) } else { line };
+                text += &line;
+                text.push('\n');
             }
             tables.push(text);
         }
@@ -171,16 +186,19 @@ impl Terminal {
         self.width.is_none_or(|width| needed <= width + COLUMN_GAP.len())
     }
 
+    /// Groups the column numbers into tables that fit the terminal. Each group starts with column 0.
     fn split_columns(self, widths: &[usize], split_at: Option<usize>) -> Vec<Vec<usize>> {
         let fits = |columns: &[usize]| self.fits_columns(columns.iter().map(|column| widths[*column]));
         let all: Vec<_> = (0..widths.len()).collect();
         if fits(&all) {
             return if all.is_empty() { Vec::new() } else { vec![all] };
         }
+
         let mut parts = Vec::new();
         let mut part = vec![0];
         for column in 1..widths.len() {
-            if part.len() > 1 && (Some(column) == split_at || !fits(&[&part[..], &[column]].concat())) {
+            let starts_new_part = Some(column) == split_at || !fits(&[&part[..], &[column]].concat());
+            if part.len() > 1 && starts_new_part {
                 parts.push(std::mem::replace(&mut part, vec![0]));
             }
             part.push(column);
@@ -201,7 +219,7 @@ pub fn indent_of(line: &str) -> usize {
 }
 
 /// Splits `line` into words, each with the spaces before it. Text in backquotes is one word.
-fn pieces(line: &str) -> Vec<&str> {
+fn split_words(line: &str) -> Vec<&str> {
     let mut pieces = Vec::new();
     let mut rest = line.trim_end_matches(' ');
     while !rest.is_empty() {

@@ -8,7 +8,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// Time limit for a system tool. Without it, `systemctl` could wait for ever on the start job of a daemon that keeps
 /// failing. A slow machine needs over a minute to start the whole committee.
-const LIMIT: Duration = Duration::from_secs(180);
+const TIME_LIMIT: Duration = Duration::from_secs(180);
 
 #[derive(Debug, thiserror::Error)]
 #[error("`{command}` {problem}")]
@@ -28,8 +28,8 @@ impl CommandError {
 
 /// Runs `program` and returns its standard output. On timeout the program is killed, but any systemd job that it queued
 /// keeps running.
-pub async fn ask(program: &str, args: &[&str]) -> Result<String, CommandError> {
-    let error = match capture(Command::new(program).args(args), LIMIT).await {
+pub async fn run_tool(program: &str, args: &[&str]) -> Result<String, CommandError> {
+    let error = match capture(Command::new(program).args(args), TIME_LIMIT).await {
         Ok(done) if done.status.success() => return Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
         Ok(done) => ToolError::failed(&done),
         Err(error) => error,
@@ -37,18 +37,18 @@ pub async fn ask(program: &str, args: &[&str]) -> Result<String, CommandError> {
     Err(CommandError::new(format!("{program} {}", args.join(" ")), error))
 }
 
-/// Reads the properties of a unit that is being changed, and so waits as long as [`ask`].
-pub async fn show(unit: &str, properties: &str) -> Result<Properties, CommandError> {
-    let shown = systemctl::show(&[unit], properties, LIMIT).await;
+/// Reads a unit's properties with `systemctl show`. The unit may be changing, so this waits as long as [`run_tool`].
+pub async fn unit_properties(unit: &str, properties: &str) -> Result<Properties, CommandError> {
+    let shown = systemctl::show(&[unit], properties, TIME_LIMIT).await;
     shown.map_err(|error| CommandError::new(format!("systemctl show {unit}"), error))
 }
 
-/// Blocking version of [`ask`].
-pub fn output(program: &str, args: &[&str]) -> Result<String, CommandError> {
-    block_on(program, ask(program, args))
+/// Blocking version of [`run_tool`].
+pub fn run_tool_blocking(program: &str, args: &[&str]) -> Result<String, CommandError> {
+    block_on(program, run_tool(program, args))
 }
 
-/// Waits for a call of `program`, for code outside a Tokio runtime.
+/// Runs `call` to completion, for code outside a Tokio runtime. `program` names the tool if no runtime can be started.
 pub fn block_on<T>(program: &str, call: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| CommandError::new(program.to_owned(), error.into()))?.block_on(call)

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_cli::tools::{ask, show};
+use zeta_bft_cli::tools::{run_tool, unit_properties};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Manager;
@@ -112,7 +112,7 @@ async fn start_units(member: Option<BundledMember>) -> Result<(), Failure> {
 async fn await_member(mut member: BundledMember) -> Result<bool, Failure> {
     let see_log = format!("see `journalctl -u {ETCD_UNIT}`");
     let main_pid = async || {
-        let shown = show(ETCD_UNIT, "MainPID").await;
+        let shown = unit_properties(ETCD_UNIT, "MainPID").await;
         shown.ok()?.get("MainPID")?.parse::<u32>().ok().filter(|pid| *pid != 0)
     };
 
@@ -140,5 +140,5 @@ async fn await_member(mut member: BundledMember) -> Result<bool, Failure> {
 }
 
 async fn systemctl(args: &[&str]) -> Result<String, Failure> {
-    ask("systemctl", args).await.map_err(Failure::new)
+    run_tool("systemctl", args).await.map_err(Failure::new)
 }

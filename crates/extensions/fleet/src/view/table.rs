@@ -17,13 +17,13 @@ pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
     let enrolled: Vec<_> = view.nodes.iter().filter(|node| node.enrolled).collect();
     let healthy = enrolled.iter().filter(|node| node.is_healthy()).count();
     let cluster = &view.cluster;
-    let status = terminal.word(view.status.as_str());
+    let status = terminal.paint_status_word(view.status.as_str());
     let summary = format!("fleet {cluster}: {status}; {healthy} of {} nodes healthy", enrolled.len());
 
     let rows: Vec<_> =
         [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(node_row)).map(Vec::from).collect();
     let remarks: String = remark_lines(view).iter().map(|remark| untrusted::line(remark) + "\n").collect();
-    format!("{}\n\n{}\n{}", terminal.fit(&summary), terminal.table(&rows), terminal.fit(&remarks))
+    format!("{}\n\n{}\n{}", terminal.wrap_lines(&summary), terminal.table(&rows), terminal.wrap_lines(&remarks))
 }
 
 fn node_row(node: &NodeView) -> [String; 8] {

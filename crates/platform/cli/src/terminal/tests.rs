@@ -10,8 +10,8 @@ fn rows(lines: &[&str]) -> Vec<Vec<String>> {
 #[test]
 fn a_command_is_not_broken_across_lines() {
     let line = "Fix the cause, then run `zeta-bft release lior`. Done.";
-    assert_eq!(NARROW.fit(line), "Fix the cause, then run\n  `zeta-bft release lior`. Done.");
-    assert_eq!(Terminal::PIPE.fit(line), line);
+    assert_eq!(NARROW.wrap_lines(line), "Fix the cause, then run\n  `zeta-bft release lior`. Done.");
+    assert_eq!(Terminal::PIPE.wrap_lines(line), line);
 }
 
 #[test]
@@ -19,7 +19,7 @@ fn a_command_that_is_wider_than_the_terminal_has_a_line_of_its_own() {
     let command = "`install -d -m 700 /var/lib/a && install -m 600 /proc/7/fd/9 /var/lib/a/b`,";
     for before in ["Run", "Bad `x' here. Run"] {
         let wanted = format!("{before}\n{command}\n  then restart it.");
-        assert_eq!(NARROW.fit(&format!("{before} {command} then restart it.")), wanted);
+        assert_eq!(NARROW.wrap_lines(&format!("{before} {command} then restart it.")), wanted);
     }
 }
 
@@ -36,7 +36,7 @@ lior  up  up
 NAME  THIRD-LONG-NAME
 lior  CRASH
 ";
-    assert_eq!(NARROW.table_with(&rows, Some(2)), wanted);
+    assert_eq!(NARROW.table_split_at(&rows, Some(2)), wanted);
     assert_eq!(Terminal::PIPE.table(&rows).lines().count(), 2);
 }
 
