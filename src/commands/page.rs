@@ -5,7 +5,7 @@ mod warden;
 
 use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_backend::page::{Page, read_bytes, write_failure};
+use zeta_bft_backend::page::{Page, read_page_bytes, write_failure};
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -97,7 +97,7 @@ fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<V
 
     let file = paths.page(&args.number);
     let unreadable = |error: std::io::Error| format!("cannot read page {}: {error}", file.display());
-    let bytes = read_bytes(&file).map_err(unreadable)?;
+    let bytes = read_page_bytes(&file).map_err(unreadable)?;
     if let Ok(notice) = serde_json::from_slice(&bytes) {
         return Ok(vec![notice]);
     }

@@ -72,7 +72,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         } else {
             let backend = SystemdBackend::new(policy, paths.clone())
                 .with_runbook_units(zeta_bft_setup::root_policy::runbook_units(&settings))
-                .remembering_stops();
+                .with_saved_stops();
             let senders = (backend.clone(), HeartbeatSender::listen(paths));
             let courier = Courier::new(senders, |(unit, heartbeats), notice| async move {
                 if notice.destination == Destination::Heartbeat

@@ -6,7 +6,7 @@ pub use zeta_bft_backend::{ActReport, BackendError, BackendEvent};
 
 pub mod systemd;
 pub mod cpu {
-    pub use zeta_bft_backend::cpu::read;
+    pub use zeta_bft_backend::cpu::read_main_thread as read;
 }
 pub mod process {
     use std::path::PathBuf;
@@ -25,8 +25,8 @@ pub mod process {
 
     pub mod protocol {
         pub use zeta_bft_backend::process::protocol::{
-            ActOrder, ActionOrder, Answer, LINE_MAX, LineError, OwnerReport, Request, UnitReport, read_line, subject,
-            write_line,
+            LINE_MAX, LineError, OwnerReport, SerialisedAction as ActionOrder, SerialisedPermit as ActOrder,
+            UnitReport, UpAnswer as Answer, UpRequest as Request, parse_subject as subject, read_line, write_line,
         };
     }
 }

@@ -75,7 +75,7 @@ pub mod request {
     impl ActionRequest {
         /// A request for the permitted action, issued now under the policy with this digest.
         pub fn new(permit: &ActionPermit, policy: Digest) -> Self {
-            Self::of(zeta_bft_backend::systemd::request_for(current_permit(permit), policy))
+            Self::of(zeta_bft_backend::systemd::action_request_for(current_permit(permit), policy))
         }
 
         /// Whether the request is still recent enough at `now` for its action to start.

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use zeta_bft_backend::page::Page;
-use zeta_bft_backend::process::protocol::{self, ActOrder, ActionOrder, LineError};
+use zeta_bft_backend::process::protocol::{self, LineError, SerialisedAction, SerialisedPermit};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::ActionKind;
@@ -44,17 +44,17 @@ pub(super) fn describe_error(error: &ActError) -> String {
 ///
 /// # Errors
 /// Nothing has been changed if the request is invalid, the unit has restarted, or another action is in progress.
-pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &ActOrder) -> Result<String, ActError> {
-    let unit = UnitName::Subject(protocol::subject(&order.subject)?);
+pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &SerialisedPermit) -> Result<String, ActError> {
+    let unit = UnitName::Subject(protocol::parse_subject(&order.subject)?);
     let hangs = order.class()? == FaultClass::Hang;
     let incarnation = order.incarnation()?;
     let claim = supervisor.claim(unit, incarnation)?;
 
     tracing::info!(unit = %claim.unit, action = ?order.action, class = order.class, "acting");
     match &order.action {
-        ActionOrder::Restart | ActionOrder::ResetFailed => supervisor.restart(&claim, hangs).await?,
-        ActionOrder::Stop => supervisor.stop(&claim, hangs).await?,
-        ActionOrder::Run { argv, limit_ms } => {
+        SerialisedAction::Restart | SerialisedAction::ResetFailed => supervisor.restart(&claim, hangs).await?,
+        SerialisedAction::Stop => supervisor.stop(&claim, hangs).await?,
+        SerialisedAction::Run { argv, limit_ms } => {
             let limit = Duration::from_millis(*limit_ms);
             let action = EncodedAction::Run { argv: argv.clone(), limit }.into();
             // No user switch is needed: `up` and its personas run as the same user.
@@ -71,13 +71,13 @@ pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &ActOrde
             }
             return Ok(printed);
         }
-        ActionOrder::MoveAside { path } => {
+        SerialisedAction::MoveAside { path } => {
             let moved = put_file_aside(dir, Path::new(path), rung::move_file).await?;
             supervisor.restart(&claim, hangs).await?;
             return Ok(moved);
         }
-        ActionOrder::CopyAside { path } => return put_file_aside(dir, Path::new(path), rung::copy_file).await,
-        ActionOrder::Page => {}
+        SerialisedAction::CopyAside { path } => return put_file_aside(dir, Path::new(path), rung::copy_file).await,
+        SerialisedAction::Page => {}
     }
     Ok(String::new())
 }

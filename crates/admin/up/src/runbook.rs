@@ -6,7 +6,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 use zeta_bft_backend::process::protocol;
-use zeta_bft_backend::process::runbook::{Commands, NotDone, RunbookRequest};
+use zeta_bft_backend::process::runbook::{RunbookCommands, RunbookFailure, RunbookRequest};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, UnitReading, UnitState, classify_unit};
 use zeta_bft_host::clock;
@@ -20,11 +20,11 @@ use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 static RUNBOOK_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Converts the configured runbooks to the form in which the warden sends them to `up`.
-pub fn commands(settings: &Settings) -> Vec<Commands> {
+pub fn commands(settings: &Settings) -> Vec<RunbookCommands> {
     let commands = settings.runbooks.iter().cloned().map(|RunbookSettings { runbook, check, run, restart, .. }| {
         let subject = settings.policy.subject(&runbook.subject);
         let exit_zero_is_fault = subject.is_some_and(|subject| subject.exit_zero == ExitZero::Fault);
-        Commands { check, run, undo: runbook.undo, limit: runbook.limit, restart, exit_zero_is_fault }
+        RunbookCommands { check, run, undo: runbook.undo, limit: runbook.limit, restart, exit_zero_is_fault }
     });
     commands.collect()
 }
@@ -35,24 +35,25 @@ pub(super) async fn run_step_or_undo(
     supervisor: &UnitSupervisor,
     dir: &Path,
     request: &RunbookRequest,
-) -> Result<String, NotDone> {
+) -> Result<String, RunbookFailure> {
     let RunbookRequest { runbook, undo, order } = request;
-    let busy = |_| NotDone::Untouched("another runbook is running".into());
+    let busy = |_| RunbookFailure::Untouched("another runbook is running".into());
     let _exclusive = if *undo { RUNBOOK_LOCK.lock().await } else { RUNBOOK_LOCK.try_lock().map_err(busy)? };
-    let claim = claim_and_check(supervisor, request).await.map_err(|error| NotDone::Untouched(error.to_string()))?;
+    let claim =
+        claim_and_check(supervisor, request).await.map_err(|error| RunbookFailure::Untouched(error.to_string()))?;
 
     let argv = if *undo { &runbook.undo } else { &runbook.run };
     tracing::info!(unit = %claim.unit, ?argv, undo, "running a runbook");
-    let command = plain_command(argv).map_err(|error| NotDone::Untouched(error.to_string()))?;
+    let command = plain_command(argv).map_err(|error| RunbookFailure::Untouched(error.to_string()))?;
     let ran = run_command(supervisor, &command, runbook.limit).await;
     if ran.is_err() && supervisor.is_stopping() {
-        return Err(NotDone::Interrupted);
+        return Err(RunbookFailure::Interrupted);
     }
-    let mut output = ran.map_err(|error| NotDone::Failed(describe_error(&error)))?;
+    let mut output = ran.map_err(|error| RunbookFailure::Failed(describe_error(&error)))?;
 
     let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();
     let synced = tokio::task::spawn_blocking(move || sync(paths.iter().map(PathBuf::as_path))).await;
-    synced.unwrap_or_else(|error| Err(error.to_string())).map_err(NotDone::Failed)?;
+    synced.unwrap_or_else(|error| Err(error.to_string())).map_err(RunbookFailure::Failed)?;
 
     // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
     let state = supervisor.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
@@ -74,7 +75,7 @@ async fn claim_and_check(
     request: &RunbookRequest,
 ) -> Result<UnitClaim, Box<dyn Error + Send + Sync>> {
     let RunbookRequest { runbook, undo, order } = request;
-    let unit = UnitName::Subject(protocol::subject(&order.subject)?);
+    let unit = UnitName::Subject(protocol::parse_subject(&order.subject)?);
     let state = supervisor.state(&unit).ok_or_else(|| SupervisorError::NoSuchUnit(unit.to_string()))?;
     if *undo {
         return Ok(supervisor.claim(unit, state.incarnation)?);
@@ -88,6 +89,6 @@ async fn claim_and_check(
     Ok(claim)
 }
 
-fn exit_zero_policy(runbook: &Commands) -> ExitZero {
+fn exit_zero_policy(runbook: &RunbookCommands) -> ExitZero {
     if runbook.exit_zero_is_fault { ExitZero::Fault } else { ExitZero::Operator }
 }

@@ -11,8 +11,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::broadcast::error::RecvError;
 use zeta_bft_backend::page::DeliveryRequest;
 use zeta_bft_backend::page::Page;
-use zeta_bft_backend::process::protocol::{self, Answer, LineError, OwnerReport, Request, UnitReport};
-use zeta_bft_backend::process::runbook::{NotDone, RunbookRequest};
+use zeta_bft_backend::process::protocol::{self, LineError, OwnerReport, UnitReport, UpAnswer, UpRequest};
+use zeta_bft_backend::process::runbook::{RunbookFailure, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::{Paths, with_fallback};
 use zeta_bft_host::rate::Sparing;
@@ -68,7 +68,7 @@ pub async fn serve(listener: UnixListener, served: ServerState) {
 }
 
 enum ClientRequest {
-    Request(Request),
+    Request(UpRequest),
     Delivery(DeliveryRequest<Notice>),
     Runbook(RunbookRequest),
 }
@@ -106,8 +106,8 @@ async fn handle_connection(
                 Err("only the warden started by `up` may send pages".to_owned())
             };
             let answer = match delivered {
-                Ok(()) => Answer::Done { output: String::new() },
-                Err(why) => Answer::Refused { why },
+                Ok(()) => UpAnswer::Done { output: String::new() },
+                Err(why) => UpAnswer::Refused { why },
             };
             return protocol::write_line(&mut writing, &answer).await;
         }
@@ -115,18 +115,18 @@ async fn handle_connection(
             let result = if is_from_warden() {
                 runbook::run_step_or_undo(&served.pid1, &served.dir, &request).await
             } else {
-                Err(NotDone::Untouched("only the warden started by `up` may request actions".into()))
+                Err(RunbookFailure::Untouched("only the warden started by `up` may request actions".into()))
             };
             return protocol::write_line(&mut writing, &result).await;
         }
         Ok(Ok(None)) | Err(_) => return Ok(()),
         Ok(Err(error)) => {
-            return protocol::write_line(&mut writing, &Answer::Refused { why: error.to_string() }).await;
+            return protocol::write_line(&mut writing, &UpAnswer::Refused { why: error.to_string() }).await;
         }
     };
 
     let answer = match request {
-        Request::Watch => {
+        UpRequest::Watch => {
             // A watcher sends nothing more, so a completed read means that it has disconnected.
             let mut end = [0; 1];
             return tokio::select! {
@@ -134,27 +134,27 @@ async fn handle_connection(
                 _ = reading.read(&mut end) => Ok(()),
             };
         }
-        Request::Read { subject } => unit_state_answer(&served.pid1, &subject)?,
-        Request::UnitOf { pid } => Answer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
-        Request::Act(_) | Request::Page(_) if !is_from_warden() => {
+        UpRequest::Read { subject } => unit_state_answer(&served.pid1, &subject)?,
+        UpRequest::UnitOf { pid } => UpAnswer::Owner(served.pid1.unit_of(pid).as_ref().map(OwnerReport::from)),
+        UpRequest::Act(_) | UpRequest::Page(_) if !is_from_warden() => {
             if let Some(unsaid) = refusal_warnings.lock().unwrap_or_else(PoisonError::into_inner).say(clock::now()) {
                 tracing::warn!(?peer, unsaid, "refused an action request from a process other than the warden");
             }
-            Answer::Refused { why: "only the warden started by `up` may request actions".into() }
+            UpAnswer::Refused { why: "only the warden started by `up` may request actions".into() }
         }
-        Request::Act(order) => {
+        UpRequest::Act(order) => {
             // Use a separate task, so that the action finishes even if the warden disconnects.
             let shared = Arc::clone(served);
             let acting = tokio::spawn(async move { act::run_action(&shared.pid1, &shared.dir, &order).await });
             match acting.await {
-                Ok(Ok(output)) => Answer::Done { output },
-                Ok(Err(_)) if served.pid1.is_stopping() => Answer::Stopping,
+                Ok(Ok(output)) => UpAnswer::Done { output },
+                Ok(Err(_)) if served.pid1.is_stopping() => UpAnswer::Stopping,
                 Ok(Err(error)) => refusal(&error),
                 // Close the connection without a reply, because the result is unknown.
                 Err(_) => return Ok(()),
             }
         }
-        Request::Page(page) => {
+        UpRequest::Page(page) => {
             let notice = Notice::from_legacy_page(Destination::Program, &page, zeta_bft_host::clock::unix_ms());
             let paths = with_fallback(Paths::below(&served.dir));
             let page = Page {
@@ -166,22 +166,22 @@ async fn handle_connection(
             {
                 refusal(&error)
             } else {
-                Answer::Done { output: String::new() }
+                UpAnswer::Done { output: String::new() }
             }
         }
     };
     protocol::write_line(&mut writing, &answer).await
 }
 
-fn refusal(error: &act::ActError) -> Answer {
-    Answer::Refused { why: act::describe_error(error) }
+fn refusal(error: &act::ActError) -> UpAnswer {
+    UpAnswer::Refused { why: act::describe_error(error) }
 }
 
-fn unit_state_answer(supervisor: &UnitSupervisor, subject: &str) -> Result<Answer, LineError> {
-    let name = protocol::subject(subject)?;
+fn unit_state_answer(supervisor: &UnitSupervisor, subject: &str) -> Result<UpAnswer, LineError> {
+    let name = protocol::parse_subject(subject)?;
     match supervisor.state(&UnitName::Subject(name.clone())) {
-        Some(state) => Ok(Answer::Unit(UnitReport::new(&name, &state))),
-        None => Ok(Answer::Refused { why: format!("unknown unit `{name}`") }),
+        Some(state) => Ok(UpAnswer::Unit(UnitReport::new(&name, &state))),
+        None => Ok(UpAnswer::Refused { why: format!("unknown unit `{name}`") }),
     }
 }
 
@@ -193,17 +193,17 @@ async fn stream_changes(
     loop {
         let (units, mut changes) = supervisor.watch();
         let reports = units.iter().map(|(subject, state)| UnitReport::new(subject, state)).collect();
-        protocol::write_line(to, &Answer::Units(reports)).await?;
+        protocol::write_line(to, &UpAnswer::Units(reports)).await?;
         if supervisor.is_stopping() {
-            protocol::write_line(to, &Answer::Stopping).await?;
+            protocol::write_line(to, &UpAnswer::Stopping).await?;
         }
         loop {
             match changes.recv().await {
                 Ok(SupervisorEvent::Unit(UnitName::Subject(subject), state)) => {
-                    protocol::write_line(to, &Answer::Unit(UnitReport::new(&subject, &state))).await?;
+                    protocol::write_line(to, &UpAnswer::Unit(UnitReport::new(&subject, &state))).await?;
                 }
                 Ok(SupervisorEvent::Unit(UnitName::Warden, _)) => {}
-                Ok(SupervisorEvent::Stopping) => protocol::write_line(to, &Answer::Stopping).await?,
+                Ok(SupervisorEvent::Stopping) => protocol::write_line(to, &UpAnswer::Stopping).await?,
                 Err(RecvError::Lagged(_)) => break,
                 Err(RecvError::Closed) => return Ok(()),
             }

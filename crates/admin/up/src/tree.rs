@@ -2,7 +2,7 @@
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
-use zeta_bft_backend::children::listed_children;
+use zeta_bft_backend::children::list_children;
 use zeta_bft_core::protocol::types::InvocationId;
 
 /// The environment variable that `up`, like systemd, sets for every unit and command. Child processes inherit it.
@@ -19,7 +19,7 @@ pub(crate) fn children_of(parent: u32) -> std::io::Result<Vec<u32>> {
 /// Like [`children_of`], but omits the pids for which `known` is true, without reading their state.
 pub(super) fn children_except(parent: u32, known: impl Fn(&u32) -> bool) -> std::io::Result<Vec<u32>> {
     let is_alive = |pid: &u32| read_stat(*pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
-    let unknown = || Ok::<_, std::io::Error>(listed_children(parent)?.into_iter().filter(|pid| !known(pid)));
+    let unknown = || Ok::<_, std::io::Error>(list_children(parent)?.into_iter().filter(|pid| !known(pid)));
     let (mut alive, exited): (Vec<_>, Vec<_>) = unknown()?.partition(is_alive);
     // List the children again, because `parent` inherits the orphans of a child that has just exited. Those orphans may
     // have exited too and left orphans of their own. Return them anyway, so that the caller scans again.

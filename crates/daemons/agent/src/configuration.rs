@@ -15,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn wait_until_outdated(paths: Paths, loaded: Digest, sender: EventSender) {
     let mut alarm = Alarm::new();
     loop {
-        alarm.next(CHECK_INTERVAL).await;
+        alarm.sleep_until_multiple(CHECK_INTERVAL).await;
         let view = sender.ask(LoopMessage::View).await;
         if !view.is_ok_and(|view| view.abstains == Some("policy_mismatch")) {
             continue;

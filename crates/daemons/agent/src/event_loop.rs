@@ -94,7 +94,7 @@ impl<C: StatementCodec> EventLoop<C> {
         let mut alarm = Alarm::new();
         loop {
             let due = self.delayed.delay_end().map_or(self.due, |delayed| delayed.min(self.due));
-            let message = receiver.next(alarm.until(due)).await;
+            let message = receiver.next(alarm.sleep_until(due)).await;
             self.check_for_resume();
             if let Some(message) = message {
                 self.handle_message(message);

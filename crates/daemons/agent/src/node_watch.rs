@@ -53,7 +53,7 @@ async fn keep_publishing_empty_board(board: WarningBoard) {
     let mut alarm = Alarm::new();
     loop {
         publish_if_due(&board);
-        alarm.next(DISK_POLL).await;
+        alarm.sleep_until_multiple(DISK_POLL).await;
     }
 }
 
@@ -76,7 +76,7 @@ async fn watch_units(settings: Arc<Settings>, board: WarningBoard) {
         }
 
         let restarting = failures.restarting_units();
-        let next_sample = alarm.next(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT));
+        let next_sample = alarm.sleep_until_multiple(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT));
         let ends = others::await_ends(&restarting, next_sample).await;
         failures.record_run_ends(ends);
     }
@@ -108,7 +108,7 @@ async fn watch_disks(settings: Arc<Settings>, board: WarningBoard, file: StoredF
         if saved.as_ref() != Some(&writable) {
             saved = save_writable_disks(file.clone(), writable.clone(), poll).await;
         }
-        alarm.next(poll).await;
+        alarm.sleep_until_multiple(poll).await;
     }
 }
 

@@ -101,7 +101,7 @@ impl PingSchedule {
         let mut round_ends = Timestamp::ZERO;
         loop {
             let intervals = if self.pace.is_slow() { SLOW_INTERVALS } else { 1 };
-            alarm.until(clock::now().next_multiple_of(self.interval * intervals)).await;
+            alarm.sleep_until(clock::now().next_multiple_of(self.interval * intervals)).await;
 
             let now = clock::now();
             let may_skip = self.pace.is_idle() && !self.pace.is_slow() && now < round_ends;

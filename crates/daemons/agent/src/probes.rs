@@ -25,7 +25,7 @@ use std::time::Duration;
 use streak::{FailureStreak, ProbeStatus};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
-use zeta_bft_backend::starvation::{Service, Starvation};
+use zeta_bft_backend::starvation::{ServiceProcesses, StarvationDetector};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_config::probe::{Probe, ProbeTarget};
 use zeta_bft_core::protocol::agent::AgentInput;
@@ -139,7 +139,7 @@ impl Prober {
     /// broken.
     pub(super) async fn watch(self, sender: EventSender, mut units: KnownUnits, mut challenges: mpsc::Receiver<Nonce>) {
         let mut streak = FailureStreak::new(self.first_pass.is_saved().await, self.patience);
-        let mut starvation = Starvation::default();
+        let mut starvation = StarvationDetector::default();
         let mut suspend = SuspendWatch::begin();
         let mut due = Timestamp::ZERO;
         let mut resumed_at = Timestamp::ZERO;
@@ -268,16 +268,16 @@ impl Prober {
         &self,
         outcome: ProbeOutcome,
         units: &KnownUnits,
-        starvation: &mut Starvation,
+        starvation: &mut StarvationDetector,
     ) -> ProbeOutcome {
         if !matches!(outcome, ProbeOutcome::Failed(..)) {
-            *starvation = Starvation::default();
+            *starvation = StarvationDetector::default();
             return outcome;
         }
 
         let service = match units.main_pid(&self.subject) {
-            Some(pid) => Service::Main(pid),
-            None => Service::Units([vec![self.unit.clone()], units.parts(&self.subject)].concat()),
+            Some(pid) => ServiceProcesses::Main(pid),
+            None => ServiceProcesses::Units([vec![self.unit.clone()], units.parts(&self.subject)].concat()),
         };
         outcome.corrected_by(starvation.observe(service).await)
     }

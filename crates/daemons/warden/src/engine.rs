@@ -364,7 +364,7 @@ impl<B: Backend> Engine<B> {
                 debug!(pid, heard = is_queued, "challenged");
             }
             WardenEffect::ReadCpu { pid, nonce, hear_out: false } => {
-                return Some(WardenInput::CpuRead { nonce, reading: cpu::read(pid) });
+                return Some(WardenInput::CpuRead { nonce, reading: cpu::read_main_thread(pid) });
             }
             WardenEffect::ReadCpu { pid, nonce, hear_out: true } => self.spawn_for_input(async move {
                 // A challenge answer may have arrived in time but still be unread, because after CPU starvation timers
@@ -373,7 +373,7 @@ impl<B: Backend> Engine<B> {
                 for _ in 0..DELIVERY_TURNS {
                     tokio::time::sleep(MIN_SLEEP).await;
                 }
-                WardenInput::CpuRead { nonce, reading: cpu::read(pid) }
+                WardenInput::CpuRead { nonce, reading: cpu::read_main_thread(pid) }
             }),
             WardenEffect::Reread { attempt, subject } => {
                 let backend = Arc::clone(&self.parts.backend);

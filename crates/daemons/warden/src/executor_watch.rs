@@ -18,7 +18,7 @@ pub(super) async fn run(backend: Arc<impl Backend>, is_failing: watch::Sender<bo
     let mut samples = ExecutorSamples::default();
 
     loop {
-        alarm.next(if samples.bad == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
+        alarm.sleep_until_multiple(if samples.bad == 0 { INTERVAL } else { SHORT_INTERVAL }).await;
         if let Some(sample) = backend.sample_executor().await {
             samples.add(sample);
             is_failing.send_replace(samples.bad >= BAD_SAMPLES);

@@ -81,7 +81,7 @@ pub(super) async fn run(
         } else {
             POLL_WHEN_CALM
         };
-        alarm.next(interval).await;
+        alarm.sleep_until_multiple(interval).await;
     }
 }
 

@@ -43,6 +43,6 @@ pub(super) async fn watch(settings: Arc<WardenSettings>, roster: Arc<Roster>, pa
         all.insert(WarningReports::NODE.to_owned(), node_reports);
         pager.set_warnings(all);
 
-        alarm.next(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL }).await;
+        alarm.sleep_until_multiple(if probed.is_empty() { POLL_WITHOUT_PROBES } else { POLL }).await;
     }
 }

@@ -129,7 +129,7 @@ impl<B: Backend> GuardPost<B> {
             tokio::select! {
                 Some(end) = self.call.join_next() => self.on_call_ended(end.unwrap_or(CallEnd::Closed)).await,
                 () = self.observer.changed() => self.busy_at = clock::now(),
-                () = alarm.until(next_round) => {}
+                () = alarm.sleep_until(next_round) => {}
             }
         }
     }

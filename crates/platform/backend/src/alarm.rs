@@ -33,20 +33,20 @@ impl Alarm {
     }
 
     /// Returns when [`clock::now`] has reached `at`. Cancel safe.
-    pub async fn until(&mut self, at: Timestamp) {
+    pub async fn sleep_until(&mut self, at: Timestamp) {
         while clock::now() < at {
-            if self.wait(at).await.is_err() {
+            if self.wait_on_timerfd(at).await.is_err() {
                 tokio::time::sleep(at.saturating_since(clock::now())).await;
             }
         }
     }
 
     /// Waits until the uptime is a multiple of `period`. Periodic tasks that wait this way share their wake-ups.
-    pub async fn next(&mut self, period: Duration) {
-        self.until(clock::now().next_multiple_of(period)).await;
+    pub async fn sleep_until_multiple(&mut self, period: Duration) {
+        self.sleep_until(clock::now().next_multiple_of(period)).await;
     }
 
-    async fn wait(&mut self, at: Timestamp) -> io::Result<()> {
+    async fn wait_on_timerfd(&mut self, at: Timestamp) -> io::Result<()> {
         let timer = self.timer.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         if self.set_for != Some(at) {
             let it_value = Duration::from_nanos(at.as_nanos()).try_into().map_err(io::Error::other)?;
@@ -69,9 +69,9 @@ mod tests {
         assert!(alarm.timer.is_some());
         let far = clock::now() + Duration::from_secs(3600);
         for _ in 0..5 {
-            assert!(tokio::time::timeout(Duration::from_millis(2), alarm.until(far)).await.is_err());
+            assert!(tokio::time::timeout(Duration::from_millis(2), alarm.sleep_until(far)).await.is_err());
             let at = clock::now() + Duration::from_millis(5);
-            tokio::time::timeout(Duration::from_secs(30), alarm.until(at)).await.unwrap();
+            tokio::time::timeout(Duration::from_secs(30), alarm.sleep_until(at)).await.unwrap();
             assert!(clock::now() >= at);
         }
     }

@@ -1,7 +1,7 @@
 //! Lists the children of a process from `/proc/PID/task/*/children`, for which `procfs-core` has no parser.
 
 /// The children of all threads of `parent`, including zombies. Fails on a kernel without `CONFIG_PROC_CHILDREN`.
-pub fn listed_children(parent: u32) -> std::io::Result<Vec<u32>> {
+pub fn list_children(parent: u32) -> std::io::Result<Vec<u32>> {
     let mut lists = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"))?;
     for thread in std::fs::read_dir(format!("/proc/{parent}/task"))? {
         let thread = thread?.path();

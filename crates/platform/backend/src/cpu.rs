@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
 
 /// Reads the main thread of process `pid`, in which our daemons answer the warden's challenges. Returns `None` if its
 /// `/proc` files are unreadable or its state is unknown.
-pub fn read(pid: u32) -> Option<CpuReading> {
+pub fn read_main_thread(pid: u32) -> Option<CpuReading> {
     read_thread(Path::new(&format!("/proc/{pid}"))).map(|(_, reading)| reading)
 }
 
@@ -19,10 +19,10 @@ pub(crate) fn read_thread(directory: &Path) -> Option<(char, CpuReading)> {
     let stat = Stat::from_file(directory.join("stat")).ok()?;
     let times = Schedstat::from_file(directory.join("schedstat")).ok()?;
     let [ran, waited] = [times.sum_exec_runtime, times.run_delay].map(Duration::from_nanos);
-    Some((stat.state, CpuReading { standing: standing(&stat)?, ran, waited }))
+    Some((stat.state, CpuReading { standing: scheduler_standing(&stat)?, ran, waited }))
 }
 
-fn standing(stat: &Stat) -> Option<Standing> {
+fn scheduler_standing(stat: &Stat) -> Option<Standing> {
     match stat.state {
         'R' => Some(Standing::Runnable),
         'D' => Some(Standing::Blocked),
@@ -38,7 +38,7 @@ mod tests {
 
     fn standing_of(name: &[u8], state: char) -> Option<Standing> {
         let line = [b"7 (", name, format!(") {state}{}\n", " 1".repeat(49)).as_bytes()].concat();
-        standing(&Stat::from_read(line.as_slice()).unwrap())
+        scheduler_standing(&Stat::from_read(line.as_slice()).unwrap())
     }
 
     #[test]
@@ -51,13 +51,13 @@ mod tests {
     #[test]
     fn an_unknown_state_or_process_gives_no_reading() {
         assert_eq!(standing_of(b"x", 'Q'), None);
-        assert_eq!(read(0), None);
+        assert_eq!(read_main_thread(0), None);
     }
 
     #[test]
     fn the_cpu_times_of_a_process_never_decrease() {
-        let reading = read(std::process::id()).unwrap();
-        let later = read(std::process::id()).unwrap();
+        let reading = read_main_thread(std::process::id()).unwrap();
+        let later = read_main_thread(std::process::id()).unwrap();
         assert!(later.ran >= reading.ran && later.waited >= reading.waited, "{reading:?} {later:?}");
     }
 }

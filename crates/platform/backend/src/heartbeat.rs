@@ -1,6 +1,8 @@
-//! The warden's end of the connection on which the running check of the warden waits for heartbeats to send.
+//! Sends heartbeats through `zeta-bft-page@warden.service`, the unit that checks the warden. While that unit runs, it
+//! stays connected to the socket that is served here.
 //!
-//! The warden writes one line for each heartbeat, and gets one with the result. Only the page units' user may connect.
+//! The warden writes one line for each heartbeat, and reads one line with the result. Only the page units' user may
+//! connect.
 
 use crate::BackendError;
 use std::io::ErrorKind;
@@ -18,7 +20,7 @@ use zeta_bft_untrusted as untrusted;
 /// How long the warden waits for the result of a heartbeat.
 const RESULT_LIMIT: Duration = Duration::from_secs(30);
 /// The pause after a failed accept, or a caller that was refused.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub fn socket_path(paths: &Paths) -> PathBuf {
     paths.run().join("warden/heartbeat.sock")
@@ -29,28 +31,33 @@ pub fn socket_path(paths: &Paths) -> PathBuf {
 pub struct HeartbeatSender(Arc<Mutex<Option<BufReader<UnixStream>>>>);
 
 impl HeartbeatSender {
-    /// Must be called inside a Tokio runtime. If the socket cannot be opened, [`Self::send`] never has a result.
+    /// Opens the heartbeat socket and accepts connections in a new task. Must be called inside a Tokio runtime. If the
+    /// socket cannot be opened, [`Self::send`] always returns `None`.
     pub fn listen(paths: &Paths) -> Self {
         let sender = Self::default();
         let listener = socket::listen(&socket_path(paths), 0o666).ok();
-        if let Some((listener, user)) = listener.zip(Users::OfThisMachine.find(PAGE)) {
-            tokio::spawn(sender.clone().accept(listener, user.uid));
+        let user = Users::OfThisMachine.find(PAGE);
+        if let Some(listener) = listener
+            && let Some(user) = user
+        {
+            tokio::spawn(sender.clone().accept_connections(listener, user.uid));
         }
         sender
     }
 
-    async fn accept(self, listener: UnixListener, uid: u32) {
+    async fn accept_connections(self, listener: UnixListener, uid: u32) {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) if stream.peer_cred().is_ok_and(|caller| caller.uid() == uid) => {
                     *self.0.lock().await = Some(BufReader::new(stream));
                 }
-                _ => tokio::time::sleep(PAUSE).await,
+                _ => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         }
     }
 
-    /// Has one heartbeat sent. `None` if that gives no result, so that the caller must start a page unit for it.
+    /// Asks the connected unit to send one heartbeat, and returns the result. Returns `None` if no unit is connected or
+    /// it gives no result. The caller must then start a page unit for the heartbeat.
     ///
     /// A heartbeat must stop if pages could not be sent, so `may_page` tests that first.
     pub async fn send(&self, may_page: impl Future<Output = bool>) -> Option<Result<(), BackendError>> {
@@ -65,15 +72,16 @@ impl HeartbeatSender {
             socket::write_line(&mut stream, &()).await?;
             socket::read_line(&mut stream).await
         };
-        let result: Result<(), String> = tokio::time::timeout(RESULT_LIMIT, exchange).await.ok()?.ok()??;
+        let Ok(Ok(reply)) = tokio::time::timeout(RESULT_LIMIT, exchange).await else { return None };
+        let result: Result<(), String> = reply?;
         *slot = Some(stream);
 
-        // A page command runs as the same user, and so could have written the text.
+        // Treat the text as untrusted, because a page command runs as the same user and could have written it.
         Some(result.map_err(|why| BackendError::Refused(untrusted::line(&why))))
     }
 }
 
-/// The other end writes only when it is asked.
+/// Whether the other end is still connected. It writes only when asked, so a read on an open connection would block.
 fn is_open(stream: &BufReader<UnixStream>) -> bool {
     stream.get_ref().try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }

@@ -1,7 +1,7 @@
 //! What passes between the warden and the process that delivers a page: the request, and the reason for a failure.
 //!
-//! Under systemd the warden has no network access. It writes the page to a file and starts `zeta-bft-page@NUMBER.service`,
-//! which reads the file and runs the command with the cause, subject and text.
+//! Under systemd the warden has no network access. It writes the page to a file and starts
+//! `zeta-bft-page@NUMBER.service`, which reads the file and runs the command with the cause, subject and text.
 //!
 //! On a full `/run`, the warden serves the page on a socket in the file's place. A socket takes no space there, and
 //! neither does the start of a unit.
@@ -45,7 +45,8 @@ impl Page {
     /// # Errors
     /// An I/O error, or `InvalidData` if the file is too long or is not a page.
     pub fn read(path: &Path) -> io::Result<Self> {
-        serde_json::from_slice(&read_bytes(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        serde_json::from_slice(&read_page_bytes(path)?)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
     /// Builds the page command. Cause, subject and text are in its environment, and the text is also its last argument.
@@ -61,7 +62,7 @@ impl Page {
 }
 
 /// Reads what the warden has left for a page unit, from its file or its socket.
-pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_page_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn io::Read> = if path.symlink_metadata()?.file_type().is_socket() {
         let warden = UnixStream::connect(path)?;
         warden.set_read_timeout(Some(SOCKET_LIMIT))?;
@@ -71,7 +72,8 @@ pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     };
 
     let mut bytes = Vec::new();
-    if source.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
+    let len = source.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if len as u64 > MAX_BYTES {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("page file exceeds {MAX_BYTES} bytes")));
     }
     Ok(bytes)
@@ -92,27 +94,32 @@ pub struct DeliveryRequest<N> {
     pub deliver: N,
 }
 
-fn failures(paths: &Paths) -> PathBuf {
+fn failures_directory(paths: &Paths) -> PathBuf {
     paths.run().join("page")
 }
 
 /// Saves the reason for a failed page delivery in a file that the warden reads. This runs in the systemd unit that
 /// sends pages. It also removes old failure files, because the warden has no permission to delete them.
 pub fn write_failure(paths: &Paths, number: &str, why: &str) -> io::Result<()> {
-    let mut earlier: Vec<_> = std::fs::read_dir(failures(paths))?.flatten().map(|entry| entry.path()).collect();
+    let mut earlier: Vec<_> =
+        std::fs::read_dir(failures_directory(paths))?.flatten().map(|entry| entry.path()).collect();
     earlier.sort();
     for old in earlier.iter().rev().skip(KEPT_FAILURES) {
         let _ = std::fs::remove_file(old);
     }
-    let file = failures(paths).join(number);
+
+    let file = failures_directory(paths).join(number);
     std::fs::write(&file, why)?;
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644))
 }
 
 /// Reads the saved failure reason. The page command can write this file too, so its content is untrusted.
 pub(crate) fn read_failure(paths: &Paths, number: &str) -> Option<String> {
-    let bytes = files::read_limited(files::open_plain(&failures(paths).join(number)).ok()?, 4096).ok()?;
-    Some(untrusted::line(&String::from_utf8_lossy(&bytes))).filter(|why| !why.is_empty())
+    let file = files::open_plain(&failures_directory(paths).join(number)).ok()?;
+    let bytes = files::read_limited(file, 4096).ok()?;
+
+    let why = untrusted::line(&String::from_utf8_lossy(&bytes));
+    if why.is_empty() { None } else { Some(why) }
 }
 
 #[cfg(test)]

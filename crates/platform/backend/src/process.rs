@@ -5,8 +5,8 @@ pub mod runbook;
 
 use super::{ActReport, Backend, BackendError, BackendEvent};
 use crate::page::DeliveryRequest;
-use protocol::{Answer, LineError, Request};
-use runbook::{Commands, NotDone, RunbookRequest};
+use protocol::{LineError, UpAnswer, UpRequest};
+use runbook::{RunbookCommands, RunbookFailure, RunbookRequest};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,14 +23,14 @@ use zeta_bft_host::socket;
 use zeta_bft_policy::steps::RunbookStep;
 
 /// The delay between attempts to reconnect to `up`.
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-const QUEUE: usize = 256;
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+const EVENT_QUEUE: usize = 256;
 /// Timeout for requests that only read state.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A check that returns true to forbid repairs, for example when an otherwise invalid configuration says `mode =
 /// "observe"`.
-type Veto = fn(&Paths) -> bool;
+type RepairVeto = fn(&Paths) -> bool;
 
 /// The backend for units that `zeta-bft up` runs as its children.
 #[derive(Clone, Debug)]
@@ -38,8 +38,8 @@ pub struct ProcessBackend {
     socket: PathBuf,
     subjects: BTreeSet<SubjectName>,
     /// A check that can forbid an action, and the paths to pass to it. The check runs before each action.
-    veto: Option<(Paths, Veto)>,
-    runbooks: Vec<Commands>,
+    veto: Option<(Paths, RepairVeto)>,
+    runbooks: Vec<RunbookCommands>,
 }
 
 impl ProcessBackend {
@@ -49,13 +49,13 @@ impl ProcessBackend {
     }
 
     /// Refuses actions while `forbids_repairs` returns true, even before the warden notices the configuration change.
-    pub fn with_veto(self, paths: &Paths, forbids_repairs: Veto) -> Self {
+    pub fn with_veto(self, paths: &Paths, forbids_repairs: RepairVeto) -> Self {
         Self { veto: Some((paths.clone(), forbids_repairs)), ..self }
     }
 
     /// Sets the node's runbooks. They must be in the same order as the warden's, because a permit names a runbook by
     /// index.
-    pub fn with_runbooks(self, runbooks: Vec<Commands>) -> Self {
+    pub fn with_runbooks(self, runbooks: Vec<RunbookCommands>) -> Self {
         Self { runbooks, ..self }
     }
 
@@ -63,91 +63,95 @@ impl ProcessBackend {
         let unknown = || BackendError::Untouched(format!("the configuration has no runbook {}", step.index));
         let runbook = self.runbooks.get(step.index).ok_or_else(unknown)?.clone();
         let request = RunbookRequest { runbook, undo: step.undo, order: permit.into() };
-        match self.request_action::<Result<String, NotDone>>(&request).await? {
+        match self.request_action::<Result<String, RunbookFailure>>(&request).await? {
             Ok(output) => Ok(ActReport { output }),
-            Err(NotDone::Untouched(why)) => Err(BackendError::Untouched(why)),
-            Err(NotDone::Failed(why)) => Err(BackendError::Refused(why)),
-            Err(NotDone::Interrupted) => Err(interrupted()),
+            Err(RunbookFailure::Untouched(why)) => Err(BackendError::Untouched(why)),
+            Err(RunbookFailure::Failed(why)) => Err(BackendError::Refused(why)),
+            Err(RunbookFailure::Interrupted) => Err(interrupted_error()),
         }
     }
 
     /// Sends a request that changes something. If it cannot be sent, nothing was changed.
     async fn request_action<T: DeserializeOwned>(&self, request: &impl serde::Serialize) -> Result<T, BackendError> {
-        let stream = self.open(request).await.map_err(|error| BackendError::Untouched(error.to_string()))?;
-        self.reply(stream).await
+        let stream = self.send_request(request).await.map_err(|error| BackendError::Untouched(error.to_string()))?;
+        self.read_reply(stream).await
     }
 
-    async fn ask(&self, request: &impl serde::Serialize) -> Result<Answer, BackendError> {
-        match self.reply(self.open(request).await?).await? {
-            Answer::Refused { why } => Err(BackendError::Refused(why)),
+    /// Sends a request to `up` and waits for its answer. A refusal becomes an error.
+    async fn ask(&self, request: &impl serde::Serialize) -> Result<UpAnswer, BackendError> {
+        match self.read_reply(self.send_request(request).await?).await? {
+            UpAnswer::Refused { why } => Err(BackendError::Refused(why)),
             answer => Ok(answer),
         }
     }
 
-    async fn reply<T: DeserializeOwned>(&self, mut stream: BufReader<UnixStream>) -> Result<T, BackendError> {
+    async fn read_reply<T: DeserializeOwned>(&self, mut stream: BufReader<UnixStream>) -> Result<T, BackendError> {
         match socket::read_line::<T, _>(&mut stream).await {
             Ok(Some(answer)) => Ok(answer),
-            Ok(None) => Err(self.unreachable("connection closed without a reply")),
-            Err(LineError::Io(error)) => Err(self.unreachable(error)),
-            Err(error) => Err(nonsense(error)),
+            Ok(None) => Err(self.unreachable_error("connection closed without a reply")),
+            Err(LineError::Io(error)) => Err(self.unreachable_error(error)),
+            Err(error) => Err(malformed_reply_error(error)),
         }
     }
 
     /// Asks `up` to deliver a notice, and waits for the result.
     pub async fn deliver(&self, notice: impl serde::Serialize) -> Result<(), BackendError> {
         match self.ask(&DeliveryRequest { deliver: notice }).await? {
-            Answer::Done { .. } => Ok(()),
-            other => Err(unexpected(&other)),
+            UpAnswer::Done { .. } => Ok(()),
+            other => Err(unexpected_answer_error(&other)),
         }
     }
 
-    pub async fn ask_with_timeout(&self, request: &Request) -> Result<Answer, BackendError> {
-        let late = |_| self.unreachable(format!("no reply within {} s", REPLY_TIMEOUT.as_secs()));
-        tokio::time::timeout(REPLY_TIMEOUT, self.ask(request)).await.map_err(late)?
+    /// Sends a request that only reads state, and waits up to [`REPLY_TIMEOUT`] for its answer.
+    pub async fn ask_with_timeout(&self, request: &UpRequest) -> Result<UpAnswer, BackendError> {
+        let timed_out = |_| self.unreachable_error(format!("no reply within {} s", REPLY_TIMEOUT.as_secs()));
+        tokio::time::timeout(REPLY_TIMEOUT, self.ask(request)).await.map_err(timed_out)?
     }
 
-    async fn open(&self, request: &impl serde::Serialize) -> Result<BufReader<UnixStream>, BackendError> {
-        socket::send_to(&self.socket, request).await.map_err(|error| self.unreachable(error))
+    /// Connects to `up` and sends `request`. Returns the connection, on which the reply will arrive.
+    async fn send_request(&self, request: &impl serde::Serialize) -> Result<BufReader<UnixStream>, BackendError> {
+        socket::send_to(&self.socket, request).await.map_err(|error| self.unreachable_error(error))
     }
 
-    fn unreachable(&self, why: impl ToString) -> BackendError {
+    fn unreachable_error(&self, why: impl ToString) -> BackendError {
         BackendError::Unreachable { place: self.socket.display().to_string(), why: why.to_string() }
     }
 }
 
-fn nonsense(error: LineError) -> BackendError {
+fn malformed_reply_error(error: LineError) -> BackendError {
     BackendError::Nonsense(error.to_string())
 }
 
-fn interrupted() -> BackendError {
+fn interrupted_error() -> BackendError {
     BackendError::Nonsense("`up` was stopped during the action".into())
 }
 
-fn unexpected(answer: &Answer) -> BackendError {
+fn unexpected_answer_error(answer: &UpAnswer) -> BackendError {
     BackendError::Nonsense(format!("{answer:?}"))
 }
 
 impl Backend for ProcessBackend {
     fn watch(&self) -> mpsc::Receiver<BackendEvent> {
-        let (events, receiver) = mpsc::channel(QUEUE);
-        tokio::spawn(follow(self.clone(), events));
+        let (events, receiver) = mpsc::channel(EVENT_QUEUE);
+        tokio::spawn(watch_units(self.clone(), events));
         receiver
     }
 
     async fn read(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {
-        match self.ask_with_timeout(&Request::Read { subject: subject.to_string() }).await? {
-            Answer::Unit(report) => match report.read().map_err(nonsense)? {
+        match self.ask_with_timeout(&UpRequest::Read { subject: subject.to_string() }).await? {
+            UpAnswer::Unit(report) => match report.read().map_err(malformed_reply_error)? {
                 (named, state) if named == *subject => Ok(state),
                 (named, _) => Err(BackendError::Nonsense(format!("asked for {subject}, got {named}"))),
             },
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_answer_error(&other)),
         }
     }
 
     async fn unit_of(&self, pid: u32) -> Result<Option<PeerUnit>, BackendError> {
-        match self.ask_with_timeout(&Request::UnitOf { pid }).await? {
-            Answer::Owner(owner) => owner.map(|owner| owner.read()).transpose().map_err(nonsense),
-            other => Err(unexpected(&other)),
+        match self.ask_with_timeout(&UpRequest::UnitOf { pid }).await? {
+            UpAnswer::Owner(Some(owner)) => Ok(Some(owner.read().map_err(malformed_reply_error)?)),
+            UpAnswer::Owner(None) => Ok(None),
+            other => Err(unexpected_answer_error(&other)),
         }
     }
 
@@ -158,25 +162,29 @@ impl Backend for ProcessBackend {
         if let Some(step) = permit.step().runbook() {
             return self.run_runbook(&permit, step).await;
         }
-        match self.request_action(&Request::Act((&permit).into())).await? {
-            Answer::Done { output } => Ok(ActReport { output }),
-            Answer::Refused { why } => Err(BackendError::Refused(why)),
-            Answer::Stopping => Err(interrupted()),
-            other => Err(unexpected(&other)),
+        match self.request_action(&UpRequest::Act((&permit).into())).await? {
+            UpAnswer::Done { output } => Ok(ActReport { output }),
+            UpAnswer::Refused { why } => Err(BackendError::Refused(why)),
+            UpAnswer::Stopping => Err(interrupted_error()),
+            other => Err(unexpected_answer_error(&other)),
         }
     }
 }
 
 /// Watches all units, reconnecting as needed, until the receiver is dropped.
-async fn follow(backend: ProcessBackend, events: mpsc::Sender<BackendEvent>) {
-    let mut backoff = RECONNECT;
+async fn watch_units(backend: ProcessBackend, events: mpsc::Sender<BackendEvent>) {
+    let mut backoff = RECONNECT_BACKOFF;
     loop {
         let followed = tokio::select! {
-            followed = follow_once(&backend, &events, &mut backoff) => followed,
+            followed = forward_events(&backend, &events, &mut backoff) => followed,
             () = events.closed() => return,
         };
-        let why = followed.err().map_or_else(|| "connection closed".into(), |error| error.to_string());
+        let why: String = match followed {
+            Ok(()) => "connection closed".into(),
+            Err(error) => error.to_string(),
+        };
         tracing::debug!(socket = %backend.socket.display(), why, "lost the connection to `zeta-bft up`");
+
         for subject in &backend.subjects {
             if events.send(BackendEvent::Unit(subject.clone(), None)).await.is_err() {
                 return;
@@ -190,21 +198,21 @@ async fn follow(backend: ProcessBackend, events: mpsc::Sender<BackendEvent>) {
 }
 
 /// Forwards events from one connection until it closes or the receiver is dropped.
-async fn follow_once(
+async fn forward_events(
     backend: &ProcessBackend,
     events: &mpsc::Sender<BackendEvent>,
     backoff: &mut Backoff,
 ) -> Result<(), BackendError> {
-    let mut stream = backend.open(&Request::Watch).await?;
+    let mut stream = backend.send_request(&UpRequest::Watch).await?;
     loop {
-        let updates = match socket::read_line(&mut stream).await.map_err(nonsense)? {
+        let updates = match socket::read_line(&mut stream).await.map_err(malformed_reply_error)? {
             None => return Ok(()),
-            Some(Answer::Units(reports)) => {
+            Some(UpAnswer::Units(reports)) => {
                 backoff.reset();
                 let mut unreported = backend.subjects.clone();
                 let mut updates = Vec::new();
                 for report in &reports {
-                    let (subject, state) = report.read().map_err(nonsense)?;
+                    let (subject, state) = report.read().map_err(malformed_reply_error)?;
                     if unreported.remove(&subject) {
                         updates.push(BackendEvent::Unit(subject, Some(state)));
                     }
@@ -212,15 +220,15 @@ async fn follow_once(
                 updates.extend(unreported.into_iter().map(|subject| BackendEvent::Unit(subject, None)));
                 updates
             }
-            Some(Answer::Unit(report)) => {
-                let (subject, state) = report.read().map_err(nonsense)?;
+            Some(UpAnswer::Unit(report)) => {
+                let (subject, state) = report.read().map_err(malformed_reply_error)?;
                 if !backend.subjects.contains(&subject) {
                     continue;
                 }
                 vec![BackendEvent::Unit(subject, Some(state))]
             }
-            Some(Answer::Stopping) => vec![BackendEvent::Stopping(true)],
-            Some(other) => return Err(unexpected(&other)),
+            Some(UpAnswer::Stopping) => vec![BackendEvent::Stopping(true)],
+            Some(other) => return Err(unexpected_answer_error(&other)),
         };
 
         for event in updates {

@@ -1,6 +1,6 @@
 //! Tells whether a service that misses its probes had a chance to answer them.
 //!
-//! This is the wrappers' test ([`CpuReading::kept_since`]), applied to every thread of the [`Service`],
+//! This is the wrappers' test ([`CpuReading::kept_since`]), applied to every thread of the service,
 //! because any of them may be the one that answers.
 //!
 //! * A service with a stopped process is never starved: it would not answer on an idle host either.
@@ -22,12 +22,12 @@ use zeta_bft_host::clock;
 
 /// The most threads that a sample reads. Those nearest to the main process come first.
 const MAX_THREADS: usize = 1024;
-/// Two samples that are closer together say too little, so the earlier answer stands.
+/// The least time between two samples that are compared. After a shorter time, the previous result is returned.
 const MIN_PERIOD: Duration = Duration::from_millis(500);
 
 /// Where a service's processes are found.
 #[derive(Clone, Debug)]
-pub enum Service {
+pub enum ServiceProcesses {
     /// This main process and its descendants.
     Main(u32),
     /// All processes of these units. For a unit without a main process, such as a SysV script or an umbrella.
@@ -36,7 +36,7 @@ pub enum Service {
 
 /// What the kernel shows of a service that does not pass its probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Processes {
+pub enum ProcessCondition {
     /// Nothing is known to keep the service from answering.
     #[default]
     Running,
@@ -44,38 +44,39 @@ pub enum Processes {
     Stopped,
     /// One thread has stayed in uninterruptible sleep, as it does on a dead disk or network mount.
     Stuck,
+    /// The service could not run, because it waited for a CPU or for the disk.
     Kept(Kept),
 }
 
 /// Compares each sample of a service with the one before. Start a new one whenever the service answers or restarts.
 #[derive(Debug, Default)]
-pub struct Starvation {
-    last: Option<(Sample, Processes)>,
+pub struct StarvationDetector {
+    last: Option<(ThreadSample, ProcessCondition)>,
 }
 
 #[derive(Debug)]
-struct Sample {
+struct ThreadSample {
     at: Timestamp,
     is_stopped: bool,
     /// By the thread's directory in `/proc`.
     threads: BTreeMap<PathBuf, CpuReading>,
 }
 
-impl Starvation {
+impl StarvationDetector {
     /// Samples the service. The first call cannot find it starved.
-    pub async fn observe(&mut self, service: Service) -> Processes {
-        // A read of `/proc` can wait for a lock of the very process that hangs.
-        let sample = tokio::task::spawn_blocking(move || Sample::read(&service)).await;
-        sample.map_or(Processes::Running, |sample| self.record(sample))
+    pub async fn observe(&mut self, service: ServiceProcesses) -> ProcessCondition {
+        // Read on another thread, because a read of `/proc` can block on a lock that the hung process holds.
+        let sample = tokio::task::spawn_blocking(move || ThreadSample::read(&service)).await;
+        sample.map_or(ProcessCondition::Running, |sample| self.compare_with_last(sample))
     }
 
-    fn record(&mut self, sample: Sample) -> Processes {
+    fn compare_with_last(&mut self, sample: ThreadSample) -> ProcessCondition {
         let found = match &self.last {
-            _ if sample.is_stopped => Processes::Stopped,
-            None => Processes::Running,
+            _ if sample.is_stopped => ProcessCondition::Stopped,
+            None => ProcessCondition::Running,
             Some((last, found)) if sample.at < last.at + MIN_PERIOD => return *found,
-            Some((last, _)) if sample.is_stuck_since(last) => Processes::Stuck,
-            Some((last, _)) => sample.kept_since(last).map_or(Processes::Running, Processes::Kept),
+            Some((last, _)) if sample.is_stuck_since(last) => ProcessCondition::Stuck,
+            Some((last, _)) => sample.obstacle_since(last).map_or(ProcessCondition::Running, ProcessCondition::Kept),
         };
 
         self.last = Some((sample, found));
@@ -83,11 +84,11 @@ impl Starvation {
     }
 }
 
-impl Sample {
-    fn read(service: &Service) -> Self {
+impl ThreadSample {
+    fn read(service: &ServiceProcesses) -> Self {
         let mut processes = match service {
-            Service::Main(pid) => VecDeque::from([*pid]),
-            Service::Units(units) => processes_of(units),
+            ServiceProcesses::Main(pid) => VecDeque::from([*pid]),
+            ServiceProcesses::Units(units) => processes_in_units(units),
         };
         let is_stopped = processes.iter().all(|pid| is_gone(*pid));
         let mut sample = Self { at: clock::now(), is_stopped, threads: BTreeMap::new() };
@@ -96,7 +97,7 @@ impl Sample {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             for thread in threads.map(|entry| entry.path()).take(MAX_THREADS - sample.threads.len()) {
                 let Some((state, reading)) = cpu::read_thread(&thread) else { continue };
-                if matches!(service, Service::Main(_)) {
+                if matches!(service, ServiceProcesses::Main(_)) {
                     let children = std::fs::read_to_string(thread.join("children")).unwrap_or_default();
                     processes.extend(children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()));
                 }
@@ -112,26 +113,37 @@ impl Sample {
         self.threads.iter().filter(|(_, reading)| reading.standing == Standing::Blocked)
     }
 
+    /// Whether some thread is blocked, and its reading has not changed at all since the `earlier` sample.
     fn is_stuck_since(&self, earlier: &Self) -> bool {
         self.blocked_threads().any(|(thread, now)| earlier.threads.get(thread) == Some(now))
     }
 
-    fn kept_since(&self, earlier: &Self) -> Option<Kept> {
+    /// What has kept the service from running since the `earlier` sample, if anything.
+    fn obstacle_since(&self, earlier: &Self) -> Option<Kept> {
         let time = self.at.saturating_since(earlier.at);
         let pairs = || self.threads.iter().filter_map(|(thread, now)| Some((*earlier.threads.get(thread)?, *now)));
 
-        let of_one_thread = pairs().find_map(|(before, now)| {
+        let single_thread = pairs().find_map(|(before, now)| {
             let standing = if before.standing == Standing::Still { Standing::Still } else { now.standing };
             CpuReading { standing, ..now }.kept_since(before, time)
         });
         let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
         let waits_for_disk = [earlier, self].iter().all(|sample| sample.blocked_threads().next().is_some());
-        of_one_thread.or((waited >= time).then_some(Kept::Starved)).or(waits_for_disk.then_some(Kept::Blocked))
+
+        if single_thread.is_some() {
+            single_thread
+        } else if waited >= time {
+            Some(Kept::Starved)
+        } else if waits_for_disk {
+            Some(Kept::Blocked)
+        } else {
+            None
+        }
     }
 }
 
 /// The processes whose control group is that of one of `units`, or below it.
-fn processes_of(units: &[String]) -> VecDeque<u32> {
+fn processes_in_units(units: &[String]) -> VecDeque<u32> {
     let is_in_unit = |pid: &u32| {
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
         groups.split(['/', '\n']).any(|group| units.iter().any(|unit| unit == group))
@@ -140,9 +152,10 @@ fn processes_of(units: &[String]) -> VecDeque<u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_in_unit).collect()
 }
 
-/// Whether the process has exited. One that `hidepid=` hides from this user has not.
+/// Whether the process has exited. A process that `hidepid=` only hides from this user does not count as gone.
 fn is_gone(pid: u32) -> bool {
-    let is_zombie = Stat::from_file(format!("/proc/{pid}/stat")).is_ok_and(|it| it.state == 'Z' && it.num_threads == 1);
+    let is_zombie =
+        Stat::from_file(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.state == 'Z' && stat.num_threads == 1);
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     is_zombie || pid.is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH))
 }
@@ -155,26 +168,29 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
     use std::process::{Command, Stdio};
 
-    const STARVED: Processes = Processes::Kept(Kept::Starved);
+    const STARVED: ProcessCondition = ProcessCondition::Kept(Kept::Starved);
 
     /// A thread's standing at two samples that are 4 s apart, and the milliseconds that it ran and waited in between.
     type Thread = (Standing, Standing, u64, u64);
 
-    fn sample(at_ms: u64, threads: impl Iterator<Item = (Standing, u64, u64)>) -> Sample {
+    fn sample(at_ms: u64, threads: impl Iterator<Item = (Standing, u64, u64)>) -> ThreadSample {
         let reading = |(standing, ran, waited)| CpuReading {
             standing,
             ran: Duration::from_millis(ran),
             waited: Duration::from_millis(waited),
         };
         let threads = (0..).map(|number: u32| number.to_string().into()).zip(threads.map(reading)).collect();
-        Sample { at: Timestamp::ZERO + Duration::from_millis(at_ms), is_stopped: false, threads }
+        ThreadSample { at: Timestamp::ZERO + Duration::from_millis(at_ms), is_stopped: false, threads }
     }
 
-    fn judge(threads: &[Thread], is_stopped: bool) -> (Starvation, Processes) {
-        let mut starvation = Starvation::default();
-        assert_eq!(starvation.record(sample(0, threads.iter().map(|it| (it.0, 0, 0)))), Processes::Running);
+    fn judge(threads: &[Thread], is_stopped: bool) -> (StarvationDetector, ProcessCondition) {
+        let mut starvation = StarvationDetector::default();
+        assert_eq!(
+            starvation.compare_with_last(sample(0, threads.iter().map(|it| (it.0, 0, 0)))),
+            ProcessCondition::Running
+        );
         let later = sample(4000, threads.iter().map(|it| (it.1, it.2, it.3)));
-        let found = starvation.record(Sample { is_stopped, ..later });
+        let found = starvation.compare_with_last(ThreadSample { is_stopped, ..later });
         (starvation, found)
     }
 
@@ -185,20 +201,24 @@ mod tests {
             ("a worker that never gets a CPU", vec![idle, (Runnable, Runnable, 0, 0)], STARVED),
             ("a worker that waits half of the time", vec![idle, (Still, Still, 100, 2000)], STARVED),
             ("a pool that passes its work around", vec![(Still, Still, 20, 500); 8], STARVED),
-            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], Processes::Kept(Kept::Blocked)),
+            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], ProcessCondition::Kept(Kept::Blocked)),
             (
                 "a pool that takes turns at the disk",
                 vec![(Blocked, Still, 10, 0), (Still, Blocked, 10, 0)],
-                Processes::Kept(Kept::Blocked),
+                ProcessCondition::Kept(Kept::Blocked),
             ),
-            ("a dead mount", vec![idle, (Blocked, Blocked, 0, 0)], Processes::Stuck),
-            ("a deadlock with one write to its log", vec![idle, (Still, Blocked, 1, 0)], Processes::Running),
-            ("a deadlock", vec![idle; 8], Processes::Running),
-            ("a deadlock with a timer, on a busy host", vec![idle, (Still, Runnable, 5, 400)], Processes::Running),
-            ("an endless loop", vec![(Runnable, Runnable, 3900, 100)], Processes::Running),
+            ("a dead mount", vec![idle, (Blocked, Blocked, 0, 0)], ProcessCondition::Stuck),
+            ("a deadlock with one write to its log", vec![idle, (Still, Blocked, 1, 0)], ProcessCondition::Running),
+            ("a deadlock", vec![idle; 8], ProcessCondition::Running),
+            (
+                "a deadlock with a timer, on a busy host",
+                vec![idle, (Still, Runnable, 5, 400)],
+                ProcessCondition::Running,
+            ),
+            ("an endless loop", vec![(Runnable, Runnable, 3900, 100)], ProcessCondition::Running),
         ] {
             assert_eq!(judge(&threads, false).1, expected, "{case}");
-            assert_eq!(judge(&threads, true).1, Processes::Stopped, "{case}");
+            assert_eq!(judge(&threads, true).1, ProcessCondition::Stopped, "{case}");
         }
     }
 
@@ -206,8 +226,8 @@ mod tests {
     fn a_sample_just_after_another_keeps_its_answer() {
         let (mut starvation, _) = judge(&[(Still, Still, 0, 3000)], false);
         let unchanged = |at_ms| sample(at_ms, [(Still, 0, 3000)].into_iter());
-        assert_eq!(starvation.record(unchanged(4010)), STARVED);
-        assert_eq!(starvation.record(unchanged(8000)), Processes::Running);
+        assert_eq!(starvation.compare_with_last(unchanged(4010)), STARVED);
+        assert_eq!(starvation.compare_with_last(unchanged(8000)), ProcessCondition::Running);
     }
 
     #[test]
@@ -216,17 +236,17 @@ mod tests {
             Command::new("sh").args(["-c", "sleep 600 & echo $!; wait"]).stdout(Stdio::piped()).spawn().unwrap();
         let child = BufReader::new(main.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let child = Pid::from_raw(child.parse().unwrap()).unwrap();
-        let service = Service::Main(main.id());
+        let service = ServiceProcesses::Main(main.id());
         let await_stop = || {
             let deadline = clock::now() + Duration::from_secs(60);
-            while !Sample::read(&service).is_stopped {
+            while !ThreadSample::read(&service).is_stopped {
                 assert!(clock::now() < deadline, "the stop was not seen");
                 std::thread::sleep(Duration::from_millis(10));
             }
         };
 
-        assert!(!Sample::read(&service).is_stopped);
-        assert!(Sample::read(&Service::Units(vec!["no-such.service".into()])).is_stopped);
+        assert!(!ThreadSample::read(&service).is_stopped);
+        assert!(ThreadSample::read(&ServiceProcesses::Units(vec!["no-such.service".into()])).is_stopped);
         kill_process(child, Signal::STOP).unwrap();
         await_stop();
 

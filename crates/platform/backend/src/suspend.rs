@@ -24,6 +24,7 @@ impl SuspendWatch {
         self.update_offset(clock_offset())
     }
 
+    /// Returns whether the offset has grown enough to mean a suspend, and if so stores it.
     fn update_offset(&mut self, offset: Duration) -> bool {
         let slept = offset.saturating_sub(self.offset) > MIN_SUSPEND;
         if slept {

@@ -9,7 +9,7 @@ use super::{ActReport, Backend, BackendError, BackendEvent, ServiceSample};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use stops::Saved;
+use stops::SavedStops;
 use tokio::sync::mpsc;
 use zbus::fdo::PropertiesProxy;
 use zbus::proxy::CacheProperties;
@@ -42,15 +42,16 @@ impl SystemdBackend {
         Self { policy, paths, client: Client::default(), state_directory: None, runbook_units: Vec::new() }
     }
 
-    /// Shows a pending job on a subject while one of these units runs a runbook's command for it.
+    /// Sets the units that run each subject's runbooks. While one of them runs, its subject shows a pending job.
     #[must_use]
     pub fn with_runbook_units(self, runbook_units: Vec<(SubjectName, String)>) -> Self {
         Self { runbook_units, ..self }
     }
 
-    /// Makes what only D-Bus signals show of a stop outlive this process. Only the warden can write the files.
+    /// Saves how each unit was stopped, so that a restarted warden still knows it. Only D-Bus signals show this. Use it
+    /// only in the warden, because no other process can write the files.
     #[must_use]
-    pub fn remembering_stops(self) -> Self {
+    pub fn with_saved_stops(self) -> Self {
         Self { state_directory: self.paths.journal().parent().map(PathBuf::from), ..self }
     }
 
@@ -60,15 +61,15 @@ impl SystemdBackend {
         pages::send(&live, &self.paths, content).await
     }
 
-    /// Whether systemd would start a page unit. Call this only while the check of the warden runs.
+    /// Whether systemd would start a page unit. Call this only while `zeta-bft-page@warden.service` runs.
     pub async fn may_send_pages(&self) -> bool {
         let Ok(live) = self.client.live() else { return false };
-        pages::is_allowed(&live).await
+        pages::may_start_page_unit(&live).await
     }
 }
 
 /// Builds the request that asks the executor to perform a permitted action. `policy` is the warden's policy digest.
-pub fn request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
+pub fn action_request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
     ActionRequest {
         policy,
         subject: permit.subject().clone(),
@@ -81,24 +82,24 @@ pub fn request_for(permit: &ActionPermit, policy: Digest) -> ActionRequest {
 
 impl Backend for SystemdBackend {
     fn watch(&self) -> mpsc::Receiver<BackendEvent> {
-        let saved = self.state_directory.as_deref().map(Saved::read);
+        let saved = self.state_directory.as_deref().map(SavedStops::read);
         let wanted = self.policy.subjects.iter().map(|(name, subject)| {
             let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
             let mut wanted = Wanted::new(name, &subject.unit, is_persona, subject.ladder.iter());
             let runbook_units = self.runbook_units.iter().filter(|(subject, _)| subject == name);
             wanted.rungs.extend(runbook_units.map(|(_, unit)| unit.clone()));
-            wanted.stopped = saved.as_ref().and_then(|saved| saved.stop_of(name));
-            wanted.ending = saved.as_ref().and_then(|saved| saved.ending_of(name));
+            wanted.stopped = saved.as_ref().and_then(|saved| saved.stopped_invocation(name));
+            wanted.ending = saved.as_ref().and_then(|saved| saved.saved_ending(name));
 
-            let is_written = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
-            let exit_zero = is_written.then_some(subject.exit_zero);
+            let is_configured = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
+            let exit_zero = is_configured.then_some(subject.exit_zero);
             wanted.expected = Expectations { exit_zero };
             wanted
         });
 
         let events = self.client.watch(wanted.collect());
         match saved {
-            Some(saved) => saved.follow(events, self.client.clone()),
+            Some(saved) => saved.forward_and_save(events, self.client.clone()),
             None => events,
         }
     }
@@ -131,11 +132,11 @@ impl Backend for SystemdBackend {
             .build()
             .await
             .map_err(refused)?;
-        let of = |interface: &'static str, name: &'static str| {
+        let property = |interface: &'static str, name: &'static str| {
             let unit = &unit;
             async move { unit.get(interface.try_into()?, name).await }
         };
-        let (pid, run) = tokio::join!(of(SERVICE, "MainPID"), of(UNIT, "InvocationID"));
+        let (pid, run) = tokio::join!(property(SERVICE, "MainPID"), property(UNIT, "InvocationID"));
 
         let malformed =
             |what: &str| BackendError::Nonsense(format!("systemd returned a malformed {what} for {subject}"));
@@ -150,6 +151,6 @@ impl Backend for SystemdBackend {
     }
 
     async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {
-        request::ask(&self.paths.hand_socket(), &request_for(&permit, self.policy.digest)).await
+        request::ask(&self.paths.hand_socket(), &action_request_for(&permit, self.policy.digest)).await
     }
 }

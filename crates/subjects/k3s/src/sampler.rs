@@ -42,7 +42,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
-use zeta_bft_backend::starvation::{Processes, Service, Starvation};
+use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
@@ -82,7 +82,7 @@ pub struct K3sSampler {
     observer: K3sObserver,
     decider: Decider,
     credential: CredentialMonitor,
-    starvation: Starvation,
+    starvation: StarvationDetector,
     record: Option<StabilityRecord>,
     /// What the agent has learnt about this node. It survives a restart of the agent only if there is a `record`.
     experience: NodeExperience,
@@ -142,7 +142,7 @@ impl K3sSampler {
             observer: K3sObserver::start(settings, collector, Some(config.clone()))?,
             decider: Decider::new(config, restart),
             credential: CredentialMonitor::new(config),
-            starvation: Starvation::default(),
+            starvation: StarvationDetector::default(),
             experience: record.as_ref().map(StabilityRecord::experience).unwrap_or_default(),
             record,
             service: service::ServiceMonitor::new(config.grace),
@@ -325,15 +325,15 @@ impl K3sSampler {
         let main_pid = match self.unit.and_then(|unit| unit.main_pid) {
             Some(main_pid) if sample.has_time_out() => main_pid,
             _ => {
-                self.starvation = Starvation::default();
+                self.starvation = StarvationDetector::default();
                 return None;
             }
         };
 
-        match self.starvation.observe(Service::Main(main_pid)).await {
-            Processes::Kept(kept) => Some(kept),
-            Processes::Stuck => Some(Kept::Blocked),
-            Processes::Running | Processes::Stopped => None,
+        match self.starvation.observe(ServiceProcesses::Main(main_pid)).await {
+            ProcessCondition::Kept(kept) => Some(kept),
+            ProcessCondition::Stuck => Some(Kept::Blocked),
+            ProcessCondition::Running | ProcessCondition::Stopped => None,
         }
     }
 

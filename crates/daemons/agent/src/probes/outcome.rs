@@ -1,7 +1,7 @@
 //! The result of one probe, and what a failure shows about the service.
 
 use std::time::Duration;
-use zeta_bft_backend::starvation::Processes;
+use zeta_bft_backend::starvation::ProcessCondition;
 use zeta_bft_core::protocol::cpu::Kept;
 
 /// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::line` for
@@ -35,16 +35,16 @@ impl ProbeOutcome {
     }
 
     /// Corrects a failure by what the kernel shows of the service.
-    pub(super) fn corrected_by(self, processes: Processes) -> Self {
+    pub(super) fn corrected_by(self, processes: ProcessCondition) -> Self {
         let starved = |error: String, why: &str| Self::Failed(ProbeFailure::Starved, format!("{error}, and {why}"));
         match (self, processes) {
-            (Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent, error), Processes::Stopped) => {
+            (Self::Failed(ProbeFailure::Unclear | ProbeFailure::Silent, error), ProcessCondition::Stopped) => {
                 Self::Failed(ProbeFailure::Dead, error)
             }
-            (Self::Failed(ProbeFailure::Silent, error), Processes::Stuck) => {
+            (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Stuck) => {
                 starved(error, "the service is stuck on a disk or mount")
             }
-            (Self::Failed(ProbeFailure::Silent, error), Processes::Kept(kept)) => {
+            (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Kept(kept)) => {
                 let load = if kept == Kept::Traced { "" } else { "the host is overloaded: " };
                 starved(error, &format!("{load}the service {}", kept.text()))
             }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
-use zeta_bft_backend::starvation::Processes;
+use zeta_bft_backend::starvation::ProcessCondition;
 use zeta_bft_core::protocol::cpu::Kept;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::{Timing, WrittenKeys};
@@ -143,17 +143,17 @@ async fn a_command_that_waits_for_over_half_of_its_limit_counts_as_a_time_out() 
 
 #[test]
 fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
-    let starved = Processes::Kept(Kept::Starved);
+    let starved = ProcessCondition::Kept(Kept::Starved);
     for (failure, processes, expected) in [
         (Silent, starved, Starved),
-        (Silent, Processes::Stuck, Starved),
-        (Silent, Processes::Running, Silent),
-        (Silent, Processes::Stopped, Dead),
-        (Unclear, Processes::Stopped, Dead),
-        (Unclear, Processes::Running, Unclear),
+        (Silent, ProcessCondition::Stuck, Starved),
+        (Silent, ProcessCondition::Running, Silent),
+        (Silent, ProcessCondition::Stopped, Dead),
+        (Unclear, ProcessCondition::Stopped, Dead),
+        (Unclear, ProcessCondition::Running, Unclear),
         (Unclear, starved, Unclear),
         (Dead, starved, Dead),
-        (Unavailable, Processes::Stopped, Unavailable),
+        (Unavailable, ProcessCondition::Stopped, Unavailable),
     ] {
         let outcome = ProbeOutcome::Failed(failure, String::new()).corrected_by(processes);
         assert!(matches!(outcome, ProbeOutcome::Failed(found, _) if found == expected), "{failure:?} {processes:?}");
@@ -290,7 +290,7 @@ fn written_failures_end_the_wait_for_a_silent_service_but_only_a_ladder_restarts
 fn a_stuck_thread_is_not_blamed_on_the_hosts_load() {
     let expected = "no answer within 100ms, and the service is stuck on a disk or mount";
     assert_eq!(
-        ProbeOutcome::timed_out(SHORT).corrected_by(Processes::Stuck),
+        ProbeOutcome::timed_out(SHORT).corrected_by(ProcessCondition::Stuck),
         ProbeOutcome::Failed(Starved, expected.into())
     );
 }

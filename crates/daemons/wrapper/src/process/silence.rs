@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use zeta_bft_backend::starvation::{Processes, Service, Starvation};
+use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
 use zeta_bft_host::clock;
 use zeta_bft_status::problems::slowness;
 
@@ -92,7 +92,7 @@ impl SilenceWatch {
     /// Completes when the process `pid` has had no first event for so long that it must be stopped.
     pub(super) async fn until_silent_too_long(&self, pid: u32, has_event: impl Fn() -> bool) {
         let began = clock::now();
-        let mut starvation = Starvation::default();
+        let mut starvation = StarvationDetector::default();
         let mut unexcused = Duration::ZERO;
 
         while *self.start.borrow() != StartupState::Failed {
@@ -116,11 +116,14 @@ impl SilenceWatch {
     }
 
     /// Whether the current silence does not count against the CLI.
-    async fn is_excused(&self, starvation: &mut Starvation, pid: u32) -> bool {
+    async fn is_excused(&self, starvation: &mut StarvationDetector, pid: u32) -> bool {
         !self.must_be_prompt
             || *self.room.borrow() != DiskSpaceState::Enough
             || slowness::is_reported(&self.run_dir)
-            || matches!(starvation.observe(Service::Main(pid)).await, Processes::Stuck | Processes::Kept(_))
+            || matches!(
+                starvation.observe(ServiceProcesses::Main(pid)).await,
+                ProcessCondition::Stuck | ProcessCondition::Kept(_)
+            )
     }
 
     pub fn record_event(&self) {
@@ -151,7 +154,7 @@ mod tests {
             watch.room.send_modify(|room| *room = room.after_sample(is_full));
             assert_eq!(*watch.room.borrow(), room);
             assert_eq!(
-                watch.is_excused(&mut Starvation::default(), std::process::id()).await,
+                watch.is_excused(&mut StarvationDetector::default(), std::process::id()).await,
                 room != DiskSpaceState::Enough
             );
         }
@@ -167,7 +170,11 @@ mod tests {
         {
             slowness::simulate(&paths, delay).unwrap();
             let watch = watch(must_be_prompt, paths.run().to_owned());
-            assert_eq!(watch.is_excused(&mut Starvation::default(), std::process::id()).await, expected, "{delay:?}");
+            assert_eq!(
+                watch.is_excused(&mut StarvationDetector::default(), std::process::id()).await,
+                expected,
+                "{delay:?}"
+            );
         }
     }
 

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::process::Child;
-use zeta_bft_backend::children::listed_children;
+use zeta_bft_backend::children::list_children;
 
 /// The time between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_millis(1500);
@@ -131,6 +131,6 @@ fn with_descendants(mut found: Vec<Pid>) -> Vec<Pid> {
 }
 
 fn children_of(parent: Pid) -> std::io::Result<Vec<Pid>> {
-    let children = listed_children(parent.as_raw_nonzero().get().unsigned_abs())?;
+    let children = list_children(parent.as_raw_nonzero().get().unsigned_abs())?;
     Ok(children.into_iter().filter_map(|pid| Pid::from_raw(pid.try_into().ok()?)).collect())
 }

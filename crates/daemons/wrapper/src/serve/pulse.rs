@@ -17,7 +17,7 @@ pub(crate) async fn keep_writing(socket: PathBuf, ping: Duration, progress: Tick
     let Some(writer) = PulseWriter::create(&socket) else { return std::future::pending().await };
     let mut alarm = Alarm::new();
     loop {
-        alarm.until((clock::now() + lead).next_multiple_of(ping) - lead).await;
+        alarm.sleep_until((clock::now() + lead).next_multiple_of(ping) - lead).await;
         writer.write(clock::now(), progress.change_count(), &[]);
     }
 }

@@ -1,11 +1,11 @@
 //! The protocol on the service manager socket of `zeta-bft up`. Client and server both use this file.
 //!
-//! Each connection carries one request, as newline-delimited JSON. The client writes one [`Request`] line; the server
-//! writes one [`Answer`] line and closes. Only [`Request::Watch`] stays open: it gets [`Answer::Units`] with all units, then
-//! one [`Answer::Unit`] per change. After [`Answer::Stopping`] no unit is started.
-//! It is also the reply to an action that the stop has cut short, and whose result is therefore unknown.
+//! Each connection carries one request, as newline-delimited JSON. The client writes one [`UpRequest`] line; the server
+//! writes one [`UpAnswer`] line and closes. Only [`UpRequest::Watch`] stays open: it gets [`UpAnswer::Units`] with all
+//! units, then one [`UpAnswer::Unit`] per change. After [`UpAnswer::Stopping`] no unit is started. That answer is also
+//! the reply to an action that the stop has cut short, and whose result is therefore unknown.
 //!
-//! Any process that can open the socket may read. [`Request::Act`] and [`Request::Page`] are accepted only from the
+//! Any process that can open the socket may read. [`UpRequest::Act`] and [`UpRequest::Page`] are accepted only from the
 //! process that the server started as the warden, identified by `SO_PEERCRED`.
 
 pub use zeta_bft_host::socket::{LINE_MAX, LineError, read_line, write_line};
@@ -20,7 +20,7 @@ use zeta_bft_policy::encoding::EncodedAction;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Request {
+pub enum UpRequest {
     /// Subscribes to all units: their current states, then every change.
     Watch,
     /// Reads one unit's state.
@@ -28,7 +28,7 @@ pub enum Request {
     /// Looks up the unit that a process belongs to.
     UnitOf { pid: u32 },
     /// Acts on a unit. Only the warden may send it.
-    Act(ActOrder),
+    Act(SerialisedPermit),
     /// Asks for a page to be delivered to the operator. Only the warden may make this request.
     Page(Page),
 }
@@ -36,7 +36,7 @@ pub enum Request {
 /// The serialised form of an [`ActionPermit`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ActOrder {
+pub struct SerialisedPermit {
     pub subject: String,
     /// The boot ID, in hex, of the unit invocation that the agents voted to repair.
     pub boot: String,
@@ -44,13 +44,13 @@ pub struct ActOrder {
     pub invocation: String,
     /// The fault class that the quorum voted for.
     pub class: String,
-    pub action: ActionOrder,
+    pub action: SerialisedAction,
 }
 
 /// The serialised form of an `Action`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum ActionOrder {
+pub enum SerialisedAction {
     Restart,
     /// Resets systemd's start rate limit, as `systemctl reset-failed` does, then restarts the unit.
     ResetFailed,
@@ -72,12 +72,12 @@ pub enum ActionOrder {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Answer {
+pub enum UpAnswer {
     Units(Vec<UnitReport>),
     Unit(UnitReport),
     /// `up` is shutting down.
     Stopping,
-    /// The reply to [`Request::UnitOf`].
+    /// The reply to [`UpRequest::UnitOf`].
     Owner(Option<OwnerReport>),
     Done {
         /// The tail of the command's output.
@@ -163,7 +163,7 @@ impl UnitReport {
     /// Parses the report. Fails with [`LineError::Field`] if a name or ID is malformed.
     pub fn read(&self) -> Result<(SubjectName, UnitState), LineError> {
         let state = UnitState {
-            incarnation: incarnation(&self.boot, &self.invocation)?,
+            incarnation: parse_incarnation(&self.boot, &self.invocation)?,
             activity: match self.activity {
                 ActivityReport::Active => Activity::Active,
                 ActivityReport::Activating => Activity::Activating,
@@ -185,7 +185,7 @@ impl UnitReport {
             began_at: self.active_since_ns.map(Timestamp::from_nanos),
             restarts: self.restarts,
         };
-        Ok((subject(&self.subject)?, state))
+        Ok((parse_subject(&self.subject)?, state))
     }
 }
 
@@ -198,12 +198,12 @@ impl From<&PeerUnit> for OwnerReport {
 impl OwnerReport {
     /// Parses the report. Fails with [`LineError::Field`] if a name or ID is malformed.
     pub fn read(&self) -> Result<PeerUnit, LineError> {
-        let invocation = invocation(&self.invocation)?;
-        Ok(PeerUnit { subject: subject(&self.subject)?, main_pid: self.main_pid, invocation })
+        let invocation = parse_invocation(&self.invocation)?;
+        Ok(PeerUnit { subject: parse_subject(&self.subject)?, main_pid: self.main_pid, invocation })
     }
 }
 
-impl From<&ActionPermit> for ActOrder {
+impl From<&ActionPermit> for SerialisedPermit {
     fn from(permit: &ActionPermit) -> Self {
         Self {
             subject: permit.subject().to_string(),
@@ -211,24 +211,24 @@ impl From<&ActionPermit> for ActOrder {
             invocation: permit.incarnation().invocation.to_string(),
             class: permit.class().to_string(),
             action: match permit.action().clone().into() {
-                EncodedAction::Restart => ActionOrder::Restart,
-                EncodedAction::ResetFailed => ActionOrder::ResetFailed,
+                EncodedAction::Restart => SerialisedAction::Restart,
+                EncodedAction::ResetFailed => SerialisedAction::ResetFailed,
                 EncodedAction::Run { argv, limit } => {
-                    ActionOrder::Run { argv, limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX) }
+                    SerialisedAction::Run { argv, limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX) }
                 }
-                EncodedAction::Stop => ActionOrder::Stop,
-                EncodedAction::MoveAside { path } => ActionOrder::MoveAside { path },
-                EncodedAction::CopyAside { path } => ActionOrder::CopyAside { path },
-                EncodedAction::Page => ActionOrder::Page,
+                EncodedAction::Stop => SerialisedAction::Stop,
+                EncodedAction::MoveAside { path } => SerialisedAction::MoveAside { path },
+                EncodedAction::CopyAside { path } => SerialisedAction::CopyAside { path },
+                EncodedAction::Page => SerialisedAction::Page,
             },
         }
     }
 }
 
-impl ActOrder {
+impl SerialisedPermit {
     /// Parses the boot ID and invocation ID, which identify the unit invocation that the agents voted to repair.
     pub fn incarnation(&self) -> Result<Incarnation, LineError> {
-        incarnation(&self.boot, &self.invocation)
+        parse_incarnation(&self.boot, &self.invocation)
     }
 
     pub fn class(&self) -> Result<FaultClass, LineError> {
@@ -236,20 +236,20 @@ impl ActOrder {
     }
 }
 
-pub fn subject(name: &str) -> Result<SubjectName, LineError> {
+pub fn parse_subject(name: &str) -> Result<SubjectName, LineError> {
     SubjectName::new(name).map_err(|_| LineError::Field("subject"))
 }
 
-fn incarnation(boot: &str, run: &str) -> Result<Incarnation, LineError> {
-    let boot = hex(boot).and_then(|bytes| BootId::from_slice(&bytes)).ok_or(LineError::Field("boot"))?;
-    Ok(Incarnation { boot, invocation: invocation(run)? })
+fn parse_incarnation(boot: &str, run: &str) -> Result<Incarnation, LineError> {
+    let boot = decode_hex(boot).and_then(|bytes| BootId::from_slice(&bytes)).ok_or(LineError::Field("boot"))?;
+    Ok(Incarnation { boot, invocation: parse_invocation(run)? })
 }
 
-fn invocation(text: &str) -> Result<InvocationId, LineError> {
-    hex(text).and_then(|bytes| InvocationId::from_slice(&bytes)).ok_or(LineError::Field("invocation"))
+fn parse_invocation(text: &str) -> Result<InvocationId, LineError> {
+    decode_hex(text).and_then(|bytes| InvocationId::from_slice(&bytes)).ok_or(LineError::Field("invocation"))
 }
 
-fn hex(text: &str) -> Option<Vec<u8>> {
+fn decode_hex(text: &str) -> Option<Vec<u8>> {
     data_encoding::HEXLOWER.decode(text.as_bytes()).ok()
 }
 
@@ -273,8 +273,8 @@ mod tests {
                 ..UnitState::never_started(incarnation)
             };
             let subject = SubjectName::new("otto/agent").unwrap();
-            let line = serde_json::to_string(&Answer::Unit(UnitReport::new(&subject, &state))).unwrap();
-            let Answer::Unit(report) = serde_json::from_str(&line).unwrap() else { panic!("{line}") };
+            let line = serde_json::to_string(&UpAnswer::Unit(UnitReport::new(&subject, &state))).unwrap();
+            let UpAnswer::Unit(report) = serde_json::from_str(&line).unwrap() else { panic!("{line}") };
             assert_eq!(report.read().unwrap(), (subject, state));
         }
     }

@@ -3,14 +3,14 @@
 //! Like the request for a ladder step, it contains the commands to run. `up` can trust them, because `up` and its
 //! warden run as one user with one configuration.
 
-use super::protocol::ActOrder;
+use super::protocol::SerialisedPermit;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The settings that `up` needs to carry out one runbook.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Commands {
+pub struct RunbookCommands {
     pub check: Vec<String>,
     pub run: Vec<String>,
     pub undo: Vec<String>,
@@ -20,19 +20,19 @@ pub struct Commands {
     pub exit_zero_is_fault: bool,
 }
 
-/// Asks `up` to run or undo a runbook. Only the warden may send it. The reply is a `Result<String, NotDone>` with the
-/// command's output.
+/// Asks `up` to run or undo a runbook. Only the warden may send it. The reply is a `Result<String, RunbookFailure>`
+/// with the command's output.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunbookRequest {
-    pub runbook: Commands,
+    pub runbook: RunbookCommands,
     pub undo: bool,
-    pub order: ActOrder,
+    pub order: SerialisedPermit,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NotDone {
+pub enum RunbookFailure {
     /// The command did not start.
     Untouched(String),
     /// The runbook failed, and its command may already have changed something.

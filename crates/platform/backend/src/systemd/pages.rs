@@ -1,7 +1,7 @@
 //! Sends pages through `zeta-bft-page@NUMBER.service`, because the warden has no network access.
 //!
 //! The warden writes the page to a file and passes only its number. The unit takes its delivery settings from the
-//! root-owned configuration. At most [`WAITING`] files may exist, so undeliverable pages cannot fill `/run`.
+//! root-owned configuration. At most [`MAX_WAITING`] files may exist, so undeliverable pages cannot fill `/run`.
 
 use crate::BackendError;
 use crate::page::read_failure;
@@ -17,7 +17,7 @@ use zeta_bft_host::systemd::proxy::FAIL;
 use zeta_bft_host::systemd::{Ask, Live, refused};
 use zeta_bft_host::{clock, files, socket};
 
-const WAITING: usize = 64;
+const MAX_WAITING: usize = 64;
 
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
@@ -29,17 +29,17 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
 
     if let Some(directory) = file.parent() {
         std::fs::create_dir_all(directory).map_err(failed)?;
-        clear_old(directory).map_err(failed)?;
-        if std::fs::read_dir(directory).map_err(failed)?.count() >= WAITING {
+        remove_old_pages(directory).map_err(failed)?;
+        if std::fs::read_dir(directory).map_err(failed)?.count() >= MAX_WAITING {
             return Err(BackendError::Refused(format!(
-                "page queue is full: {WAITING} undelivered pages in {}",
+                "page queue is full: {MAX_WAITING} undelivered pages in {}",
                 directory.display()
             )));
         }
     }
 
-    let _server = offer(&file, page).map_err(failed)?;
-    let sent = run(live, &format!("zeta-bft-page@{number}.service")).await;
+    let _server = write_or_serve_page(&file, page).map_err(failed)?;
+    let sent = run_unit(live, &format!("zeta-bft-page@{number}.service")).await;
     // Keep the file if the D-Bus connection was lost: the unit may not have read it yet.
     if !matches!(sent, Ok(None)) {
         let _ = std::fs::remove_file(&file);
@@ -55,7 +55,7 @@ pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), 
 }
 
 /// Writes the page to `file`. If there is no space, serves it on a socket at that path until the result is dropped.
-fn offer(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()>>> {
+fn write_or_serve_page(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()>>> {
     match files::create(file, page, 0o644) {
         Err(error) if error.kind() == ErrorKind::StorageFull => {}
         written => return written.map(|()| None),
@@ -73,15 +73,15 @@ fn offer(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()>>> {
     Ok(Some(server))
 }
 
-/// Asks systemd to start the check of the warden, which already runs. That takes a page's way through D-Bus and polkit,
-/// but starts and logs nothing.
-pub(super) async fn is_allowed(live: &Live) -> bool {
+/// Tests whether systemd would start a page unit, by asking it to start the one that checks the warden. The request
+/// passes through D-Bus and polkit as a page does. That unit already runs, so nothing is started or logged.
+pub(super) async fn may_start_page_unit(live: &Live) -> bool {
     let Ok(manager) = manager(&live.connection).await else { return false };
     manager.start_unit("zeta-bft-page@warden.service", FAIL).await.is_ok()
 }
 
 /// Starts the unit and returns its job's result, or `None` if the connection was lost first.
-async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
+async fn run_unit(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
     let manager = manager(&live.connection).await.map_err(refused)?;
     let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
 
@@ -92,12 +92,12 @@ async fn run(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
 }
 
 /// Removes leftover page files older than two hours. Younger ones may still be in delivery.
-fn clear_old(directory: &Path) -> io::Result<()> {
-    const OLD: std::time::Duration = std::time::Duration::from_secs(2 * 3600);
+fn remove_old_pages(directory: &Path) -> io::Result<()> {
+    const MAX_AGE: std::time::Duration = std::time::Duration::from_secs(2 * 3600);
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let written = entry.metadata()?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        if clock::unix().saturating_sub(written) > OLD {
+        if clock::unix().saturating_sub(written) > MAX_AGE {
             std::fs::remove_file(entry.path())?;
         }
     }

@@ -19,52 +19,53 @@ use zeta_bft_host::clock;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::systemd::{Client, Details, Ending};
 
-const STOPS: &str = "stops.json";
-const ENDINGS: &str = "unit-endings.json";
+const STOPS_FILE: &str = "stops.json";
+const ENDINGS_FILE: &str = "unit-endings.json";
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The stopped invocations, by subject.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Stops(BTreeMap<String, [u8; 16]>);
 
+/// How each subject's unit ended, during the boot with the ID `boot`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Endings {
     boot: String,
     subjects: BTreeMap<String, Ending>,
 }
 
-pub(super) struct Saved {
+pub(super) struct SavedStops {
     directory: PathBuf,
     stops: Stops,
     endings: Endings,
 }
 
-impl Saved {
+impl SavedStops {
     pub(super) fn read(directory: &Path) -> Self {
         let boot = clock::boot_id().unwrap_or_default().to_string();
-        let saved: Endings = StoredFile::new(directory.join(ENDINGS)).read().unwrap_or_default();
+        let saved: Endings = StoredFile::new(directory.join(ENDINGS_FILE)).read().unwrap_or_default();
         let endings = if saved.boot == boot { saved } else { Endings { boot, subjects: BTreeMap::new() } };
-        let stops = StoredFile::new(directory.join(STOPS)).read().unwrap_or_default();
+        let stops = StoredFile::new(directory.join(STOPS_FILE)).read().unwrap_or_default();
         Self { directory: directory.to_owned(), stops, endings }
     }
 
-    pub(super) fn stop_of(&self, subject: &SubjectName) -> Option<InvocationId> {
+    pub(super) fn stopped_invocation(&self, subject: &SubjectName) -> Option<InvocationId> {
         self.stops.0.get(subject.as_str()).copied().map(InvocationId)
     }
 
-    pub(super) fn ending_of(&self, subject: &SubjectName) -> Option<Ending> {
+    pub(super) fn saved_ending(&self, subject: &SubjectName) -> Option<Ending> {
         self.endings.subjects.get(subject.as_str()).cloned()
     }
 
     /// Passes `events` on, and keeps the files up to date with them. A slow disk delays no event.
-    pub(super) fn follow(
+    pub(super) fn forward_and_save(
         self,
         mut events: mpsc::Receiver<BackendEvent>,
         client: Client,
     ) -> mpsc::Receiver<BackendEvent> {
         let (forward, forwarded) = mpsc::channel(events.max_capacity());
-        let stops = keep_saving(self.stops, self.directory.join(STOPS));
-        let endings = keep_saving(self.endings, self.directory.join(ENDINGS));
+        let stops = keep_saving(self.stops, self.directory.join(STOPS_FILE));
+        let endings = keep_saving(self.endings, self.directory.join(ENDINGS_FILE));
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 if let BackendEvent::Unit(subject, Some(state)) = &event {
@@ -81,10 +82,12 @@ impl Saved {
 }
 
 impl Stops {
-    /// Returns whether anything changed.
+    /// Records the subject's invocation if its unit has failed and was then stopped, and otherwise forgets it. Returns
+    /// whether anything changed.
     fn update(&mut self, subject: &SubjectName, state: &UnitState) -> bool {
         let run = state.incarnation.invocation;
-        if state.stop_requested && state.activity == Activity::Failed && run != InvocationId::default() {
+        let is_stopped_failure = state.stop_requested && state.activity == Activity::Failed;
+        if is_stopped_failure && run != InvocationId::default() {
             self.0.insert(subject.to_string(), run.0) != Some(run.0)
         } else {
             self.0.remove(subject.as_str()).is_some()
@@ -93,12 +96,17 @@ impl Stops {
 }
 
 impl Endings {
-    /// Returns whether anything changed. A plain crash is not saved, so that no write competes with its repair.
+    /// Records how the subject's unit ended, or forgets that once it runs again. Returns whether anything changed.
+    ///
+    /// A plain crash is not saved, so that no write competes with its repair.
     fn update(&mut self, subject: &SubjectName, state: &UnitState, details: Details) -> bool {
-        match details.ending.filter(|_| state.stop_requested || details.context.cause.is_some()) {
-            Some(ending) => self.subjects.insert(subject.to_string(), ending.clone()) != Some(ending),
-            None if state.is_running() => self.subjects.remove(subject.as_str()).is_some(),
-            None => false,
+        let is_more_than_crash = state.stop_requested || details.context.cause.is_some();
+        if is_more_than_crash && let Some(ending) = details.ending {
+            self.subjects.insert(subject.to_string(), ending.clone()) != Some(ending)
+        } else if state.is_running() {
+            self.subjects.remove(subject.as_str()).is_some()
+        } else {
+            false
         }
     }
 }
