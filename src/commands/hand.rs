@@ -17,7 +17,7 @@ pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn to_cli_failure(error: zeta_bft_root::Failure) -> Failure {
+pub(super) fn to_cli_failure(error: zeta_bft_root::RootFailure) -> Failure {
     let failure = Failure::new(error.message);
     match error.hint {
         Some(hint) => failure.hint(hint),

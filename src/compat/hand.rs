@@ -1,6 +1,6 @@
 //! Keeps the public API `zeta_bft::hand` of earlier releases working.
 
-pub use zeta_bft_root::executor::{ExecutorError, ExecutorError as HandError, passed_in};
+pub use zeta_bft_root::executor::{ExecutorError, ExecutorError as HandError, take_activation_socket as passed_in};
 
 use super::backend::systemd::SystemdBackend;
 

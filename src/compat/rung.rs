@@ -1,7 +1,9 @@
 //! Keeps the public API `zeta_bft::rung` of earlier releases working.
 
 pub use zeta_bft_host::output_tail::{OUTPUT_MAX, Output};
-pub use zeta_bft_root::step::{Place, Put, RungError, copy_file, how, move_file};
+pub use zeta_bft_root::step::{
+    AsideTarget as Place, MoveOrCopy as Put, RungError, copy_file, describe_exit as how, move_file,
+};
 
 /// Runs the repair step identified by `instance`, the part of its systemd unit name after `@`. Returns the command's
 /// output, or a list of the files moved or copied.

@@ -80,7 +80,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
     let dir = settings.paths.dir();
     if let Some((step, id)) = PersonaStep::of(action).zip(subject.kind.persona()) {
         let login = if dir.is_none() {
-            Some(persona::login(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
+            Some(persona::find_login(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
         } else {
             None
         };

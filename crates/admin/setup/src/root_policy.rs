@@ -7,24 +7,26 @@ use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_host::paths::{Paths, root_policy};
 use zeta_bft_policy::types::SubjectName;
-use zeta_bft_root::policy::{self, Compiled, Kind, RootPolicy, Runbook, Step, Store, Subject};
+use zeta_bft_root::policy::{
+    self, CompiledPolicy, PolicyStore, RootLadderStep, RootPolicy, RootSubjectKind, Runbook, Subject,
+};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
 /// Creates the store for the policy that the root services use. This store builds the policy from the configuration
 /// files in the current process.
-pub fn new_store(paths: &Paths) -> Store {
-    Store::new(paths.clone(), |paths| Ok(compile(paths)))
+pub fn new_store(paths: &Paths) -> PolicyStore {
+    PolicyStore::new(paths.clone(), |paths| Ok(compile(paths)))
 }
 
 /// Loads the configuration and compiles the root policy. If it cannot be loaded, the result holds the error's text.
-fn compile(paths: &Paths) -> Compiled {
+fn compile(paths: &Paths) -> CompiledPolicy {
     // Take the fingerprint before reading the files, so that a concurrent edit marks the result as stale.
     let inputs = policy::fingerprint(paths);
     let policy = config::load(paths).map(|settings| from_settings(&settings)).map_err(|error| match &error {
         ConfigError::Unreadable { source, .. } => format!("{error}: {source}"),
         _ => error.to_string(),
     });
-    Compiled { version: policy::VERSION, inputs, forbids_repairs: fallback::forbids_repairs(paths), policy }
+    CompiledPolicy { version: policy::VERSION, inputs, forbids_repairs: fallback::forbids_repairs(paths), policy }
 }
 
 /// Builds the root services' policy from the node's settings, including the runbooks.
@@ -36,7 +38,7 @@ pub fn from_settings(settings: &Settings) -> RootPolicy {
 /// The systemd units that run the runbooks' commands, each with its subject.
 pub fn runbook_units(settings: &Settings) -> Vec<(SubjectName, String)> {
     let runbooks = settings.runbooks.iter().map(root_runbook);
-    runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook.subject.clone(), unit))).collect()
+    runbooks.flat_map(|runbook| runbook.unit_names().map(|unit| (runbook.subject.clone(), unit))).collect()
 }
 
 /// Converts a configured runbook to the form that the root services read.
@@ -62,15 +64,15 @@ pub fn from_policy(policy: &Policy, k3s_data: impl Fn(&SubjectName) -> PathBuf) 
     let subject = |(name, subject): (&SubjectName, &SubjectPolicy)| Subject {
         name: name.clone(),
         kind: match subject.kind {
-            SubjectKind::Wrapper(_) => Kind::Wrapper,
-            SubjectKind::K3s => Kind::K3s,
-            SubjectKind::Agent(_) | SubjectKind::Unit => Kind::Other,
+            SubjectKind::Wrapper(_) => RootSubjectKind::Wrapper,
+            SubjectKind::K3s => RootSubjectKind::K3s,
+            SubjectKind::Agent(_) | SubjectKind::Unit => RootSubjectKind::Other,
         },
         unit: subject.unit.clone(),
         uid: subject.uid,
         exit_zero: subject.exit_zero,
         k3s_data: k3s_data(name),
-        ladder: subject.ladder.iter().cloned().map(Step).collect(),
+        ladder: subject.ladder.iter().cloned().map(RootLadderStep).collect(),
     };
     let subjects = policy.subjects.iter().map(subject).collect();
     RootPolicy { digest: policy.digest.to_string(), acts: policy.mode == Mode::Act, subjects, runbooks: Vec::new() }

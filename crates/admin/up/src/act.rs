@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_host::output_tail::Output;
 use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_policy::steps::PersonaStep;
-use zeta_bft_root::step::{self as rung, Place, RungError};
+use zeta_bft_root::step::{self as rung, AsideTarget, RungError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ActError {
@@ -59,7 +59,7 @@ pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &Seriali
             let action = EncodedAction::Run { argv: argv.clone(), limit }.into();
             // No user switch is needed: `up` and its personas run as the same user.
             let command = match PersonaStep::of(&action) {
-                Some(step) => rung::persona::command(step, &order.subject, supervisor.program(), Some(dir)),
+                Some(step) => rung::persona::build_command(step, &order.subject, supervisor.program(), Some(dir)),
                 None => rung::plain_command(argv)?,
             };
             let printed = run_command(supervisor, &command, limit).await?;
@@ -83,7 +83,7 @@ pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &Seriali
 }
 
 /// Moves or copies a file aside on a blocking thread, so that a large file does not stall the supervisor.
-async fn put_file_aside(dir: &Path, path: &Path, put: rung::Put) -> Result<String, ActError> {
+async fn put_file_aside(dir: &Path, path: &Path, put: rung::MoveOrCopy) -> Result<String, ActError> {
     let dir = dir.to_owned();
     let file = path.to_owned();
     let joined = tokio::task::spawn_blocking(move || {
@@ -93,7 +93,7 @@ async fn put_file_aside(dir: &Path, path: &Path, put: rung::Put) -> Result<Strin
             Ok(relative) => real_dir.join(relative),
             Err(_) => file.clone(),
         };
-        Place::open(&[real_dir], &file)?.put(put)
+        AsideTarget::open(&[real_dir], &file)?.put(put)
     })
     .await;
 

@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, UnitReading, UnitS
 use zeta_bft_host::clock;
 use zeta_bft_policy::steps::FollowUp;
 use zeta_bft_root::step::plain_command;
-use zeta_bft_root::step::runbook::{sync, unmet};
+use zeta_bft_root::step::runbook::{sync_file_systems, unmet_precondition_message};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
 
 /// Lets only one runbook step or undo run at a time, even if the warden restarts meanwhile. An in-process lock is
@@ -52,7 +52,7 @@ pub(super) async fn run_step_or_undo(
     let mut output = ran.map_err(|error| RunbookFailure::Failed(describe_error(&error)))?;
 
     let paths: Vec<_> = argv.iter().map(PathBuf::from).chain([dir.to_owned()]).chain(std::env::home_dir()).collect();
-    let synced = tokio::task::spawn_blocking(move || sync(paths.iter().map(PathBuf::as_path))).await;
+    let synced = tokio::task::spawn_blocking(move || sync_file_systems(paths.iter().map(PathBuf::as_path))).await;
     synced.unwrap_or_else(|error| Err(error.to_string())).map_err(RunbookFailure::Failed)?;
 
     // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
@@ -85,7 +85,7 @@ async fn claim_and_check(
     }
     let claim = supervisor.claim(unit, order.incarnation()?)?;
     let check = plain_command(&runbook.check)?;
-    run_command(supervisor, &check, CHECK_LIMIT).await.map_err(unmet)?;
+    run_command(supervisor, &check, CHECK_LIMIT).await.map_err(unmet_precondition_message)?;
     Ok(claim)
 }
 

@@ -18,7 +18,7 @@
 
 pub(crate) mod act;
 
-use crate::policy::{Compiled, Kind, RootPolicy, Runbook, Store};
+use crate::policy::{CompiledPolicy, PolicyStore, RootPolicy, RootSubjectKind, Runbook};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ use zeta_bft_policy::steps::StepId;
 /// vendors). This limit is higher, because a slow `run` step can continue after the warden has stopped counting it.
 const MAX_ACTIONS: u32 = 16;
 /// How long an action waits while D-Bus reconnects. It is well below the warden's `act_timeout`.
-const RECONNECT: Duration = Duration::from_secs(2);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a request after a connection is accepted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,7 +59,7 @@ pub enum ExecutorError {
 }
 
 /// Takes the listening socket that systemd passed in.
-pub fn passed_in() -> Result<UnixListener, ExecutorError> {
+pub fn take_activation_socket() -> Result<UnixListener, ExecutorError> {
     let taken = listenfd::ListenFd::from_env().take_unix_listener(0).map_err(ExecutorError::Socket)?;
     let listener = taken.ok_or(ExecutorError::NoSocket)?;
     listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener)).map_err(ExecutorError::Socket)
@@ -69,7 +69,7 @@ pub fn passed_in() -> Result<UnixListener, ExecutorError> {
 pub struct Executor {
     /// The policy loaded at startup. As in the warden, it changes only with a restart.
     pub(super) policy: RootPolicy,
-    pub(super) store: Store,
+    pub(super) store: PolicyStore,
     systemd: Client,
     /// Serialises runbooks. Held from the last check before a runbook's command or undo until any follow-up start of
     /// the subject's unit.
@@ -77,7 +77,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    pub fn new(policy: RootPolicy, store: Store, systemd: Client) -> Self {
+    pub fn new(policy: RootPolicy, store: PolicyStore, systemd: Client) -> Self {
         Self { policy, store, systemd, runbook_lock: Mutex::new(()) }
     }
 
@@ -92,19 +92,20 @@ impl Executor {
         set_status(|| "ready; no action requested yet".to_owned());
         let wanted = self.policy.subjects.iter().map(|subject| {
             let ladder = subject.ladder.iter().map(|step| &step.0);
-            let mut wanted = Wanted::new(&subject.name, &subject.unit, subject.kind == Kind::Wrapper, ladder);
+            let mut wanted =
+                Wanted::new(&subject.name, &subject.unit, subject.kind == RootSubjectKind::Wrapper, ladder);
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
-            wanted.rungs.extend(runbooks.flat_map(Runbook::units));
+            wanted.rungs.extend(runbooks.flat_map(Runbook::unit_names));
             wanted.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
             wanted
         });
-        let mut changes = self.systemd.watch(wanted.collect());
+        let mut unit_events = self.systemd.watch(wanted.collect());
 
         let executor = Arc::new(self);
         tokio::spawn(Arc::clone(&executor).resume_runbook());
 
-        let free = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
-        let refusals = Arc::new(Semaphore::new(MAX_REFUSALS));
+        let action_slots = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
+        let refusal_slots = Arc::new(Semaphore::new(MAX_REFUSALS));
         let mut warnings = Sparing::default();
         let (failed, mut failures) = mpsc::channel::<io::Error>(1);
         let outdated = Arc::new(Notify::new());
@@ -115,10 +116,10 @@ impl Executor {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
                 // Exit only when idle. Acquiring every permit shows that no action is in progress.
-                _ = free.acquire_many(MAX_ACTIONS), if exiting => return Err(ExecutorError::Outdated),
+                _ = action_slots.acquire_many(MAX_ACTIONS), if exiting => return Err(ExecutorError::Outdated),
                 () = outdated.notified() => exiting = true,
                 // Discard unit events, because each action reads its unit's state again.
-                change = changes.recv() => drop(change.ok_or(ExecutorError::Blind)?),
+                event = unit_events.recv() => drop(event.ok_or(ExecutorError::Blind)?),
                 Some(error) = failures.recv() => {
                     if let Some(suppressed) = warnings.say(clock::now()) {
                         warn!(%error, suppressed, "request rejected");
@@ -129,12 +130,12 @@ impl Executor {
                         let executor = Arc::clone(&executor);
                         let failed = failed.clone();
                         let outdated = Arc::clone(&outdated);
-                        let permit = Arc::clone(&free).try_acquire_owned();
-                        let busy = Arc::clone(&refusals).try_acquire_owned();
+                        let action_slot = Arc::clone(&action_slots).try_acquire_owned();
+                        let refusal_slot = Arc::clone(&refusal_slots).try_acquire_owned();
                         tokio::spawn(async move {
-                            let served = match (&permit, &busy) {
-                                (Ok(_), _) => serve(&executor, stream, warden, &outdated).await,
-                                (Err(_), Ok(_)) => refuse(stream, warden).await,
+                            let served = match (&action_slot, &refusal_slot) {
+                                (Ok(_), _) => serve_request(&executor, stream, warden, &outdated).await,
+                                (Err(_), Ok(_)) => refuse_as_busy(stream, warden).await,
                                 (Err(_), Err(_)) => Err(io::Error::other("too many concurrent connections")),
                             };
                             if let Err(error) = served {
@@ -152,8 +153,9 @@ impl Executor {
         }
     }
 
+    /// Finishes a runbook that the previous executor left running, and logs a failure to do so.
     async fn resume_runbook(self: Arc<Self>) {
-        if let Some(Err(error)) = act::runbook::resume(&self).await {
+        if let Some(Err(error)) = act::runbook::resume_interrupted(&self).await {
             warn!(%error, "cannot start the subject of a runbook that outlived the previous executor");
         }
     }
@@ -173,13 +175,13 @@ impl Executor {
             let why = "its configuration differs from the warden's. Run `zeta-bft apply`";
             return Err(BackendError::NotAsked(why.into()));
         }
-        if self.ask_store(Store::current).await?.forbids_repairs {
+        if self.load_policy(PolicyStore::current).await?.forbids_repairs {
             return Err(BackendError::Untouched(request::OBSERVING.into()));
         }
 
         // Wait for the connection to systemd. After D-Bus restarts, a request from the warden can arrive before the
         // executor has reconnected.
-        let live = self.systemd.wait_until_live(RECONNECT).await;
+        let live = self.systemd.wait_until_live(RECONNECT_TIMEOUT).await;
         let live = live.map_err(|error| BackendError::Untouched(error.to_string()))?;
 
         if !request.is_timely(clock::now()) {
@@ -188,20 +190,28 @@ impl Executor {
         if !begin.await {
             return Err(BackendError::Untouched("the warden disconnected before the action began".into()));
         }
-        act::act(live, self, request).await
+        act::perform_step(live, self, request).await
     }
 
     /// Whether this executor's configuration is outdated: the request's policy digest differs from the executor's, but
     /// matches the files now on disk.
     pub async fn is_outdated(&self, request: &ActionRequest) -> bool {
         let digest = request.policy.to_string();
-        let matches = |compiled: Compiled| compiled.policy.is_ok_and(|policy| policy.digest == digest);
-        digest != self.policy.digest && self.ask_store(Store::recompile).await.is_ok_and(matches)
+        if digest == self.policy.digest {
+            return false;
+        }
+
+        let Ok(on_disk) = self.load_policy(PolicyStore::recompile).await else { return false };
+        on_disk.policy.is_ok_and(|policy| policy.digest == digest)
     }
 
-    async fn ask_store(&self, ask: fn(&Store) -> io::Result<Compiled>) -> Result<Compiled, BackendError> {
+    /// Calls `load`, one of the store's blocking methods, on a thread that may block.
+    async fn load_policy(
+        &self,
+        load: fn(&PolicyStore) -> io::Result<CompiledPolicy>,
+    ) -> Result<CompiledPolicy, BackendError> {
         let store = self.store.clone();
-        let answer = tokio::task::spawn_blocking(move || ask(&store)).await.unwrap_or_else(|error| Err(error.into()));
+        let answer = tokio::task::spawn_blocking(move || load(&store)).await.unwrap_or_else(|error| Err(error.into()));
         answer.map_err(|error| BackendError::NotAsked(format!("cannot compile the policy: {error}")))
     }
 }
@@ -217,12 +227,14 @@ fn authenticate(stream: UnixStream, warden: u32) -> io::Result<BufReader<UnixStr
 }
 
 /// Replies that too many actions are in progress.
-async fn refuse(stream: UnixStream, warden: u32) -> io::Result<()> {
+async fn refuse_as_busy(stream: UnixStream, warden: u32) -> io::Result<()> {
     let why = format!("the executor is at its limit of {MAX_ACTIONS} concurrent actions");
     request::tell(&mut authenticate(stream, warden)?, Err(BackendError::Untouched(why))).await
 }
 
-async fn serve(executor: &Executor, stream: UnixStream, warden: u32, outdated: &Notify) -> io::Result<()> {
+/// Reads one request from the warden, carries it out and replies. If this executor's configuration is outdated, it
+/// refuses the request and notifies `outdated`.
+async fn serve_request(executor: &Executor, stream: UnixStream, warden: u32, outdated: &Notify) -> io::Result<()> {
     let mut stream = authenticate(stream, warden)?;
     let taken = tokio::time::timeout(REQUEST_TIMEOUT, request::take(&mut stream)).await;
     let request = match taken.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {

@@ -1,12 +1,12 @@
 //! Root's policy: the part of the configuration that the executor and the steps need, compiled to JSON by `zeta-bft`.
 //!
-//! The [`Store`] makes sure that the compiled policy matches the configuration files.
+//! The [`PolicyStore`] makes sure that the compiled policy matches the configuration files.
 
 mod store;
 #[cfg(test)]
 mod tests;
 
-pub use store::{Store, fingerprint, is_saved, keep_saving};
+pub use store::{PolicyStore, fingerprint, is_saved, keep_saving};
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub const VERSION: u32 = 1;
 
 /// The result of compiling the configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Compiled {
+pub struct CompiledPolicy {
     pub version: u32,
     /// The [`fingerprint`] of the configuration files, taken before they were read.
     pub inputs: String,
@@ -74,17 +74,21 @@ pub struct Runbook {
 impl Runbook {
     /// The systemd instance name, `NAME.run` or `NAME.undo`. It cannot collide with a ladder step's instance name,
     /// which ends in a number.
-    pub(crate) fn instance(&self, undo: bool) -> String {
+    pub(crate) fn instance_name(&self, undo: bool) -> String {
         format!("{}.{}", self.name, if undo { "undo" } else { "run" })
     }
 
     /// The systemd units of the step and of the undo.
-    pub fn units(&self) -> [String; 2] {
-        [self.unit(false), self.unit(true)]
+    pub fn unit_names(&self) -> [String; 2] {
+        [self.unit_name(false), self.unit_name(true)]
     }
 
-    pub(crate) fn unit(&self, undo: bool) -> String {
-        format!("zeta-bft-{}@{}.service", if self.as_persona { "user-rung" } else { "runbook" }, self.instance(undo))
+    pub(crate) fn unit_name(&self, undo: bool) -> String {
+        format!(
+            "zeta-bft-{}@{}.service",
+            if self.as_persona { "user-rung" } else { "runbook" },
+            self.instance_name(undo)
+        )
     }
 }
 
@@ -92,7 +96,7 @@ impl Runbook {
 pub struct Subject {
     #[serde(with = "subject_name")]
     pub name: SubjectName,
-    pub kind: Kind,
+    pub kind: RootSubjectKind,
     pub unit: String,
     /// If the subject is a persona, the user that its repair steps run as.
     pub uid: Option<u32>,
@@ -100,19 +104,19 @@ pub struct Subject {
     pub exit_zero: ExitZero,
     /// The k3s data directory, which limits the files that a step may move or copy.
     pub k3s_data: PathBuf,
-    pub ladder: Vec<Step>,
+    pub ladder: Vec<RootLadderStep>,
 }
 
 /// The kinds of subject that the executor and its repair steps need to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
+pub enum RootSubjectKind {
     Wrapper,
     K3s,
     Other,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Step(#[serde(with = "RungPolicyJson")] pub RungPolicy);
+pub struct RootLadderStep(#[serde(with = "RungPolicyJson")] pub RungPolicy);
 
 // Private mirrors of the protocol's types, for serde's `remote` derive. They provide a JSON form without making the
 // public types implement `Serialize`.

@@ -2,8 +2,8 @@
 //! step.
 
 use crate::executor::{self, Executor};
-use crate::policy::{self, Compiled, RootPolicy, Store};
-use crate::step::runbook::Task;
+use crate::policy::{self, CompiledPolicy, PolicyStore, RootPolicy};
+use crate::step::runbook::RunbookTask;
 use crate::step::{self, RungError};
 use sd_notify::NotifyState;
 use std::io::{self, Write as _};
@@ -26,7 +26,7 @@ Usage: zeta-bft-root hand
 ";
 
 /// Maps the module paths of earlier releases to the current ones, so that old `RUST_LOG` settings keep working.
-const MOVED: [(&str, &str); 3] = [
+const MOVED_MODULES: [(&str, &str); 3] = [
     ("zeta_bft::hand", "zeta_bft_root::executor"),
     ("zeta_bft::privileged", "zeta_bft_root"),
     ("zeta_bft::backend", "zeta_bft_host"),
@@ -34,16 +34,17 @@ const MOVED: [(&str, &str); 3] = [
 
 /// Why a command failed, and what to do about it.
 #[derive(Debug)]
-pub struct Failure {
+pub struct RootFailure {
     pub message: String,
     pub hint: Option<&'static str>,
 }
 
-impl Failure {
+impl RootFailure {
     fn new(message: impl ToString, hint: &'static str) -> Self {
         Self { message: message.to_string(), hint: Some(hint) }
     }
 
+    /// Prints the failure and its hint, and returns the exit code.
     fn report(self) -> ExitCode {
         let hint = self.hint.map(|hint| format!("\n  hint: {hint}")).unwrap_or_default();
         let text = format!("error: {}{hint}", self.message);
@@ -55,7 +56,7 @@ impl Failure {
     }
 }
 
-impl<E: std::fmt::Display> From<E> for Failure {
+impl<E: std::fmt::Display> From<E> for RootFailure {
     fn from(error: E) -> Self {
         Self { message: error.to_string(), hint: None }
     }
@@ -66,30 +67,30 @@ impl<E: std::fmt::Display> From<E> for Failure {
 pub fn main(version: &str) -> ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let paths = std::env::var_os("ZETA_BFT_DIR").map_or_else(Paths::system, |dir| Paths::below(dir.as_ref()));
-    let store = Store::new(paths, compile);
+    let store = PolicyStore::new(paths, compile_policy);
     log::select(match std::env::var("ZETA_BFT_LOG_FORMAT").as_deref() {
         Ok("json") => log::Format::Json,
         Ok("text") => log::Format::Text,
         _ => log::Format::Auto,
     });
 
-    let step = |instance, persona_only| run_step(&store, &main_program()?, instance, persona_only);
+    let step = |instance, persona_only| run_step(&store, &main_program_path()?, instance, persona_only);
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["hand"] => {
             start_log();
-            run_executor(&store, save)
+            run_executor(&store, save_policy)
         }
         ["rung", "--persona-only", instance] => step(instance, true),
         ["rung", instance] => step(instance, false),
-        ["--version" | "-V"] => writeln!(io::stdout(), "zeta-bft-root {version}").map_err(Failure::from),
-        ["--help" | "-h"] => write!(io::stdout(), "{USAGE}").map_err(Failure::from),
+        ["--version" | "-V"] => writeln!(io::stdout(), "zeta-bft-root {version}").map_err(RootFailure::from),
+        ["--help" | "-h"] => write!(io::stdout(), "{USAGE}").map_err(RootFailure::from),
         _ => {
             let _ = write!(io::stderr(), "{USAGE}");
             return ExitCode::from(2);
         }
     };
 
-    let code = match result.map_err(Failure::report) {
+    let code = match result.map_err(RootFailure::report) {
         Ok(()) => ExitCode::SUCCESS,
         Err(code) if service_manager::awaits_us() => runtime::wait_before_retry(code).unwrap_or(code),
         Err(code) => code,
@@ -100,10 +101,7 @@ pub fn main(version: &str) -> ExitCode {
 }
 
 fn start_log() {
-    let given = std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty());
-    let given =
-        given.and_then(|filter| MOVED.iter().fold(filter, |filter, (old, new)| filter.replace(old, new)).parse().ok());
-    let filter = given.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    let filter = log_filter_from_env().unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     if log::is_structured() {
         return log::start_structured(filter, None, || log::Stderr);
     }
@@ -111,14 +109,23 @@ fn start_log() {
     let _ = tracing_subscriber::registry().with(filter).with(text).try_init();
 }
 
+/// Parses `RUST_LOG`. Returns `None` if it is unset, empty or invalid.
+fn log_filter_from_env() -> Option<Targets> {
+    let mut filter = std::env::var("RUST_LOG").ok().filter(|filter| !filter.is_empty())?;
+    for (old, new) in MOVED_MODULES {
+        filter = filter.replace(old, new);
+    }
+    filter.parse().ok()
+}
+
 /// The path of `zeta-bft`, which is installed in the same directory as this program.
-fn main_program() -> io::Result<PathBuf> {
+fn main_program_path() -> io::Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name("zeta-bft"))
 }
 
 /// Runs `zeta-bft save-config` and returns its standard output. Anything on standard error is a failure.
-fn save_config(paths: &Paths, flags: &[&str]) -> io::Result<Vec<u8>> {
-    let mut command = Command::new(main_program()?);
+fn run_save_config(paths: &Paths, flags: &[&str]) -> io::Result<Vec<u8>> {
+    let mut command = Command::new(main_program_path()?);
     command.arg("save-config").args(flags).env_clear().envs(paths.dir().map(|dir| ("ZETA_BFT_DIR", dir)));
     let output = command.stdin(Stdio::null()).output();
     let failed = |why: String| io::Error::other(format!("{} save-config: {why}", command.get_program().display()));
@@ -130,31 +137,35 @@ fn save_config(paths: &Paths, flags: &[&str]) -> io::Result<Vec<u8>> {
     }
 }
 
-fn compile(paths: &Paths) -> io::Result<Compiled> {
-    Ok(serde_json::from_slice(&save_config(paths, &["--print-policy"])?)?)
+fn compile_policy(paths: &Paths) -> io::Result<CompiledPolicy> {
+    Ok(serde_json::from_slice(&run_save_config(paths, &["--print-policy"])?)?)
 }
 
-fn save(paths: &Paths) -> io::Result<()> {
-    save_config(paths, &[]).map(drop)
+fn save_policy(paths: &Paths) -> io::Result<()> {
+    run_save_config(paths, &[]).map(drop)
 }
 
-fn loaded(compiled: io::Result<Compiled>) -> Result<RootPolicy, Failure> {
+/// Extracts the policy from the result of compiling it. Fails if the compiler failed or the configuration is invalid.
+fn require_policy(compiled: io::Result<CompiledPolicy>) -> Result<RootPolicy, RootFailure> {
     let compiled = compiled.map_err(|error| format!("cannot compile the policy: {error}"))?;
-    compiled.policy.map_err(|why| Failure::new(why, "run `zeta-bft check-config`"))
+    compiled.policy.map_err(|why| RootFailure::new(why, "run `zeta-bft check-config`"))
 }
 
 /// Runs the executor until SIGTERM or SIGINT. It calls `save` whenever the saved policy is stale.
-pub fn run_executor(store: &Store, save: fn(&Paths) -> io::Result<()>) -> Result<(), Failure> {
+pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> Result<(), RootFailure> {
     if Manager::of(&store.paths) == Manager::Up {
         let message = "the executor only runs under systemd, without --dir";
-        return Err(Failure::new(message, "`zeta-bft up` carries out repairs itself"));
+        return Err(RootFailure::new(message, "`zeta-bft up` carries out repairs itself"));
     }
-    let executor = Executor::new(loaded(store.recompile())?, store.clone(), Client::default());
+
+    let executor = Executor::new(require_policy(store.recompile())?, store.clone(), Client::default());
     let warden = Users::OfThisMachine.find(WARDEN);
-    let warden = warden.ok_or_else(|| Failure::new(format!("user {WARDEN} does not exist"), "run systemd-sysusers"))?;
+    let warden =
+        warden.ok_or_else(|| RootFailure::new(format!("user {WARDEN} does not exist"), "run systemd-sysusers"))?;
+
     runtime::block_on(async {
         let shutdown = runtime::signalled()?;
-        let listener = executor::passed_in()?;
+        let listener = executor::take_activation_socket()?;
         notify(&[NotifyState::Ready]);
         tokio::select! {
             ended = executor.run(listener, warden.uid, shutdown) => ended?,
@@ -168,21 +179,22 @@ pub fn run_executor(store: &Store, save: fn(&Paths) -> io::Result<()>) -> Result
 
 /// Runs one repair step, prints its output and saves the output for the receipt. `program` is the path of the
 /// `zeta-bft` executable, which is needed if the step is a rollback.
-pub fn run_step(store: &Store, program: &Path, instance: &str, persona_only: bool) -> Result<(), Failure> {
+pub fn run_step(store: &PolicyStore, program: &Path, instance: &str, persona_only: bool) -> Result<(), RootFailure> {
     if instance.contains('/') || ["", ".", ".."].contains(&instance) {
         return Err(RungError::Unknown(instance.into()).into());
     }
     // Remove the previous output first, so that the receipt cannot quote it if anything below fails.
     let file = store.paths.rung_output(instance);
-    warn_of("cannot remove the previous output", &file, files::remove(&file));
+    warn_on_error("cannot remove the previous output", &file, files::remove(&file));
 
-    let policy = loaded(store.recompile())?;
-    let task = Task::find(&policy, instance);
+    let policy = require_policy(store.recompile())?;
+    let task = RunbookTask::find(&policy, instance);
     let is_persona_step = task.as_ref().is_some_and(|task| task.runbook.as_persona)
-        || step::find(&policy, instance).is_some_and(|(_, step)| PersonaStep::of(&step.action).is_some());
+        || step::find_by_instance(&policy, instance).is_some_and(|(_, step)| PersonaStep::of(&step.action).is_some());
     if persona_only && !is_persona_step {
         return Err(format!("rung `{instance}` is not a step that runs as a persona").into());
     }
+
     let result = match task {
         Some(task) => runtime::block_on(task.carry_out(&store.paths))?,
         None => match runtime::block_on(step::carry_out(&policy, &store.paths, program, instance))? {
@@ -190,25 +202,30 @@ pub fn run_step(store: &Store, program: &Path, instance: &str, persona_only: boo
             result => result.map_err(|error| error.to_string()),
         },
     };
-    let (Ok(mut output) | Err(mut output)) = result.clone();
+
+    let has_succeeded = result.is_ok();
+    let (Ok(mut output) | Err(mut output)) = result;
     if is_persona_step {
         // Remove control characters, because the persona controls this text and it goes into the log and the receipt.
         output.retain(|c| c == '\n' || c == '\t' || !c.is_control());
     }
     let _ = write!(io::stdout(), "{output}").and_then(|()| io::stdout().flush());
-    warn_of("the step ran, but its output cannot be saved", &file, save_output(&file, &output));
-    result.map(drop).map_err(|_| output.into())
+    warn_on_error("the step ran, but its output cannot be saved", &file, save_output(&file, &output));
+
+    if has_succeeded { Ok(()) } else { Err(output.into()) }
 }
 
 /// Saves a step's output. Only root may read the file, because the text is not masked until it reaches the warden.
 fn save_output(file: &Path, output: &str) -> io::Result<()> {
-    file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    if let Some(directory) = file.parent() {
+        std::fs::create_dir_all(directory)?;
+    }
     files::replace(file, output.as_bytes(), 0o600)
 }
 
 /// Prints any error in `result` as a warning, because a step must not fail just because its output cannot be saved, for
 /// example when `/run` is full.
-fn warn_of(what: &str, file: &Path, result: io::Result<()>) {
+fn warn_on_error(what: &str, file: &Path, result: io::Result<()>) {
     if let Err(error) = result {
         let _ = writeln!(io::stderr(), "warning: {what}: {}: {error}", file.display());
     }

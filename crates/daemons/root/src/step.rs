@@ -1,7 +1,7 @@
 //! Carries out repair steps: runs a command with a time limit, or moves or copies files aside ([`aside`]).
 //!
-//! `up` calls these functions directly. Under systemd, `zeta-bft-root rung INSTANCE` calls [`carry_out`] as root in its own unit.
-//! The instance name only selects a step; the action comes from root's configuration.
+//! `up` calls these functions directly. Under systemd, `zeta-bft-root rung INSTANCE` calls [`carry_out`] as root in its
+//! own unit. The instance name only selects a step; the action comes from root's configuration.
 
 use crate::policy::{RootPolicy, Subject};
 use std::io;
@@ -20,9 +20,10 @@ use zeta_bft_policy::steps::{self, PersonaStep};
 mod aside;
 pub mod persona;
 pub mod runbook;
-pub use aside::{Place, Put, copy_file, move_file};
+pub use aside::{AsideTarget, MoveOrCopy, copy_file, move_file};
 
-/// Bytes of a command's output in an error. A receipt keeps the error's first 4 KiB, and must not lose the last line.
+/// The most bytes of a command's output that an error quotes. A receipt keeps only the error's first 4 KiB, and must
+/// not lose the output's last line.
 const QUOTED_MAX: usize = 3072;
 
 /// Why a repair step failed.
@@ -48,7 +49,7 @@ pub enum RungError {
         /// A command or edit that makes the path writable by root only.
         fix: String,
     },
-    #[error("`{program}` failed with {how}: {}", end_of(output))]
+    #[error("`{program}` failed with {how}: {}", output_tail(output))]
     Failed {
         program: String,
         /// Exit status or signal.
@@ -56,7 +57,7 @@ pub enum RungError {
         output: String,
     },
     /// A command exceeded its time limit, and its process group was killed.
-    #[error("`{program}` timed out and was killed after {limit:?}: {}", end_of(output))]
+    #[error("`{program}` timed out and was killed after {limit:?}: {}", output_tail(output))]
     OverTime { program: String, limit: Duration, output: String },
     #[error("{path} is outside the allowed directories ({allowed})")]
     Outside { path: PathBuf, allowed: String },
@@ -85,7 +86,7 @@ pub enum RungError {
 }
 
 /// Describes an exit status, such as `exit status 1` or `signal 9`.
-pub fn how(code: Option<i32>, signal: Option<i32>) -> String {
+pub fn describe_exit(code: Option<i32>, signal: Option<i32>) -> String {
     match (code, signal) {
         (Some(code), _) => format!("exit status {code}"),
         (None, Some(signal)) => format!("signal {signal}"),
@@ -94,14 +95,11 @@ pub fn how(code: Option<i32>, signal: Option<i32>) -> String {
 }
 
 /// Finds the repair step with this instance name, among the steps that run in a systemd unit of their own.
-pub(super) fn find<'a>(policy: &'a RootPolicy, instance: &str) -> Option<(&'a Subject, &'a RungPolicy)> {
+pub(super) fn find_by_instance<'a>(policy: &'a RootPolicy, instance: &str) -> Option<(&'a Subject, &'a RungPolicy)> {
     policy.subjects.iter().find_map(|subject| {
-        let (_, step) = subject
-            .ladder
-            .iter()
-            .enumerate()
-            .find(|(number, _)| steps::instance(&subject.name, *number) == instance)?;
-        steps::has_unit(&step.0.action).then_some((subject, &step.0))
+        let number = (0..subject.ladder.len()).find(|number| steps::instance(&subject.name, *number) == instance)?;
+        let step = &subject.ladder[number].0;
+        steps::has_unit(&step.action).then_some((subject, step))
     })
 }
 
@@ -115,20 +113,20 @@ pub async fn carry_out(
     program: &Path,
     instance: &str,
 ) -> Result<String, RungError> {
-    let (subject, rung) = find(policy, instance).ok_or_else(|| RungError::Unknown(instance.to_owned()))?;
+    let (subject, rung) = find_by_instance(policy, instance).ok_or_else(|| RungError::Unknown(instance.to_owned()))?;
     let grounds = Grounds { state: paths.state(), k3s: &subject.k3s_data };
     // Repeat the check for forbidden commands and paths, because the operator may never have run `check-config`.
     never::check(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
 
     if let Some(step) = PersonaStep::of(&rung.action) {
-        let mut command = persona::command(step, subject.name.as_str(), program, paths.dir());
+        let mut command = persona::build_command(step, subject.name.as_str(), program, paths.dir());
         if Manager::of(paths) == Manager::Systemd {
             let name = rung.action.command().map_or_else(|| rung.action.name().to_owned(), |argv| argv.join(" "));
             persona::switch_user(&mut command, subject)
                 .await
                 .map_err(|source| RungError::NotRun { program: name, source })?;
         }
-        return run(command, rung.action.longest()).await;
+        return run_with_limit(command, rung.action.longest()).await;
     }
 
     match &rung.action {
@@ -138,7 +136,7 @@ pub async fn carry_out(
             if Manager::of(paths) == Manager::Systemd && rustix::process::geteuid().is_root() {
                 check_argv(&Node::this(), argv)?;
             }
-            run(plain_command(argv)?, *limit).await
+            run_with_limit(plain_command(argv)?, *limit).await
         }
         Action::MoveAside { path } => aside::put_aside(grounds, path, Aside::Move),
         Action::CopyAside { path } => aside::put_aside(grounds, path, Aside::Copy),
@@ -160,7 +158,7 @@ pub fn plain_command(argv: &[String]) -> Result<Command, RungError> {
 }
 
 /// Runs a command with a time limit. Processes that it leaves behind are killed when the step's unit stops.
-async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
+async fn run_with_limit(command: Command, limit: Duration) -> Result<String, RungError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let not_run = |source| RungError::NotRun { program: program.clone(), source };
     let (mut child, output) = process_group::spawn(command.into()).map_err(not_run)?;
@@ -175,7 +173,9 @@ async fn run(command: Command, limit: Duration) -> Result<String, RungError> {
     let output = output.finish().await;
     match ended {
         Ok(Ok(status)) if status.success() => Ok(output),
-        Ok(Ok(status)) => Err(RungError::Failed { program, how: how(status.code(), status.signal()), output }),
+        Ok(Ok(status)) => {
+            Err(RungError::Failed { program, how: describe_exit(status.code(), status.signal()), output })
+        }
         Ok(Err(source)) => Err(RungError::NotRun { program, source }),
         Err(_) => Err(RungError::OverTime { program, limit, output }),
     }
@@ -188,7 +188,8 @@ pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
         .map_err(|Untrusted { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
 }
 
-fn end_of(output: &str) -> &str {
+/// The end of a command's output, at most [`QUOTED_MAX`] bytes long.
+fn output_tail(output: &str) -> &str {
     match output.len().saturating_sub(QUOTED_MAX) {
         0 => output,
         surplus => zeta_bft_host::text::after_cut(&output[output.ceil_char_boundary(surplus)..]),

@@ -4,7 +4,7 @@ use serde_json::Value;
 use testkit::system::lab::{Unavailable, await_true};
 use testkit::system::node::{Node, PATIENCE, WATCH};
 use testkit::system::stage::{self, Stage};
-use zeta_bft_root::policy::Compiled;
+use zeta_bft_root::policy::CompiledPolicy;
 
 super::tests! {
     units_adopted_by_the_previous_release_still_run_and_can_be_restored,
@@ -94,7 +94,7 @@ fn k3s_runbooks_restore_the_copies_and_undo_the_steps_of_the_previous_release(
     Ok(())
 }
 
-fn root_policy(node: &Node) -> Compiled {
+fn root_policy(node: &Node) -> CompiledPolicy {
     let text = node.ask(&["cat", "/var/lib/zeta-bft-config/root-policy.json"]);
     serde_json::from_str(&text).expect("a compiled policy")
 }

@@ -30,7 +30,7 @@ impl StartedCommand {
         match tokio::time::timeout(limit, self.end).await {
             Ok(Ok(status)) if status.exit_status() == Some(0) => CommandOutcome::Succeeded,
             Ok(Ok(status)) => {
-                CommandOutcome::Failed { how: step::how(status.exit_status(), status.terminating_signal()) }
+                CommandOutcome::Failed { how: step::describe_exit(status.exit_status(), status.terminating_signal()) }
             }
             Ok(Err(_)) => CommandOutcome::Interrupted,
             Err(_) => {

@@ -7,11 +7,11 @@
 //! * A hung process is killed first, because a normal stop would use the whole stop timeout. The executor then waits
 //!   for systemd to notice the exit, to avoid restarting a unit that systemd also restarts. The executor restarts the
 //!   unit only if [`classify_unit`] now reports a crash.
-//! * A service that fails its probe is never killed, because it may hold unsaved data. Its processes get SIGCONT, so that
-//!   a stopped one can shut down. systemd sends that only after `ExecStop=`, and often only to the main process.
+//! * A service that fails its probe is never killed, because it may hold unsaved data. Its processes get SIGCONT, so
+//!   that a stopped one can shut down. systemd sends that only after `ExecStop=`, and often only to the main process.
 //! * A unit is not restarted if that would start a unit that the operator stopped, or stop a running one.
-//! * A restart that outlasts [`JOB_LIMIT`] has not failed: the warden judges it when the job ends. k3s is the exception,
-//!   because its ladder has steps for a start that hangs.
+//! * A restart that outlasts [`JOB_LIMIT`] has not failed: the warden judges it when the job ends. k3s is the
+//!   exception, because its ladder has steps for a start that hangs.
 //! * If another job cancels our restart before a new process starts, the repair does not count as failed.
 //! * An expired request is not started. A request that has started is finished, even if it expires midway.
 //! * A k3s that is stuck starting is killed before its restart. Only the main process is killed, because the containers
@@ -25,7 +25,7 @@ pub(super) mod runbook;
 mod step_unit;
 
 use crate::executor::Executor;
-use crate::policy::{Compiled, Kind, RootPolicy, Step, Store, Subject};
+use crate::policy::{CompiledPolicy, PolicyStore, RootLadderStep, RootPolicy, RootSubjectKind, Subject};
 use rustix::process::Signal;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -42,41 +42,46 @@ use zeta_bft_policy::types::{Incarnation, SubjectName};
 use zeta_bft_policy::{never, steps};
 
 /// How long to wait for systemd to notice that a killed process has exited.
-const DEATH_LIMIT: Duration = Duration::from_secs(5);
+const KILL_LIMIT: Duration = Duration::from_secs(5);
 /// How long to wait for a systemd job.
 const JOB_LIMIT: Duration = Duration::from_secs(120);
 /// How long to wait for the file system when checking the source of a copy.
 const STAT_LIMIT: Duration = Duration::from_secs(1);
+/// How long to wait for the unit of a `copy-aside` step.
 const COPY_LIMIT: Duration = Duration::from_secs(600);
 /// The pause between two queries while the executor waits for a unit.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Performs the requested step.
-pub(super) async fn act(live: Live, executor: &Executor, request: &ActionRequest) -> Result<ActReport, BackendError> {
+pub(super) async fn perform_step(
+    live: Live,
+    executor: &Executor,
+    request: &ActionRequest,
+) -> Result<ActReport, BackendError> {
     let number = match request.step {
         StepId::Ladder(number) => number,
-        StepId::Runbook(step) => return runbook::act(live, executor, request, step).await,
+        StepId::Runbook(step) => return runbook::perform_runbook_step(live, executor, request, step).await,
     };
 
-    let (subject, RungPolicy { action, .. }) = allowed(&executor.policy, &request.subject, number)?;
-    let mut execution = Execution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
+    let (subject, RungPolicy { action, .. }) = find_allowed_step(&executor.policy, &request.subject, number)?;
+    let mut execution =
+        ActionExecution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
     match execution.take_step().await {
-        Err(error) if execution.begun => Err(execution.unfinished(error).await),
+        Err(error) if execution.begun => Err(execution.error_after_partial_action(error).await),
         result => result,
     }
 }
 
 /// Looks up the requested step, and checks that root may run it.
-fn allowed<'a>(
+fn find_allowed_step<'a>(
     policy: &'a RootPolicy,
     name: &SubjectName,
     number: usize,
 ) -> Result<(&'a Subject, &'a RungPolicy), BackendError> {
-    let subject = policy.subject(name);
-    let found = subject.and_then(|subject| Some((subject, subject.ladder.get(number)?)));
-    let Some((subject, Step(rung))) = found else {
-        return Err(BackendError::Untouched(format!("the configuration has no rung {number} of {name}")));
-    };
+    let unknown = || BackendError::Untouched(format!("the configuration has no rung {number} of {name}"));
+    let subject = policy.subject(name).ok_or_else(unknown)?;
+    let RootLadderStep(rung) = subject.ladder.get(number).ok_or_else(unknown)?;
+
     // Check only commands here. The paths of `move-aside` and `copy-aside` are checked against the k3s data directory
     // later, in the step's own systemd unit.
     if let Some(argv) = &rung.action.command() {
@@ -91,14 +96,15 @@ fn allowed<'a>(
 ///
 /// A permission error passes, because the unit that makes the copy has more access than the executor. A timeout passes
 /// too, because a hung disk must not block the executor.
-async fn can_be_copied(source: &str) -> Result<(), BackendError> {
-    let place = PathBuf::from(source);
+async fn check_copy_source(source: &str) -> Result<(), BackendError> {
+    let source_path = PathBuf::from(source);
     let stat = tokio::task::spawn_blocking(move || {
-        let inside = std::fs::read_dir(&place).into_iter().flatten().flatten().map(|entry| entry.path());
+        let inside = std::fs::read_dir(&source_path).into_iter().flatten().flatten().map(|entry| entry.path());
         let inside = inside.filter(|path| !path.ends_with("snapshots"));
-        let link = place.ancestors().map(Path::to_owned).chain(inside).find(|path| path.is_symlink());
-        (link, std::fs::symlink_metadata(&place))
+        let link = source_path.ancestors().map(Path::to_owned).chain(inside).find(|path| path.is_symlink());
+        (link, std::fs::symlink_metadata(&source_path))
     });
+
     let why = match tokio::time::timeout(STAT_LIMIT, stat).await {
         Ok(Ok((Some(link), _))) => format!(
             "{} is a symbolic link, and backups do not follow links. Set `data_dir` to its target, or use a bind mount",
@@ -114,7 +120,7 @@ async fn can_be_copied(source: &str) -> Result<(), BackendError> {
 
 /// Checks that the configuration on disk is still the one that authorised the request. The step's unit reads the
 /// configuration from disk, while the warden and the executor use the one loaded at startup.
-pub(crate) fn unchanged(current: Compiled, request: &ActionRequest) -> Result<(), BackendError> {
+pub(crate) fn check_policy_unchanged(current: CompiledPolicy, request: &ActionRequest) -> Result<(), BackendError> {
     match current.policy {
         Ok(policy) if policy.digest == request.policy.to_string() => Ok(()),
         Ok(_) => Err(BackendError::NotAsked(
@@ -124,7 +130,8 @@ pub(crate) fn unchanged(current: Compiled, request: &ActionRequest) -> Result<()
     }
 }
 
-struct Execution<'a> {
+/// One requested action, while the executor carries it out.
+struct ActionExecution<'a> {
     /// The connection that this action used last.
     live: Live,
     executor: &'a Executor,
@@ -137,7 +144,8 @@ struct Execution<'a> {
     was_start_rejected: bool,
 }
 
-impl Execution<'_> {
+impl ActionExecution<'_> {
+    /// Carries out the action of a ladder step.
     async fn take_step(&mut self) -> Result<ActReport, BackendError> {
         let action = self.action;
         let hangs = self.request.class == FaultClass::Hang || self.is_stuck_starting().await?;
@@ -156,7 +164,7 @@ impl Execution<'_> {
             }
             Action::CopyAside { path } => {
                 // Stop k3s first, because the copy would be inconsistent if k3s wrote to the files meanwhile.
-                if self.subject.kind == Kind::K3s {
+                if self.subject.kind == RootSubjectKind::K3s {
                     return self.stop_and_copy(path).await;
                 }
                 return self.check_and_start_step(COPY_LIMIT).await;
@@ -173,7 +181,7 @@ impl Execution<'_> {
 
     /// Corrects an error that means "nothing changed", once an earlier part of the action has changed something. If the
     /// unit cannot be read, a shutdown or a lost connection cut the action short, so it is not known to have failed.
-    async fn unfinished(&self, error: BackendError) -> BackendError {
+    async fn error_after_partial_action(&self, error: BackendError) -> BackendError {
         let (BackendError::Untouched(why) | BackendError::NotAsked(why)) = error else { return error };
         match self.live.read(&self.request.subject).await {
             Ok(_) => BackendError::Refused(why),
@@ -189,10 +197,10 @@ impl Execution<'_> {
     }
 
     /// Queues a systemd job, after a final check that the unit is still in the state that was voted on.
-    async fn order(&mut self, job: Job) -> Result<String, BackendError> {
+    async fn queue_checked_job(&mut self, job: Job) -> Result<String, BackendError> {
         let subject = self.subject.clone();
         let run = self.request.run;
-        let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == Kind::K3s;
+        let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == RootSubjectKind::K3s;
         let final_check = final_check(self.request, self.subject, self.begun);
         let check = Box::new(move |state: &UnitState| {
             final_check(state)?;
@@ -206,10 +214,11 @@ impl Execution<'_> {
             }
             Ok(())
         });
-        self.queue(Order { subject: self.request.subject.clone(), run, check, job }).await
+        self.queue_order(Order { subject: self.request.subject.clone(), run, check, job }).await
     }
 
-    async fn queue(&mut self, order: Order) -> Result<String, BackendError> {
+    /// Queues the order's systemd job if the order's check passes, and returns the job's path.
+    async fn queue_order(&mut self, order: Order) -> Result<String, BackendError> {
         let (answer, queued) = oneshot::channel();
         self.live.asks.send(Ask::Order(order, answer)).await.map_err(|_| untouched_if_unreachable(gone()))?;
         let job = queued.await.map_err(|_| gone())??;
@@ -219,7 +228,7 @@ impl Execution<'_> {
 
     /// Rereads the unit and checks that it is still in the state that was voted on. Called before actions that are not
     /// systemd jobs on the unit, such as killing it or running a step's command.
-    async fn check(&self) -> Result<(), BackendError> {
+    async fn recheck_unit(&self) -> Result<(), BackendError> {
         let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         final_check(self.request, self.subject, self.begun)(&state)
     }
@@ -227,49 +236,60 @@ impl Execution<'_> {
     /// Whether the subject is a k3s that is stuck starting. Such a k3s is killed like a hung process, because its start
     /// job would not end until the process exits.
     async fn is_stuck_starting(&self) -> Result<bool, BackendError> {
-        if self.subject.kind != Kind::K3s || self.request.class != FaultClass::Broken {
+        if self.subject.kind != RootSubjectKind::K3s || self.request.class != FaultClass::Broken {
             return Ok(false);
         }
-        Ok(self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?.activity
-            == Activity::Activating)
+        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        Ok(state.activity == Activity::Activating)
     }
 
+    /// Whether the unit's current run is still the one that was voted on.
     async fn is_same_run(&self) -> Result<bool, BackendError> {
-        Ok(self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?.incarnation
-            == self.request.run)
+        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        Ok(state.incarnation == self.request.run)
     }
 
+    /// Restarts the unit. If it `hangs`, its process is killed first. With `reset`, its failed state is cleared first.
     async fn restart(&mut self, hangs: bool, reset: bool) -> Result<(), BackendError> {
         let unit = self.subject.unit.as_str();
         if hangs {
-            self.check().await?;
+            self.recheck_unit().await?;
             if let Some(why) = self.executor.systemd.details(&self.request.subject).context.side_effect() {
                 return Err(BackendError::Untouched(format!("{unit} is not restarted: {why}")));
             }
-            if !self.kill().await? {
+            let needs_restart = self.kill_and_wait().await?;
+            if !needs_restart {
                 return Ok(());
             }
         }
+
         let killed = self.begun;
-        let job = self.order(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
-        if self.request.class == FaultClass::Broken && self.subject.kind != Kind::K3s {
+        let job = self.queue_checked_job(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
+        if self.request.class == FaultClass::Broken && self.subject.kind != RootSubjectKind::K3s {
             self.continue_processes().await;
         }
 
         let what = || format!("restart of {unit}");
         let result = match self.subject.kind {
-            Kind::K3s => self.done(job, JOB_LIMIT, what).await,
-            _ => self.wait_for_job(job, JOB_LIMIT).await?.map_or(Ok(()), |result| job_result(&result, &what())),
+            RootSubjectKind::K3s => self.wait_for_success(job, JOB_LIMIT, what).await,
+            _ => match self.wait_for_job(job, JOB_LIMIT).await? {
+                Some(result) => check_job_result(&result, &what()),
+                // The job still runs. The warden judges the restart when it ends.
+                None => Ok(()),
+            },
         };
         if matches!(result, Err(BackendError::Untouched(_))) {
             // The job was cancelled, but it may already have restarted the unit. Check that, because `begun` must say
             // whether this action has changed anything.
-            let now = self.live.read(&self.request.subject).await;
-            self.begun = killed || !now.is_ok_and(|state| state.incarnation == self.request.run);
+            let current = self.live.read(&self.request.subject).await;
+            let is_same_run = current.is_ok_and(|state| state.incarnation == self.request.run);
+            self.begun = killed || !is_same_run;
         }
         result
     }
 
+    /// Sends SIGCONT to all of the unit's processes, so that a stopped one can shut down.
+    ///
     /// A failure is ignored: the unit may have no process left, and systemd's stop timeout still applies.
     async fn continue_processes(&self) {
         if let Ok(manager) = manager(&self.live.connection).await {
@@ -280,51 +300,56 @@ impl Execution<'_> {
     /// Stops a k3s that is in a crash loop, copies its data and leaves it stopped: the operator must decide what
     /// happens to the data. If k3s is found running again, the step is refused.
     async fn stop_and_copy(&mut self, source: &str) -> Result<ActReport, BackendError> {
-        unchanged(self.executor.ask_store(Store::recompile).await?, self.request)?;
-        can_be_copied(source).await?;
+        check_policy_unchanged(self.executor.load_policy(PolicyStore::recompile).await?, self.request)?;
+        check_copy_source(source).await?;
         self.stop(false).await?;
         self.start_step_unit(COPY_LIMIT).await
     }
 
+    /// Stops the unit, and kills its processes if it `hangs`.
     async fn stop(&mut self, hangs: bool) -> Result<(), BackendError> {
         let unit = self.subject.unit.as_str();
-        let job = self.order(Job::Stop).await?;
+        let job = self.queue_checked_job(Job::Stop).await?;
         if hangs {
             // The stop job is queued, so systemd will not restart the killed process.
             let manager = manager(&self.live.connection).await.map_err(refused)?;
             manager.kill_unit(unit, "all", Signal::KILL.as_raw()).await.map_err(refused)?;
         }
+
         let deadline = clock::deadline(JOB_LIMIT);
-        match self.done(job, JOB_LIMIT, || format!("stop of {unit}")).await {
-            Err(error) if is_lost(&error) => self.wait_until_down(unit, deadline).await.map(drop).ok_or(error),
+        match self.wait_for_success(job, JOB_LIMIT, || format!("stop of {unit}")).await {
+            Err(error) if is_lost(&error) => {
+                let is_down = self.wait_until_down(unit, deadline).await.is_some();
+                if is_down { Ok(()) } else { Err(error) }
+            }
             result => result,
         }
     }
 
     /// Kills a hung process and waits for systemd to notice. Returns true if the caller must restart the unit, or false
     /// if systemd has already done so.
-    async fn kill(&mut self) -> Result<bool, BackendError> {
+    async fn kill_and_wait(&mut self) -> Result<bool, BackendError> {
         let unit = self.subject.unit.as_str();
         let manager = manager(&self.live.connection).await.map_err(refused)?;
         // For k3s, kill only the main process, because the containers share its cgroup.
-        let target = if self.subject.kind == Kind::K3s { "main" } else { "all" };
+        let target = if self.subject.kind == RootSubjectKind::K3s { "main" } else { "all" };
         manager.kill_unit(unit, target, Signal::KILL.as_raw()).await.map_err(refused)?;
         self.begun = true;
 
         let mut states = self.live.states.clone();
         let settled = states.wait_for(|states| {
             let state = states.get(&self.request.subject).copied().flatten();
-            state.is_some_and(|state| self.after_death(&state).is_some())
+            state.is_some_and(|state| self.kill_outcome(&state).is_some())
         });
-        let settled = tokio::time::timeout(DEATH_LIMIT, settled).await;
+        let settled = tokio::time::timeout(KILL_LIMIT, settled).await;
 
         match settled {
             Ok(Ok(states)) => {
                 let state = states.get(&self.request.subject).copied().flatten();
-                match state.and_then(|state| self.after_death(&state)) {
-                    Some(Death::Crashed) => Ok(true),
-                    Some(Death::Restarted) => Ok(false),
-                    Some(Death::Operator(reason)) => Err(BackendError::Refused(format!(
+                match state.and_then(|state| self.kill_outcome(&state)) {
+                    Some(KillOutcome::Crashed) => Ok(true),
+                    Some(KillOutcome::Restarted) => Ok(false),
+                    Some(KillOutcome::Operator(reason)) => Err(BackendError::Refused(format!(
                         "the operator took over {unit} during the repair ({reason}); not restarting it"
                     ))),
                     None => Err(BackendError::Nonsense(format!("the state of {unit} is unknown after it was killed"))),
@@ -332,56 +357,66 @@ impl Execution<'_> {
             }
             Ok(Err(_)) => Err(gone()),
             Err(_) => {
-                Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", DEATH_LIMIT.as_secs())))
+                Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", KILL_LIMIT.as_secs())))
             }
         }
     }
 
     /// Works out what became of the unit after the executor killed its process. Returns `None` while that is not known
     /// yet.
-    fn after_death(&self, state: &UnitState) -> Option<Death> {
+    fn kill_outcome(&self, state: &UnitState) -> Option<KillOutcome> {
         // A new invocation, even one that is still starting, means that systemd restarted the unit itself.
         if state.incarnation != self.request.run {
-            return Some(Death::Restarted);
+            return Some(KillOutcome::Restarted);
         }
         match classify_unit(state, self.subject.exit_zero, clock::now()) {
-            UnitReading::Crashed(_) => Some(Death::Crashed),
-            UnitReading::Operator(reason) => Some(Death::Operator(reason)),
+            UnitReading::Crashed(_) => Some(KillOutcome::Crashed),
+            UnitReading::Operator(reason) => Some(KillOutcome::Operator(reason)),
             UnitReading::Running | UnitReading::Unknown(_) => None,
         }
     }
 
     /// Runs the step in its own unit, after the final checks.
     async fn check_and_start_step(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
-        unchanged(self.executor.ask_store(Store::recompile).await?, self.request)?;
-        self.check().await?;
+        check_policy_unchanged(self.executor.load_policy(PolicyStore::recompile).await?, self.request)?;
+        self.recheck_unit().await?;
         self.start_step_unit(limit).await
     }
 
     async fn start_step_unit(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
         let subject = &self.request.subject;
         let number = self.request.step.encode();
-        self.start_unit(&steps::unit_for(subject, number, self.action), &steps::instance(subject, number), limit).await
+        self.run_unit(&steps::unit_for(subject, number, self.action), &steps::instance(subject, number), limit).await
     }
 
     /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.
-    async fn done(&self, job: String, limit: Duration, what: impl Fn() -> String) -> Result<(), BackendError> {
+    async fn wait_for_success(
+        &self,
+        job: String,
+        limit: Duration,
+        what: impl Fn() -> String,
+    ) -> Result<(), BackendError> {
         match self.wait_for_job(job, limit).await? {
-            Some(result) => job_result(&result, &what()),
+            Some(result) => check_job_result(&result, &what()),
             None => Err(BackendError::Refused(format!("{} did not finish within {} s", what(), limit.as_secs()))),
         }
     }
 
-    /// The result of a systemd job, or `None` if it still runs after `limit`.
+    /// Waits for a systemd job and returns its result, or `None` if it still runs after `limit`.
     async fn wait_for_job(&self, job: String, limit: Duration) -> Result<Option<String>, BackendError> {
         let (answer, ended) = oneshot::channel();
         self.live.asks.send(Ask::Job(job, answer)).await.map_err(|_| gone())?;
-        tokio::time::timeout(limit, ended).await.ok().transpose().map_err(|_| gone())
+
+        match tokio::time::timeout(limit, ended).await {
+            Ok(Ok(result)) => Ok(Some(result)),
+            Ok(Err(_)) => Err(gone()),
+            Err(_elapsed) => Ok(None),
+        }
     }
 }
 
 /// Interprets systemd's result for one of our jobs. `canceled` means that another job replaced it.
-fn job_result(result: &str, what: &str) -> Result<(), BackendError> {
+fn check_job_result(result: &str, what: &str) -> Result<(), BackendError> {
     match result {
         "done" => Ok(()),
         "canceled" => Err(BackendError::Untouched(format!("{what} was cancelled by another systemd job"))),
@@ -389,7 +424,8 @@ fn job_result(result: &str, what: &str) -> Result<(), BackendError> {
     }
 }
 
-enum Death {
+/// What became of a unit after the executor killed its process.
+enum KillOutcome {
     Crashed,
     Restarted,
     Operator(Reason),
@@ -417,13 +453,13 @@ fn final_check(
         if !begun && !request.is_timely(clock::now()) {
             return Err(BackendError::Untouched(EXPIRED.into()));
         }
-        check(state, &subject, request.run)
+        check_unit_state(state, &subject, request.run)
     }
 }
 
 /// Checks that the unit has not restarted since the vote, and that neither a systemd job nor the operator has
 /// intervened.
-fn check(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<(), BackendError> {
+fn check_unit_state(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<(), BackendError> {
     let unit = &subject.unit;
     if state.incarnation != wanted {
         return Err(BackendError::Untouched(format!(
@@ -432,7 +468,7 @@ fn check(state: &UnitState, subject: &Subject, wanted: Incarnation) -> Result<()
         )));
     }
     let reading = classify_unit(state, subject.exit_zero, clock::now());
-    if subject.kind == Kind::K3s && is_starting(state, reading) {
+    if subject.kind == RootSubjectKind::K3s && is_starting(state, reading) {
         return Ok(());
     }
     if state.job_pending {
@@ -472,8 +508,8 @@ mod tests {
     async fn k3s_is_not_stopped_to_copy_a_missing_datastore() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().canonicalize().unwrap();
-        can_be_copied(&data.display().to_string()).await.unwrap();
-        let nowhere = can_be_copied(&data.join("server/db").display().to_string()).await;
+        check_copy_source(&data.display().to_string()).await.unwrap();
+        let nowhere = check_copy_source(&data.join("server/db").display().to_string()).await;
         assert!(matches!(nowhere, Err(BackendError::NotAsked(_))));
     }
 
@@ -483,8 +519,9 @@ mod tests {
         let place = dir.path().canonicalize().unwrap();
         std::fs::create_dir_all(place.join("disk/server/db")).unwrap();
         std::os::unix::fs::symlink("disk", place.join("k3s")).unwrap();
-        can_be_copied(&place.join("disk/server/db").display().to_string()).await.unwrap();
-        let Err(BackendError::NotAsked(why)) = can_be_copied(&place.join("k3s/server/db").display().to_string()).await
+        check_copy_source(&place.join("disk/server/db").display().to_string()).await.unwrap();
+        let Err(BackendError::NotAsked(why)) =
+            check_copy_source(&place.join("k3s/server/db").display().to_string()).await
         else {
             panic!("k3s would be stopped for a copy that the step then refuses");
         };
@@ -492,16 +529,16 @@ mod tests {
         // A symlink inside the datastore is refused, because it may lead to etcd data on another disk, which the copy
         // would miss. Only `snapshots` may be a symlink.
         std::os::unix::fs::symlink("/nowhere", place.join("disk/server/db/snapshots")).unwrap();
-        can_be_copied(&place.join("disk/server/db").display().to_string()).await.unwrap();
+        check_copy_source(&place.join("disk/server/db").display().to_string()).await.unwrap();
         std::os::unix::fs::symlink("/nowhere", place.join("disk/server/db/etcd")).unwrap();
-        can_be_copied(&place.join("disk/server/db").display().to_string()).await.unwrap_err();
+        check_copy_source(&place.join("disk/server/db").display().to_string()).await.unwrap_err();
     }
 
     #[test]
     fn an_expired_request_is_not_started_but_a_started_one_finishes() {
         let subject = &Subject {
             name: SubjectName::new("tunnel").unwrap(),
-            kind: Kind::Other,
+            kind: RootSubjectKind::Other,
             unit: "tunnel.service".into(),
             uid: None,
             exit_zero: ExitZero::Operator,
@@ -526,9 +563,9 @@ mod tests {
 
     #[test]
     fn a_cancelled_job_is_not_a_failed_repair() {
-        job_result("done", "restart of x").unwrap();
-        assert!(matches!(job_result("canceled", "restart of x"), Err(BackendError::Untouched(_))));
-        assert!(matches!(job_result("failed", "restart of x"), Err(BackendError::Refused(_))));
+        check_job_result("done", "restart of x").unwrap();
+        assert!(matches!(check_job_result("canceled", "restart of x"), Err(BackendError::Untouched(_))));
+        assert!(matches!(check_job_result("failed", "restart of x"), Err(BackendError::Refused(_))));
     }
 
     #[test]

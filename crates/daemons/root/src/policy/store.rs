@@ -1,13 +1,14 @@
 //! Provides a policy that matches the configuration files, and refuses a stale one.
 //!
-//! * A compiled policy records the [`fingerprint`] of its inputs. It is used only while the files still have that fingerprint.
-//! * The saved policy is ignored if it is stale, or if a user other than root could have written it. The policy is then compiled
-//!   again without writing any file, so repairs also work on a full disk.
+//! * A compiled policy records the [`fingerprint`] of its inputs. It is used only while the files still have that
+//!   fingerprint.
+//! * The saved policy is ignored if it is stale, or if a user other than root could have written it. The policy is then
+//!   compiled again without writing any file, so repairs also work on a full disk.
 //! * A step that runs a command or touches a file always gets a newly compiled policy, because user accounts can change
 //!   while the configuration files stay the same.
 //! * If the policy cannot be compiled, no repair runs.
 
-use super::{Compiled, VERSION};
+use super::{CompiledPolicy, VERSION};
 use std::convert::Infallible;
 use std::fs::Metadata;
 use std::io;
@@ -22,42 +23,50 @@ use zeta_bft_policy::types::Digest;
 /// Size limit for each file read here. It must fit the largest one: the copy of the last valid configuration.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum attempts to compile the policy while the configuration files keep changing.
-const ATTEMPTS: usize = 3;
+const COMPILE_ATTEMPTS: usize = 3;
 
 /// Provides the policy that the root services use, compiling it from the configuration files if needed. The methods
 /// block: they read the disk and may run `zeta-bft` to compile the policy.
 #[derive(Clone, Debug)]
-pub struct Store {
+pub struct PolicyStore {
     pub paths: Paths,
-    compile: fn(&Paths) -> io::Result<Compiled>,
+    compile: fn(&Paths) -> io::Result<CompiledPolicy>,
     /// The last compiled policy. Compiling runs `zeta-bft` as a child process, and the lock keeps concurrent requests
     /// from each starting one.
-    last: Arc<Mutex<Option<Compiled>>>,
+    last: Arc<Mutex<Option<CompiledPolicy>>>,
 }
 
-impl Store {
-    pub fn new(paths: Paths, compile: fn(&Paths) -> io::Result<Compiled>) -> Self {
+impl PolicyStore {
+    pub fn new(paths: Paths, compile: fn(&Paths) -> io::Result<CompiledPolicy>) -> Self {
         Self { paths, compile, last: Arc::default() }
     }
 
     /// Returns the policy that matches the current configuration files.
-    pub fn current(&self) -> io::Result<Compiled> {
+    pub fn current(&self) -> io::Result<CompiledPolicy> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let inputs = fingerprint(&self.paths);
-        let fresh = last.take().filter(|last| last.is_for(&inputs)).or_else(|| read(&self.paths, &inputs));
-        Ok(last.insert(fresh.map_or_else(|| self.compile_fresh(), Ok)?).clone())
+
+        let current = match last.take() {
+            Some(cached) if cached.is_compiled_from(&inputs) => cached,
+            _ => match read_saved_policy(&self.paths, &inputs) {
+                Some(saved) => saved,
+                None => self.compile_fresh()?,
+            },
+        };
+        Ok(last.insert(current).clone())
     }
 
     /// Compiles the policy even if the files are unchanged. This picks up changes elsewhere, such as a new uid in LDAP.
-    pub fn recompile(&self) -> io::Result<Compiled> {
+    pub fn recompile(&self) -> io::Result<CompiledPolicy> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(last.insert(self.compile_fresh()?).clone())
     }
 
-    fn compile_fresh(&self) -> io::Result<Compiled> {
-        for _ in 0..ATTEMPTS {
+    /// Compiles the policy, and tries again if the configuration files changed meanwhile.
+    fn compile_fresh(&self) -> io::Result<CompiledPolicy> {
+        for _ in 0..COMPILE_ATTEMPTS {
             let compiled = (self.compile)(&self.paths)?;
-            if compiled.is_for(&fingerprint(&self.paths)) {
+            if compiled.is_compiled_from(&fingerprint(&self.paths)) {
                 return Ok(compiled);
             }
         }
@@ -67,8 +76,8 @@ impl Store {
     }
 }
 
-impl Compiled {
-    fn is_for(&self, inputs: &str) -> bool {
+impl CompiledPolicy {
+    fn is_compiled_from(&self, inputs: &str) -> bool {
         self.version == VERSION && self.inputs == inputs
     }
 }
@@ -87,25 +96,25 @@ pub fn fingerprint(paths: &Paths) -> String {
 }
 
 /// The saved policy, if it was compiled from `inputs` and only this user can change it.
-fn read(paths: &Paths, inputs: &str) -> Option<Compiled> {
+fn read_saved_policy(paths: &Paths, inputs: &str) -> Option<CompiledPolicy> {
     let path = root_policy(paths);
     let file = files::open_plain(&path).ok()?;
     let is_ours = |meta: Metadata| meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0;
     if !is_ours(file.metadata().ok()?) || !is_ours(path.parent()?.metadata().ok()?) {
         return None;
     }
-    let saved: Compiled = serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()?;
-    saved.is_for(inputs).then_some(saved)
+    let saved: CompiledPolicy = serde_json::from_slice(&files::read_limited(file, MAX_BYTES).ok()?).ok()?;
+    saved.is_compiled_from(inputs).then_some(saved)
 }
 
 /// Whether the saved policy matches the configuration files. If so, the fallback copy of the configuration
 /// (`last_valid_config`) is also up to date, because it is saved before the policy.
 pub fn is_saved(paths: &Paths) -> bool {
-    read(paths, &fingerprint(paths)).is_some()
+    read_saved_policy(paths, &fingerprint(paths)).is_some()
 }
 
-/// Keeps the saved copy of the configuration up to date. Calls `save` at once, and again after a change if `is_saved`
-/// says so. Both the executor and `zeta-bft up` run this.
+/// Keeps the saved copy of the configuration up to date. Calls `save` at once, and again after each change unless
+/// `is_saved` finds the copy current. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
     let mut changes = Changes::watch(paths.clone());
     let mut first = true;
@@ -115,7 +124,7 @@ pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&P
         let saving =
             tokio::task::spawn_blocking(move || if !first && is_saved(&paths) { Ok(()) } else { save(&paths) });
         let saved = saving.await.unwrap_or_else(|error| Err(error.into()));
-        if let (Err(error), false) = (&saved, failing) {
+        if !failing && let Err(error) = &saved {
             tracing::warn!(%error, "cannot save the configuration; an invalid edit would fall back to an older copy or to none");
         }
         first = false;

@@ -13,18 +13,18 @@ use zeta_bft_policy::steps::StepId;
 use zeta_bft_policy::types::{Digest, Incarnation};
 
 /// A fake policy compiler. Its policy has one step, which prints the text of `node.toml`.
-fn compile(paths: &Paths) -> io::Result<Compiled> {
+fn compile(paths: &Paths) -> io::Result<CompiledPolicy> {
     let inputs = fingerprint(paths);
     let text = fs::read_to_string(paths.node_toml())?;
     let action = Action::Run { argv: vec!["/bin/echo".into(), text.clone()], limit: Duration::from_secs(60) };
     let subject = Subject {
         name: SubjectName::new("tunnel").unwrap(),
-        kind: Kind::Other,
+        kind: RootSubjectKind::Other,
         unit: "tunnel.service".into(),
         uid: None,
         exit_zero: ExitZero::Fault,
         k3s_data: "/nonexistent".into(),
-        ladder: vec![Step(RungPolicy { action, consent: Consent::Quorum })],
+        ladder: vec![RootLadderStep(RungPolicy { action, consent: Consent::Quorum })],
     };
     let policy = RootPolicy {
         digest: Digest::of(text.as_bytes()).to_string(),
@@ -32,10 +32,10 @@ fn compile(paths: &Paths) -> io::Result<Compiled> {
         subjects: vec![subject],
         runbooks: Vec::new(),
     };
-    Ok(Compiled { version: VERSION, inputs, forbids_repairs: text == "observe", policy: Ok(policy) })
+    Ok(CompiledPolicy { version: VERSION, inputs, forbids_repairs: text == "observe", policy: Ok(policy) })
 }
 
-fn no_compiler(_: &Paths) -> io::Result<Compiled> {
+fn no_compiler(_: &Paths) -> io::Result<CompiledPolicy> {
     Err(io::Error::other("no compiler"))
 }
 
@@ -43,7 +43,7 @@ fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-fn save(paths: &Paths, compiled: &Compiled) {
+fn save(paths: &Paths, compiled: &CompiledPolicy) {
     fs::write(root_policy(paths), serde_json::to_vec(compiled).unwrap()).unwrap();
     chmod(&root_policy(paths), 0o600);
 }
@@ -74,7 +74,7 @@ fn request(text: &str) -> ActionRequest {
 fn an_up_to_date_saved_policy_is_used_without_compiling_the_configuration() {
     let (_dir, paths) = node();
     assert!(is_saved(&paths));
-    assert_eq!(Store::new(paths.clone(), no_compiler).current().unwrap(), compile(&paths).unwrap());
+    assert_eq!(PolicyStore::new(paths.clone(), no_compiler).current().unwrap(), compile(&paths).unwrap());
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn any_change_to_a_configuration_file_makes_the_saved_policy_stale() {
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let (_dir, paths) = node();
-        let store = Store::new(paths.clone(), no_compiler);
+        let store = PolicyStore::new(paths.clone(), no_compiler);
         store.current().unwrap();
         change(&paths);
         assert!(store.current().is_err() && !is_saved(&paths), "change {number}");
@@ -104,19 +104,19 @@ fn a_saved_policy_that_is_writable_damaged_or_of_another_version_is_ignored() {
         |paths| chmod(&root_policy(paths), 0o660),
         |paths| chmod(paths.state(), 0o777),
         |paths| fs::write(root_policy(paths), "{").unwrap(),
-        |paths| save(paths, &Compiled { version: VERSION + 1, ..compile(paths).unwrap() }),
+        |paths| save(paths, &CompiledPolicy { version: VERSION + 1, ..compile(paths).unwrap() }),
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let (_dir, paths) = node();
         change(&paths);
-        assert!(Store::new(paths, no_compiler).current().is_err(), "change {number}");
+        assert!(PolicyStore::new(paths, no_compiler).current().is_err(), "change {number}");
     }
 }
 
 #[test]
 fn a_policy_is_refused_if_the_files_changed_while_it_was_compiled() {
     let (_dir, paths) = node();
-    let store = Store::new(paths, |paths| {
+    let store = PolicyStore::new(paths, |paths| {
         let compiled = compile(paths);
         fs::write(paths.node_toml(), fs::read_to_string(paths.node_toml())? + "+")?;
         compiled
@@ -127,7 +127,7 @@ fn a_policy_is_refused_if_the_files_changed_while_it_was_compiled() {
 #[test]
 fn a_step_never_runs_the_command_of_a_stale_policy() {
     let (_dir, paths) = node();
-    let run = |compile| crate::run_step(&Store::new(paths.clone(), compile), Path::new(""), "tunnel-0", false);
+    let run = |compile| crate::run_step(&PolicyStore::new(paths.clone(), compile), Path::new(""), "tunnel-0", false);
     let output = || fs::read_to_string(paths.rung_output("tunnel-0")).ok();
     // Alter the saved policy but keep its fingerprint valid. The step must compile a new policy and ignore the saved
     // one.
@@ -147,7 +147,7 @@ fn a_step_never_runs_the_command_of_a_stale_policy() {
 async fn the_executor_refuses_requests_while_its_policy_is_stale() {
     let (_dir, paths) = node();
     let policy = compile(&paths).unwrap().policy.unwrap();
-    let executor = |compile| Executor::new(policy.clone(), Store::new(paths.clone(), compile), Client::default());
+    let executor = |compile| Executor::new(policy.clone(), PolicyStore::new(paths.clone(), compile), Client::default());
     let refusal = async |compile| executor(compile).perform(&request("old"), async { panic!("it began") }).await;
 
     fs::write(paths.node_toml(), "observe").unwrap();
@@ -161,7 +161,7 @@ async fn the_executor_refuses_requests_while_its_policy_is_stale() {
 async fn the_executor_counts_as_outdated_only_if_a_request_uses_the_newer_configuration_on_disk() {
     let (_dir, paths) = node();
     let policy = compile(&paths).unwrap().policy.unwrap();
-    let executor = Executor::new(policy, Store::new(paths.clone(), compile), Client::default());
+    let executor = Executor::new(policy, PolicyStore::new(paths.clone(), compile), Client::default());
     fs::write(paths.node_toml(), "new").unwrap();
     for (text, outdated) in [("old", false), ("new", true), ("other", false)] {
         assert_eq!(executor.is_outdated(&request(text)).await, outdated, "{text}");
@@ -171,11 +171,11 @@ async fn the_executor_counts_as_outdated_only_if_a_request_uses_the_newer_config
 #[test]
 fn a_step_is_not_started_after_the_configuration_changed() {
     let (_dir, paths) = node();
-    let unchanged = |compiled| crate::executor::act::unchanged(compiled, &request("old"));
+    let unchanged = |compiled| crate::executor::act::check_policy_unchanged(compiled, &request("old"));
     let old = compile(&paths).unwrap();
     unchanged(old.clone()).unwrap();
     fs::write(paths.node_toml(), "new").unwrap();
-    for other in [compile(&paths).unwrap(), Compiled { policy: Err("invalid".into()), ..old }] {
+    for other in [compile(&paths).unwrap(), CompiledPolicy { policy: Err("invalid".into()), ..old }] {
         assert!(matches!(unchanged(other), Err(BackendError::NotAsked(_))));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! * Nothing is deleted or overwritten: the new name ends in `.aside-` and a timestamp.
 //! * The resolved path must pass the same checks as a path in the configuration (module [`mod@never`]).
-//! * Given k3s's `agent` directory, a move renames only the empty keys, certificates and kubeconfigs in it ([`directory`]).
+//! * Given k3s's `agent` directory, a move renames only the empty keys, certificates and kubeconfigs in it
+//!   ([`directory`]).
 //! * A directory's copy lacks links and special files, and only root can read it. A failed copy is removed.
 
 use super::RungError;
@@ -19,14 +20,14 @@ use zeta_bft_policy::never::{self, Aside, Grounds};
 mod directory;
 
 /// Flags for opening the source. `NONBLOCK` is set because opening a FIFO put in the file's place would block forever.
-const READING: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+const READ_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
 /// Flags that create a new file, and fail if the name exists.
-const WRITING: OFlags =
+const CREATE_FLAGS: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// A function that moves or copies a file within one directory. Its arguments are the directory, the old name and the
 /// new name.
-pub type Put = fn(BorrowedFd<'_>, &OsStr, &OsStr) -> io::Result<()>;
+pub type MoveOrCopy = fn(BorrowedFd<'_>, &OsStr, &OsStr) -> io::Result<()>;
 
 /// Renames a file or directory. Refuses a symbolic link.
 pub fn move_file(directory: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
@@ -40,19 +41,19 @@ pub fn move_file(directory: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Res
 
 /// Copies a regular file to a new name. Refuses other file types, and never overwrites.
 pub fn copy_file(directory: BorrowedFd<'_>, from: &OsStr, to: &OsStr) -> io::Result<()> {
-    let mut source = File::from(fs::openat(directory, from, READING, Mode::empty()).map_err(named)?);
+    let mut source = File::from(fs::openat(directory, from, READ_FLAGS, Mode::empty()).map_err(explain_open_error)?);
     let meta = source.metadata()?;
     if !meta.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
     let mode = Mode::from_raw_mode(meta.mode() & 0o777);
-    let mut target = File::from(fs::openat(directory, to, WRITING, mode)?);
+    let mut target = File::from(fs::openat(directory, to, CREATE_FLAGS, mode)?);
     io::copy(&mut source, &mut target)?;
     target.sync_all()
 }
 
 /// Adds an explanation to `ELOOP`, whose standard message does not say that a symbolic link was refused.
-fn named(error: rustix::io::Errno) -> io::Error {
+fn explain_open_error(error: rustix::io::Errno) -> io::Error {
     match error {
         rustix::io::Errno::LOOP => io::Error::other("the path contains a symbolic link; use a bind mount instead"),
         error => error.into(),
@@ -64,19 +65,19 @@ fn named(error: rustix::io::Errno) -> io::Error {
 /// The owner of a parent directory can swap that directory at any time. So the file's directory is opened once without
 /// following links, its real path is read from the kernel, and all operations use that descriptor.
 #[derive(Debug)]
-pub struct Place {
+pub struct AsideTarget {
     directory: OwnedFd,
     name: OsString,
     /// The resolved path.
     real: PathBuf,
 }
 
-impl Place {
-    /// Opens the parent directory of `path`. `path` must resolve to a location below one of `folders`.
+impl AsideTarget {
+    /// Opens the parent directory of `path`. `path` must resolve to a location below one of `directories`.
     ///
     /// # Errors
     /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
-    /// below one of `folders`.
+    /// below one of `directories`.
     pub fn open(directories: &[PathBuf], path: &Path) -> Result<Self, RungError> {
         Self::open_or_whole(directories, None, path)
     }
@@ -90,13 +91,15 @@ impl Place {
             RungError::Outside { path: path.to_owned(), allowed }
         };
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Err(outside()) };
-        let links = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-        let opening = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory =
-            fs::openat2(fs::CWD, parent, opening, Mode::empty(), links).map_err(|error| failed(named(error)))?;
+
+        let no_links = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let directory = fs::openat2(fs::CWD, parent, flags, Mode::empty(), no_links)
+            .map_err(|error| failed(explain_open_error(error)))?;
         let real = std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd())).map_err(failed)?.join(name);
-        let below = directories.iter().any(|directory| real.starts_with(directory) && real != *directory);
-        if !below && whole != Some(&*real) {
+
+        let is_below = directories.iter().any(|directory| real.starts_with(directory) && real != *directory);
+        if !is_below && whole != Some(&*real) {
             return Err(outside());
         }
         Ok(Self { directory, name: name.to_owned(), real })
@@ -108,25 +111,25 @@ impl Place {
     }
 
     /// Moves or copies the file to its `.aside-` name. Returns `OLD -> NEW`.
-    pub fn put(&self, put: Put) -> Result<String, RungError> {
-        let name = aside(&self.name);
-        put(self.directory.as_fd(), &self.name, &name).map_err(|source| self.failed(source))?;
+    pub fn put(&self, put: MoveOrCopy) -> Result<String, RungError> {
+        let name = aside_name(&self.name);
+        put(self.directory.as_fd(), &self.name, &name).map_err(|source| self.aside_error(source))?;
         Ok(format!("{} -> {}", self.real.display(), self.real.with_file_name(name).display()))
     }
 
     fn is_directory(&self) -> Result<bool, RungError> {
         let stat = fs::statat(&self.directory, &self.name, AtFlags::SYMLINK_NOFOLLOW);
-        let stat = stat.map_err(|error| self.failed(error.into()))?;
+        let stat = stat.map_err(|error| self.aside_error(error.into()))?;
         Ok(FileType::from_raw_mode(stat.st_mode).is_dir())
     }
 
-    fn failed(&self, source: io::Error) -> RungError {
+    fn aside_error(&self, source: io::Error) -> RungError {
         RungError::Aside { path: self.real.clone(), source }
     }
 }
 
 /// Appends `.aside-` and the current time.
-fn aside(name: &OsStr) -> OsString {
+fn aside_name(name: &OsStr) -> OsString {
     let mut name = name.to_owned();
     name.push(format!(".aside-{}", clock::unix_ms()));
     name
@@ -135,17 +138,20 @@ fn aside(name: &OsStr) -> OsString {
 /// Runs a `move-aside` or `copy-aside` step. `path` is resolved first, and the result must pass the same checks as a
 /// path in the configuration.
 pub(super) fn put_aside(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<String, RungError> {
-    let place = allowed(grounds, path, how)?;
+    let place = open_allowed_target(grounds, path, how)?;
     match (how, place.is_directory()?) {
         (Aside::Copy, true) => directory::copy(&place),
         (Aside::Copy, false) => place.put(copy_file),
-        (Aside::Move, true) if place.real().starts_with(grounds.whole(how)) => directory::move_empty(&place),
+        (Aside::Move, true) if place.real().starts_with(grounds.whole(how)) => {
+            directory::move_empty_credentials(&place)
+        }
         (Aside::Move, _) => place.put(move_file),
     }
 }
 
-fn allowed(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<Place, RungError> {
-    let place = Place::open_or_whole(&grounds.folders(how), Some(&grounds.whole(how)), path.as_ref())?;
+/// Opens `path`, and checks that a step may move or copy the file that it resolves to.
+fn open_allowed_target(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<AsideTarget, RungError> {
+    let place = AsideTarget::open_or_whole(&grounds.folders(how), Some(&grounds.whole(how)), path.as_ref())?;
     let real = place.real().to_string_lossy();
     never::check_path(&real, how, grounds).map_err(|why| RungError::Never {
         path: path.into(),
@@ -218,7 +224,7 @@ mod tests {
     #[test]
     fn a_top_level_directory_is_accepted_as_the_target_only_if_explicitly_allowed() {
         let files = Files::new();
-        let open = |whole, path: &Path| Place::open_or_whole(std::slice::from_ref(&files.state), whole, path);
+        let open = |whole, path: &Path| AsideTarget::open_or_whole(std::slice::from_ref(&files.state), whole, path);
         for whole in [None, Some(&*files.state)] {
             assert!(matches!(open(whole, &files.elsewhere), Err(RungError::Outside { .. })));
         }
@@ -262,10 +268,10 @@ mod tests {
 
     #[test]
     fn swapping_the_directory_after_the_check_does_not_redirect_the_step() {
-        for put in [copy_file as Put, move_file] {
+        for put in [copy_file as MoveOrCopy, move_file] {
             let files = Files::new();
             let path = files.state.join("sub/file");
-            let place = Place::open(std::slice::from_ref(&files.state), &path).unwrap();
+            let place = AsideTarget::open(std::slice::from_ref(&files.state), &path).unwrap();
             std::fs::rename(files.state.join("sub"), files.state.join("away")).unwrap();
             symlink(&files.elsewhere, files.state.join("sub")).unwrap();
             place.put(put).unwrap();

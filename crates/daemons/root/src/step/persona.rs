@@ -12,7 +12,7 @@ use zeta_bft_policy::steps::PersonaStep;
 
 /// Builds the command that runs a repair step. A rollback runs `own_program`, the zeta-bft executable, and passes it
 /// `dir` as `--dir`.
-pub fn command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Option<&Path>) -> Command {
+pub fn build_command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Option<&Path>) -> Command {
     let mut command;
     match step {
         PersonaStep::Rollback => {
@@ -31,7 +31,7 @@ pub fn command(step: PersonaStep<'_>, persona: &str, own_program: &Path, dir: Op
 }
 
 /// Looks up the account that a persona's steps run as. Refuses root and a missing `uid`.
-pub fn login(uid: Option<u32>) -> io::Result<Login> {
+pub fn find_login(uid: Option<u32>) -> io::Result<Login> {
     let uid = uid.filter(|uid| *uid != 0).ok_or_else(|| {
         io::Error::other("the persona's user is root, and root does not run persona-owned files; give it its own user")
     })?;
@@ -43,11 +43,14 @@ pub fn login(uid: Option<u32>) -> io::Result<Login> {
 ///
 /// The child drops its supplementary groups and changes user before it enters the home directory or opens the program.
 pub(super) async fn switch_user(command: &mut Command, persona: &Subject) -> io::Result<()> {
-    let login = login(persona.uid)?;
-    let of_unit = bus::search_path(&persona.unit).await;
-    let of_unit = of_unit.map_err(|error| io::Error::other(format!("cannot read the persona's PATH: {error}")))?;
+    let login = find_login(persona.uid)?;
+    let unit_path = bus::search_path(&persona.unit).await;
+    let unit_path = unit_path.map_err(|error| io::Error::other(format!("cannot read the persona's PATH: {error}")))?;
 
-    let mut path = OsString::from(of_unit.filter(|path| !path.is_empty()).map_or_else(String::new, |path| path + ":"));
+    let mut path = OsString::from(unit_path.unwrap_or_default());
+    if !path.is_empty() {
+        path.push(":");
+    }
     path.push(login.search_path());
 
     command.uid(login.uid).gid(login.gid).current_dir(&login.home).env_clear();

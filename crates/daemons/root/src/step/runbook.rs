@@ -5,7 +5,7 @@
 //!   would be refused.
 //! * Success is reported only once the changes are on disk.
 
-use super::{check_argv, persona, plain_command, run};
+use super::{check_argv, persona, plain_command, run_with_limit};
 use crate::policy::{RootPolicy, Runbook, Subject};
 use rustix::fs::{Mode, OFlags};
 use std::collections::BTreeMap;
@@ -32,16 +32,17 @@ pub(crate) const NOT_RUN: &str = "nothing ran: ";
 const NOBODY: u32 = 65534;
 
 /// A runbook's `run` command or its `undo` command.
-pub(crate) struct Task<'a> {
+pub(crate) struct RunbookTask<'a> {
     pub(crate) runbook: &'a Runbook,
     subject: &'a Subject,
     undo: bool,
 }
 
-impl<'a> Task<'a> {
+impl<'a> RunbookTask<'a> {
+    /// Finds the step or undo that has this systemd instance name.
     pub(crate) fn find(policy: &'a RootPolicy, instance: &str) -> Option<Self> {
         let mut all = policy.runbooks.iter().flat_map(|runbook| [(runbook, false), (runbook, true)]);
-        let (runbook, undo) = all.find(|(runbook, undo)| runbook.instance(*undo) == instance)?;
+        let (runbook, undo) = all.find(|(runbook, undo)| runbook.instance_name(*undo) == instance)?;
         Some(Self { runbook, subject: policy.subject(&runbook.subject)?, undo })
     }
 
@@ -49,10 +50,12 @@ impl<'a> Task<'a> {
     pub(crate) async fn carry_out(&self, paths: &Paths) -> Result<String, String> {
         let (_lock, command) = self.prepare(paths).await.map_err(|why| format!("{NOT_RUN}{why}"))?;
         let home = command.get_current_dir().unwrap_or(Path::new("/")).to_owned();
-        let output = run(command, self.runbook.limit).await.map_err(|error| error.to_string())?;
-        let usual = ["/etc", "/nix/var", "/opt", "/usr/local/bin", "/var/lib"].map(Path::new).into_iter();
-        let named = self.runbook.run.iter().chain(&self.runbook.undo).map(Path::new);
-        sync(usual.chain(named).chain([&*home, &*self.subject.k3s_data])).map(|()| output)
+        let output = run_with_limit(command, self.runbook.limit).await.map_err(|error| error.to_string())?;
+
+        let usual_paths = ["/etc", "/nix/var", "/opt", "/usr/local/bin", "/var/lib"].map(Path::new).into_iter();
+        let named_paths = self.runbook.run.iter().chain(&self.runbook.undo).map(Path::new);
+        sync_file_systems(usual_paths.chain(named_paths).chain([&*home, &*self.subject.k3s_data]))?;
+        Ok(output)
     }
 
     /// Takes the runbook lock and builds the command to run. Unless this is an undo, also validates the undo command
@@ -60,20 +63,24 @@ impl<'a> Task<'a> {
     async fn prepare(&self, paths: &Paths) -> Result<(Lock, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
         if self.undo {
-            return Ok((lock(paths, *limit + *check_limit).await?, self.command(undo, paths).await?));
+            return Ok((
+                take_runbook_lock(paths, *limit + *check_limit).await?,
+                self.checked_command(undo, paths).await?,
+            ));
         }
         // Fail at once if the lock is taken. The executor has just checked the unit's state, and that state could
         // change during a wait.
-        let lock = lock(paths, Duration::ZERO).await?;
+        let lock = take_runbook_lock(paths, Duration::ZERO).await?;
         if !undo.is_empty() {
-            self.command(undo, paths).await?;
+            self.checked_command(undo, paths).await?;
         }
-        let check = self.command(check, paths).await?;
-        run(check, *check_limit).await.map_err(unmet)?;
-        Ok((lock, self.command(step, paths).await?))
+        let check = self.checked_command(check, paths).await?;
+        run_with_limit(check, *check_limit).await.map_err(unmet_precondition_message)?;
+        Ok((lock, self.checked_command(step, paths).await?))
     }
 
-    async fn command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
+    /// Checks that `argv` is allowed, and builds its command with the user that it must run as.
+    async fn checked_command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
         never::check_command(argv, self.runbook.needs_operator)?;
         let mut command = plain_command(argv)?;
         match Manager::of(paths) {
@@ -91,7 +98,7 @@ impl<'a> Task<'a> {
 }
 
 /// The message for a precondition that is false or unknown.
-pub fn unmet(error: impl std::fmt::Display) -> String {
+pub fn unmet_precondition_message(error: impl std::fmt::Display) -> String {
     format!("the precondition does not hold: {}", error.to_string().trim_end_matches([':', ' ', '\n']))
 }
 
@@ -108,7 +115,8 @@ fn file_tool_user(node: &Node, argv: &[String]) -> Option<(u32, u32)> {
     })
 }
 
-async fn lock(paths: &Paths, wait: Duration) -> Result<Lock, Box<dyn Error>> {
+/// Takes the lock that lets only one runbook run at a time. Waits up to `wait` for it.
+async fn take_runbook_lock(paths: &Paths, wait: Duration) -> Result<Lock, Box<dyn Error>> {
     let path = paths.rung_output("runbook.lock");
     let deadline = clock::deadline(wait);
     let opened = File::options().create(true).append(true).mode(0o600).open(&path);
@@ -126,7 +134,7 @@ async fn lock(paths: &Paths, wait: Duration) -> Result<Lock, Box<dyn Error>> {
 
 /// Syncs only the file systems that hold these paths, because a global `sync(2)` would also wait for a pod's
 /// unreachable network volume.
-pub fn sync<'a>(paths: impl Iterator<Item = &'a Path>) -> Result<(), String> {
+pub fn sync_file_systems<'a>(paths: impl Iterator<Item = &'a Path>) -> Result<(), String> {
     let open = |path: &Path| rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).ok();
     let directories = paths.filter_map(|path| path.ancestors().find_map(open)).map(File::from);
     let by_device: BTreeMap<_, _> = directories.map(|dir| (dir.metadata().ok().map(|meta| meta.dev()), dir)).collect();

@@ -2,15 +2,15 @@
 //!
 //! * Just before a step, the unit's state is checked again, as for a ladder step (rule S3 in docs/protocol.md). An undo
 //!   runs whatever the unit's state is. A unit in a crash loop may have restarted since the vote.
-//! * Afterwards the unit's current state decides whether it is started: see [`FollowUp`]. A unit that does not start is
-//!   not a failure here, because the warden judges whether the subject recovers.
+//! * Afterwards the unit's current state decides whether it is started: see [`RunbookFollowUp`]. A unit that does not
+//!   start is not a failure here, because the warden judges whether the subject recovers.
 //! * A crashed unit is also started if the command's result is lost, or if the command outlived the previous executor.
 //!   Otherwise the warden would find the unit down, and undo a step that worked.
 
-use super::step_unit::{self, Progress, output};
-use super::{Execution, JOB_LIMIT, POLL, final_check, unchanged, untouched_if_unreachable};
+use super::step_unit::{self, UnitProgress, read_step_output};
+use super::{ActionExecution, JOB_LIMIT, POLL_INTERVAL, check_policy_unchanged, final_check, untouched_if_unreachable};
 use crate::executor::Executor;
-use crate::policy::{Kind, Runbook, Store};
+use crate::policy::{PolicyStore, RootSubjectKind, Runbook};
 use crate::step::runbook::NOT_RUN;
 use std::time::Duration;
 use zeta_bft_host::clock;
@@ -27,7 +27,8 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 /// A unit that systemd has restarted this often is in a crash loop, if a quorum reports a crash.
 const LOOP_RESTARTS: u32 = 3;
 
-pub(super) async fn act(
+/// Runs the requested step or undo of a runbook, and then starts the subject's unit if needed.
+pub(super) async fn perform_runbook_step(
     live: Live,
     executor: &Executor,
     request: &ActionRequest,
@@ -37,16 +38,19 @@ pub(super) async fn act(
     let name = &request.subject;
     let runbook = policy.runbooks.get(step.index).filter(|runbook| runbook.subject == *name);
     let unknown = || BackendError::Untouched(format!("the configuration has no runbook {} of {name}", step.index));
-    let (runbook, subject) = runbook.zip(policy.subject(name)).ok_or_else(unknown)?;
+    let runbook = runbook.ok_or_else(unknown)?;
+    let subject = policy.subject(name).ok_or_else(unknown)?;
     let action = &Action::Run { argv: Vec::new(), limit: runbook.limit };
-    let mut execution = Execution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
+    let mut execution =
+        ActionExecution { live, executor, subject, action, request, begun: false, was_start_rejected: false };
 
-    let _alone = executor.runbook_lock.lock().await;
-    let on_disk = executor.ask_store(Store::recompile).await?;
+    let _lock = executor.runbook_lock.lock().await;
+    let on_disk = executor.load_policy(PolicyStore::recompile).await?;
     // Refuse to act if the configuration has changed since this action was authorised. For an undo, only the runbook's
     // own definition must be unchanged, so that an unrelated edit cannot prevent it.
-    if !(step.undo && on_disk.policy.as_ref().is_ok_and(|policy| policy.runbooks.contains(runbook))) {
-        unchanged(on_disk, request)?;
+    let is_unchanged_undo = step.undo && on_disk.policy.as_ref().is_ok_and(|policy| policy.runbooks.contains(runbook));
+    if !is_unchanged_undo {
+        check_policy_unchanged(on_disk, request)?;
     }
     if !step.undo {
         execution.check_before_step().await?;
@@ -54,7 +58,8 @@ pub(super) async fn act(
 
     let began_at = clock::now();
     let mut result = execution.run_command(runbook, step.undo).await;
-    let ended_at = step_unit::ended_at(&executor.store.paths.rung_output(&runbook.instance(step.undo)), began_at);
+    let ended_at =
+        step_unit::step_end_time(&executor.store.paths.rung_output(&runbook.instance_name(step.undo)), began_at);
     match &mut result {
         Ok(report) => {
             if let Err(error) = execution.start_subject(runbook.restart, ended_at).await {
@@ -70,16 +75,16 @@ pub(super) async fn act(
 
 /// Waits for a step or undo that the previous executor left running, and then starts its subject as that executor would
 /// have. Returns `None` if there was nothing to do.
-pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<(), BackendError>> {
+pub(in crate::executor) async fn resume_interrupted(executor: &Executor) -> Option<Result<(), BackendError>> {
     // A request that arrives first starts the subject itself.
-    let alone = executor.runbook_lock.try_lock().ok()?;
+    let lock = executor.runbook_lock.try_lock().ok()?;
     let live = executor.systemd.wait_until_live(JOB_LIMIT).await.ok()?;
     let manager = bus::manager(&live.connection).await.ok()?;
     let running = manager.list_units_by_patterns(&["activating"], &UNIT_PATTERNS).await.ok()?;
     let runbooks = executor.policy.runbooks.iter();
-    let mut units = runbooks.flat_map(|runbook| runbook.units().map(|unit| (runbook, unit)));
+    let mut units = runbooks.flat_map(|runbook| runbook.unit_names().map(|unit| (runbook, unit)));
     let (runbook, unit) = units.find(|(_, unit)| running.iter().any(|(name, ..)| name == unit))?;
-    drop(alone);
+    drop(lock);
 
     // The original request is gone. Starting the subject needs only its name and its current state.
     let request = &ActionRequest {
@@ -91,7 +96,7 @@ pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<()
         ordered_at: clock::now(),
     };
     let subject = executor.policy.subject(&runbook.subject)?;
-    let mut execution = Execution {
+    let mut execution = ActionExecution {
         live,
         executor,
         subject,
@@ -102,21 +107,21 @@ pub(in crate::executor) async fn resume(executor: &Executor) -> Option<Result<()
     };
     let ended = execution.wait_until_down(&unit, clock::deadline(runbook.limit * 2 + JOB_LIMIT)).await?;
 
-    let _alone = executor.runbook_lock.try_lock().ok()?;
-    let may_act = executor.policy.acts && !executor.ask_store(Store::current).await.ok()?.forbids_repairs;
-    if ended == Progress::Failed || !may_act {
+    let _lock = executor.runbook_lock.try_lock().ok()?;
+    let may_act = executor.policy.acts && !executor.load_policy(PolicyStore::current).await.ok()?.forbids_repairs;
+    if ended == UnitProgress::Failed || !may_act {
         return None;
     }
     Some(execution.start_subject(runbook.restart, clock::now()).await)
 }
 
-impl Execution<'_> {
+impl ActionExecution<'_> {
     /// The last check before a step. In a crash loop the invocation that was voted on may last only milliseconds, so
     /// any later one will do.
     async fn check_before_step(&self) -> Result<(), BackendError> {
         let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         let is_crash_loop = self.request.class == FaultClass::Crash
-            && self.subject.kind != Kind::K3s
+            && self.subject.kind != RootSubjectKind::K3s
             && state.incarnation.boot == self.request.run.boot
             && state.restarts >= LOOP_RESTARTS
             && !matches!(classify_unit(&state, self.subject.exit_zero, clock::now()), UnitReading::Operator(_));
@@ -129,24 +134,26 @@ impl Execution<'_> {
     /// Starts or restarts the subject's unit if needed. Retries while the unit changes state or D-Bus reconnects.
     async fn start_subject(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let deadline = clock::deadline(SETTLE_LIMIT);
-        while let Err(error) = self.follow_up(restart, ended_at).await {
-            let may_pass = is_lost(&error) || matches!(error, BackendError::Untouched(_));
-            if !may_pass || clock::is_past(deadline) {
+        while let Err(error) = self.try_start_subject(restart, ended_at).await {
+            let is_transient = is_lost(&error) || matches!(error, BackendError::Untouched(_));
+            if !is_transient || clock::is_past(deadline) {
                 return Err(error);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             self.reconnect();
         }
         Ok(())
     }
 
+    /// Runs the runbook's step or undo in its own unit. The error is `Untouched` if the command is known not to have
+    /// run.
     async fn run_command(&mut self, runbook: &Runbook, undo: bool) -> Result<ActReport, BackendError> {
-        let instance = runbook.instance(undo);
+        let instance = runbook.instance_name(undo);
         // Allow twice the runbook's time limit, because after an executor restart an undo may first have to wait for
         // the runbook's command to finish.
-        let result = self.start_unit(&runbook.unit(undo), &instance, runbook.limit * 2 + JOB_LIMIT).await;
+        let result = self.run_unit(&runbook.unit_name(undo), &instance, runbook.limit * 2 + JOB_LIMIT).await;
         let Err(BackendError::Refused(why)) = &result else { return result };
-        match output(&self.executor.store.paths.rung_output(&instance)).strip_prefix(NOT_RUN) {
+        match read_step_output(&self.executor.store.paths.rung_output(&instance)).strip_prefix(NOT_RUN) {
             Some(why) if self.begun => Err(BackendError::Untouched(why.to_owned())),
             // If systemd rejected the start, for example because the unit is masked, no job was queued. Report that
             // nothing changed.
@@ -156,7 +163,7 @@ impl Execution<'_> {
     }
 
     /// One attempt of [`Self::start_subject`]. An `Untouched` error means that the caller should retry.
-    async fn follow_up(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
+    async fn try_start_subject(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let name = &self.request.subject;
         let exit_zero = self.subject.exit_zero;
         let class = self.request.class;
@@ -171,20 +178,25 @@ impl Execution<'_> {
         match wanted {
             FollowUp::Nothing => return Ok(()),
             FollowUp::Wait => return Err(changing()),
-            FollowUp::Restart if hangs && run == self.request.run => return self.kill().await.and(Err(changing())),
+            FollowUp::Restart if hangs && run == self.request.run => {
+                self.kill_and_wait().await?;
+                return Err(changing());
+            }
             FollowUp::Start | FollowUp::Restart => {}
         }
 
-        let is_same = move |now: &UnitState| (now.incarnation, decide(now)) == (run, wanted);
-        let check = Box::new(move |now: &UnitState| is_same(now).then_some(()).ok_or_else(changing));
-        let job = self.queue(Order { subject: name.clone(), run, check, job: Job::ResetAndRestart }).await?;
+        let check = Box::new(move |current: &UnitState| {
+            let is_same = current.incarnation == run && decide(current) == wanted;
+            if is_same { Ok(()) } else { Err(changing()) }
+        });
+        let job = self.queue_order(Order { subject: name.clone(), run, check, job: Job::ResetAndRestart }).await?;
 
         // Wait only until the unit's new invocation begins. systemd's restart job lasts until the unit is ready, which
         // may never happen.
         let mut states = self.live.states.clone();
         let is_new = |state: UnitState| state.incarnation != run;
         tokio::select! {
-            _ = self.done(job, JOB_LIMIT, String::new) => {}
+            _ = self.wait_for_success(job, JOB_LIMIT, String::new) => {}
             _ = states.wait_for(|states| states.get(name).copied().flatten().is_some_and(is_new)) => {}
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Runs the systemd unit of a step, and learns how it ended even if the D-Bus connection is lost meanwhile.
 
-use super::{Execution, POLL};
+use super::{ActionExecution, POLL_INTERVAL};
 use std::io::Read as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,14 +15,15 @@ use zeta_bft_policy::types::Timestamp;
 const OUTPUT_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum UnitProgress {
     Running,
     Succeeded,
     Failed,
 }
 
-impl Execution<'_> {
-    pub(super) async fn start_unit(
+impl ActionExecution<'_> {
+    /// Starts a step's unit, waits up to `limit` for it to end, and returns the output that it saved.
+    pub(super) async fn run_unit(
         &mut self,
         unit: &str,
         instance: &str,
@@ -39,18 +40,19 @@ impl Execution<'_> {
             // A step saves its output last. Without new output, it was stopped or it never started.
             if progress.is_some() && written_at().is_some_and(|at| Some(at) != earlier_output) {
                 self.begun = true;
-                let has_failed = progress == Some(Progress::Failed);
+                let has_failed = progress == Some(UnitProgress::Failed);
                 ended = if has_failed { Err(BackendError::Refused(format!("{unit} failed"))) } else { Ok(()) };
             }
         }
 
-        let output = output(&file);
+        let output = read_step_output(&file);
         match ended {
             Err(BackendError::Refused(why)) if self.begun => Err(BackendError::Refused(format!("{why}: {output}"))),
             ended => ended.map(|()| ActReport { output }),
         }
     }
 
+    /// Queues the unit's start job, and waits up to `limit` for it to succeed.
     async fn run_job(&mut self, unit: &str, limit: Duration) -> Result<(), BackendError> {
         let manager = manager(&self.live.connection).await.map_err(refused)?;
         let job = manager.start_unit(unit, FAIL).await;
@@ -59,7 +61,7 @@ impl Execution<'_> {
         let job = job.map_err(refused)?;
         self.begun = true;
 
-        match self.done(job.to_string(), limit, || unit.to_owned()).await {
+        match self.wait_for_success(job.to_string(), limit, || unit.to_owned()).await {
             // A shutdown or the operator cancelled the job. The command may have done its work by then.
             Err(BackendError::Untouched(why)) => Err(BackendError::Nonsense(why)),
             result => result,
@@ -67,10 +69,10 @@ impl Execution<'_> {
     }
 
     /// Polls a unit whose job's result was missed, until it is down. Returns `None` at the deadline.
-    pub(super) async fn wait_until_down(&mut self, unit: &str, deadline: Instant) -> Option<Progress> {
+    pub(super) async fn wait_until_down(&mut self, unit: &str, deadline: Instant) -> Option<UnitProgress> {
         while !clock::is_past(deadline) {
-            match self.progress(unit).await {
-                None | Some(Progress::Running) => tokio::time::sleep(POLL).await,
+            match self.read_progress(unit).await {
+                None | Some(UnitProgress::Running) => tokio::time::sleep(POLL_INTERVAL).await,
                 ended => return ended,
             }
         }
@@ -78,31 +80,36 @@ impl Execution<'_> {
     }
 
     /// How far a unit's latest run has come, or `None` while systemd is unreachable.
-    async fn progress(&mut self, unit: &str) -> Option<Progress> {
+    async fn read_progress(&mut self, unit: &str) -> Option<UnitProgress> {
         self.reconnect();
         let manager = manager(&self.live.connection).await.ok()?;
         let (_, _, _, state, _, _, _, job, ..) = manager.list_units_by_names(&[unit]).await.ok()?.pop()?;
         Some(match (state.as_str(), job) {
-            ("inactive", 0) => Progress::Succeeded,
-            ("failed", 0) => Progress::Failed,
-            _ => Progress::Running,
+            ("inactive", 0) => UnitProgress::Succeeded,
+            ("failed", 0) => UnitProgress::Failed,
+            _ => UnitProgress::Running,
         })
     }
 }
 
-/// When a step ended, by the age of its output. A busy systemd reports the end seconds later. It is now, if the file's
-/// time is not within the step.
-pub(super) fn ended_at(output: &Path, began_at: Timestamp) -> Timestamp {
+/// Works out when a step ended from the age of its `output` file, because a busy systemd reports the end seconds late.
+/// Returns the current time if the file was not written during the step.
+pub(super) fn step_end_time(output: &Path, began_at: Timestamp) -> Timestamp {
     let now = clock::now();
-    let written = output.metadata().and_then(|file| file.modified()).ok();
-    let age = written.and_then(|written| clock::unix().checked_sub(written.duration_since(UNIX_EPOCH).ok()?));
+    let Some(age) = file_age(output) else { return now };
 
-    let took = age.and_then(|age| now.saturating_since(began_at).checked_sub(age));
+    let took = now.saturating_since(began_at).checked_sub(age);
     took.map_or(now, |took| began_at + took)
 }
 
+/// The time since the file was last written, or `None` if that time is unknown or in the future.
+fn file_age(path: &Path) -> Option<Duration> {
+    let written = path.metadata().ok()?.modified().ok()?;
+    clock::unix().checked_sub(written.duration_since(UNIX_EPOCH).ok()?)
+}
+
 /// Reads a step's saved output, which may be missing.
-pub(super) fn output(path: &Path) -> String {
+pub(super) fn read_step_output(path: &Path) -> String {
     let mut bytes = Vec::new();
     match files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX as u64 + 1).read_to_end(&mut bytes)) {
         Ok(_) => zeta_bft_host::text::cut(&String::from_utf8_lossy(&bytes), OUTPUT_MAX).to_owned(),

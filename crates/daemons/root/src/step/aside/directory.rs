@@ -1,10 +1,10 @@
 //! Repair steps that work on a directory: moving aside the empty key files in the `agent` directory of k3s, and copying
 //! a datastore.
 //!
-//! Every file is opened relative to an open directory and no link is followed, so a user who swaps a file during the step
-//! cannot redirect root elsewhere.
+//! Every file is opened relative to an open directory and no link is followed, so a user who swaps a file during the
+//! step cannot redirect root elsewhere.
 
-use super::{Place, READING, RungError, WRITING, aside, named};
+use super::{AsideTarget, CREATE_FLAGS, READ_FLAGS, RungError, aside_name, explain_open_error};
 use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -15,40 +15,48 @@ use std::path::Path;
 use zeta_bft_host::files::{is_blank, is_key_or_certificate};
 
 /// Limit on the entries in one directory, and on the files in one copy.
-const ENTRIES: usize = 100_000;
+const MAX_ENTRIES: usize = 100_000;
 /// Limit on directory nesting.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// Moves aside the empty keys, certificates and kubeconfigs in a directory and its direct subdirectories, and lists
 /// them. A file that has only zeros counts as empty.
 ///
 /// After an error, files already moved stay moved, and the message lists them.
-pub(super) fn move_empty(place: &Place) -> Result<String, RungError> {
+pub(super) fn move_empty_credentials(place: &AsideTarget) -> Result<String, RungError> {
     let mut moved = Vec::new();
-    let done = open(&place.directory, &place.name)
-        .and_then(|directory| move_empty_in(&directory, &place.real, true, &mut moved));
-    let said = moved.join(", ");
+    let done = open_directory(&place.directory, &place.name)
+        .and_then(|directory| move_empty_credentials_in(&directory, &place.real, true, &mut moved));
+    let moved_list = moved.join(", ");
     match done {
         Ok(()) if moved.is_empty() => {
             Ok(format!("no empty key, certificate or kubeconfig in {}", place.real.display()))
         }
-        Ok(()) => Ok(said),
-        Err(error) if moved.is_empty() => Err(place.failed(error)),
-        Err(error) => Err(place.failed(io::Error::new(error.kind(), format!("{error}; already moved: {said}")))),
+        Ok(()) => Ok(moved_list),
+        Err(error) if moved.is_empty() => Err(place.aside_error(error)),
+        Err(error) => {
+            Err(place.aside_error(io::Error::new(error.kind(), format!("{error}; already moved: {moved_list}"))))
+        }
     }
 }
 
-fn move_empty_in(directory: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec<String>) -> io::Result<()> {
-    for name in names(directory)? {
+fn move_empty_credentials_in(
+    directory: &OwnedFd,
+    path: &Path,
+    recurse: bool,
+    moved: &mut Vec<String>,
+) -> io::Result<()> {
+    for name in list_names(directory)? {
         let path = path.join(&name);
-        let Some(stat) = stat_of(directory, &name)? else { continue };
+        let Some(stat) = stat_entry(directory, &name)? else { continue };
         let kind = FileType::from_raw_mode(stat.st_mode);
-        let is_zeroed = || fs::openat(directory, &name, READING, Mode::empty()).is_ok_and(|file| is_blank(file.into()));
+        let is_zeroed =
+            || fs::openat(directory, &name, READ_FLAGS, Mode::empty()).is_ok_and(|file| is_blank(file.into()));
 
-        if deeper && kind.is_dir() {
-            move_empty_in(&open(directory, &name)?, &path, false, moved)?;
+        if recurse && kind.is_dir() {
+            move_empty_credentials_in(&open_directory(directory, &name)?, &path, false, moved)?;
         } else if kind.is_file() && is_key_or_certificate(Path::new(&name)) && (stat.st_size == 0 || is_zeroed()) {
-            let to = aside(&name);
+            let to = aside_name(&name);
             fs::renameat(directory, &name, directory, &to)?;
             moved.push(format!("{} -> {}", path.display(), path.with_file_name(to).display()));
         }
@@ -58,7 +66,7 @@ fn move_empty_in(directory: &OwnedFd, path: &Path, deeper: bool, moved: &mut Vec
 
 /// Totals for a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Content {
+struct TreeTotals {
     files: usize,
     bytes: u64,
     /// The number of symbolic links. They are not copied, although their targets may hold data.
@@ -73,21 +81,24 @@ struct Content {
 /// # Errors
 /// [`RungError::NoRoom`] if the parent directory's file system, which receives the copy, has less free space than twice
 /// the tree's size. After any error the partial copy is removed.
-pub(super) fn copy(place: &Place) -> Result<String, RungError> {
-    copy_with(place, free)
+pub(super) fn copy(place: &AsideTarget) -> Result<String, RungError> {
+    copy_if_space_allows(place, free_bytes)
 }
 
-fn free(directory: &OwnedFd) -> io::Result<u64> {
+fn free_bytes(directory: &OwnedFd) -> io::Result<u64> {
     let stats = fs::fstatvfs(directory)?;
     Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
 /// Opens the directory and measures its contents. Fails if a copy would use more than half of the free disk space.
-fn fits(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<(OwnedFd, Content), RungError> {
-    let failed = |error| place.failed(error);
-    let source = open(&place.directory, &place.name).map_err(failed)?;
-    let mut content = Content::default();
-    measure(&source, DEPTH, &mut content).map_err(failed)?;
+fn open_if_copy_fits(
+    place: &AsideTarget,
+    free: impl Fn(&OwnedFd) -> io::Result<u64>,
+) -> Result<(OwnedFd, TreeTotals), RungError> {
+    let failed = |error| place.aside_error(error);
+    let source = open_directory(&place.directory, &place.name).map_err(failed)?;
+    let mut content = TreeTotals::default();
+    measure_tree(&source, MAX_DEPTH, &mut content).map_err(failed)?;
     let bytes = content.bytes;
     let free = free(&place.directory).map_err(failed)?;
     if free / 2 < bytes {
@@ -96,36 +107,39 @@ fn fits(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<(Ow
     Ok((source, content))
 }
 
-fn copy_with(place: &Place, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<String, RungError> {
-    let (source, content) = fits(place, free)?;
-    let name = aside(&place.name);
+fn copy_if_space_allows(place: &AsideTarget, free: impl Fn(&OwnedFd) -> io::Result<u64>) -> Result<String, RungError> {
+    let (source, content) = open_if_copy_fits(place, free)?;
+
+    let name = aside_name(&place.name);
     let mut unfinished = name.clone();
     unfinished.push(".unfinished");
-    let copied = copy_below(&source, &place.directory, &unfinished, DEPTH)
+    let copied = copy_tree(&source, &place.directory, &unfinished, MAX_DEPTH)
         .and_then(|()| Ok(fs::renameat(&place.directory, &unfinished, &place.directory, &name)?));
     if let Err(error) = copied {
         // Remove the partial copy without following symbolic links. The path goes through the parent directory's open
         // descriptor, and `remove_dir_all` does not follow links below it.
-        let half = Path::new("/proc/self/fd").join(place.directory.as_raw_fd().to_string()).join(&unfinished);
-        let _ = std::fs::remove_dir_all(half);
-        return Err(place.failed(error));
+        let partial_copy = Path::new("/proc/self/fd").join(place.directory.as_raw_fd().to_string()).join(&unfinished);
+        let _ = std::fs::remove_dir_all(partial_copy);
+        return Err(place.aside_error(error));
     }
+
     let from = place.real.display();
     let to = place.real.with_file_name(name);
-    let Content { files, bytes, links, others } = content;
+    let TreeTotals { files, bytes, links, others } = content;
     let left_out = if others == 0 { String::new() } else { format!(", {others} special files skipped") };
-    let not_whole = match links {
+    let incomplete = match links {
         0 => String::new(),
         _ => format!(". INCOMPLETE: {links} symbolic links and their targets were skipped"),
     };
-    Ok(format!("{from} -> {} ({files} files, {bytes} bytes{left_out}){not_whole}", to.display()))
+    Ok(format!("{from} -> {} ({files} files, {bytes} bytes{left_out}){incomplete}", to.display()))
 }
 
-fn measure(directory: &OwnedFd, depth: usize, content: &mut Content) -> io::Result<()> {
-    for name in names(directory)? {
-        let Some(stat) = stat_of(directory, &name)? else { continue };
+/// Adds the files in `directory`, and in up to `depth` levels below it, to `content`.
+fn measure_tree(directory: &OwnedFd, depth: usize, content: &mut TreeTotals) -> io::Result<()> {
+    for name in list_names(directory)? {
+        let Some(stat) = stat_entry(directory, &name)? else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => measure(&open(directory, &name)?, deeper(depth)?, content)?,
+            FileType::Directory => measure_tree(&open_directory(directory, &name)?, descend(depth)?, content)?,
             FileType::RegularFile => {
                 content.files += 1;
                 content.bytes = content.bytes.saturating_add(u64::try_from(stat.st_size).unwrap_or_default());
@@ -133,21 +147,21 @@ fn measure(directory: &OwnedFd, depth: usize, content: &mut Content) -> io::Resu
             FileType::Symlink => content.links += 1,
             _ => content.others += 1,
         }
-        if content.files + content.links + content.others > ENTRIES {
-            return Err(too_many());
+        if content.files + content.links + content.others > MAX_ENTRIES {
+            return Err(too_many_files_error());
         }
     }
     Ok(())
 }
 
 /// Copies the content of `source` to the new directory `name` in `parent`.
-fn copy_below(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, depth: usize) -> io::Result<()> {
+fn copy_tree(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, depth: usize) -> io::Result<()> {
     fs::mkdirat(parent, name, Mode::RWXU)?;
-    let target = open(parent, name)?;
-    for name in names(source)? {
-        let Some(stat) = stat_of(source, &name)? else { continue };
+    let target = open_directory(parent, name)?;
+    for name in list_names(source)? {
+        let Some(stat) = stat_entry(source, &name)? else { continue };
         match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => copy_below(&open(source, &name)?, &target, &name, deeper(depth)?)?,
+            FileType::Directory => copy_tree(&open_directory(source, &name)?, &target, &name, descend(depth)?)?,
             FileType::RegularFile => copy_file(source, &target, &name)?,
             _ => {}
         }
@@ -155,29 +169,31 @@ fn copy_below(source: &OwnedFd, parent: &OwnedFd, name: &OsStr, depth: usize) ->
     Ok(fs::fsync(&target)?)
 }
 
+/// Copies the file `name` from the directory `source` to the directory `target`. Skips it if it is gone, or is no
+/// longer a regular file.
 fn copy_file(source: &OwnedFd, target: &OwnedFd, name: &OsStr) -> io::Result<()> {
-    let from = match fs::openat(source, name, READING, Mode::empty()) {
+    let from = match fs::openat(source, name, READ_FLAGS, Mode::empty()) {
         Ok(file) => File::from(file),
         Err(rustix::io::Errno::NOENT) => return Ok(()),
-        Err(error) => return Err(named(error)),
+        Err(error) => return Err(explain_open_error(error)),
     };
     let meta = from.metadata()?;
     if !meta.is_file() {
         return Ok(());
     }
-    let mut to = File::from(fs::openat(target, name, WRITING, Mode::RUSR | Mode::WUSR)?);
+    let mut to = File::from(fs::openat(target, name, CREATE_FLAGS, Mode::RUSR | Mode::WUSR)?);
     // Copy only the size that the file had when opened, so that a growing file cannot make the copy endless.
     io::copy(&mut from.take(meta.len()), &mut to)?;
     to.sync_all()
 }
 
-fn open(directory: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
-    let opening = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    fs::openat(directory, name, opening, Mode::empty()).map_err(named)
+fn open_directory(directory: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    fs::openat(directory, name, flags, Mode::empty()).map_err(explain_open_error)
 }
 
-/// `None` if the file was deleted after the directory was listed.
-fn stat_of(directory: &OwnedFd, name: &OsStr) -> io::Result<Option<fs::Stat>> {
+/// Reads a file's status without following a link. Returns `None` if it was deleted after the directory was listed.
+fn stat_entry(directory: &OwnedFd, name: &OsStr) -> io::Result<Option<fs::Stat>> {
     match fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
         Err(rustix::io::Errno::NOENT) => Ok(None),
         stat => Ok(Some(stat?)),
@@ -185,7 +201,7 @@ fn stat_of(directory: &OwnedFd, name: &OsStr) -> io::Result<Option<fs::Stat>> {
 }
 
 /// The sorted names in a directory.
-fn names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
+fn list_names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
@@ -193,20 +209,21 @@ fn names(directory: &OwnedFd) -> io::Result<Vec<OsString>> {
         if name != "." && name != ".." {
             names.push(name.to_owned());
         }
-        if names.len() > ENTRIES {
-            return Err(too_many());
+        if names.len() > MAX_ENTRIES {
+            return Err(too_many_files_error());
         }
     }
     names.sort();
     Ok(names)
 }
 
-fn deeper(depth: usize) -> io::Result<usize> {
-    depth.checked_sub(1).ok_or_else(|| io::Error::other(format!("directories are nested more than {DEPTH} deep")))
+/// The nesting that is still allowed one level further down. Fails if `depth` is used up.
+fn descend(depth: usize) -> io::Result<usize> {
+    depth.checked_sub(1).ok_or_else(|| io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")))
 }
 
-fn too_many() -> io::Error {
-    io::Error::other(format!("it contains more than {ENTRIES} files"))
+fn too_many_files_error() -> io::Error {
+    io::Error::other(format!("it contains more than {MAX_ENTRIES} files"))
 }
 
 #[cfg(test)]
@@ -239,8 +256,8 @@ mod tests {
             std::fs::write(path, text).unwrap();
         }
 
-        fn place(&self) -> Place {
-            Place::open(&[self.directory.parent().unwrap().into()], &self.directory).unwrap()
+        fn place(&self) -> AsideTarget {
+            AsideTarget::open(&[self.directory.parent().unwrap().into()], &self.directory).unwrap()
         }
 
         /// Every file below `directory`, with its content.
@@ -284,7 +301,7 @@ mod tests {
         }
         std::fs::create_dir(bench.directory.join("folder.key")).unwrap();
         symlink(&bench.outside, bench.directory.join("link.key")).unwrap();
-        let said = move_empty(&bench.place()).unwrap();
+        let said = move_empty_credentials(&bench.place()).unwrap();
         assert_eq!(said.matches(" -> ").count(), 4, "{said}");
         assert!(said.contains("/folder/etc/deeper.key -> "), "{said}");
         let (moved, kept): (Vec<_>, Vec<_>) =
@@ -302,7 +319,7 @@ mod tests {
         bench.write("zeroed.db", &zeros);
         bench.write("partly.key", &format!("{zeros}k"));
 
-        let said = move_empty(&bench.place()).unwrap();
+        let said = move_empty_credentials(&bench.place()).unwrap();
         assert!(said.matches(" -> ").count() == 1 && said.contains("/zeroed.key -> "), "{said}");
     }
 
@@ -311,13 +328,15 @@ mod tests {
         let bench = Bench::new();
         bench.write("full.key", "k");
         bench.write("full.crt", "c");
-        let said = move_empty(&bench.place()).unwrap();
+        let said = move_empty_credentials(&bench.place()).unwrap();
         assert!(said.starts_with("no empty key, certificate or kubeconfig in "), "{said}");
         assert_eq!(Bench::all(&bench.directory).len(), 2);
         // Add an empty key and run the step twice. The second run must not move the renamed file again.
         bench.write("client.key", "");
-        assert!(move_empty(&bench.place()).unwrap().contains("client.key -> "));
-        assert!(move_empty(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in "));
+        assert!(move_empty_credentials(&bench.place()).unwrap().contains("client.key -> "));
+        assert!(
+            move_empty_credentials(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in ")
+        );
     }
 
     #[test]
@@ -327,11 +346,13 @@ mod tests {
         std::fs::create_dir(&elsewhere).unwrap();
         std::fs::write(elsewhere.join("theirs.key"), "").unwrap();
         symlink(&elsewhere, bench.directory.join("inside")).unwrap();
-        assert!(move_empty(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in "));
+        assert!(
+            move_empty_credentials(&bench.place()).unwrap().starts_with("no empty key, certificate or kubeconfig in ")
+        );
         let link = bench.directory.parent().unwrap().join("link");
         symlink(&elsewhere, &link).unwrap();
-        let place = Place::open(&[bench.directory.parent().unwrap().into()], &link).unwrap();
-        for refused in [move_empty(&place), copy(&place)] {
+        let place = AsideTarget::open(&[bench.directory.parent().unwrap().into()], &link).unwrap();
+        for refused in [move_empty_credentials(&place), copy(&place)] {
             assert!(refused.unwrap_err().to_string().contains("link"), "the directory itself is a link");
         }
         assert_eq!(Bench::all(&elsewhere), [("theirs.key".to_owned(), String::new())]);
@@ -372,11 +393,11 @@ mod tests {
         let bench = Bench::new();
         bench.write("a", "12345");
         bench.write("b/c", "12345");
-        let refused = copy_with(&bench.place(), |_| Ok(19)).unwrap_err();
+        let refused = copy_if_space_allows(&bench.place(), |_| Ok(19)).unwrap_err();
         assert!(matches!(refused, RungError::NoRoom { bytes: 10, free: 19, .. }), "{refused}");
         assert!(refused.to_string().contains("Free up"), "{refused}");
         assert!(bench.copies().is_empty());
-        copy_with(&bench.place(), |_| Ok(20)).unwrap();
+        copy_if_space_allows(&bench.place(), |_| Ok(20)).unwrap();
         assert_eq!(bench.copies().len(), 1);
     }
 
@@ -385,13 +406,13 @@ mod tests {
         let bench = Bench::new();
         bench.write("a", "12345");
         let beside = bench.directory.parent().unwrap().metadata().unwrap().ino();
-        copy_with(&bench.place(), |asked| {
+        copy_if_space_allows(&bench.place(), |asked| {
             assert_eq!(fs::fstat(asked)?.st_ino, beside);
             Ok(u64::MAX)
         })
         .unwrap();
         // Check that the real free-space query (`fstatvfs`) works on an `O_PATH` descriptor.
-        assert!(free(&bench.place().directory).unwrap() > 0);
+        assert!(free_bytes(&bench.place().directory).unwrap() > 0);
     }
 
     #[test]
@@ -399,10 +420,10 @@ mod tests {
         let bench = Bench::new();
         bench.write("a-good-one", "x");
         bench.write("deep/x", "x");
-        let deep = (0..DEPTH).fold(PathBuf::from("deep"), |path, _| path.join("d"));
+        let deep = (0..MAX_DEPTH).fold(PathBuf::from("deep"), |path, _| path.join("d"));
         let place = bench.place();
         // Add too many directory levels after the tree was measured, so that the copy fails midway.
-        let refused = copy_with(&place, |_| {
+        let refused = copy_if_space_allows(&place, |_| {
             std::fs::create_dir_all(bench.directory.join(&deep))?;
             Ok(u64::MAX)
         });
