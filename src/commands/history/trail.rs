@@ -11,7 +11,7 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_journal::StoredRecord;
 use zeta_bft_journal::archive::{Archive, RETENTION, Segment};
-use zeta_bft_journal::reader::Reader;
+use zeta_bft_journal::reader::RecordReader;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::receipts::history_entry;
 
@@ -52,7 +52,7 @@ pub(crate) struct HistoryReader {
     synced: u64,
     segments: VecDeque<Segment>,
     /// The file being read, and its archive segment (`None` for the live journal).
-    current: Option<(Reader<File>, Option<Segment>)>,
+    current: Option<(RecordReader<File>, Option<Segment>)>,
     ready: VecDeque<HistoryEvent>,
     /// Every record up to this sequence number was read or reported as missing.
     covered: u64,
@@ -66,16 +66,16 @@ pub(crate) struct HistoryReader {
 impl HistoryReader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let journal = files::open_plain(path)?;
-        let synced = Reader::new(&journal).flatten().last().map_or(0, |record| record.seq);
+        let synced = RecordReader::new(&journal).flatten().last().map_or(0, |record| record.seq);
         match journal.sync_data() {
             // Ignore this error: read-only media have nothing to sync.
             Err(error) if matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::InvalidInput) => {}
             result => result?,
         }
 
-        let archive = Archive::of(path);
+        let archive = Archive::for_journal(path);
         let mut ready = VecDeque::new();
-        let segments = archive.before(&journal).unwrap_or_else(|error| {
+        let segments = archive.segments_before(&journal).unwrap_or_else(|error| {
             ready.push_back(HistoryEvent::Unreadable { path: archive.dir, why: error.to_string() });
             Vec::new()
         });
@@ -130,10 +130,10 @@ impl HistoryReader {
     fn open_next(&mut self) -> Option<()> {
         match self.segments.pop_front() {
             Some(segment) => match files::open_plain(&segment.path) {
-                Ok(file) => self.current = Some((Reader::new(file), Some(segment))),
+                Ok(file) => self.current = Some((RecordReader::new(file), Some(segment))),
                 Err(error) => self.report_unreadable(Some(&segment), error.to_string()),
             },
-            None => self.current = Some((Reader::new(self.journal.take()?), None)),
+            None => self.current = Some((RecordReader::new(self.journal.take()?), None)),
         }
         Some(())
     }

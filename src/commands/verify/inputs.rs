@@ -81,11 +81,11 @@ impl InputFiles {
     /// Adds the live journal at `path` and its archived files, and checks that they form one chain.
     fn add_with_archive(&mut self, checker: &mut StatementChecker<'_>, path: &Path) -> io::Result<()> {
         let live = files::open_plain(path)?;
-        let archive = Archive::of(path);
+        let archive = Archive::for_journal(path);
 
         let mut chain = Vec::new();
         let dir = archive.dir.display();
-        let segments = match archive.before(&live) {
+        let segments = match archive.segments_before(&live) {
             Ok(segments) => segments,
             Err(error) => {
                 checker.report_fault(&dir, format!("cannot read: {error}"));

@@ -12,14 +12,14 @@ use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_journal::StoredRecord;
 use zeta_bft_journal::archive::Segment;
-use zeta_bft_journal::reader::Reader;
+use zeta_bft_journal::reader::RecordReader;
 
 pub(super) trait ReadSeek: Read + Seek {}
 impl<T: Read + Seek> ReadSeek for T {}
 
 pub(super) struct JournalFile {
     pub(super) name: String,
-    reader: Reader<Box<dyn ReadSeek>>,
+    reader: RecordReader<Box<dyn ReadSeek>>,
     /// The record just before this file's first record; `None` if the file has no records.
     pub(super) follows: Option<JournalHead>,
     pub(super) head: JournalHead,
@@ -36,7 +36,7 @@ pub(super) struct JournalFile {
 impl JournalFile {
     /// Scans the file once for its range of records and its rosters. Errors are reported later by [`Self::verify`].
     pub(super) fn new(name: String, source: Box<dyn ReadSeek>, segment: Option<Segment>) -> Self {
-        let mut reader = Reader::new(source);
+        let mut reader = RecordReader::new(source);
         let mut follows = None;
         let mut rosters = BTreeMap::new();
         for stored in reader.by_ref().flatten() {

@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKin
 use zeta_bft_core::protocol::types::{Digest, PublicKey, SubjectName};
 use zeta_bft_core::protocol::warden::{Attempt, Recovered};
 use zeta_bft_core::wire::Proto;
-use zeta_bft_journal::{Damage, Disk, Journal, Salt, Scan, recover, scan};
+use zeta_bft_journal::{Disk, Journal, JournalDamage, Salt, Scan, recover, scan};
 
 #[derive(Default)]
 struct DiskFile {
@@ -183,7 +183,7 @@ impl VirtualJournal {
     pub fn open(&mut self, warden: &PublicKey, codec: &Scheme) -> Option<Recovered> {
         let opened = Journal::open_on(self.disk.clone()).ok()?;
         let key = VerifyingKey::new(*warden).expect("the plan's warden has a usable key");
-        let damage: Option<Damage> = opened.damage;
+        let damage: Option<JournalDamage> = opened.damage;
         self.journal = opened.journal;
         Some(recover(&opened.records, damage.as_ref(), &key, codec))
     }

@@ -31,7 +31,7 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths, tracked_persona};
 use zeta_bft_host::users::{Account, Users, WARDEN};
-use zeta_bft_journal::{Damage, Journal, JournalError, Salt};
+use zeta_bft_journal::{Journal, JournalDamage, JournalError, Salt};
 use zeta_bft_net::keys::{self, KeyFileError};
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub enum SetupError {
     #[error("the journal {} has {records} records from an earlier setup, but its roster is missing", path.display())]
     EarlierJournal { path: PathBuf, records: usize },
     #[error("the journal {} is damaged {damage}; it may hold records from an earlier setup", path.display())]
-    DamagedJournal { path: PathBuf, damage: Damage },
+    DamagedJournal { path: PathBuf, damage: JournalDamage },
     #[error("user `{name}` does not exist")]
     NoUser { name: &'static str },
     #[error("cannot create {}", path.display())]

@@ -164,7 +164,7 @@ pub async fn run<B: Backend>(
         health.not_ready(damage.clone());
     }
     let returns = mpsc::unbounded_channel();
-    let journal_file = open.journal.as_ref().and_then(zeta_bft_journal::open_file);
+    let journal_file = open.journal.as_ref().and_then(zeta_bft_journal::duplicate_file);
     let journal = open.journal.map(|journal| start_journal(journal, paths, returns.0.clone())).transpose()?;
 
     let is_executor_failing = watch::Sender::new(false);

@@ -99,7 +99,7 @@ impl OpenJournal {
         // Compaction signs with the warden's current key, so skip it if the journal's last roster still lists another
         // key. After a key change, startup may yet fail, and the journal must then remain valid for the previous key.
         let is_key_known = roster.as_ref().is_some_and(|roster| roster.statement().warden == key.public());
-        let archive = Archive::of(path);
+        let archive = Archive::for_journal(path);
         if is_key_known && journal.size() > compact_above {
             rotate(&mut journal, &archive, &opened.records, key)?;
             recovered.head = journal.head();

@@ -5,7 +5,7 @@
 //! * A segment is named after its last record, and the file that replaces it starts with a reference to that record.
 //!   Readers follow these references backwards, so a link left by an interrupted compaction is not read twice.
 
-use super::reader::Reader;
+use super::reader::RecordReader;
 use data_encoding::HEXLOWER;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -26,16 +26,21 @@ pub struct Segment {
 }
 
 impl Segment {
+    /// Reads a segment's last record number from its path. Returns `None` if the file is not named like a segment.
     fn parse(path: PathBuf) -> Option<Self> {
         let (last, hash) = path.file_name()?.to_str()?.strip_suffix(".journal")?.split_once('-')?;
-        let well_formed = last.len() == 20 && HEXLOWER.decode(hash.as_bytes()).is_ok_and(|hash| hash.len() == 8);
-        let last = last.parse().ok().filter(|_| well_formed)?;
+        let is_well_formed = last.len() == 20 && HEXLOWER.decode(hash.as_bytes()).is_ok_and(|hash| hash.len() == 8);
+        if !is_well_formed {
+            return None;
+        }
+
+        let last = last.parse().ok()?;
         Some(Self { last, path })
     }
 
     /// Whether `head` is this segment's last record, according to the segment's file name.
     pub fn ends_at(&self, head: JournalHead) -> bool {
-        self.path.ends_with(file_name(head))
+        self.path.ends_with(segment_file_name(head))
     }
 }
 
@@ -46,17 +51,17 @@ pub struct Archive {
 }
 
 impl Archive {
-    pub fn of(journal: &Path) -> Self {
+    pub fn for_journal(journal: &Path) -> Self {
         Self { journal: journal.to_owned(), dir: journal.with_file_name("archive") }
     }
 
     /// Hard-links the journal into the archive directory and makes the link durable. The caller must already have
     /// synced the journal, and `head` must be its last record.
-    pub fn link(&self, head: JournalHead) -> io::Result<()> {
+    pub fn link_journal(&self, head: JournalHead) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         files::sync_parent(&self.dir)?;
         self.remove_unfinished()?;
-        let path = self.dir.join(file_name(head));
+        let path = self.dir.join(segment_file_name(head));
         // A segment with this name may already exist, for example from a backup. It holds the same records, so
         // replacing it loses nothing.
         files::remove(&path)?;
@@ -81,22 +86,24 @@ impl Archive {
     /// Deletes the oldest segment, if any, and returns its path.
     pub(crate) fn delete_oldest(&self) -> io::Result<Option<PathBuf>> {
         self.remove_unfinished()?;
-        let oldest = self.deletion_order()?.into_iter().next();
-        oldest.map(|segment| files::remove(&segment.path).map(|()| segment.path)).transpose()
+        let Some(oldest) = self.deletion_order()?.into_iter().next() else { return Ok(None) };
+
+        files::remove(&oldest.path)?;
+        Ok(Some(oldest.path))
     }
 
     /// Lists the archived files that precede the open journal, oldest first. If one is missing or unreadable, the older
     /// ones are still listed.
-    pub fn before(&self, journal: &File) -> io::Result<Vec<Segment>> {
-        let mut candidates = self.segments()?;
+    pub fn segments_before(&self, journal: &File) -> io::Result<Vec<Segment>> {
+        let mut candidates = self.list_segments()?;
         let mut chain = Vec::new();
-        let mut wanted = predecessor(journal);
+        let mut wanted = read_predecessor(journal);
         loop {
             if let Some(head) = wanted {
                 candidates.retain(|segment| segment.last < head.seq || segment.ends_at(head));
             }
             let Some(segment) = candidates.pop() else { break };
-            wanted = files::open_plain(&segment.path).ok().as_ref().and_then(predecessor);
+            wanted = files::open_plain(&segment.path).ok().as_ref().and_then(read_predecessor);
             chain.push(segment);
         }
         chain.reverse();
@@ -107,7 +114,7 @@ impl Archive {
     fn remove_unfinished(&self) -> io::Result<()> {
         let identity = |path: &Path| fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()));
         let live = identity(&self.journal)?;
-        for segment in self.segments()? {
+        for segment in self.list_segments()? {
             if identity(&segment.path)? == live {
                 files::remove(&segment.path)?;
             }
@@ -118,13 +125,13 @@ impl Archive {
     /// The archived files in deletion order. Files that do not belong to this journal's history come first. The other
     /// files follow from oldest to newest.
     fn deletion_order(&self) -> io::Result<Vec<Segment>> {
-        let chain = self.before(&files::open_plain(&self.journal)?)?;
-        let mut segments = self.segments()?;
+        let chain = self.segments_before(&files::open_plain(&self.journal)?)?;
+        let mut segments = self.list_segments()?;
         segments.sort_by_key(|segment| chain.contains(segment));
         Ok(segments)
     }
 
-    fn segments(&self) -> io::Result<Vec<Segment>> {
+    fn list_segments(&self) -> io::Result<Vec<Segment>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
@@ -138,18 +145,21 @@ impl Archive {
     }
 }
 
-fn file_name(head: JournalHead) -> String {
+fn segment_file_name(head: JournalHead) -> String {
     format!("{:020}-{}.journal", head.seq, HEXLOWER.encode(&head.hash.0[..8]))
 }
 
 /// The position and hash of the record just before this file's first record. Returns position 0 if the journal was
 /// never compacted, and `None` if the file is unreadable.
-fn predecessor(file: &File) -> Option<JournalHead> {
-    let Some(first) = Reader::new(file).next() else { return file_is_new(file).then(JournalHead::default) };
-    first.ok().map(|first| JournalHead { seq: first.seq.saturating_sub(1), hash: first.previous })
+fn read_predecessor(file: &File) -> Option<JournalHead> {
+    match RecordReader::new(file).next() {
+        Some(Ok(first)) => Some(JournalHead { seq: first.seq.saturating_sub(1), hash: first.previous }),
+        None if is_new_journal(file) => Some(JournalHead::default()),
+        Some(Err(_)) | None => None,
+    }
 }
 
 /// Whether a file without records is a new journal. A new journal has preallocated space; a truncated file does not.
-fn file_is_new(file: &File) -> bool {
+fn is_new_journal(file: &File) -> bool {
     file.metadata().is_ok_and(|file| file.len() >= super::RESERVE)
 }

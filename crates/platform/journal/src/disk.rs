@@ -47,7 +47,7 @@ impl FileDisk {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         let file =
-            files::open_plain_for(&mut options, &path.with_added_extension("lock")).map_err(super::io("lock"))?;
+            files::open_plain_for(&mut options, &path.with_added_extension("lock")).map_err(super::io_error("lock"))?;
         match Lock::try_take(file) {
             Ok(lock) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(JournalError::InUse { path: path.to_owned() }),
@@ -55,22 +55,22 @@ impl FileDisk {
         }
     }
 
-    pub(super) fn duplicate(&self) -> Option<File> {
+    pub(super) fn duplicate_descriptor(&self) -> Option<File> {
         self.file.as_ref()?.try_clone().ok()
     }
 
     pub(super) fn exists(&self) -> Result<bool, JournalError> {
-        self.path.try_exists().map_err(super::io("look for"))
+        self.path.try_exists().map_err(super::io_error("look for"))
     }
 
     /// Tests for free space by creating and removing a file of `len` bytes.
-    pub(super) fn try_temp_file(&mut self, len: u64) -> io::Result<()> {
+    pub(super) fn probe_free_space(&mut self, len: u64) -> io::Result<()> {
         self.write_beside(&[], len)?;
         self.temp_file = None;
         std::fs::remove_file(self.path.with_added_extension("new"))
     }
 
-    fn file(&mut self) -> io::Result<&mut File> {
+    fn open_if_needed(&mut self) -> io::Result<&mut File> {
         if self.file.is_none() {
             self.file = Some(files::open_plain_for(OpenOptions::new().read(true).write(true), &self.path)?);
         }
@@ -80,7 +80,7 @@ impl FileDisk {
 
 impl Disk for FileDisk {
     fn read(&mut self) -> io::Result<Vec<u8>> {
-        let file = self.file()?;
+        let file = self.open_if_needed()?;
         let mut bytes = Vec::new();
         file.rewind()?;
         file.read_to_end(&mut bytes)?;
@@ -95,22 +95,22 @@ impl Disk for FileDisk {
     }
 
     fn write_at(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file()?.write_all_at(bytes, at)
+        self.open_if_needed()?.write_all_at(bytes, at)
     }
 
     fn extend(&mut self, len: u64) -> io::Result<()> {
-        extend(self.file()?, len)
+        grow_with_zeros(self.open_if_needed()?, len)
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.file()?.sync_data()
+        self.open_if_needed()?.sync_data()
     }
 
     fn write_beside(&mut self, bytes: &[u8], len: u64) -> io::Result<()> {
         let path = self.path.with_added_extension("new");
         let file = files::make_anew(&path, 0o600)?;
         disable_copy_on_write(&file);
-        let written = file.write_all_at(bytes, 0).and_then(|()| extend(&file, len));
+        let written = file.write_all_at(bytes, 0).and_then(|()| grow_with_zeros(&file, len));
         if let Err(error) = written {
             // Free the space that the partial file took.
             let _ = std::fs::remove_file(&path);
@@ -137,7 +137,7 @@ impl Disk for FileDisk {
 
 /// Grows the file to `len` bytes by allocating blocks and writing zeros to them. Appending a record then only
 /// overwrites existing blocks and needs no metadata update, so syncs are fast and cannot fail for lack of space.
-fn extend(file: &File, len: u64) -> io::Result<()> {
+fn grow_with_zeros(file: &File, len: u64) -> io::Result<()> {
     let mut at = file.metadata()?.len();
     if at >= len {
         return Ok(());

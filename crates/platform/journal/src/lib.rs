@@ -22,9 +22,10 @@
 //!   that was once synced is damage, and the journal opens read-only. An invalid record that may never have been synced
 //!   is a torn write. The torn record and all later ones are erased, since no action depended on them.
 //!
-//! The warden archives and compacts the journal at a start with over 16 MiB of records, or after it has written 64 MiB.
-//! An archived file is named after its last record's number and hash. Once the reserve is used up on a full disk, the
-//! oldest one is deleted. If the archive cannot be written, the journal is still compacted beyond 128 MiB.
+//! The warden archives and compacts the journal when it starts with over 16 MiB of records, and restarts to do so after
+//! it has written 64 MiB. An archived file is named after its last record's number and hash. Once the reserve is used
+//! up on a full disk, the oldest archived file is deleted. If the archive cannot be written, a journal of over 128 MiB
+//! is compacted anyway.
 
 pub mod archive;
 mod disk;
@@ -36,10 +37,10 @@ mod salt;
 
 pub use disk::{Disk, FileDisk};
 pub use layout::{MAGIC, Scan, scan};
-pub use recovery::{compact, compaction_set, last_roster, recover, stored_retries};
+pub use recovery::{compact, last_roster, records_to_keep, recover, stored_retries};
 pub use salt::Salt;
 
-use layout::{FILE_HEADER, Kind, LARGEST_RECORD, file_header, record_bytes};
+use layout::{FILE_HEADER_LEN, LARGEST_RECORD, RecordOrigin, encode_file_header, encode_record};
 use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::record::chain_hash;
@@ -54,7 +55,7 @@ pub const MAX_FILE: u64 = 256 * 1024 * 1024;
 /// all the records of about 200 repairs.
 pub const RESERVE: u64 = 1024 * 1024;
 /// Extra bytes allocated whenever the file grows, so that it need not grow for every record.
-const CHUNK: u64 = 256 * 1024;
+const GROWTH_CHUNK: u64 = 256 * 1024;
 
 /// Why a journal operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +72,7 @@ pub enum JournalError {
     #[error("the journal is too large: {len} bytes, limit {MAX_FILE}")]
     TooLarge { len: u64 },
     #[error("cannot write to the journal: it is damaged {0}")]
-    Damaged(Damage),
+    Damaged(JournalDamage),
     #[error("cannot write to the journal after an earlier failure ({why})")]
     Poisoned { why: String },
     #[error("record {seq} does not follow record {head}")]
@@ -99,7 +100,7 @@ impl JournalError {
     /// Whether the error is caused by a full disk. If so, a restarted warden can continue once space is freed.
     pub fn is_for_room(&self) -> bool {
         match self {
-            Self::Io { source, .. } => is_full(source),
+            Self::Io { source, .. } => is_disk_full(source),
             error => matches!(error, Self::NoSpace),
         }
     }
@@ -108,7 +109,7 @@ impl JournalError {
 /// Where and how a journal is damaged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {at}: {why}")]
-pub struct Damage {
+pub struct JournalDamage {
     /// Offset in the file.
     pub at: u64,
     /// A description for the operator.
@@ -134,7 +135,7 @@ pub struct StoredRecord {
 
 /// An opened journal and its contents.
 #[derive(Debug)]
-pub struct Opened<D = FileDisk> {
+pub struct OpenedJournal<D = FileDisk> {
     /// The open journal. It refuses writes if `damage` is set.
     pub journal: Journal<D>,
     /// All valid records, in order.
@@ -142,7 +143,7 @@ pub struct Opened<D = FileDisk> {
     /// How many bytes of a torn write were erased.
     pub erased: u64,
     /// Why the journal is read-only, if it is.
-    pub damage: Option<Damage>,
+    pub damage: Option<JournalDamage>,
 }
 
 #[derive(Debug)]
@@ -158,13 +159,13 @@ pub struct Journal<D = FileDisk> {
     durable: u64,
     /// The last attempt to preallocate failed because the disk is full.
     low_on_space: bool,
-    damage: Option<Damage>,
+    damage: Option<JournalDamage>,
     poison: Option<String>,
 }
 
 /// A second descriptor of the file to which `journal` appends. It does not hold the journal's lock.
-pub fn open_file(journal: &Journal) -> Option<std::fs::File> {
-    journal.disk.duplicate()
+pub fn duplicate_file(journal: &Journal) -> Option<std::fs::File> {
+    journal.disk.duplicate_descriptor()
 }
 
 impl Journal<FileDisk> {
@@ -183,12 +184,12 @@ impl Journal<FileDisk> {
         // The space needed includes the journal's current size. Opening the journal rewrites it, which takes new blocks
         // on a copy-on-write file system.
         let len = std::fs::metadata(path).map_or(0, |file| file.len());
-        FileDisk::lock(path).is_ok_and(|mut disk| disk.try_temp_file(len + RESERVE + CHUNK).is_ok())
+        FileDisk::lock(path).is_ok_and(|mut disk| disk.probe_free_space(len + RESERVE + GROWTH_CHUNK).is_ok())
     }
 
-    /// Locks and opens the journal. Damage is not an error: the valid records are returned, with [`Opened::damage`]
-    /// set.
-    pub fn open(path: &Path) -> Result<Opened, JournalError> {
+    /// Locks and opens the journal. Damage is not an error: the valid records are returned, with
+    /// [`OpenedJournal::damage`] set.
+    pub fn open(path: &Path) -> Result<OpenedJournal, JournalError> {
         let disk = FileDisk::lock(path)?;
         if !disk.exists()? {
             return Err(JournalError::Missing { path: path.to_owned() });
@@ -200,23 +201,23 @@ impl Journal<FileDisk> {
 impl<D: Disk> Journal<D> {
     /// As [`Journal::create`], on any disk.
     pub fn create_on(mut disk: D, salt: Salt) -> Result<Self, JournalError> {
-        let header = file_header(&salt);
-        let len = header.len() as u64 + RESERVE + CHUNK;
-        disk.write_beside(&header, len).map_err(io("write a copy of"))?;
+        let header = encode_file_header(&salt);
+        let len = header.len() as u64 + RESERVE + GROWTH_CHUNK;
+        disk.write_beside(&header, len).map_err(io_error("write a copy of"))?;
         commit_temp_file(&mut disk).map_err(|(doing, source)| JournalError::Io { doing, source })?;
         let head = JournalHead::default();
-        let end = FILE_HEADER as u64;
+        let end = FILE_HEADER_LEN as u64;
         Ok(Self { disk, salt, head, end, len, durable: 0, low_on_space: false, damage: None, poison: None })
     }
 
     /// Like [`Journal::open`], but for any implementation of [`Disk`].
-    pub fn open_on(mut disk: D) -> Result<Opened<D>, JournalError> {
-        let len = disk.size().map_err(io("measure"))?;
+    pub fn open_on(mut disk: D) -> Result<OpenedJournal<D>, JournalError> {
+        let len = disk.size().map_err(io_error("measure"))?;
         if len > MAX_FILE {
             return Err(JournalError::TooLarge { len });
         }
 
-        let bytes = disk.read().map_err(io("read"))?;
+        let bytes = disk.read().map_err(io_error("read"))?;
         let scan = scan(&bytes);
         let head = scan.head();
         let damage = scan.damage.clone();
@@ -225,7 +226,7 @@ impl<D: Disk> Journal<D> {
         if damage.is_none() {
             let end = usize::try_from(scan.end).unwrap_or(bytes.len()).min(bytes.len());
             if erased > 0 {
-                disk.write_at(scan.end, &vec![0; erased as usize]).map_err(io("mend"))?;
+                disk.write_at(scan.end, &vec![0; erased as usize]).map_err(io_error("mend"))?;
             }
 
             // Rewrite and sync the valid records. If an earlier sync failed, they may exist only in the page cache,
@@ -234,8 +235,8 @@ impl<D: Disk> Journal<D> {
             let rewrite_len = end.saturating_add(LARGEST_RECORD as usize).min(bytes.len());
             let mut valid = bytes;
             valid[end..rewrite_len].fill(0);
-            disk.write_at(0, &valid[..rewrite_len]).map_err(io("rewrite"))?;
-            disk.sync().map_err(io("sync"))?;
+            disk.write_at(0, &valid[..rewrite_len]).map_err(io_error("rewrite"))?;
+            disk.sync().map_err(io_error("sync"))?;
         }
 
         // A file without a salt is damaged and read-only, so the all-zero placeholder is never used for a write.
@@ -243,7 +244,7 @@ impl<D: Disk> Journal<D> {
         let mut journal =
             Self { disk, salt, head, end: scan.end, len, durable: head.seq, low_on_space: false, damage, poison: None };
         journal.preallocate(0)?;
-        Ok(Opened { damage: journal.damage.clone(), journal, records: scan.records, erased })
+        Ok(OpenedJournal { damage: journal.damage.clone(), journal, records: scan.records, erased })
     }
 
     /// The sequence number and hash of the last appended record, which may not be synced yet.
@@ -282,11 +283,13 @@ impl<D: Disk> Journal<D> {
         if encoded.len() > MAX_PAYLOAD {
             return Err(JournalError::RecordTooLarge { len: encoded.len() });
         }
-        let bytes = record_bytes(&self.salt, Kind::Appended, seq, self.durable, &previous, encoded);
+
+        let bytes = encode_record(&self.salt, RecordOrigin::Appended, seq, self.durable, &previous, encoded);
         self.preallocate(bytes.len() as u64)?;
         if let Err(source) = self.disk.write_at(self.end, &bytes) {
             return Err(self.poison("write", source));
         }
+
         self.end += bytes.len() as u64;
         self.len = self.len.max(self.end);
         self.head = JournalHead { seq, hash: chain_hash(&previous, seq, encoded) };
@@ -321,9 +324,9 @@ impl<D: Disk> Journal<D> {
         self.sync()?;
 
         let mut head = self.head;
-        let mut bytes = file_header(&salt);
-        let records =
-            std::iter::once((Kind::Appended, head_record)).chain(carried.iter().map(|c| (Kind::Carried, &c[..])));
+        let mut bytes = encode_file_header(&salt);
+        let carried_records = carried.iter().map(|record| (RecordOrigin::Carried, &record[..]));
+        let records = std::iter::once((RecordOrigin::Appended, head_record)).chain(carried_records);
         for (kind, encoded) in records {
             if encoded.len() > MAX_PAYLOAD {
                 return Err(JournalError::RecordTooLarge { len: encoded.len() });
@@ -331,14 +334,14 @@ impl<D: Disk> Journal<D> {
             let seq = head.seq.checked_add(1).ok_or(JournalError::OutOfOrder { seq: head.seq, head: head.seq })?;
             // Each record stores the number of the last record known to be on disk. Claiming `seq - 1` is safe here,
             // because the whole file is synced before it replaces the journal.
-            bytes.extend_from_slice(&record_bytes(&salt, kind, seq, seq - 1, &head.hash, encoded));
+            bytes.extend_from_slice(&encode_record(&salt, kind, seq, seq - 1, &head.hash, encoded));
             head = JournalHead { seq, hash: chain_hash(&head.hash, seq, encoded) };
         }
 
-        let len = bytes.len() as u64 + RESERVE + CHUNK;
+        let len = bytes.len() as u64 + RESERVE + GROWTH_CHUNK;
         match self.disk.write_beside(&bytes, len) {
             Ok(()) => {}
-            Err(source) if is_full(&source) => return Err(JournalError::NoSpace),
+            Err(source) if is_disk_full(&source) => return Err(JournalError::NoSpace),
             Err(source) => return Err(self.poison("write a copy of", source)),
         }
         commit_temp_file(&mut self.disk).map_err(|(doing, source)| self.poison(doing, source))?;
@@ -360,6 +363,7 @@ impl<D: Disk> Journal<D> {
         }
     }
 
+    /// Makes every later write fail, and returns the error for the failure that caused this.
     fn poison(&mut self, doing: &'static str, source: io::Error) -> JournalError {
         self.poison = Some(format!("cannot {doing} it: {source}"));
         JournalError::Io { doing, source }
@@ -371,9 +375,9 @@ impl<D: Disk> Journal<D> {
         if self.damage.is_some() || self.end + wanted + RESERVE <= self.len {
             return Ok(());
         }
-        match self.disk.extend(self.end + wanted + RESERVE + CHUNK) {
+        match self.disk.extend(self.end + wanted + RESERVE + GROWTH_CHUNK) {
             Ok(()) => self.low_on_space = false,
-            Err(error) if is_full(&error) => self.low_on_space = true,
+            Err(error) if is_disk_full(&error) => self.low_on_space = true,
             Err(source) => return Err(self.poison("extend", source)),
         }
         match self.disk.size() {
@@ -391,11 +395,12 @@ fn commit_temp_file<D: Disk>(disk: &mut D) -> Result<(), (&'static str, io::Erro
     disk.sync_folder().map_err(|error| ("sync the directory of", error))
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-fn io(doing: &'static str) -> impl Fn(io::Error) -> JournalError {
+/// Returns a function for `map_err` that wraps an I/O error. `doing` is the failed operation, as a verb.
+fn io_error(doing: &'static str) -> impl Fn(io::Error) -> JournalError {
     move |source| JournalError::Io { doing, source }
 }
 

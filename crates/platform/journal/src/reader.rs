@@ -1,10 +1,10 @@
 //! Reads a journal file one record at a time, in constant memory. It does not take the file lock that the warden holds.
 
 use super::layout::{
-    FILE_HEADER, LARGEST_RECORD, RECORD_HEADER, check_file_header, damage_reason, durable_witness, read_record,
-    record_len,
+    FILE_HEADER_LEN, LARGEST_RECORD, RECORD_HEADER_LEN, damage_reason, find_sync_witness, parse_chained_record,
+    parse_file_header, record_len,
 };
-use super::{Damage, Salt, StoredRecord};
+use super::{JournalDamage, Salt, StoredRecord};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use zeta_bft_core::protocol::statement::JournalHead;
 
@@ -12,14 +12,14 @@ use zeta_bft_core::protocol::statement::JournalHead;
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("damaged {0}")]
-    Damaged(#[from] Damage),
+    Damaged(#[from] JournalDamage),
     #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
 }
 
 /// Reads a journal one record at a time, whereas [`super::scan`] needs the whole file in memory. The file may be
 /// appended to while it is read.
-pub struct Reader<R> {
+pub struct RecordReader<R> {
     source: BufReader<R>,
     /// `None` until the file header is read.
     salt: Option<Salt>,
@@ -29,7 +29,7 @@ pub struct Reader<R> {
     torn_bytes: u64,
 }
 
-impl<R: Read + Seek> Reader<R> {
+impl<R: Read + Seek> RecordReader<R> {
     pub fn new(source: R) -> Self {
         Self { source: BufReader::new(source), salt: None, offset: 0, head: None, finished: false, torn_bytes: 0 }
     }
@@ -52,38 +52,50 @@ impl<R: Read + Seek> Reader<R> {
         self.torn_bytes
     }
 
+    /// Reads the next record. Returns `None` after the last one, even if a torn write follows it.
     fn read_next(&mut self) -> Result<Option<StoredRecord>, ReadError> {
-        let salt = self.salt.map_or_else(|| self.read_file_header(), Ok)?;
+        let salt = match self.salt {
+            Some(salt) => salt,
+            None => self.read_file_header()?,
+        };
         let problem = match self.read_record(&salt)? {
             Ok(record) => return Ok(Some(record)),
             Err(problem) => problem,
         };
         let Some(why) = self.scan_tail(&salt, problem)? else { return Ok(None) };
+
         // Read the record again before reporting damage. A running warden may have finished this record and written the
         // next one since the first read.
         self.source.seek(SeekFrom::Start(self.offset))?;
-        Ok(Some(self.read_record(&salt)?.map_err(|_| Damage { at: self.offset, why })?))
+        match self.read_record(&salt)? {
+            Ok(record) => Ok(Some(record)),
+            Err(_) => Err(ReadError::Damaged(JournalDamage { at: self.offset, why })),
+        }
     }
 
     fn read_file_header(&mut self) -> Result<Salt, ReadError> {
         self.source.rewind()?;
-        let salt = check_file_header(&self.read_up_to(FILE_HEADER)?).map_err(|why| Damage { at: 0, why })?;
+        let salt = parse_file_header(&self.read_up_to(FILE_HEADER_LEN)?).map_err(|why| JournalDamage { at: 0, why })?;
         self.salt = Some(salt);
-        self.offset = FILE_HEADER as u64;
+        self.offset = FILE_HEADER_LEN as u64;
         Ok(salt)
     }
 
+    /// Reads the record at the current offset, and advances past it. The inner error says why it is not a valid record.
     fn read_record(&mut self, salt: &Salt) -> io::Result<Result<StoredRecord, &'static str>> {
-        let mut bytes = self.read_up_to(RECORD_HEADER)?;
+        let mut bytes = self.read_up_to(RECORD_HEADER_LEN)?;
         if let Some(len) = record_len(&bytes) {
-            bytes.append(&mut self.read_up_to(len - RECORD_HEADER)?);
+            bytes.append(&mut self.read_up_to(len - RECORD_HEADER_LEN)?);
         }
-        Ok(read_record(&bytes, 0, salt, self.head).map(|(record, len)| {
-            let record = StoredRecord { at: self.offset, ..record };
-            self.offset += len as u64;
-            self.head = Some(JournalHead { seq: record.seq, hash: record.hash });
-            record
-        }))
+        let (record, len) = match parse_chained_record(&bytes, 0, salt, self.head) {
+            Ok(parsed) => parsed,
+            Err(problem) => return Ok(Err(problem)),
+        };
+
+        let record = StoredRecord { at: self.offset, ..record };
+        self.offset += len as u64;
+        self.head = Some(JournalHead { seq: record.seq, hash: record.hash });
+        Ok(Ok(record))
     }
 
     /// Decides whether an unreadable record is damage or only an unfinished write, by searching the rest of the file.
@@ -106,7 +118,7 @@ impl<R: Read + Seek> Reader<R> {
             }
             let written = half.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
             self.torn_bytes = skipped + written as u64;
-            let witness = durable_witness(&window, 0..half.len(), salt, expected);
+            let witness = find_sync_witness(&window, 0..half.len(), salt, expected);
             if let Some(why) = damage_reason(witness, expected, problem) {
                 return Ok(Some(why));
             }
@@ -122,7 +134,7 @@ impl<R: Read + Seek> Reader<R> {
 }
 
 /// Iteration ends after the first error.
-impl<R: Read + Seek> Iterator for Reader<R> {
+impl<R: Read + Seek> Iterator for RecordReader<R> {
     type Item = Result<StoredRecord, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -158,7 +170,7 @@ mod tests {
 
             for bytes in [&whole[..at], &flipped] {
                 let expected = scan(bytes);
-                let mut reader = Reader::new(io::Cursor::new(bytes));
+                let mut reader = RecordReader::new(io::Cursor::new(bytes));
                 let mut records = Vec::new();
                 match reader.try_for_each(|record| record.map(|record| records.push(record))) {
                     Ok(()) => {

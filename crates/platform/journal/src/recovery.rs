@@ -9,7 +9,7 @@
 //!   per-subject holds in place.
 //! * The operator's `readmit` command ends a persona's quarantine.
 
-use super::{Damage, Disk, Journal, JournalError, Salt, StoredRecord};
+use super::{Disk, Journal, JournalDamage, JournalError, Salt, StoredRecord};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zeta_bft_core::protocol::codec::StatementCodec;
 use zeta_bft_core::protocol::record::{
@@ -42,11 +42,11 @@ struct Replay {
 /// Rebuilds the warden's state from a journal's records. `damage` is any damage found when the file was opened.
 pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
-    damage: Option<&Damage>,
+    damage: Option<&JournalDamage>,
     warden: &VerifyingKey,
     codec: &C,
 ) -> Recovered {
-    let replay = Replay::of(records, damage, warden, codec);
+    let replay = Replay::from_records(records, damage, warden, codec);
     Recovered {
         head: replay.head,
         instance: replay.boot.map(|(_, instance, _)| instance).unwrap_or_default(),
@@ -63,12 +63,12 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
 
 /// The encoded records that compaction must keep so that [`recover`] gives the same result afterwards. Returns `None`
 /// if the journal is damaged, because a damaged journal must not be compacted.
-pub fn compaction_set<C: StatementCodec + Codec<CompactedHead>>(
+pub fn records_to_keep<C: StatementCodec + Codec<CompactedHead>>(
     records: &[StoredRecord],
     warden: &VerifyingKey,
     codec: &C,
 ) -> Option<Vec<Vec<u8>>> {
-    let replay = Replay::of(records, None, warden, codec);
+    let replay = Replay::from_records(records, None, warden, codec);
     if replay.damage.is_some() {
         return None;
     }
@@ -95,20 +95,21 @@ pub fn compact<D: Disk, C: StatementCodec + Codec<CompactedHead>>(
     key: &SigningKey,
     codec: &C,
 ) -> Result<JournalHead, JournalError> {
-    let damaged = |why: &str| JournalError::Damaged(Damage { at: 0, why: why.to_owned() });
+    let damaged = |why: &str| JournalError::Damaged(JournalDamage { at: 0, why: why.to_owned() });
     let verifier = VerifyingKey::new(key.public()).map_err(|error| damaged(&error.to_string()))?;
     let carried =
-        compaction_set(records, &verifier, codec).ok_or_else(|| damaged("its records failed verification"))?;
+        records_to_keep(records, &verifier, codec).ok_or_else(|| damaged("its records failed verification"))?;
     let head = Record::Head(Envelope::seal(&CompactedHead(journal.head()), key, codec));
     journal.compact(salt, &codec.encode(&head), &carried)
 }
 
 /// The most recent roster in the journal.
 pub fn last_roster<C: StatementCodec + Codec<CompactedHead>>(records: &[StoredRecord], codec: &C) -> Option<Roster> {
-    records.iter().rev().find_map(|stored| roster_in(stored, codec))
+    records.iter().rev().find_map(|stored| decode_roster(stored, codec))
 }
 
-/// The day's retries of each subject whose newest ledger record counts them.
+/// Each subject's number of retries today, from its newest ledger record. A subject is left out if that record has no
+/// such count.
 pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
     let ledgers = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
         Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::of(&stored.encoded))),
@@ -120,7 +121,7 @@ pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) ->
     newest.into_iter().filter_map(|(subject, retries)| Some((subject, retries?.0))).collect()
 }
 
-fn roster_in<C: StatementCodec + Codec<CompactedHead>>(stored: &StoredRecord, codec: &C) -> Option<Roster> {
+fn decode_roster<C: StatementCodec + Codec<CompactedHead>>(stored: &StoredRecord, codec: &C) -> Option<Roster> {
     match codec.decode(&stored.encoded) {
         Ok(Record::Roster(envelope)) => Roster::open(&envelope, codec).ok(),
         _ => None,
@@ -128,18 +129,20 @@ fn roster_in<C: StatementCodec + Codec<CompactedHead>>(stored: &StoredRecord, co
 }
 
 impl Replay {
-    fn of<C: StatementCodec + Codec<CompactedHead>>(
+    /// Replays `records` in order, and stops at the first invalid one.
+    fn from_records<C: StatementCodec + Codec<CompactedHead>>(
         records: &[StoredRecord],
-        damage: Option<&Damage>,
+        damage: Option<&JournalDamage>,
         warden: &VerifyingKey,
         codec: &C,
     ) -> Self {
         let mut replay = Self::default();
-        let rosters = records.iter().filter_map(|stored| roster_in(stored, codec));
+        let rosters = records.iter().filter_map(|stored| decode_roster(stored, codec));
         let earlier = rosters.filter_map(|roster| VerifyingKey::new(roster.statement().warden).ok());
         let keys: Vec<_> = std::iter::once(warden.clone()).chain(earlier).collect();
+
         for (at, stored) in records.iter().enumerate() {
-            if let Err(why) = replay.take(at, stored, &keys, codec) {
+            if let Err(why) = replay.apply_record(at, stored, &keys, codec) {
                 replay.damage = Some(format!("the journal is damaged: record {}: {why}", stored.seq));
                 return replay;
             }
@@ -149,7 +152,8 @@ impl Replay {
         replay
     }
 
-    fn take<C: StatementCodec + Codec<CompactedHead>>(
+    /// Verifies the record at index `at`, and applies it to the state.
+    fn apply_record<C: StatementCodec + Codec<CompactedHead>>(
         &mut self,
         at: usize,
         stored: &StoredRecord,
@@ -157,15 +161,16 @@ impl Replay {
         codec: &C,
     ) -> Result<(), String> {
         let record: Record = codec.decode(&stored.encoded).map_err(|error| format!("cannot decode: {error}"))?;
-        if at == 0 && !matches!(record, Record::Head(_)) && (stored.seq, stored.previous) != (1, Digest::default()) {
+        let starts_chain = stored.seq == 1 && stored.previous == Digest::default();
+        if at == 0 && !matches!(record, Record::Head(_)) && !starts_chain {
             return Err("the journal starts with neither record 1 nor a signed compaction record".into());
         }
 
         match record {
             Record::Boot { instance, boot, .. } => self.boot = Some((at, instance, boot)),
             Record::Receipt(envelope) => {
-                let receipt = envelope.open(key_of(&envelope, keys), codec).map_err(|e| e.to_string())?;
-                self.take_receipt(at, stored, receipt)?;
+                let receipt = envelope.open(select_key(&envelope, keys), codec).map_err(|e| e.to_string())?;
+                self.apply_receipt(at, stored, receipt)?;
             }
             Record::Ledger(ledger) => {
                 self.ledgers.insert(ledger.subject.clone(), (at, ledger));
@@ -193,9 +198,9 @@ impl Replay {
             }
             Record::Head(envelope) => {
                 let head: Verified<CompactedHead> =
-                    envelope.open(key_of(&envelope, keys), codec).map_err(|e| e.to_string())?;
-                let claimed = (head.0.seq.checked_add(1), head.0.hash);
-                if at != 0 || claimed != (Some(stored.seq), stored.previous) {
+                    envelope.open(select_key(&envelope, keys), codec).map_err(|e| e.to_string())?;
+                let follows_head = head.0.seq.checked_add(1) == Some(stored.seq) && head.0.hash == stored.previous;
+                if at != 0 || !follows_head {
                     return Err("the compaction record is in the wrong position".into());
                 }
             }
@@ -204,10 +209,12 @@ impl Replay {
         Ok(())
     }
 
-    fn take_receipt(&mut self, at: usize, stored: &StoredRecord, receipt: Verified<Receipt>) -> Result<(), String> {
-        if !stored.carried && (receipt.seq, receipt.previous) != (stored.seq, stored.previous) {
+    fn apply_receipt(&mut self, at: usize, stored: &StoredRecord, receipt: Verified<Receipt>) -> Result<(), String> {
+        let is_at_signed_position = receipt.seq == stored.seq && receipt.previous == stored.previous;
+        if !stored.carried && !is_at_signed_position {
             return Err(format!("it holds the receipt signed for position {}", receipt.seq));
         }
+
         let envelope = receipt.envelope().clone();
         match receipt.kind {
             ReceiptKind::Intent => {
@@ -221,6 +228,7 @@ impl Replay {
             }
             ReceiptKind::WouldAct => {}
         }
+
         self.receipts.push_back((at, envelope));
         if self.receipts.len() > Recovered::RECEIPTS {
             self.receipts.pop_front();
@@ -229,8 +237,8 @@ impl Replay {
     }
 }
 
-/// The key that an envelope names. If that is not in `keys`, this is the first key, with which opening the envelope
-/// reports a wrong key.
-fn key_of<'a>(envelope: &Envelope, keys: &'a [VerifyingKey]) -> &'a VerifyingKey {
+/// Picks the key that an envelope names. If that is not in `keys`, returns the first key, so that opening the envelope
+/// fails with a wrong-key error.
+fn select_key<'a>(envelope: &Envelope, keys: &'a [VerifyingKey]) -> &'a VerifyingKey {
     keys.iter().find(|key| key.public() == envelope.key).unwrap_or(&keys[0])
 }

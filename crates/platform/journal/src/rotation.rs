@@ -18,7 +18,7 @@ pub fn rotate(
     key: &SigningKey,
 ) -> Result<(), JournalError> {
     let dir = archive.dir.display();
-    if let Err(error) = archive.link(journal.head()) {
+    if let Err(error) = archive.link_journal(journal.head()) {
         if journal.size() <= MUST_COMPACT {
             warn!(%error, %dir, "cannot archive the journal; compaction postponed");
             return Ok(());

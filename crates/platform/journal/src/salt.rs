@@ -36,7 +36,7 @@ impl Salt {
     pub fn random() -> Result<Self, JournalError> {
         let mut bytes = [0; 16];
         let filled = getrandom::fill(&mut bytes).map_err(std::io::Error::other);
-        filled.map_err(super::io("generate a salt for"))?;
+        filled.map_err(super::io_error("generate a salt for"))?;
         Ok(Self(bytes))
     }
 
@@ -46,8 +46,8 @@ impl Salt {
     }
 
     /// The salted checksum that ends a record.
-    pub(super) fn checksum_of(&self, record: &[u8]) -> [u8; CHECKSUM_LEN] {
-        checksum_of(&[&self.0, record].concat())
+    pub(super) fn salted_checksum(&self, record: &[u8]) -> [u8; CHECKSUM_LEN] {
+        truncated_sha256(&[&self.0, record].concat())
     }
 }
 
@@ -58,7 +58,7 @@ impl fmt::Debug for Salt {
 }
 
 /// SHA-256, truncated to [`CHECKSUM_LEN`] bytes.
-pub(super) fn checksum_of(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
+pub(super) fn truncated_sha256(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut check = [0; CHECKSUM_LEN];
     check.copy_from_slice(&Digest::of(bytes).0[..CHECKSUM_LEN]);
     check

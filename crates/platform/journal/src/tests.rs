@@ -1,6 +1,6 @@
 //! Tests of the file format, on a disk that loses, tears and reorders unsynced writes.
 
-use super::layout::{Witness, durable_witness, record_bytes};
+use super::layout::{SyncWitness, encode_record, find_sync_witness};
 use super::*;
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -58,7 +58,7 @@ fn appended_records_are_read_back_in_order_and_chained() {
 #[test]
 fn a_file_truncated_at_any_byte_yields_exactly_its_complete_records() {
     let (bytes, places) = synced(&FOUR);
-    for cut in FILE_HEADER..=bytes.len() {
+    for cut in FILE_HEADER_LEN..=bytes.len() {
         let whole = places.iter().filter(|(_, end)| *end <= cut).count();
         for zeros in [0, 1, 500] {
             let mut content = bytes[..cut].to_vec();
@@ -81,7 +81,7 @@ fn a_file_truncated_at_any_byte_yields_exactly_its_complete_records() {
         assert_eq!((again.records.len(), again.erased), (whole + 1, 0), "cut at {cut}");
     }
 
-    for cut in 0..FILE_HEADER {
+    for cut in 0..FILE_HEADER_LEN {
         assert!(scan(&bytes[..cut]).damage.is_some(), "cut at {cut}");
     }
 }
@@ -95,7 +95,7 @@ fn a_flipped_byte_is_never_silently_accepted() {
             content[at] ^= flip;
             let found = scan(&content);
             let intact = places.iter().filter(|(_, end)| *end <= at).count();
-            let good = if at < FILE_HEADER { 0 } else { intact };
+            let good = if at < FILE_HEADER_LEN { 0 } else { intact };
             assert_eq!(payloads(&found.records), FOUR[..good], "byte {at}");
             // A flipped bit in the last record looks like a torn write. A flip anywhere earlier must be reported as
             // damage.
@@ -123,7 +123,7 @@ fn damage_is_detected_even_if_the_next_record_ends_in_zero_bytes() {
 #[test]
 fn a_file_full_of_fake_record_headers_is_reported_as_damaged_in_bounded_time() {
     let (first, _) = synced(&[b"first"]);
-    let mut beginning = record_bytes(&SALT, Kind::Appended, 9, 8, &Digest::default(), b"");
+    let mut beginning = encode_record(&SALT, RecordOrigin::Appended, 9, 8, &Digest::default(), b"");
     beginning.truncate(29);
     beginning[9..13].copy_from_slice(&u32::try_from(MAX_PAYLOAD).unwrap().to_be_bytes());
     let with = |beginnings: usize| {
@@ -131,8 +131,8 @@ fn a_file_full_of_fake_record_headers_is_reported_as_damaged_in_bounded_time() {
         bytes.resize(5 * (MAX_PAYLOAD + 69) + 4, 0);
         bytes
     };
-    let search = |bytes: &[u8]| durable_witness(bytes, first.len()..bytes.len(), &SALT, 2);
-    assert_eq!((search(&with(5)), search(&with(6))), (Witness::None, Witness::TooMany));
+    let search = |bytes: &[u8]| find_sync_witness(bytes, first.len()..bytes.len(), &SALT, 2);
+    assert_eq!((search(&with(5)), search(&with(6))), (SyncWitness::None, SyncWitness::TooMany));
     let why = scan(&with(6)).damage.expect("the search gives up").why;
     assert_eq!(why, "record 2 has a wrong checksum, and the data after it looks like further records");
 }
@@ -217,7 +217,7 @@ fn workload(disk: &MemoryDisk) -> (bool, Vec<Vec<u8>>, Vec<Vec<u8>>) {
 }
 
 fn check_after_crash(image: Vec<u8>, promised: &[Vec<u8>], given: &[Vec<u8>], case: &str) {
-    let check = |opened: &Opened<MemoryDisk>| {
+    let check = |opened: &OpenedJournal<MemoryDisk>| {
         assert_eq!(opened.damage, None, "{case}");
         let found: Vec<_> = opened.records.iter().map(|r| &r.encoded).filter(|p| p.as_slice() != b"HEAD").collect();
         assert!(found.len() >= promised.len(), "{case}: {} of {} synced", found.len(), promised.len());

@@ -23,7 +23,7 @@ impl Bench {
     }
 
     fn archive(&self) -> Archive {
-        Archive::of(&self.path())
+        Archive::for_journal(&self.path())
     }
 
     fn segments(&self) -> Vec<PathBuf> {
@@ -118,7 +118,7 @@ fn compaction_neither_loses_nor_repeats_an_entry() {
 fn a_crash_between_archiving_and_compaction_leaves_the_history_intact() {
     for last in [3, 5] {
         let mut bench = Bench::new();
-        bench.archive().link(bench.journal.head()).unwrap();
+        bench.archive().link_journal(bench.journal.head()).unwrap();
         bench.repair(3..last);
         let before = bench.read_history();
         assert_eq!(before.rounds, Vec::from_iter(0..last));
@@ -223,7 +223,7 @@ fn history_has_all_of_100_000_receipts() {
     }
     assert_eq!(bench.read_history().rounds, Vec::from_iter(0..50_000));
     let paths = Paths::below(Path::new("target/audit-100k"));
-    let archive = Archive::of(&paths.journal()).dir;
+    let archive = Archive::for_journal(&paths.journal()).dir;
     fs::create_dir_all(&archive).unwrap();
     fs::create_dir_all(paths.config()).unwrap();
     fs::write(paths.roster(), encode_envelope(&roster)).unwrap();

@@ -3,7 +3,7 @@
 //! The agent knows everything except the file's secret salt. It knows the file layout, the last record's sequence
 //! number and hash, and the offset at which its statement will be stored.
 
-use super::super::layout::{Kind, file_header, record_bytes};
+use super::super::layout::{RecordOrigin, encode_file_header, encode_record};
 use super::*;
 use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::record::Record;
@@ -160,7 +160,7 @@ fn a_torn_intent_with_a_forged_record_in_its_vote_is_not_damage() {
     let (_, journal) = two();
     let head = journal.head();
     for seq in [head.seq + 2, u64::MAX] {
-        let forged = record_bytes(&GUESSED_SALT, Kind::Appended, seq, seq - 1, &Digest([9; 32]), b"later");
+        let forged = encode_record(&GUESSED_SALT, RecordOrigin::Appended, seq, seq - 1, &Digest([9; 32]), b"later");
         let vote = stuffed(&Proto.encode(&vote()), &forged, Domain::Vote);
         assert_eq!(vote_in(&vote), Ok(self::vote()), "the warden reads a vote like any other");
         assert_no_tear_is_damage(&Proto.encode(&receipt(head, vote)));
@@ -172,7 +172,7 @@ fn a_torn_intent_with_a_forged_record_in_its_vote_is_not_damage() {
 #[test]
 fn forged_headers_inside_a_heartbeat_cannot_make_a_torn_write_look_like_damage() {
     let mut beginning = GUESSED_SALT.mark().to_vec();
-    beginning.push(Kind::Appended as u8);
+    beginning.push(RecordOrigin::Appended as u8);
     beginning.extend_from_slice(&u32::try_from(MAX_PAYLOAD).unwrap().to_be_bytes());
     let attestations = Vec::new();
     let heads = Vec::new();
@@ -245,7 +245,7 @@ fn each_journal_file_has_its_own_salt_and_debug_output_hides_it() {
     assert!(of(&before) == SALT && of(&after) == OTHER_SALT);
     assert!(said.contains("Salt(..)") && !said.contains("[97, 32, 115"), "{said}");
     // Records of one file are invalid under another file's salt.
-    let moved = [&file_header(&OTHER_SALT), &before[FILE_HEADER..]].concat();
+    let moved = [&encode_file_header(&OTHER_SALT), &before[FILE_HEADER_LEN..]].concat();
     assert_eq!((scan(&moved).records, of(&moved) == OTHER_SALT), (Vec::new(), true));
     assert!(Salt::random().unwrap() != Salt::random().unwrap());
 }

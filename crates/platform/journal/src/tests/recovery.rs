@@ -264,7 +264,7 @@ fn an_old_warden_key_is_accepted_if_a_roster_in_the_journal_lists_it() {
     bench.receipt(ReceiptKind::WouldAct, None);
     assert_eq!((recovered(&bench).damage, recovered(&bench).receipts.len()), (None, 3));
 
-    let Opened { mut journal, records, .. } = Journal::open_on(bench.disk.clone()).unwrap();
+    let OpenedJournal { mut journal, records, .. } = Journal::open_on(bench.disk.clone()).unwrap();
     assert_eq!(last_roster(&records, &Proto).unwrap().epoch(), 2);
     compact(&mut journal, super::OTHER_SALT, &records, &bench.key, &Proto).unwrap();
     assert_eq!((recovered(&bench).damage, recovered(&bench).receipts.len()), (None, 3), "and after a compaction");
