@@ -24,7 +24,7 @@ pub mod wrapper;
 pub use crate::commands::error;
 
 released! {
-    keys = zeta_bft_net::keys::{KeyFileError, generate, load, place, save};
+    keys = zeta_bft_net::keys::{KeyFileError, generate, load, daemon_key_path as place, save};
     ownership = zeta_bft_host::ownership::{FileInfo as Look, Kind, Node, Unread, Weakness, Writer, weaknesses};
     page = zeta_bft_backend::page::{Page};
     suspend = zeta_bft_backend::suspend::{SuspendWatch};

@@ -16,9 +16,9 @@ use tonic::{Code, Response, Status, Streaming};
 use zeta_bft_core::protocol::types::{NameError, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{ConnectError, connect_quietly, connect_with};
+use zeta_bft_net::grpc::client::{UnixConnectError, connect_quietly, connect_with_keep_alive};
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
-use zeta_bft_net::grpc::tls::{self, Holder, Identity, Material, MaterialError, Place, Wanted};
+use zeta_bft_net::grpc::tls::{self, ExpectedServer, KeyHolder, TlsIdentity, TlsMaterial, TlsMaterialError, TlsPaths};
 use zeta_bft_net::keys;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
@@ -76,9 +76,9 @@ pub fn block_on<T>(question: impl Future<Output = Result<T, Failure>>) -> Result
 #[derive(Debug, thiserror::Error)]
 pub enum Silence {
     #[error(transparent)]
-    NoConnection(#[from] ConnectError),
+    NoConnection(#[from] UnixConnectError),
     #[error(transparent)]
-    NotThere(#[from] tls::ConnectError),
+    NotThere(#[from] tls::TlsConnectError),
     #[error("{}", plain(.0.message()))]
     Refused(Box<Status>),
     /// The daemon did not answer in time.
@@ -97,19 +97,19 @@ impl Silence {
     pub fn into_failure(self) -> Failure {
         let as_owner = "run this command as root, or as the user that started `zeta-bft up`";
         let hint = match &self {
-            Self::NoConnection(ConnectError::Refused { source, .. })
+            Self::NoConnection(UnixConnectError::Refused { source, .. })
                 if source.kind() == std::io::ErrorKind::PermissionDenied =>
             {
                 as_owner
             }
             Self::Refused(status) if status.code() == Code::PermissionDenied => as_owner,
-            Self::NoConnection(ConnectError::Absent { .. }) => {
+            Self::NoConnection(UnixConnectError::Absent { .. }) => {
                 "check `systemctl status zeta-bft-warden`, or start `zeta-bft up` (with the same --dir, if any)"
             }
-            Self::NotThere(tls::ConnectError::NotTrusted { .. }) => {
+            Self::NotThere(tls::TlsConnectError::NotTrusted { .. }) => {
                 "check that this is an agent's address and that the --identity directory has the node's current roster"
             }
-            Self::NotThere(tls::ConnectError::Unwelcome { .. }) => {
+            Self::NotThere(tls::TlsConnectError::Unwelcome { .. }) => {
                 "the certificate may be expired or revoked; renew it with `zeta-bft certify --inspector`"
             }
             _ => return Failure::new(self).code(3),
@@ -127,7 +127,8 @@ where
     let is_slow = || is_warden && socket.ancestors().nth(2).is_some_and(slowness::is_reported);
     let keep_alive = if is_slow() { SLOW_NODE_EXTRA_TIMEOUT } else { PATIENCE };
 
-    let mut query = pin!(async { response_body(question(connect_with(socket, keep_alive).await?.channel).await) });
+    let mut query =
+        pin!(async { response_body(question(connect_with_keep_alive(socket, keep_alive).await?.channel).await) });
     match with_timeout(PATIENCE, &mut query).await {
         Err(Silence::TimedOut(_)) if is_slow() => tokio::time::timeout(SLOW_NODE_EXTRA_TIMEOUT, query)
             .await
@@ -172,7 +173,7 @@ pub(super) async fn read_all<T>(mut stream: Streaming<T>) -> Result<Vec<T>, Sile
 /// The address of an agent on another machine, and the client identity to use.
 #[derive(Debug)]
 pub struct Remote {
-    identity: Identity,
+    identity: TlsIdentity,
     address: SocketAddr,
 }
 
@@ -187,24 +188,24 @@ impl Remote {
             return Err(Failure::new(format!("{address} does not resolve to an IP address")).code(3));
         };
 
-        let place = Place::of_inspector(directory);
-        let invalid_identity = |error: MaterialError| {
+        let place = TlsPaths::of_inspector(directory);
+        let invalid_identity = |error: TlsMaterialError| {
             Failure::new(error).hint("--identity must be a directory created by `zeta-bft certify --inspector`").code(3)
         };
         let key = keys::load(&directory.join("inspector.pem")).map_err(|error| Failure::new(error).code(3))?;
-        Material::read(&place)
+        TlsMaterial::read(&place)
             .and_then(|material| material.check_own(&key.public(), &place))
             .map_err(invalid_identity)?;
-        Ok(Self { identity: Identity::new(place, &key)?, address })
+        Ok(Self { identity: TlsIdentity::new(place, &key)?, address })
     }
 
     /// Queries the agent. Also returns its identity, from its certificate.
-    pub(crate) async fn query<T, F>(&self, question: impl FnOnce(Channel) -> F) -> Result<(T, Holder), Silence>
+    pub(crate) async fn query<T, F>(&self, question: impl FnOnce(Channel) -> F) -> Result<(T, KeyHolder), Silence>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         with_timeout(PATIENCE, async {
-            let (channel, holder) = self.identity.connect(self.address, Wanted::AnyAgent).await?;
+            let (channel, holder) = self.identity.connect(self.address, ExpectedServer::AnyAgent).await?;
             Ok((response_body(question(channel).await)?, holder))
         })
         .await

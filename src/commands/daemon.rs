@@ -73,7 +73,7 @@ pub(crate) fn load_committee(paths: &Paths) -> Result<(Settings, Arc<Roster>), F
 
 /// Loads a daemon's key. An error names `file`, which the operator can restore, instead of systemd's copy of it.
 pub(super) fn load_key(paths: &Paths, file: PathBuf) -> Result<SigningKey, KeyFileError> {
-    keys::load(&keys::place(paths, file.clone())).map_err(|error| match error {
+    keys::load(&keys::daemon_key_path(paths, file.clone())).map_err(|error| match error {
         KeyFileError::Malformed { path, why } if path != file => {
             KeyFileError::Malformed { path: file, why: format!("it is missing, empty or damaged ({why})") }
         }

@@ -5,7 +5,7 @@ use super::error::Failure;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 use zeta_bft_status::Status;
 use zeta_bft_status::overview::NodeOverview;
@@ -15,7 +15,7 @@ use zeta_bft_status::overview::NodeOverview;
 pub(super) async fn ask_this_node(
     paths: &Paths,
     request: &QuorumRequest,
-) -> Result<(NodeOverview, Option<Holder>), Failure> {
+) -> Result<(NodeOverview, Option<KeyHolder>), Failure> {
     let silence = match ask_overview(paths, request.clone()).await {
         Ok(overview) => return Ok((overview, None)),
         Err(silence) if silence.is_refusal() => return Err(silence.into_failure()),
@@ -24,7 +24,7 @@ pub(super) async fn ask_this_node(
 
     let mut silent = Vec::new();
     for persona in local_agents(paths) {
-        let agent = Holder::Agent(persona.clone());
+        let agent = KeyHolder::Agent(persona.clone());
         match ask_quorum(&paths.agent_socket(&persona), request.clone()).await {
             Ok(view) => {
                 let mut overview = unverified_overview(&agent, view);
@@ -42,7 +42,7 @@ pub(super) async fn ask_this_node(
 /// Prepares a status that came from one agent instead of the warden: marks it as unverified, and adds a note that names
 /// the agent. The name comes from the agent's TLS key or socket path, because its reply could claim any name. The
 /// result has no problem list, because only the warden is trusted to report problems.
-pub(super) fn unverified_overview(agent: &Holder, mut view: QuorumView) -> NodeOverview {
+pub(super) fn unverified_overview(agent: &KeyHolder, mut view: QuorumView) -> NodeOverview {
     view.verified = false;
     view.problem_list = None;
     view.notes.insert(0, format!("unverified: this view comes from {agent} alone"));

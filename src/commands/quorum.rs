@@ -17,9 +17,9 @@ use std::process::ExitCode;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::wire::MAX_ATTESTATIONS;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::Backoff;
-use zeta_bft_net::grpc::older_peers::Responses;
-use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::grpc::client::JitteredBackoff;
+use zeta_bft_net::grpc::older_peers::ResponseStream;
+use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health;
 use zeta_bft_status::overview::NodeOverview;
@@ -87,7 +87,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 async fn render_overview(
     source: &ViewSource<'_>,
     mut overview: NodeOverview,
-    agent: Option<Holder>,
+    agent: Option<KeyHolder>,
     json: bool,
 ) -> Result<String, Failure> {
     let paths = if let ViewSource::Local(paths) = source { Some(*paths) } else { None };
@@ -138,7 +138,7 @@ pub(super) fn subject_json(view: &QuorumView, subject: &SubjectView) -> Result<s
 async fn ask_source(
     source: &ViewSource<'_>,
     request: &QuorumRequest,
-) -> Result<(NodeOverview, Option<Holder>), Failure> {
+) -> Result<(NodeOverview, Option<KeyHolder>), Failure> {
     match source {
         ViewSource::Local(paths) => ask_this_node(paths, request).await,
         ViewSource::Remote(remote) => {
@@ -152,7 +152,7 @@ async fn ask_source(
 /// Prints every new view until interrupted or the pipe closes. Reconnects if the daemon goes away.
 async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> Result<ExitCode, Failure> {
     let clear_screen = if args.json { "" } else { Terminal::stdout().clear_screen() };
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     let mut shown = false;
     let refresh = async |overview, agent| {
         print_to_reader(&(clear_screen.to_owned() + &render_overview(source, overview, agent, args.json).await?))
@@ -164,7 +164,7 @@ async fn watch(source: &ViewSource<'_>, args: &Args, request: QuorumRequest) -> 
         let question = async |channel| {
             let request =
                 if is_local { NodeOverview::grpc_request(watch_request) } else { tonic::Request::new(watch_request) };
-            Ok(tonic::Response::new(Responses::new(inspect_client(channel).watch(request).await?)))
+            Ok(tonic::Response::new(ResponseStream::new(inspect_client(channel).watch(request).await?)))
         };
         let stream = match source {
             ViewSource::Local(paths) => query(&paths.inspect_socket(), question).await.map(|views| (views, None)),

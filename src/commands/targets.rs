@@ -79,6 +79,6 @@ fn scrape_address(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Op
                 .hint(format!("listen on 0.0.0.0 (see {}), or leave out --host", manual::page("monitoring.md"))))
         }
         Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
-        _ => Ok(zeta_bft_net::http::on_loopback(address).to_string()),
+        _ => Ok(zeta_bft_net::http::local_client_address(address).to_string()),
     }
 }

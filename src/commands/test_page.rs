@@ -7,7 +7,7 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::connect_with;
+use zeta_bft_net::grpc::client::connect_with_keep_alive;
 use zeta_bft_net::v1::page_service_client::PageServiceClient;
 use zeta_bft_net::v1::{PageResult, TestPageRequest};
 use zeta_bft_paging::digest::DAY_MS;
@@ -108,7 +108,8 @@ fn digest_text(settings: &Settings) -> Result<String, Failure> {
 }
 
 async fn request_test_page(paths: &Paths, is_digest: bool) -> Result<Vec<PageResult>, Silence> {
-    let mut client = PageServiceClient::new(connect_with(&paths.operator_socket(), KEEP_ALIVE).await?.channel);
+    let mut client =
+        PageServiceClient::new(connect_with_keep_alive(&paths.operator_socket(), KEEP_ALIVE).await?.channel);
     let request = TestPageRequest {};
     let response = if is_digest { client.test_digest(request).await } else { client.test(request).await };
     Ok(response_body(response)?.results)

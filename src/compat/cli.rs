@@ -12,7 +12,7 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_net::compat::{recode_response, v1};
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::sizes::MAX_VIEW;
-use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::grpc::tls::KeyHolder;
 
 /// A client of the read-only `InspectService`.
 pub type Inspect = v1::inspect_service_client::InspectServiceClient<Channel>;
@@ -27,7 +27,7 @@ where
 
 impl Remote {
     /// Queries the agent. Also returns its identity, from its certificate.
-    pub async fn inspect<T, F>(&self, question: impl FnOnce(Inspect) -> F) -> Result<(T, Holder), Silence>
+    pub async fn inspect<T, F>(&self, question: impl FnOnce(Inspect) -> F) -> Result<(T, KeyHolder), Silence>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {

@@ -43,7 +43,9 @@ pub mod patterns {
     }
 }
 pub mod roster {
-    pub use zeta_bft_config::roster::{RosterFileError, RosterKeys, load, open, read, write};
+    pub use zeta_bft_config::roster::{
+        RosterFileError, RosterKeys, load, read_envelope as read, verify_envelope as open, write,
+    };
 
     use super::{Settings, current};
     use crate::protocol::roster::{Roster, RosterStatement};

@@ -1,6 +1,6 @@
 //! Keeps the public API `zeta_bft::metrics` of earlier releases working.
 
-pub use zeta_bft_net::exposition::{Exposition, Format};
+pub use zeta_bft_net::exposition::{Exposition, ExpositionFormat as Format};
 pub use zeta_bft_warden::metrics::{PAGE_CAUSE_LABELS as PAGES, REFUSAL_LABELS as REFUSED, WardenMetrics};
 pub use zeta_bft_wrapper::WrapperMetrics;
 

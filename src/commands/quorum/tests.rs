@@ -137,7 +137,7 @@ fn without_a_quorum_the_first_line_says_that_nothing_can_be_repaired() {
 #[test]
 fn without_the_warden_no_agent_is_blamed() {
     let outage = Problem::new(ProblemKind::WardenDown, Severity::Error, "the warden is down", "Start it.");
-    let agent = Holder::Agent(PersonaId::new("otto").unwrap());
+    let agent = KeyHolder::Agent(PersonaId::new("otto").unwrap());
     let text = text::render_without_warden(&view(), &agent, &outage, Terminal::PIPE);
 
     assert!(text.starts_with("unknown (unverified): the warden is down\n  Next step: Start it.\n"), "{text}");
@@ -219,7 +219,7 @@ fn agents_are_found_by_their_sockets() {
 fn an_agent_cannot_pass_off_its_view_as_another_agents() {
     let lie = "unverified: this view comes from the agent of vera alone".to_owned();
     let said = QuorumView { notes: vec![lie.clone()], ..view() };
-    let shown = unverified_overview(&Holder::Agent(PersonaId::new("otto").unwrap()), said).view;
+    let shown = unverified_overview(&KeyHolder::Agent(PersonaId::new("otto").unwrap()), said).view;
     assert_eq!(shown.notes, ["unverified: this view comes from the agent of otto alone".to_owned(), lie]);
     assert_eq!(exit_code(&shown), 3);
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
-use zeta_bft_net::grpc::tls::Holder;
+use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::NodeOverview;
@@ -56,7 +56,12 @@ pub(super) fn render(overview: &NodeOverview, staffing: Option<&str>, terminal: 
 
 /// Renders one agent's view while the warden is down. The agent's count of the votes and its notes are left out,
 /// because it treats the loss of its connection as the loss of its own vote.
-pub(super) fn render_without_warden(view: &QuorumView, agent: &Holder, outage: &Problem, terminal: Terminal) -> String {
+pub(super) fn render_without_warden(
+    view: &QuorumView,
+    agent: &KeyHolder,
+    outage: &Problem,
+    terminal: Terminal,
+) -> String {
     let mut text = terminal.wrap_lines(&format!(
         "{} (unverified): {}\n",
         terminal.paint_status_word("unknown"),

@@ -8,7 +8,7 @@ use zeta_bft_doctor::start::StartAdvice;
 use zeta_bft_fleet::view::trouble::FleetProblem;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::ConnectError;
+use zeta_bft_net::grpc::client::UnixConnectError;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_posts as posts;
 use zeta_bft_report::{ListedSubject, ReportAudience, SubjectReport, unit_down_since};
@@ -89,7 +89,7 @@ pub(super) fn from_agent_view(view: &QuorumView) -> Vec<Problem> {
 pub(in crate::commands) async fn warden_outage(paths: &Paths, bad_config: Option<&ConfigError>) -> Problem {
     let silence = ask_view(paths).await.err();
     let absence = match (&silence, paths.dir()) {
-        (Some(Silence::NoConnection(ConnectError::Refused { source, .. })), _)
+        (Some(Silence::NoConnection(UnixConnectError::Refused { source, .. })), _)
             if source.kind() == std::io::ErrorKind::PermissionDenied =>
         {
             let text = format!("this user may not connect to {}", paths.inspect_socket().display());

@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
-use zeta_bft_net::exposition::Format;
+use zeta_bft_net::exposition::ExpositionFormat;
 use zeta_bft_warden::metrics::WardenMetrics;
 use zeta_bft_wrapper::WrapperMetrics;
 
@@ -115,8 +115,9 @@ fn otto() -> SubjectName {
 
 #[test]
 fn every_warden_metric_exists_from_the_start() {
-    let scrape =
-        Scrape::read(&WardenMetrics::new(&policy().into(), &personas(), true).exposition().render(Format::Text));
+    let scrape = Scrape::read(
+        &WardenMetrics::new(&policy().into(), &personas(), true).exposition().render(ExpositionFormat::Text),
+    );
     for (name, kind) in [
         ("zeta_bft_subject_state", "gauge"),
         ("zeta_bft_verdict", "gauge"),
@@ -152,7 +153,8 @@ fn every_warden_metric_exists_from_the_start() {
 
 #[test]
 fn every_agent_and_wrapper_metric_exists_from_the_start() {
-    let agent = Scrape::read(&AgentMetrics::new(&policy(), &personas(), true).exposition().render(Format::Text));
+    let agent =
+        Scrape::read(&AgentMetrics::new(&policy(), &personas(), true).exposition().render(ExpositionFormat::Text));
     for name in [
         "zeta_bft_verdict",
         "zeta_bft_peer_last_heartbeat_timestamp_seconds",
@@ -178,7 +180,7 @@ fn every_agent_and_wrapper_metric_exists_from_the_start() {
         reason: Reason::Quota,
         resume_at: Some(1_719_500_000),
     });
-    let wrapper = Scrape::read(&metrics.exposition().render(Format::Text));
+    let wrapper = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     assert_eq!(wrapper.value(r#"zeta_bft_ticks_total{result="environment"}"#), 1.0);
     assert_eq!(wrapper.value(r#"zeta_bft_ticks_total{result="good"}"#), 0.0);
     assert_eq!(wrapper.value("zeta_bft_tick_duration_seconds_count"), 1.0);
@@ -190,7 +192,7 @@ fn every_agent_and_wrapper_metric_exists_from_the_start() {
 #[test]
 fn a_new_agent_reports_unknown_for_every_subject() {
     let metrics = AgentMetrics::new(&policy(), &personas(), true);
-    let scrape = Scrape::read(&metrics.exposition().render(Format::Text));
+    let scrape = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     for subject in policy().subjects.keys() {
         let said = |verdict| scrape.value(&format!(r#"zeta_bft_verdict{{subject="{subject}",verdict="{verdict}"}}"#));
         assert_eq!(["UP", "DOWN", "UNKNOWN"].map(said), [0.0, 0.0, 1.0], "{subject}");
@@ -214,7 +216,7 @@ fn warden_events_and_status_views_update_the_metrics() {
         episode: EpisodeId(1),
         reason: "down",
     });
-    let scrape = Scrape::read(&metrics.exposition().render(Format::Text));
+    let scrape = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     assert_eq!(scrape.value(r#"zeta_bft_repairs_total{subject="otto",action="restart",result="ok"}"#), 1.0);
     assert_eq!(scrape.value(r#"zeta_bft_repair_duration_seconds_bucket{le="0.05"}"#), 1.0);
     assert_eq!(scrape.value(r#"zeta_bft_subject_state{subject="otto",state="suspect"}"#), 1.0);
@@ -235,7 +237,7 @@ fn warden_events_and_status_views_update_the_metrics() {
         personas: vec![PersonaView { persona: "vera".into(), heartbeat_age_ms: Some(1500), ..PersonaView::default() }],
         ..QuorumView::default()
     });
-    let scrape = Scrape::read(&metrics.exposition().render(Format::Text));
+    let scrape = Scrape::read(&metrics.exposition().render(ExpositionFormat::Text));
     assert_eq!(scrape.value("zeta_bft_quorum_vendors_live"), 3.0);
     assert_eq!(scrape.value(r#"zeta_bft_verdict{subject="otto",verdict="DOWN"}"#), 2.0);
     assert_eq!(scrape.value(r#"zeta_bft_held{subject="otto"}"#), 1.0);
@@ -249,13 +251,13 @@ fn warden_events_and_status_views_update_the_metrics() {
 #[test]
 fn an_unknown_subject_or_reason_creates_no_new_metric_series() {
     let metrics = WardenMetrics::new(&policy().into(), &personas(), true);
-    let before = metrics.exposition().render(Format::Text).lines().count();
+    let before = metrics.exposition().render(ExpositionFormat::Text).lines().count();
     let stranger = SubjectName::new("stranger").unwrap();
     metrics.on_event(&WardenEvent::Refused { subject: stranger.clone(), reason: "another" });
     metrics.on_event(&WardenEvent::VoteCounted { subject: stranger, persona: personas()[0].clone(), kind: "APPROVE" });
     metrics.on_event(&WardenEvent::Equivocated { persona: PersonaId::new("mallory").unwrap() });
     metrics.on_page("something new");
-    let text = metrics.exposition().render(Format::Text);
+    let text = metrics.exposition().render(ExpositionFormat::Text);
     assert_eq!(text.lines().count(), before);
     let scrape = Scrape::read(&text);
     assert_eq!(scrape.value(r#"zeta_bft_repairs_refused_total{reason="other"}"#), 1.0);
@@ -265,21 +267,21 @@ fn an_unknown_subject_or_reason_creates_no_new_metric_series() {
 #[test]
 fn open_metrics_is_served_if_the_accept_header_prefers_it() {
     for (accept, format) in [
-        ("", Format::Text),
-        ("*/*", Format::Text),
-        ("text/plain; version=0.0.4", Format::Text),
-        ("application/openmetrics-text", Format::OpenMetrics),
+        ("", ExpositionFormat::Text),
+        ("*/*", ExpositionFormat::Text),
+        ("text/plain; version=0.0.4", ExpositionFormat::Text),
+        ("application/openmetrics-text", ExpositionFormat::OpenMetrics),
         (
             "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,text/plain;version=0.0.4;q=0.3,*/*;q=0.2",
-            Format::OpenMetrics,
+            ExpositionFormat::OpenMetrics,
         ),
-        ("application/openmetrics-text;q=0.1, text/plain;q=0.9", Format::Text),
-        ("application/openmetrics-text;q=0", Format::Text),
-        ("application/openmetrics-text;q=rubbish", Format::Text),
+        ("application/openmetrics-text;q=0.1, text/plain;q=0.9", ExpositionFormat::Text),
+        ("application/openmetrics-text;q=0", ExpositionFormat::Text),
+        ("application/openmetrics-text;q=rubbish", ExpositionFormat::Text),
     ] {
-        assert_eq!(Format::preferred(accept), format, "{accept}");
+        assert_eq!(ExpositionFormat::preferred(accept), format, "{accept}");
     }
-    let text = WrapperMetrics::new(&personas()[0]).exposition().render(Format::OpenMetrics);
+    let text = WrapperMetrics::new(&personas()[0]).exposition().render(ExpositionFormat::OpenMetrics);
     assert!(text.ends_with("# EOF\n"));
     assert!(text.contains("# TYPE zeta_bft_ticks counter"));
 }
@@ -289,8 +291,8 @@ fn the_warden_and_agents_export_whether_personas_share_a_user() {
     for isolation in [true, false] {
         let line = format!("\nzeta_bft_isolation {}\n", u8::from(isolation));
         for text in [
-            WardenMetrics::new(&policy().into(), &personas(), isolation).exposition().render(Format::Text),
-            AgentMetrics::new(&policy(), &personas(), isolation).exposition().render(Format::Text),
+            WardenMetrics::new(&policy().into(), &personas(), isolation).exposition().render(ExpositionFormat::Text),
+            AgentMetrics::new(&policy(), &personas(), isolation).exposition().render(ExpositionFormat::Text),
         ] {
             assert!(text.contains(&line) && text.contains("# HELP zeta_bft_isolation 1 if"), "{text}");
         }

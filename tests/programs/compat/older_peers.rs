@@ -13,7 +13,7 @@ use zeta_bft::grpc::server::serve;
 use zeta_bft::wire::v1 as old;
 use zeta_bft_core::compat::wire::recode;
 use zeta_bft_net::compat::{recode_request, recode_response};
-use zeta_bft_net::grpc::older_peers::{self, ListForm, ReadHeaders, Responses, WriteHeaders};
+use zeta_bft_net::grpc::older_peers::{self, ProblemListForm, ReadHeaders, ResponseStream, WriteHeaders};
 use zeta_bft_net::v1;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::NodeOverview;
@@ -48,8 +48,8 @@ where
     New: Message + Default + Clone + Debug + PartialEq + ReadHeaders + WriteHeaders,
     Old: Message + Default + Debug + PartialEq,
 {
-    let as_request = older_peers::request(new.clone()).metadata().clone();
-    let as_response = older_peers::response(new.clone()).metadata().clone();
+    let as_request = older_peers::request_with_headers(new.clone()).metadata().clone();
+    let as_response = older_peers::response_with_headers(new.clone()).metadata().clone();
     for sent in [as_request, as_response] {
         assert_eq!(sent.into_headers(), headers(pairs).into_headers(), "new to old");
     }
@@ -119,8 +119,8 @@ fn overview_of(list: &str) -> NodeOverview {
 
 #[test]
 fn an_older_client_gets_the_problem_list_byte_for_byte() {
-    let form = ListForm::wanted_by(&recode_request(request(old::QuorumRequest::default(), &WITH_LIST)));
-    let (sent, view, _) = form.response(overview_of(LIST).encode()).into_parts();
+    let form = ProblemListForm::wanted_by(&recode_request(request(old::QuorumRequest::default(), &WITH_LIST)));
+    let (sent, view, _) = form.to_response(overview_of(LIST).encode()).into_parts();
     assert_eq!(sent.into_headers(), headers(&WITH_LIST).into_headers());
     assert_eq!(view.encode_to_vec(), view_with(LIST).encode_to_vec());
 }
@@ -176,7 +176,7 @@ async fn an_older_wardens_problem_list_is_read_from_a_query_and_from_a_watch() {
     let mut client = v1::inspect_service_client::InspectServiceClient::new(connect(&socket).await.unwrap().channel);
     let request = || NodeOverview::grpc_request(v1::QuorumRequest::default());
     let queried = NodeOverview::from_grpc_response(client.quorum(request()).await.unwrap());
-    let watched = Responses::new(client.watch(request()).await.unwrap()).message().await.unwrap().unwrap();
+    let watched = ResponseStream::new(client.watch(request()).await.unwrap()).message().await.unwrap().unwrap();
 
     let full = Problem {
         error: Some("error".into()),

@@ -80,7 +80,7 @@ fn io_failure(verb: &str, path: &std::path::Path) -> impl FnOnce(std::io::Error)
 /// Carries out `request`, or with `dry_run` lists its steps. `say` gets each line of output.
 pub fn run(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions, say: &dyn Fn(&str)) -> Result<(), Failure> {
     request.refuse_on_nixos(paths)?;
-    zeta_bft_config::roster::read(&paths.roster())?;
+    zeta_bft_config::roster::read_envelope(&paths.roster())?;
     let _lock = lock(paths)?;
 
     if !options.dry_run

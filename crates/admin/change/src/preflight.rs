@@ -16,8 +16,10 @@ use zeta_bft_setup::agent_sandbox::trial;
 /// table, and it takes effect at once.
 pub(super) fn refuse_pending_edit(committee: &RunningCommittee<'_>, settings: &Settings) -> Result<(), Failure> {
     let paths = committee.paths;
-    let on_disk =
-        ConfigSnapshot::without_wrappers(&config::read_sources(paths)?, roster::read(&paths.roster())?.digest());
+    let on_disk = ConfigSnapshot::without_wrappers(
+        &config::read_sources(paths)?,
+        roster::read_envelope(&paths.roster())?.digest(),
+    );
     let is_outdated = |agent: Daemon| {
         let Ok(DaemonState::Running { pid }) = committee.services.read_state(&agent) else { return false };
         loaded::read(paths, &agent)

@@ -14,8 +14,8 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{NameError, PersonaId, PublicKey};
 use zeta_bft_core::wire::{Proto, encode_envelope};
 use zeta_bft_host::paths::{Paths, tracked_persona};
-use zeta_bft_net::grpc::tls::Material;
-use zeta_bft_net::grpc::tls::issue::{Authority, LEAF_LIFE, Validity};
+use zeta_bft_net::grpc::tls::TlsMaterial;
+use zeta_bft_net::grpc::tls::issue::{CertificateAuthority, LEAF_LIFE, Validity};
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_setup::succession::differences;
 
@@ -196,7 +196,7 @@ impl NextRoster {
     fn sign(&mut self, settings: &Settings, current: &Roster, keys: &RosterKeys<'_>) -> Result<(), Failure> {
         let paths = &settings.paths;
         let envelope = roster::sign(settings, current.epoch().saturating_add(1), current.digest(), keys, &Proto)?;
-        self.roster = roster::open(&envelope, &Proto)?;
+        self.roster = roster::verify_envelope(&envelope, &Proto)?;
 
         let offsets = ports::load_offsets(paths, settings.personas.keys().map(PersonaId::as_str))?;
         let ports = ports::offsets_file(paths);
@@ -210,7 +210,7 @@ impl NextRoster {
             ),
             (
                 &kept,
-                encode_envelope(&roster::read(&paths.roster())?),
+                encode_envelope(&roster::read_envelope(&paths.roster())?),
                 format!("keep roster {} as {}, to verify old receipts", current.epoch(), kept.display()),
             ),
             (&paths.roster(), encode_envelope(&envelope), signed),
@@ -246,11 +246,11 @@ impl NextRoster {
             let ca = keys::load(&file).map_err(|error| {
                 refusal(format!("{} needs a new TLS certificate, but: {error}", member.persona), hint)
             })?;
-            if !Material::is_for(&paths.tls_ca(), &ca.public())? {
+            if !TlsMaterial::is_for(&paths.tls_ca(), &ca.public())? {
                 return Err(refusal(format!("{} is not the key of this node's CA", file.display()), hint));
             }
 
-            let authority = Authority::new(&ca, roster.cluster(), roster.node());
+            let authority = CertificateAuthority::new(&ca, roster.cluster(), roster.node());
             let pem = authority.agent(&member.persona, member.key, Validity::lasting(LEAF_LIFE))?;
             let path = paths.tls_certificate(member.persona.as_str());
             self.writes.push(FileWrite::new(&path, pem.as_bytes(), 0o644, format!("issue {}", path.display()))?);

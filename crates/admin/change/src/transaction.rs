@@ -112,7 +112,8 @@ impl Transaction {
             }
             read => read.map_err(io_failure("read", file.path()))?,
         };
-        let superseded = found.is_written() && roster::read(&paths.roster())?.digest().to_string() != found.roster;
+        let superseded =
+            found.is_written() && roster::read_envelope(&paths.roster())?.digest().to_string() != found.roster;
         Ok(if superseded { None } else { Some(found) })
     }
 

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_k3s::read_listener_uids;
-use zeta_bft_net::http_client::{Connection, MAX_HEAD, read_body};
+use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, read_body};
 use zeta_bft_settings::platform::platform;
 
 /// Time limit for connecting, and again for the response.
@@ -67,7 +67,7 @@ impl MetricsPage {
         let request = Request::get("/metrics").header(HOST, address.to_string()).header(CONNECTION, "close");
         let request = request.body(String::new()).expect("a socket address is a valid header value");
 
-        let mut connection = Connection::open(stream, MAX_HEAD).await.map_err(|error| error.to_string())?;
+        let mut connection = HttpConnection::open(stream, MAX_HEAD).await.map_err(|error| error.to_string())?;
         let response = match tokio::time::timeout_at(deadline, connection.send(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.is_parse() || error.is_incomplete_message() => return Ok(Self::default()),

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_host::permissions;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
-use zeta_bft_net::grpc::tls::{Material, MaterialError, Place};
+use zeta_bft_net::grpc::tls::{TlsMaterial, TlsMaterialError, TlsPaths};
 use zeta_bft_settings::platform::platform;
 
 const RENEW_FIX: &str = "run `zeta-bft certify --ca-key FILE`; agents reload certificates automatically";
@@ -59,11 +59,11 @@ fn check_agent_certificate(
     persona: &PersonaId,
     now: u64,
     section: &mut ReportSection,
-) -> Option<Material> {
+) -> Option<TlsMaterial> {
     let path = settings.paths.tls_certificate(persona.as_str());
     let subject = path.display().to_string();
-    let place = Place::of_agent(&settings.paths, persona);
-    let read = Material::read(&place).and_then(|material| {
+    let place = TlsPaths::of_agent(&settings.paths, persona);
+    let read = TlsMaterial::read(&place).and_then(|material| {
         if let Some(member) = roster.and_then(|roster| roster.member(persona)) {
             material.check_own(&member.key, &place)?;
         }
@@ -82,13 +82,13 @@ fn check_agent_certificate(
             material.pins_nobody().iter().for_each(|error| report_invalid_inspector(error, section));
             Some(material)
         }
-        Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::NotFound => {
+        Err(TlsMaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::NotFound => {
             let path = path.display();
             let text = format!("{path} is missing, so {persona} cannot accept or make TCP connections");
             section.error("tls-missing", &subject, text, "run `zeta-bft certify`");
             None
         }
-        Err(MaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::PermissionDenied => {
+        Err(TlsMaterialError::Unreadable { path, source }) if source.kind() == io::ErrorKind::PermissionDenied => {
             section.skipped("tls-unread", &subject, format!("{} was not checked: {source}", path.display()));
             None
         }
@@ -101,9 +101,9 @@ fn check_agent_certificate(
 }
 
 /// Reports an invalid inspector certificate, which agents ignore.
-fn report_invalid_inspector(error: &MaterialError, section: &mut ReportSection) {
+fn report_invalid_inspector(error: &TlsMaterialError, section: &mut ReportSection) {
     let file = error.path().unwrap_or(Path::new("it")).display().to_string();
-    if let MaterialError::Unreadable { source, .. } = error
+    if let TlsMaterialError::Unreadable { source, .. } = error
         && source.kind() == io::ErrorKind::PermissionDenied
     {
         return section.skipped("inspector-unread", &file, format!("{file} was not checked: {source}"));

@@ -19,8 +19,8 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::tls::issue::{Authority, CA_LIFE, IssueError, RENEW_BEFORE, Validity};
-use zeta_bft_net::grpc::tls::{InspectorName, Material, MaterialError, Place};
+use zeta_bft_net::grpc::tls::issue::{CA_LIFE, CertificateAuthority, IssueError, RENEW_BEFORE, Validity};
+use zeta_bft_net::grpc::tls::{InspectorName, TlsMaterial, TlsMaterialError, TlsPaths};
 use zeta_bft_net::keys::{self, KeyFileError};
 
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum CertifyError {
     #[error(transparent)]
     Issue(#[from] IssueError),
     #[error(transparent)]
-    Material(#[from] MaterialError),
+    Material(#[from] TlsMaterialError),
     #[error("cannot write {}", path.display())]
     Io { path: PathBuf, source: io::Error },
 }
@@ -63,12 +63,12 @@ impl Ca {
         let ca = Self { key };
 
         let exists = certificate.exists();
-        if exists && !Material::is_for(&certificate, &ca.key.public())? {
+        if exists && !TlsMaterial::is_for(&certificate, &ca.key.public())? {
             return Err(CertifyError::NotTheCa { key: key_file.to_owned(), certificate });
         }
 
         let needs_certificate =
-            !exists || Material::end_in(&certificate)? < (zeta_bft_host::clock::unix() + RENEW_BEFORE).as_secs();
+            !exists || TlsMaterial::end_in(&certificate)? < (zeta_bft_host::clock::unix() + RENEW_BEFORE).as_secs();
         if needs_certificate {
             let pem = ca.authority(roster).certificate(Validity::lasting(CA_LIFE))?;
             write_and_record(certificate, pem.as_bytes(), &mut written)?;
@@ -76,9 +76,9 @@ impl Ca {
         Ok((ca, written))
     }
 
-    fn authority<'a>(&'a self, roster: &'a Roster) -> Authority<'a> {
+    fn authority<'a>(&'a self, roster: &'a Roster) -> CertificateAuthority<'a> {
         let statement = roster.statement();
-        Authority::new(&self.key, &statement.cluster, &statement.node)
+        CertificateAuthority::new(&self.key, &statement.cluster, &statement.node)
     }
 
     /// Issues a new certificate, valid for `life`, to each persona in the roster.
@@ -86,8 +86,8 @@ impl Ca {
         let mut written = Vec::new();
         for member in roster.members() {
             let pem = self.authority(roster).agent(&member.persona, member.key, Validity::lasting(life))?;
-            let place = Place::of_agent(paths, &member.persona);
-            check_certificate(&Material::with(&pem, &place)?, &member.key, &place, paths)?;
+            let place = TlsPaths::of_agent(paths, &member.persona);
+            check_certificate(&TlsMaterial::with(&pem, &place)?, &member.key, &place, paths)?;
             write_and_record(paths.tls_certificate(member.persona.as_str()), pem.as_bytes(), &mut written)?;
         }
         Ok(written)
@@ -117,8 +117,8 @@ impl Ca {
             write_and_record(into.join(name), &bytes, &mut written)?;
         }
 
-        let place = Place::of_inspector(into);
-        check_certificate(&Material::with(&pem, &place)?, &key.public(), &place, paths)?;
+        let place = TlsPaths::of_inspector(into);
+        check_certificate(&TlsMaterial::with(&pem, &place)?, &key.public(), &place, paths)?;
         write_and_record(into.join("inspector.crt"), pem.as_bytes(), &mut written)?;
 
         // Registering the certificate on this node grants the inspector access. Do it last, once all of the inspector's
@@ -132,13 +132,18 @@ impl Ca {
 /// Checks that every persona in the roster has a certificate for its key, signed by the CA. Stops at the first failure.
 pub fn check_agents(paths: &Paths, roster: &Roster) -> Result<(), CertifyError> {
     roster.members().try_for_each(|member| {
-        let place = Place::of_agent(paths, &member.persona);
-        check_certificate(&Material::read(&place)?, &member.key, &place, paths)
+        let place = TlsPaths::of_agent(paths, &member.persona);
+        check_certificate(&TlsMaterial::read(&place)?, &member.key, &place, paths)
     })
 }
 
 /// Checks that the certificate in `material` is for `key`, and that the CA has signed it.
-fn check_certificate(material: &Material, key: &PublicKey, place: &Place, paths: &Paths) -> Result<(), CertifyError> {
+fn check_certificate(
+    material: &TlsMaterial,
+    key: &PublicKey,
+    place: &TlsPaths,
+    paths: &Paths,
+) -> Result<(), CertifyError> {
     material.check_own(key, place)?;
     material.check_vouched().map_err(|source| CertifyError::NotVouched { certificate: paths.tls_ca(), source })
 }
@@ -216,7 +221,8 @@ mod tests {
         // Create a CA certificate with the node's former name, as if the node had been renamed.
         let cluster = roster.cluster().clone();
         let former = NodeId::new("former").unwrap();
-        let pem = Authority::new(&ca.key, &cluster, &former).certificate(Validity::lasting(CA_LIFE)).unwrap();
+        let pem =
+            CertificateAuthority::new(&ca.key, &cluster, &former).certificate(Validity::lasting(CA_LIFE)).unwrap();
         std::fs::write(paths.tls_ca(), pem).unwrap();
         let error = ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap_err();
         assert!(matches!(error, CertifyError::NotVouched { .. }), "{error}");
@@ -250,12 +256,12 @@ mod tests {
         let settings = zeta_bft_config::load(&paths).unwrap();
         let operator = keys::load(&paths.operator_key()).unwrap();
         let next = succession::sign_next(&settings, &operator, false).unwrap().after;
-        let place = Place::of_agent(&paths, &vera);
+        let place = TlsPaths::of_agent(&paths, &vera);
         let key = next.member(&vera).unwrap().key;
-        let stale = Material::read(&place).unwrap();
-        assert!(matches!(stale.check_own(&key, &place), Err(MaterialError::OtherKey { .. })));
+        let stale = TlsMaterial::read(&place).unwrap();
+        assert!(matches!(stale.check_own(&key, &place), Err(TlsMaterialError::OtherKey { .. })));
         ca.certify_agents(&paths, &next, LEAF_LIFE).unwrap();
-        Material::read(&place).unwrap().check_own(&key, &place).unwrap();
+        TlsMaterial::read(&place).unwrap().check_own(&key, &place).unwrap();
     }
 
     #[test]
@@ -272,7 +278,7 @@ mod tests {
         assert_eq!(keys::load(&into.join("inspector.pem")).unwrap().public(), key, "renewed, not replaced");
         ca.certify_agents(&paths, &roster, LEAF_LIFE).unwrap();
         let otto = PersonaId::new("otto").unwrap();
-        let seen = Material::read(&Place::of_agent(&paths, &otto)).unwrap();
+        let seen = TlsMaterial::read(&TlsPaths::of_agent(&paths, &otto)).unwrap();
         assert_eq!(seen.holders().filter(|holder| holder.to_string() == "inspector laptop").count(), 1);
     }
 

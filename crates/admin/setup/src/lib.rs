@@ -148,7 +148,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, Set
 
     let keys = RosterKeys { operator: &operator, warden, personas };
     let envelope = roster::sign(&settings, 1, Digest::default(), &keys, &Proto)?;
-    let roster = roster::open(&envelope, &Proto)?;
+    let roster = roster::verify_envelope(&envelope, &Proto)?;
     roster::write(&paths.roster(), &envelope)?;
     written.push(paths.roster());
     if Manager::of(paths) == Manager::Systemd {

@@ -60,8 +60,8 @@ pub fn sign_next(
     operator_is_new: bool,
 ) -> Result<Succession, SuccessionError> {
     let paths = &settings.paths;
-    let current = roster::read(&paths.roster())?;
-    let before = roster::open(&current, &Proto)?;
+    let current = roster::read_envelope(&paths.roster())?;
+    let before = roster::verify_envelope(&current, &Proto)?;
     let named = before.statement().operator;
     let held = operator.public();
     if named != held && !operator_is_new {
@@ -78,7 +78,7 @@ pub fn sign_next(
             .collect::<Result<_, KeyFileError>>()?,
     };
     let next = roster::sign(settings, before.epoch().saturating_add(1), before.digest(), &keys, &Proto)?;
-    let after = roster::open(&next, &Proto)?;
+    let after = roster::verify_envelope(&next, &Proto)?;
     if differences(&before, &after).is_empty() {
         return Err(SuccessionError::Nothing);
     }

@@ -98,11 +98,11 @@ fn setup_with_an_invalid_configuration_writes_no_files() {
 fn a_tampered_or_mismatched_roster_is_refused() {
     let (_dir, paths) = place();
     let made = initialise(&paths, &default_up_toml(false)).unwrap();
-    let mut envelope = roster::read(&paths.roster()).unwrap();
+    let mut envelope = roster::read_envelope(&paths.roster()).unwrap();
     let mut payload = envelope.payload.to_vec();
     *payload.last_mut().unwrap() ^= 1;
     envelope.payload = payload.into();
-    assert!(matches!(roster::open(&envelope, &Proto), Err(RosterFileError::BadSignature(_))));
+    assert!(matches!(roster::verify_envelope(&envelope, &Proto), Err(RosterFileError::BadSignature(_))));
 
     let fewer = default_up_toml(false).replace("personas.vera", "personas.vara");
     let settings = config::parse(&fewer, "node.toml", &paths).unwrap();

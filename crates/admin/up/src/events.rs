@@ -13,9 +13,9 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::Backoff;
-use zeta_bft_net::grpc::inspector::inspector;
-use zeta_bft_net::grpc::older_peers::Responses;
+use zeta_bft_net::grpc::client::JitteredBackoff;
+use zeta_bft_net::grpc::inspector::connect_inspector;
+use zeta_bft_net::grpc::older_peers::ResponseStream;
 use zeta_bft_net::v1::{HistoryRequest, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{self, Health};
 use zeta_bft_status::overview::NodeOverview;
@@ -64,7 +64,7 @@ fn process_event_line(unit: &UnitName, previous_pid: Option<u32>, state: &UnitSt
 /// Follows the warden's status views and logs what changes between them. Reconnects whenever the stream ends.
 async fn log_view_changes(paths: &Paths) -> Infallible {
     let mut reported = EventTracker::starting_at(clock::unix_ms());
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     loop {
         // Retry silently while the warden is starting or restarting, because `log_process_events` already logs the
         // warden's exits.
@@ -86,10 +86,10 @@ async fn log_view_changes(paths: &Paths) -> Infallible {
     }
 }
 
-async fn subscribe_to_views(paths: &Paths) -> Option<Responses<QuorumView>> {
-    let mut warden = inspector(&paths.inspect_socket()).await?;
+async fn subscribe_to_views(paths: &Paths) -> Option<ResponseStream<QuorumView>> {
+    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
     let views = warden.watch(NodeOverview::grpc_request(QuorumRequest::default())).await.ok()?;
-    Some(Responses::new(views))
+    Some(ResponseStream::new(views))
 }
 
 /// A part of the node's status whose changes `up` logs.
@@ -167,7 +167,7 @@ impl EventTracker {
     /// Fetches the warden's history and queues a log line for each new runbook event. `newest` is the journal position
     /// of the latest such event. `None` if the query fails; it is retried when the next view arrives.
     async fn update_runbooks(&mut self, paths: &Paths, newest: u64) -> Option<()> {
-        let mut warden = inspector(&paths.inspect_socket()).await?;
+        let mut warden = connect_inspector(&paths.inspect_socket()).await?;
         let mut entries = warden.history(HistoryRequest::default()).await.ok()?.into_inner();
         while let Some(entry) = entries.message().await.ok()? {
             if entry.seq > self.runbooks_until

@@ -118,7 +118,7 @@ impl NodeOverview {
 
     /// Builds a request for the view and the problem list.
     pub fn grpc_request(request: QuorumRequest) -> tonic::Request<QuorumRequest> {
-        older_peers::request(QuorumRequest { with_problems: true, ..request })
+        older_peers::request_with_headers(QuorumRequest { with_problems: true, ..request })
     }
 
     pub fn encode(self) -> QuorumView {

@@ -27,7 +27,7 @@ use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::set_status;
-use zeta_bft_net::http::Health;
+use zeta_bft_net::http::DaemonHealth;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::submit_request::Submission;
 use zeta_bft_status::problems::slowness;
@@ -49,7 +49,7 @@ pub(super) struct EventLoop<C: StatementCodec> {
     /// The protocol core's next deadline.
     due: Timestamp,
     observers: BTreeMap<SubjectName, mpsc::Sender<Nonce>>,
-    health: Health,
+    health: DaemonHealth,
     receipts: watch::Sender<Option<Envelope>>,
     last_heartbeats: BTreeMap<PersonaId, Timestamp>,
     gauges_updated_at: Timestamp,
@@ -63,7 +63,7 @@ impl<C: StatementCodec> EventLoop<C> {
         machine: Agent<C>,
         context: Arc<AgentContext>,
         observers: Observers,
-        health: Health,
+        health: DaemonHealth,
         receipts: watch::Sender<Option<Envelope>>,
     ) -> Self {
         let now = clock::now();

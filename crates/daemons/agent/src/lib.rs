@@ -91,7 +91,7 @@ pub enum AgentError {
     #[error(transparent)]
     Socket(#[from] ServeError),
     #[error(transparent)]
-    Tls(#[from] tls::BadKey),
+    Tls(#[from] tls::TlsKeyError),
     #[error(transparent)]
     Scrape(#[from] http::HttpError),
     #[error(transparent)]
@@ -161,7 +161,7 @@ pub async fn run<B: Backend>(
         tasks.spawn(Arc::clone(&context).keep_connected(peer.clone()));
     }
 
-    let health = http::Health::starting();
+    let health = http::DaemonHealth::starting();
     let servers = AgentServers::start(&settings, me.agent_metrics, &context, &observers, &health, &mut tasks).await?;
     notify(&[sd_notify::NotifyState::Ready]);
 

@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::rejection::Rejection;
 use zeta_bft_core::protocol::statement::{DecodeError, Envelope};
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, PublicKey};
 use zeta_bft_core::protocol::view::AgentView;
-use zeta_bft_net::grpc::limits::{Inbox, InboxSender, Lane, Refused, Visit, Visitors, inbox};
+use zeta_bft_net::grpc::limits::{Inbox, InboxError, InboxLane, InboxSender, QueryLimiter, QueryPermit, inbox_channel};
 use zeta_bft_net::v1;
 
 /// Queue capacity for challenges. It can be small, because the warden sends one at a time.
@@ -50,7 +50,7 @@ pub(super) enum LoopMessage {
 #[derive(Debug)]
 pub(super) struct ReplySender<T> {
     answer: oneshot::Sender<T>,
-    _visit: Visit,
+    _visit: QueryPermit,
 }
 
 impl<T> ReplySender<T> {
@@ -68,7 +68,7 @@ pub(super) struct EventSender {
     local: mpsc::Sender<LoopMessage>,
     pub(super) peer_changes: ChangeSender,
     peers: InboxSender<LoopMessage>,
-    visitors: Visitors,
+    visitors: QueryLimiter,
 }
 
 #[derive(Debug)]
@@ -83,14 +83,14 @@ pub(super) fn event_channel() -> (EventSender, EventReceiver) {
     let (challenge_sender, challenges) = mpsc::channel(CHALLENGE_CAPACITY);
     let (local_sender, local) = mpsc::channel(LOCAL_CAPACITY);
     let (change_sender, peer_changes) = connections::change_channel();
-    let (peer_sender, peers) = inbox(VOTE_CAPACITY, OTHER_CAPACITY);
+    let (peer_sender, peers) = inbox_channel(VOTE_CAPACITY, OTHER_CAPACITY);
 
     let sender = EventSender {
         challenges: challenge_sender,
         local: local_sender,
         peer_changes: change_sender,
         peers: peer_sender,
-        visitors: Visitors::default(),
+        visitors: QueryLimiter::default(),
     };
     (sender, EventReceiver { challenges, local, peer_changes, peers })
 }
@@ -125,7 +125,7 @@ impl EventSender {
     }
 
     /// Queues a message from a peer or client, or refuses it if the queue is full.
-    pub(super) fn offer(&self, lane: Lane, message: LoopMessage) -> Result<(), Refused> {
+    pub(super) fn offer(&self, lane: InboxLane, message: LoopMessage) -> Result<(), InboxError> {
         self.peers.offer(lane, message)
     }
 
@@ -134,24 +134,27 @@ impl EventSender {
     pub(super) async fn ask<T>(&self, question: impl FnOnce(ReplySender<T>) -> LoopMessage) -> Result<T, Status> {
         let visit = self.visitors.enter().await;
         let (answer, answered) = oneshot::channel();
-        let asked = self.offer(Lane::Other, question(ReplySender { answer, _visit: visit }));
+        let asked = self.offer(InboxLane::Other, question(ReplySender { answer, _visit: visit }));
         asked.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
         answered.await.map_err(|_| Status::unavailable(EventLoopGone.to_string()))
     }
 }
 
 /// Converts a peer's message to an event loop input.
-pub(super) fn parse_peer_message(from: &PersonaId, message: v1::PeerMessage) -> Result<(Lane, LoopMessage), Rejection> {
+pub(super) fn parse_peer_message(
+    from: &PersonaId,
+    message: v1::PeerMessage,
+) -> Result<(InboxLane, LoopMessage), Rejection> {
     use v1::peer_message::Message as Kind;
     match message.message {
         Some(Kind::Statement(statement)) => {
             let envelope = Envelope::try_from(statement).map_err(|_| Rejection::Malformed)?;
-            let lane = Lane::of(&envelope);
+            let lane = InboxLane::of(&envelope);
             Ok((lane, LoopMessage::Input(AgentInput::FromPeer { from: from.clone(), envelope })))
         }
         Some(Kind::Proof(proof)) => {
             let proof = proof.try_into().map_err(|_: DecodeError| Rejection::Malformed)?;
-            Ok((Lane::Other, LoopMessage::Input(AgentInput::ProofFromPeer(proof))))
+            Ok((InboxLane::Other, LoopMessage::Input(AgentInput::ProofFromPeer(proof))))
         }
         Some(Kind::Hello(_)) | None => Err(Rejection::Malformed),
     }
@@ -165,8 +168,8 @@ mod tests {
     async fn a_challenge_is_dequeued_before_all_other_messages() {
         let (sender, mut receiver) = event_channel();
         let lost = || LoopMessage::Input(AgentInput::WardenLost);
-        while sender.offer(Lane::Vote, lost()).is_ok() {}
-        while sender.offer(Lane::Other, lost()).is_ok() {}
+        while sender.offer(InboxLane::Vote, lost()).is_ok() {}
+        while sender.offer(InboxLane::Other, lost()).is_ok() {}
         for _ in 0..LOCAL_CAPACITY {
             sender.send(LoopMessage::WardenDown).await.unwrap();
         }

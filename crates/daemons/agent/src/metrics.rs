@@ -14,9 +14,9 @@ use zeta_bft_k3s::probes::node;
 use zeta_bft_k3s::probes::sample::check::HealthCheck;
 use zeta_bft_k3s::settings::discovery::eviction::usage::DiskResource;
 use zeta_bft_net::exposition::{Exposition, expose};
-use zeta_bft_net::grpc::tls::{Material, Outcome};
-use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
-use zeta_bft_net::metrics::{Closed, FloatGauge, register, registry, unix_seconds};
+use zeta_bft_net::grpc::tls::{HandshakeOutcome, TlsMaterial};
+use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
+use zeta_bft_net::metrics::{FixedFamily, FloatGauge, new_registry, register, unix_seconds};
 use zeta_bft_published::warnings::WarningBoard;
 
 /// The value of the `check` label for the containerd probe. It is not a variant of [`HealthCheck`], because adding one would
@@ -28,23 +28,23 @@ const CONTAINERD: &str = "containerd";
 pub struct AgentMetrics {
     exposition: Exposition,
     committee: CommitteeMetrics,
-    peer_progress: Closed<FloatGauge, 1>,
+    peer_progress: FixedFamily<FloatGauge, 1>,
     self_health: Gauge,
-    k3s_probe: Closed<Gauge, 2>,
-    k3s_workloads: Closed<Gauge, 2>,
-    k3s_pods: Closed<Gauge, 1>,
-    k3s_warnings: Closed<Gauge, 2>,
-    k3s_condition: Closed<Gauge, 2>,
-    k3s_headroom: Closed<FloatGauge, 2>,
-    tls_handshakes: Closed<Counter, 1>,
-    tls_end: Closed<FloatGauge, 1>,
+    k3s_probe: FixedFamily<Gauge, 2>,
+    k3s_workloads: FixedFamily<Gauge, 2>,
+    k3s_pods: FixedFamily<Gauge, 1>,
+    k3s_warnings: FixedFamily<Gauge, 2>,
+    k3s_condition: FixedFamily<Gauge, 2>,
+    k3s_headroom: FixedFamily<FloatGauge, 2>,
+    tls_handshakes: FixedFamily<Counter, 1>,
+    tls_end: FixedFamily<FloatGauge, 1>,
 }
 
 impl AgentMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
     pub fn new(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        let mut r = registry();
-        let meanings = Meanings {
+        let mut r = new_registry();
+        let meanings = MetricHelpTexts {
             subject_state: "1 for the subject's repair state as last published by the warden, 0 for all others",
             verdict: "1 for this agent's own verdict on the subject, 0 for all others",
             votes: "Votes signed",
@@ -56,7 +56,7 @@ impl AgentMetrics {
 
         let help = "Unix time at which the persona's last successful tick ended, as seen by this agent";
         let peer_progress =
-            Closed::of(&mut r, "zeta_bft_peer_last_progress_timestamp_seconds", help, "persona", personas);
+            FixedFamily::with_label(&mut r, "zeta_bft_peer_last_progress_timestamp_seconds", help, "persona", personas);
         let help = "This agent's overload score: 0 is healthy, and each point lengthens its timeouts";
         let self_health = register(&mut r, "zeta_bft_self_health_score", help, Gauge::default());
 
@@ -64,19 +64,19 @@ impl AgentMetrics {
         let k3s: Vec<_> = k3s.map(|(name, _)| name.as_str()).collect();
         let help = "Result of this agent's last k3s probe: 1 passed, 0 failed, -1 unknown";
         let checks: Vec<_> = HealthCheck::ALL.iter().map(|check| check.as_str()).chain([CONTAINERD]).collect();
-        let k3s_probe = Closed::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
+        let k3s_probe = FixedFamily::per_subject(&mut r, "zeta_bft_k3s_probe", help, &k3s, "check", &checks);
 
         let help = "This agent's warnings about the k3s node, by cause; -1 if unknown";
         let k3s_warnings =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
+            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_warnings", help, &k3s, "cause", PageCause::WARNINGS);
 
         let help = "A condition of the Node object that reports a problem: 1 true, 0 false, -1 unknown";
         let conditions = PROBLEM_CONDITIONS.map(|(kind, _)| kind);
         let k3s_condition =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
+            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_node_condition", help, &k3s, "condition", &conditions);
 
         let help = "Lowest free share of a resource above the kubelet's eviction threshold; -1 if it is not measured";
-        let k3s_headroom = Closed::per_subject(
+        let k3s_headroom = FixedFamily::per_subject(
             &mut r,
             "zeta_bft_k3s_eviction_headroom_ratio",
             help,
@@ -87,9 +87,10 @@ impl AgentMetrics {
 
         let help = "Workloads with failing pods on this node, by fault; -1 if unknown or not watched";
         let k3s_workloads =
-            Closed::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", PodFault::ALL);
+            FixedFamily::per_subject(&mut r, "zeta_bft_k3s_failing_workloads", help, &k3s, "fault", PodFault::ALL);
         let help = "Pods on this node that this agent watches; -1 if none are watched or a namespace cannot be read";
-        let k3s_pods: Closed<Gauge, 1> = Closed::of(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
+        let k3s_pods: FixedFamily<Gauge, 1> =
+            FixedFamily::with_label(&mut r, "zeta_bft_k3s_pods_watched", help, "subject", &k3s);
 
         for name in k3s {
             PodFault::ALL.iter().for_each(|fault| k3s_workloads.set([name, fault.as_str()], -1));
@@ -101,12 +102,17 @@ impl AgentMetrics {
         }
 
         let help = "Incoming TLS handshakes, by outcome";
-        let outcomes = Outcome::ALL.iter().map(|outcome| [outcome.as_str()]);
-        let tls_handshakes = Closed::new(&mut r, "zeta_bft_tls_handshakes", help, ["result"], outcomes);
+        let outcomes = HandshakeOutcome::ALL.iter().map(|outcome| [outcome.as_str()]);
+        let tls_handshakes = FixedFamily::new(&mut r, "zeta_bft_tls_handshakes", help, ["result"], outcomes);
         let help = "Unix time at which this agent's TLS certificate or the CA certificate expires; 0 if there is no usable \
              certificate";
-        let tls_end =
-            Closed::of(&mut r, "zeta_bft_tls_certificate_end_timestamp_seconds", help, "certificate", &["own", "ca"]);
+        let tls_end = FixedFamily::with_label(
+            &mut r,
+            "zeta_bft_tls_certificate_end_timestamp_seconds",
+            help,
+            "certificate",
+            &["own", "ca"],
+        );
         let exposition = expose(r);
         Self {
             exposition,
@@ -131,17 +137,17 @@ impl AgentMetrics {
     /// Updates the metrics for an event from the core.
     pub fn on_event(&self, event: &AgentEvent) {
         match event {
-            AgentEvent::Rejected { reason, .. } => self.committee.reject(*reason),
+            AgentEvent::Rejected { reason, .. } => self.committee.count_rejection(*reason),
             AgentEvent::VerdictChanged(attestation) => {
                 for verdict in Verdict::ALL {
                     let value = (*verdict == attestation.verdict).into();
                     self.committee.verdict.set([attestation.subject.as_str(), verdict.as_str()], value);
                 }
             }
-            AgentEvent::Voted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
-            AgentEvent::Equivocated { persona, .. } => self.committee.equivocations.count([persona.as_str()]),
+            AgentEvent::Voted { subject, kind, .. } => self.committee.votes.increment([subject.as_str(), kind]),
+            AgentEvent::Equivocated { persona, .. } => self.committee.equivocations.increment([persona.as_str()]),
             AgentEvent::EpisodeChanged { subject, state } => {
-                self.committee.show_state(subject.as_str(), Some(*state));
+                self.committee.set_subject_state(subject.as_str(), Some(*state));
             }
             AgentEvent::SessionOpened | AgentEvent::Abstains { .. } => {}
         }
@@ -197,12 +203,12 @@ impl AgentMetrics {
         self.k3s_pods.set([subject.as_str()], value(complete.map(|report| report.watched)));
     }
 
-    pub fn count_tls_handshake(&self, outcome: Outcome) {
-        self.tls_handshakes.count([outcome.as_str()]);
+    pub fn count_tls_handshake(&self, outcome: HandshakeOutcome) {
+        self.tls_handshakes.increment([outcome.as_str()]);
     }
 
     /// Records the expiry of the certificates in use, or 0 if there are none.
-    pub fn record_certificate_expiry(&self, material: Option<&Material>) {
+    pub fn record_certificate_expiry(&self, material: Option<&TlsMaterial>) {
         let own_end = material.map_or(0, |material| material.own_end());
         let ca_end = material.map_or(0, |material| material.ca_end());
         for (certificate, end) in [("own", own_end), ("ca", ca_end)] {

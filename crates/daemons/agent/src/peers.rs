@@ -30,10 +30,10 @@ use zeta_bft_core::protocol::types::{PersonaId, PublicKey, SubjectName};
 use zeta_bft_core::rate::Admission;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::{Backoff, ConnectError, Connection, connect_quietly};
-use zeta_bft_net::grpc::limits::Lane;
-use zeta_bft_net::grpc::tls::{self, Holder, Wanted};
-use zeta_bft_net::grpc::{MAX_MESSAGE, Peer, server};
+use zeta_bft_net::grpc::client::{JitteredBackoff, UnixConnectError, UnixConnection, connect_quietly};
+use zeta_bft_net::grpc::limits::InboxLane;
+use zeta_bft_net::grpc::tls::{self, ExpectedServer, KeyHolder};
+use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess, server};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::peer_message::Message as Kind;
 use zeta_bft_net::v1::peer_service_client::PeerServiceClient;
@@ -56,13 +56,13 @@ const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 enum PeerError {
     #[error(transparent)]
-    Connect(#[from] ConnectError),
+    Connect(#[from] UnixConnectError),
     #[error(transparent)]
-    Tcp(#[from] tls::ConnectError),
+    Tcp(#[from] tls::TlsConnectError),
     #[error("the certificate belongs to {holder}, expected the agent of {claimed}")]
-    OtherHolder { claimed: PersonaId, holder: Holder },
+    OtherHolder { claimed: PersonaId, holder: KeyHolder },
     #[error("process {} (uid {}) is not the agent of {claimed}", peer.pid, peer.uid)]
-    Stranger { claimed: PersonaId, peer: Peer },
+    Stranger { claimed: PersonaId, peer: PeerProcess },
     #[error(transparent)]
     Refused(#[from] Status),
     #[error("request timed out")]
@@ -115,7 +115,7 @@ impl AgentContext {
 
     /// Connects to a peer and reconnects with backoff, until the agent stops.
     pub(super) async fn keep_connected(self: Arc<Self>, peer: PersonaId) {
-        let mut backoff = Backoff::new();
+        let mut backoff = JitteredBackoff::new();
         loop {
             let began = clock::now();
             match self.dial(&peer).await {
@@ -151,9 +151,9 @@ impl AgentContext {
         let channel = if let Some(tcp) = &self.tcp
             && let Some(address) = tcp.address(peer)
         {
-            Box::pin(tcp.identity.connect(address, Wanted::Agent(peer.clone()))).await?.0
+            Box::pin(tcp.identity.connect(address, ExpectedServer::Agent(peer.clone()))).await?.0
         } else {
-            let Connection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
+            let UnixConnection { channel, peer: process } = connect_quietly(&self.paths.agent_socket(peer)).await?;
             self.check_process(peer, process)?;
             channel
         };
@@ -164,7 +164,7 @@ impl AgentContext {
     fn check_caller(&self, claimed: &PersonaId, caller: &CallerIdentity) -> Result<(), PeerError> {
         match caller {
             CallerIdentity::Process(process) => self.check_process(claimed, *process),
-            CallerIdentity::Holder(Holder::Agent(persona)) if persona == claimed => Ok(()),
+            CallerIdentity::Holder(KeyHolder::Agent(persona)) if persona == claimed => Ok(()),
             CallerIdentity::Holder(holder) => {
                 Err(PeerError::OtherHolder { claimed: claimed.clone(), holder: holder.clone() })
             }
@@ -176,7 +176,7 @@ impl AgentContext {
     }
 
     /// Checks that `peer` is the main process of the agent of `claimed`, and runs as its configured user.
-    fn check_process(&self, claimed: &PersonaId, peer: Peer) -> Result<(), PeerError> {
+    fn check_process(&self, claimed: &PersonaId, peer: PeerProcess) -> Result<(), PeerError> {
         let unit = SubjectName::agent(claimed);
         let is_its_user = |uid: Option<u32>| uid.is_none_or(|uid| uid == peer.uid);
         let has_right_user = self.policy.subject(&unit).is_some_and(|configured| is_its_user(configured.uid));
@@ -261,7 +261,7 @@ pub(super) async fn fetch(context: Arc<AgentContext>, from: PersonaId, request: 
     };
     match fetched.await {
         Ok(input) => {
-            if let Err(refused) = context.sender.offer(Lane::Other, LoopMessage::Input(input)) {
+            if let Err(refused) = context.sender.offer(InboxLane::Other, LoopMessage::Input(input)) {
                 context.count_rejection(refused.rejection(), &from);
             }
         }
@@ -276,16 +276,16 @@ pub(super) fn routes(context: Arc<AgentContext>) -> Routes {
 /// The caller's identity according to the transport.
 enum CallerIdentity {
     /// Peer credentials of the Unix socket.
-    Process(Peer),
+    Process(PeerProcess),
     /// The holder of the TLS client certificate.
-    Holder(Holder),
+    Holder(KeyHolder),
 }
 
 impl CallerIdentity {
     fn from_request<T>(request: &Request<T>) -> Result<Self, Status> {
-        match tls::holder(request) {
+        match tls::calling_key_holder(request) {
             Some(holder) => Ok(Self::Holder(holder.clone())),
-            None => server::peer(request).map(Self::Process),
+            None => server::calling_process(request).map(Self::Process),
         }
     }
 }

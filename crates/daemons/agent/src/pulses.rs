@@ -69,7 +69,7 @@ impl PulseExchange {
                 let pid = context.units.main_pid(&peer.unit)?;
                 Some((pid, peer.reader.read(pid)?, peer))
             });
-            is_read_by_all &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads(self.pid));
+            is_read_by_all &= read.as_ref().is_some_and(|(_, pulse, _)| pulse.reads_pulse_of(self.pid));
             let Some((pid, pulse, peer)) = read else { continue };
 
             let now = clock::now();
@@ -80,7 +80,7 @@ impl PulseExchange {
             self.reads.push(pid);
 
             if peer.compared != Some((pid, pulse.changes))
-                && let Some(heads) = peer.reader.heads()
+                && let Some(heads) = peer.reader.read_heads()
             {
                 let conflicts = machine.compare_heads(name, &heads);
                 peer.compared = conflicts.is_empty().then_some((pid, pulse.changes));

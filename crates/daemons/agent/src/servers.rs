@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tracing::info;
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Manager;
-use zeta_bft_net::grpc::limits::unit_users;
-use zeta_bft_net::grpc::server::{self, Server};
+use zeta_bft_net::grpc::limits::unit_uids;
+use zeta_bft_net::grpc::server::{self, UnixServer};
 use zeta_bft_net::grpc::tls::TcpServer;
 use zeta_bft_net::http;
 use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
@@ -23,9 +23,9 @@ use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
 const SOCKET_MODE: u32 = 0o666;
 
 pub(super) struct AgentServers {
-    socket: Server,
+    socket: UnixServer,
     tcp: Option<TcpServer>,
-    web: http::Bound,
+    web: http::HttpServer,
     /// Dropping this makes the HTTP server finish its requests and end.
     drain: oneshot::Sender<()>,
 }
@@ -36,7 +36,7 @@ impl AgentServers {
         web_address: SocketAddr,
         agent: &Arc<AgentContext>,
         observers: &Observers,
-        health: &http::Health,
+        health: &http::DaemonHealth,
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, AgentError> {
         let paths = &settings.paths;
@@ -51,7 +51,7 @@ impl AgentServers {
         let routes = || peers::routes(Arc::clone(agent)).add_service(inspect::service(inspector.clone()));
 
         let path = paths.agent_socket(&agent.me);
-        let users = unit_users(&agent.policy);
+        let users = unit_uids(&agent.policy);
         let socket = server::serve(&path, SOCKET_MODE, users, &[PEER, INSPECT], routes(), server::QUIET_KEEP_ALIVE)?;
 
         let mut tcp = None;

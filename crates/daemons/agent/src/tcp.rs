@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
-use zeta_bft_net::grpc::tls::{Identity, Material, Place, TcpServer, serve};
+use zeta_bft_net::grpc::tls::{TcpServer, TlsIdentity, TlsMaterial, TlsPaths, serve};
 use zeta_bft_net::v1::inspect_service_server::SERVICE_NAME as INSPECT;
 use zeta_bft_net::v1::peer_service_server::SERVICE_NAME as PEER;
 
@@ -27,7 +27,7 @@ const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// This agent's TCP settings.
 #[derive(Clone, Debug)]
 pub(super) struct TcpTransport {
-    pub(super) identity: Identity,
+    pub(super) identity: TlsIdentity,
     listen: Option<SocketAddr>,
     addresses: BTreeMap<PersonaId, SocketAddr>,
 }
@@ -39,7 +39,7 @@ impl TcpTransport {
             return Ok(None);
         }
         Ok(Some(Self {
-            identity: Identity::new(Place::of_agent(&settings.paths, me), key)?,
+            identity: TlsIdentity::new(TlsPaths::of_agent(&settings.paths, me), key)?,
             listen: settings.tcp.get(me).map(|tcp| tcp.listen),
             addresses: settings.tcp.iter().map(|(persona, tcp)| (persona.clone(), tcp.address)).collect(),
         }))
@@ -59,7 +59,7 @@ impl TcpTransport {
     /// Reloads the certificates when they change, and warns before one expires. Never returns.
     pub(super) async fn watch_certificates(self, metrics: AgentMetrics) {
         let mut warned_at: Option<Timestamp> = None;
-        let on_material = move |material: Option<&Material>| {
+        let on_material = move |material: Option<&TlsMaterial>| {
             metrics.record_certificate_expiry(material);
             let Some(material) = material else { return };
 

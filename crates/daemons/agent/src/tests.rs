@@ -31,7 +31,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc;
 use zeta_bft_net::grpc::client::connect;
-use zeta_bft_net::grpc::server::{KEEP_ALIVE, Server, serve};
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::warden_service_server::{SERVICE_NAME, WardenService, WardenServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{WrapperService, WrapperServiceServer};
@@ -98,13 +98,13 @@ impl Node {
     }
 
     /// Starts a fake warden. The returned receiver yields the messages that agents send to that warden.
-    fn play_warden(&self) -> (Server, mpsc::Receiver<Heard>) {
+    fn play_warden(&self) -> (UnixServer, mpsc::Receiver<Heard>) {
         let (server, receiver, _) = self.play_asking_warden();
         (server, receiver)
     }
 
     /// Like `play_warden`, but also returns a sender. Each nonce sent on it goes to every agent as a challenge.
-    fn play_asking_warden(&self) -> (Server, mpsc::Receiver<Heard>, watch::Sender<Nonce>) {
+    fn play_asking_warden(&self) -> (UnixServer, mpsc::Receiver<Heard>, watch::Sender<Nonce>) {
         self.play_warden_that_refuses(Arc::default())
     }
 
@@ -112,7 +112,7 @@ impl Node {
     fn play_warden_that_refuses(
         &self,
         refuses: Arc<AtomicBool>,
-    ) -> (Server, mpsc::Receiver<Heard>, watch::Sender<Nonce>) {
+    ) -> (UnixServer, mpsc::Receiver<Heard>, watch::Sender<Nonce>) {
         let (heard, receiver) = mpsc::channel(1000);
         let (ask, asked) = watch::channel(CHALLENGE);
         let roster = Arc::clone(&self.roster);

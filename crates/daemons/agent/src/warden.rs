@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::statement::{DecodeError, Envelope};
 use zeta_bft_core::protocol::types::Nonce;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{Backoff, ConnectError, connect_with};
+use zeta_bft_net::grpc::client::{JitteredBackoff, UnixConnectError, connect_with_keep_alive};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 
@@ -31,7 +31,7 @@ const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 enum WardenConnectionError {
     #[error(transparent)]
-    Connect(#[from] ConnectError),
+    Connect(#[from] UnixConnectError),
     #[error("{what}: {}", status.message())]
     Refused { what: &'static str, status: Box<Status> },
     #[error("{what}: timed out")]
@@ -49,7 +49,7 @@ enum WardenConnectionError {
 /// Connects to the warden and reconnects with backoff. Gives up if the warden refuses the session and `is_outdated`
 /// returns true: this agent then has an old roster, and cannot vote until it restarts.
 pub(super) async fn keep_connected(socket: PathBuf, sender: EventSender, is_outdated: impl Fn() -> bool) {
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     let mut logged = None;
     loop {
         let began = clock::now();
@@ -85,7 +85,7 @@ async fn run_connection(
     was_connected: &mut bool,
     is_outdated: &impl Fn() -> bool,
 ) -> Result<std::convert::Infallible, WardenConnectionError> {
-    let connection = connect_with(socket, ANSWER_LIMIT).await?;
+    let connection = connect_with_keep_alive(socket, ANSWER_LIMIT).await?;
     let mut client = WardenServiceClient::new(connection.channel).max_decoding_message_size(MAX_MESSAGE);
 
     let (replies, outgoing) = mpsc::channel(16);
@@ -107,7 +107,7 @@ async fn run_connection(
     *was_connected = true;
     info!(pid = connection.peer.pid, "connected to the warden");
 
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     let mut logged = None;
     let mut opening = Box::pin(open_session(client.clone(), None));
     loop {

@@ -29,7 +29,7 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::TickState;
 use zeta_bft_core::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::client::{Connection, connect_quietly};
+use zeta_bft_net::grpc::client::{UnixConnection, connect_quietly};
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
@@ -58,7 +58,7 @@ pub(super) struct WrapperObserver {
 }
 
 struct WrapperConnection {
-    connection: Connection,
+    connection: UnixConnection,
     /// This connection's event queue. Each connection has its own, so a late event from an older connection cannot
     /// close this one.
     events: mpsc::Sender<ConnectionEvent>,
@@ -274,7 +274,7 @@ impl WrapperObserver {
     }
 }
 
-fn wrapper_client(connection: &Connection) -> WrapperServiceClient<tonic::transport::Channel> {
+fn wrapper_client(connection: &UnixConnection) -> WrapperServiceClient<tonic::transport::Channel> {
     WrapperServiceClient::new(connection.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
 }
 

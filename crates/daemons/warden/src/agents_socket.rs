@@ -27,9 +27,9 @@ use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_core::protocol::warden::{Answer, PeerFacts, PeerUnit, WardenEvent, WardenInput};
 use zeta_bft_core::rate::Admission;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::limits::Lane;
-use zeta_bft_net::grpc::server::peer;
-use zeta_bft_net::grpc::{MAX_MESSAGE, Peer};
+use zeta_bft_net::grpc::limits::InboxLane;
+use zeta_bft_net::grpc::server::calling_process;
+use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::submit_request::Submission;
 use zeta_bft_net::v1::warden_service_server::{SERVICE_NAME, WardenService, WardenServiceServer};
@@ -99,7 +99,7 @@ impl<B: Backend> AgentsSocket<B> {
 
     /// Collects the caller's uid, pid and unit, which the protocol core checks before it opens a session. Callers that
     /// are not agents are refused here, so that they cannot fill the event loop's small queue.
-    async fn collect_peer_facts(&self, peer: Peer) -> Result<PeerFacts, Status> {
+    async fn collect_peer_facts(&self, peer: PeerProcess) -> Result<PeerFacts, Status> {
         let before = self.require_agent(peer).await?;
         if !self.allowances.admits(&before.subject, |allowance| &mut allowance.requests) {
             self.count_rejection(Rejection::RateLimited);
@@ -110,15 +110,15 @@ impl<B: Backend> AgentsSocket<B> {
     }
 
     /// Asks systemd which unit the peer belongs to.
-    async fn look_up_unit(&self, peer: Peer) -> Result<Option<PeerUnit>, Status> {
+    async fn look_up_unit(&self, peer: PeerProcess) -> Result<Option<PeerUnit>, Status> {
         let backend = Arc::clone(&self.backend);
         let answer = self.lookups.run_limited(peer.uid, async move { backend.unit_of(peer.pid).await }).await;
         answer.map_err(unavailable_status)
     }
 
     /// The peer's unit, if the peer is its main process and runs as its configured user.
-    async fn require_main_process(&self, peer: Peer) -> Result<PeerUnit, Status> {
-        let Peer { uid, pid } = peer;
+    async fn require_main_process(&self, peer: PeerProcess) -> Result<PeerUnit, Status> {
+        let PeerProcess { uid, pid } = peer;
         if let Some(unit) = self.look_up_unit(peer).await?
             && unit.main_pid == pid
             && let Some(configured) = self.policy.subject(&unit.subject)
@@ -132,7 +132,7 @@ impl<B: Backend> AgentsSocket<B> {
     }
 
     /// Like [`Self::require_main_process`], but the unit must be an agent.
-    async fn require_agent(&self, peer: Peer) -> Result<PeerUnit, Status> {
+    async fn require_agent(&self, peer: PeerProcess) -> Result<PeerUnit, Status> {
         let unit = self.require_main_process(peer).await?;
         match self.policy.subject(&unit.subject).map(|subject| &subject.kind) {
             Some(SubjectKind::Agent(_)) => Ok(unit),
@@ -160,7 +160,9 @@ impl<B: Backend> AgentsSocket<B> {
     /// Parses an agent's submission and queues it for the engine. A malformed one is counted and dropped.
     async fn enqueue(&self, submission: Option<Submission>) -> Result<(), WardenStopping> {
         match parse_submission(submission) {
-            Ok(WardenInput::Submitted(vote)) if Lane::of(&vote) == Lane::Vote => self.mailbox.vote(vote).await,
+            Ok(WardenInput::Submitted(vote)) if InboxLane::of(&vote) == InboxLane::Vote => {
+                self.mailbox.vote(vote).await
+            }
             Ok(input) => self.mailbox.submit(input).await,
             Err(error) => {
                 tracing::debug!(%error, "ignoring a malformed statement");
@@ -205,7 +207,7 @@ impl<B: Backend> AgentsSocket<B> {
         &self,
         request: Request<impl Stream<Item = Result<v1::SubmitRequest, Status>> + Unpin>,
     ) -> Result<Response<v1::SubmitResponse>, Status> {
-        let unit = self.require_agent(peer(&request)?).await?.subject;
+        let unit = self.require_agent(calling_process(&request)?).await?.subject;
         let mut superseded = self.replace_stream(&unit);
         let mut stream = request.into_inner();
 
@@ -236,7 +238,7 @@ impl<B: Backend> AgentsSocket<B> {
         &self,
         request: Request<impl Stream<Item = Result<v1::ChallengeReply, Status>> + Unpin + Send + 'static>,
     ) -> Result<Response<ReplyStream<v1::ChallengeRequest>>, Status> {
-        let from = peer(&request)?;
+        let from = calling_process(&request)?;
         let unit = self.require_main_process(from).await?.subject;
         // Opening the stream counts as one message against the rate limit.
         if !self.allowances.admits_answer(&unit) {
@@ -255,7 +257,7 @@ impl<B: Backend> AgentsSocket<B> {
 #[tonic::async_trait]
 impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
-        let peer = self.collect_peer_facts(peer(&request)?).await?;
+        let peer = self.collect_peer_facts(calling_process(&request)?).await?;
         match self.mailbox.request(|reply| WardenInput::NonceWanted { peer, reply }).await? {
             Answer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
             other => Err(refusal_status(other)),
@@ -266,7 +268,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         &self,
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
-        let from = peer(&request)?;
+        let from = calling_process(&request)?;
         let request =
             request.into_inner().request.ok_or_else(|| Status::invalid_argument("the session request is missing"))?;
         let request = Envelope::try_from(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -283,7 +285,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         &self,
         request: Request<v1::WatchEpisodesRequest>,
     ) -> Result<Response<Self::WatchEpisodesStream>, Status> {
-        let unit = self.require_agent(peer(&request)?).await?.subject;
+        let unit = self.require_agent(calling_process(&request)?).await?.subject;
         let updates = self.mailbox.watch(unit).await?;
         let statements = ReceiverStream::new(updates)
             .map(|statement| Ok(v1::WatchEpisodesResponse { statement: Some((&statement).into()) }));

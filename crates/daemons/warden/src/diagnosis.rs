@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use zeta_bft_diagnosis::coordinator::{CoordinatorInput, DiagnosisCoordinator};
 use zeta_bft_net::diagnosis_v1 as v1;
 use zeta_bft_net::diagnosis_v1::diagnosis_service_server::{DiagnosisService, DiagnosisServiceServer};
-use zeta_bft_net::grpc::server::peer;
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_paging::pager::Pager;
 
 pub(super) use zeta_bft_net::diagnosis_v1::diagnosis_service_server::SERVICE_NAME as NAME;
@@ -62,7 +62,7 @@ impl DiagnosisSocket {
 #[tonic::async_trait]
 impl DiagnosisService for DiagnosisSocket {
     async fn report(&self, request: Request<v1::ReportRequest>) -> Result<Response<v1::ReportResponse>, Status> {
-        let peer = peer(&request)?;
+        let peer = calling_process(&request)?;
         if !self.callers.admit_agent(peer.uid) {
             return Err(Status::permission_denied(format!("uid {} is not an agent, or reports too often", peer.uid)));
         }
@@ -77,7 +77,7 @@ impl DiagnosisService for DiagnosisSocket {
         let AllowedCallers::Operator(operators) = &self.callers else {
             return Err(Status::permission_denied("a question needs the operator socket"));
         };
-        operators.check(peer(&request)?)?;
+        operators.check(calling_process(&request)?)?;
 
         let (reply, replied) = oneshot::channel();
         self.send_to_coordinator(CoordinatorInput::Start { subject: request.into_inner().subject, reply })?;

@@ -33,8 +33,8 @@ use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{notify, set_status};
-use zeta_bft_net::grpc::refusals::Refusals;
-use zeta_bft_net::http::Health;
+use zeta_bft_net::grpc::refusals::RefusedProcesses;
+use zeta_bft_net::http::DaemonHealth;
 use zeta_bft_paging::pager::{NodeSurvey, Pager};
 use zeta_bft_status as inspect;
 use zeta_bft_status::overview::NodeOverview;
@@ -73,12 +73,12 @@ pub(super) struct EngineParts<B> {
     pub(super) receipts: Receipts,
     pub(super) durable: JournalHead,
     pub(super) metrics: WardenMetrics,
-    pub(super) health: Health,
+    pub(super) health: DaemonHealth,
     /// The channel on which the journal thread and spawned tasks return their results.
     pub(super) returns: (mpsc::UnboundedSender<WardenInput>, mpsc::UnboundedReceiver<WardenInput>),
     /// Processes whose calls the warden recently refused. They may have missed a challenge, so their silence is no
     /// evidence of a hang.
-    pub(super) refusals: Refusals,
+    pub(super) refusals: RefusedProcesses,
     pub(super) tracker: ProblemTracker,
     pub(super) forecasts: Forecasts,
     pub(super) outages: OutageKeeper,

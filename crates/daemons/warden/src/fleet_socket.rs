@@ -22,7 +22,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::older_peers;
-use zeta_bft_net::grpc::server::{KEEP_ALIVE, Server, peer, serve};
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, calling_process, serve};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::fleet_gate_service_server::{FleetGateService, FleetGateServiceServer, SERVICE_NAME};
 use zeta_bft_untrusted as untrusted;
@@ -40,7 +40,7 @@ struct FleetSocket {
 }
 
 /// Serves the fleet's socket. Under `zeta-bft up` the fleet process runs as the warden's own user.
-pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox) -> Result<Server, ServeError> {
+pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox) -> Result<UnixServer, ServeError> {
     let user = fleet.user;
     let hold_file = fleet.hold_file.clone();
     let own_uid = if Manager::of(paths) == Manager::Up { Some(rustix::process::geteuid().as_raw()) } else { None };
@@ -124,7 +124,7 @@ impl FleetSocket {
 #[tonic::async_trait]
 impl FleetGateService for FleetSocket {
     async fn report(&self, request: Request<v1::FleetReport>) -> Result<Response<v1::FleetGate>, Status> {
-        if Some(peer(&request)?.uid) != self.reporter {
+        if Some(calling_process(&request)?.uid) != self.reporter {
             return Err(Status::permission_denied(format!("only user {} may report", self.user)));
         }
         let v1::FleetReport { grant, hold, blocker, alerts, cleared, .. } = older_peers::read_request(request);
@@ -166,7 +166,7 @@ impl FleetGateService for FleetSocket {
         &self,
         request: Request<v1::FleetOverrideRequest>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
-        let uid = peer(&request)?.uid;
+        let uid = calling_process(&request)?.uid;
         if uid != 0 && Some(uid) != self.operator {
             return Err(Status::permission_denied(format!("only root may override, not uid {uid}")));
         }

@@ -19,7 +19,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::older_peers::ListForm;
+use zeta_bft_net::grpc::older_peers::ProblemListForm;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::inspect_service_server::{InspectService, InspectServiceServer, SERVICE_NAME};
 use zeta_bft_status::overview::NodeOverview;
@@ -186,10 +186,10 @@ impl InspectService for InspectSocket {
     async fn quorum(&self, request: Request<v1::QuorumRequest>) -> Result<Response<v1::QuorumView>, Status> {
         let subject = self.requested_subject(request.get_ref())?;
         let tracker = self.mailbox.tracker.clone();
-        let form = ListForm::wanted_by(&request);
+        let form = ProblemListForm::wanted_by(&request);
         let overview =
             self.query(move |committee, facts| committee.overview(facts, &tracker, subject.as_ref())).await?;
-        Ok(form.response(overview.encode()))
+        Ok(form.to_response(overview.encode()))
     }
 
     type WatchStream = ReplyStream<v1::QuorumView>;
@@ -198,8 +198,8 @@ impl InspectService for InspectSocket {
         let subject = self.requested_subject(request.get_ref())?;
         let (views, watched) = mpsc::channel(WATCH_QUEUE);
         tokio::spawn(stream_views(Arc::clone(&self.committee), self.mailbox.clone(), subject, views));
-        let form = ListForm::wanted_by(&request);
-        let response = form.responses(ReceiverStream::new(watched).map(NodeOverview::encode));
+        let form = ProblemListForm::wanted_by(&request);
+        let response = form.to_streamed_response(ReceiverStream::new(watched).map(NodeOverview::encode));
         Ok(response.map(|views| Box::pin(views.map(Ok)) as Self::WatchStream))
     }
 

@@ -71,9 +71,9 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::notify;
 use zeta_bft_journal::{Journal, JournalError};
-use zeta_bft_net::grpc::limits::unit_users;
-use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, Server, refusals_of, serve};
-use zeta_bft_net::http::{self, Health, HttpError};
+use zeta_bft_net::grpc::limits::unit_uids;
+use zeta_bft_net::grpc::server::{KEEP_ALIVE, QUIET_KEEP_ALIVE, ServeError, UnixServer, refused_processes, serve};
+use zeta_bft_net::http::{self, DaemonHealth, HttpError};
 use zeta_bft_paging::pager::{self, Pager};
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::results::RepairResults;
@@ -135,7 +135,7 @@ pub async fn run<B: Backend>(
 
     let stop = watch::Sender::new(false);
     let metrics = register_metrics(&settings, &roster);
-    let health = Health::starting();
+    let health = DaemonHealth::starting();
     let scrape = serve_metrics(&settings, &metrics, &health, stop.subscribe()).await?;
 
     let (mailbox, inbox) = Mailbox::open(LocalSetup::read(paths, Some(policy)));
@@ -197,7 +197,7 @@ pub async fn run<B: Backend>(
         metrics,
         health: health.clone(),
         returns,
-        refusals: refusals_of(&agents),
+        refusals: refused_processes(&agents),
         forecasts: forecasts::Forecasts::new(settings.paths.clone()),
         tracker,
         outages,
@@ -239,14 +239,14 @@ fn register_metrics(settings: &WardenSettings, roster: &Roster) -> WardenMetrics
 async fn serve_metrics(
     settings: &WardenSettings,
     metrics: &WardenMetrics,
-    health: &Health,
+    health: &DaemonHealth,
     stopped: watch::Receiver<bool>,
-) -> Result<http::Bound, HttpError> {
+) -> Result<http::HttpServer, HttpError> {
     let announce = settings.paths.metrics_address("warden");
     let routes = http::routes(metrics.exposition(), health.clone());
 
     // On an installed node the warden has no network access, so systemd passes in the listening socket.
-    match http::passed_in()? {
+    match http::take_activated_listener()? {
         Some(listener) => http::serve_on(listener, announce, routes, wait_for_stop(stopped)),
         None => {
             http::serve(settings.metrics, Manager::of(&settings.paths).into(), announce, routes, wait_for_stop(stopped))
@@ -311,7 +311,7 @@ fn start_core(
     Ok(Warden::new(config, clock::now(), clock::unix_ms()))
 }
 
-fn announce_stop(health: &Health, ended: &Result<(), WardenError>) {
+fn announce_stop(health: &DaemonHealth, ended: &Result<(), WardenError>) {
     health.not_ready("stopping");
     // Send STOPPING=1 only on a requested stop, because it would make an exit after an error look deliberate to
     // systemd.
@@ -328,7 +328,7 @@ fn serve_sockets<B: Backend>(
     mailbox: &Mailbox,
     pager: &Pager,
     coordinator: &mpsc::UnboundedSender<coordinator::CoordinatorInput>,
-) -> Result<[Server; 3], ServeError> {
+) -> Result<[UnixServer; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
     let (operators, mode) = match Manager::of(paths) {
@@ -345,7 +345,7 @@ fn serve_sockets<B: Backend>(
     let inspect =
         page_socket::add_service(InspectSocket::for_committee(committee, mailbox.clone()).routes(), pager, None);
 
-    let users = || unit_users(policy);
+    let users = || unit_uids(policy);
     let pages = page_socket::NAME;
     Ok([
         serve(

@@ -5,7 +5,7 @@
 //! is full, its senders wait in turn, so a flood slows only its own connection. Only [`Mailbox::challenge_left`] drops
 //! its message instead of waiting.
 //!
-//! Read-only queries are open to every user and run inside the engine, so [`Visitors`] limits how many can wait.
+//! Read-only queries are open to every user and run inside the engine, so [`QueryLimiter`] limits how many can wait.
 
 use crate::timeline::Timelines;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::{Answer, ReplyTo, Warden, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::limits::Visitors;
+use zeta_bft_net::grpc::limits::QueryLimiter;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_status::receipts::Receipts;
 use zeta_bft_status::{site::LocalSetup, tracker::ProblemTracker};
@@ -82,7 +82,7 @@ pub struct Mailbox {
     statements: mpsc::Sender<WardenInput>,
     calls: mpsc::Sender<EngineCall>,
     news: watch::Receiver<()>,
-    visitors: Visitors,
+    visitors: QueryLimiter,
     next_reply: Arc<AtomicU64>,
     /// The problem list, which the engine updates and queries read.
     pub(super) tracker: ProblemTracker,
@@ -98,7 +98,7 @@ impl Mailbox {
         let next_reply = Arc::new(AtomicU64::new(0));
         let inbox =
             Inbox { answers: answers_in, votes: votes_in, statements: statements_in, calls: calls_in, news: news_out };
-        let visitors = Visitors::default();
+        let visitors = QueryLimiter::default();
         let tracker = ProblemTracker::new(site, clock::now());
         (Self { answers, votes, statements, calls, news, visitors, next_reply, tracker }, inbox)
     }
@@ -201,7 +201,7 @@ impl Mailbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_net::grpc::limits::Visitors;
+    use zeta_bft_net::grpc::limits::QueryLimiter;
 
     /// Lets every runnable task run.
     async fn settle() {
@@ -221,15 +221,15 @@ mod tests {
         };
         let crowd: Vec<_> = (0..64).map(|_| query()).collect();
         settle().await;
-        assert_eq!(inbox.calls.len(), Visitors::AT_ONCE);
+        assert_eq!(inbox.calls.len(), QueryLimiter::AT_ONCE);
         for visitor in crowd {
             visitor.abort();
         }
         let _second_crowd: Vec<_> = (0..64).map(|_| query()).collect();
         settle().await;
-        assert_eq!(inbox.calls.len(), Visitors::AT_ONCE, "cancelled queries still hold their permits");
+        assert_eq!(inbox.calls.len(), QueryLimiter::AT_ONCE, "cancelled queries still hold their permits");
         drop(inbox.calls.recv().await);
         settle().await;
-        assert_eq!(inbox.calls.len(), Visitors::AT_ONCE, "the next query is admitted");
+        assert_eq!(inbox.calls.len(), QueryLimiter::AT_ONCE, "the next query is admitted");
     }
 }

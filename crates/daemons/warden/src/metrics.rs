@@ -18,8 +18,8 @@ use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::exposition::{Exposition, expose};
-use zeta_bft_net::metrics::committee::{CommitteeMetrics, Meanings};
-use zeta_bft_net::metrics::{Closed, register, registry, seconds_histogram};
+use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
+use zeta_bft_net::metrics::{FixedFamily, new_registry, register, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_published::outages::RepairResult;
 use zeta_bft_status::Status;
@@ -50,20 +50,20 @@ impl OutageCounts {
 pub struct WardenMetrics {
     exposition: Exposition,
     committee: CommitteeMetrics,
-    status: Closed<Gauge, 1>,
-    problems: Closed<Gauge, 1>,
+    status: FixedFamily<Gauge, 1>,
+    problems: FixedFamily<Gauge, 1>,
     vendors_live: Gauge,
     threshold: Gauge,
-    repairs: Closed<Counter, 3>,
-    results: Closed<Counter, 2>,
-    downtime: Closed<Counter<f64, AtomicU64>, 1>,
-    refused: Closed<Counter, 1>,
+    repairs: FixedFamily<Counter, 3>,
+    results: FixedFamily<Counter, 2>,
+    downtime: FixedFamily<Counter<f64, AtomicU64>, 1>,
+    refused: FixedFamily<Counter, 1>,
     repair_duration: Histogram,
     detection: Histogram,
-    budget: Closed<Gauge, 1>,
-    held: Closed<Gauge, 1>,
-    health: Closed<Gauge, 2>,
-    pages: Closed<Counter, 1>,
+    budget: FixedFamily<Gauge, 1>,
+    held: FixedFamily<Gauge, 1>,
+    health: FixedFamily<Gauge, 2>,
+    pages: FixedFamily<Counter, 1>,
     pages_undelivered: Gauge,
     posts: PostsMetrics,
 }
@@ -71,10 +71,10 @@ pub struct WardenMetrics {
 impl WardenMetrics {
     /// Registers every series with its initial value. `isolation` says whether each wrapper and agent has its own user.
     pub(crate) fn for_policy(policy: &Policy, personas: &[PersonaId], isolation: bool) -> Self {
-        let mut r = registry();
+        let mut r = new_registry();
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
 
-        let meanings = Meanings {
+        let meanings = MetricHelpTexts {
             subject_state: "1 for the subject's repair state (healthy: no repair in progress), 0 for all others",
             verdict: "Number of agents whose latest verdict on the subject is this one",
             votes: "Votes counted",
@@ -83,12 +83,13 @@ impl WardenMetrics {
 
         let modes = [Mode::Observe.as_str(), Mode::Act.as_str()];
         let help = "1 for the warden's mode; observe repairs nothing";
-        Closed::<Gauge, 1>::of(&mut r, "zeta_bft_mode", help, "mode", &modes).set([policy.mode.as_str()], 1);
+        FixedFamily::<Gauge, 1>::with_label(&mut r, "zeta_bft_mode", help, "mode", &modes)
+            .set([policy.mode.as_str()], 1);
         let help = "1 for the node's status, as in `zeta-bft status --json`, 0 for all others";
-        let status = Closed::of(&mut r, "zeta_bft_status", help, "status", Status::ALL);
+        let status = FixedFamily::with_label(&mut r, "zeta_bft_status", help, "status", Status::ALL);
         let help = "Problems that the warden lists, by severity; a notice does not degrade the node";
         let severities = Severity::ALL.iter().map(|severity| [severity.as_str()]);
-        let problems = Closed::new(&mut r, "zeta_bft_problems", help, ["severity"], severities);
+        let problems = FixedFamily::new(&mut r, "zeta_bft_problems", help, ["severity"], severities);
         let help = "Distinct vendors that can vote now";
         let vendors_live = register(&mut r, "zeta_bft_quorum_vendors_live", help, Gauge::default());
         let help = "Distinct vendors that must agree";
@@ -100,23 +101,25 @@ impl WardenMetrics {
         let series = steps.flat_map(|(name, action)| Outcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
         let help = "Finished repairs, by outcome; ok means that the step ran, whether or not it helped";
         let labels = ["subject", "action", "result"];
-        let repairs = Closed::new(&mut r, "zeta_bft_repairs", help, labels, series);
+        let repairs = FixedFamily::new(&mut r, "zeta_bft_repairs", help, labels, series);
         let help = "Repairs that ran and were judged, by whether the subject then worked";
-        let results = Closed::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULT_LABELS);
+        let results =
+            FixedFamily::per_subject(&mut r, "zeta_bft_repair_results", help, &subjects, "result", &RESULT_LABELS);
         let help = "Time for which the subject was down, as in `zeta-bft history --outages`";
-        let downtime = Closed::of(&mut r, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
+        let downtime = FixedFamily::with_label(&mut r, "zeta_bft_subject_downtime_seconds", help, "subject", &subjects);
         let help = "Repairs that were not started, by reason";
-        let refused = Closed::of(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
+        let refused = FixedFamily::with_label(&mut r, "zeta_bft_repairs_refused", help, "reason", REFUSAL_LABELS);
         let help = "Time from the quorum's decision to the new process";
         let repair_duration = register(&mut r, "zeta_bft_repair_duration_seconds", help, seconds_histogram());
         let help = "Time from the oldest counted observation to the quorum's decision";
         let detection = register(&mut r, "zeta_bft_detection_seconds", help, seconds_histogram());
         let help = "Repairs left in the subject's budget";
-        let budget = Closed::of(&mut r, "zeta_bft_repair_budget_remaining", help, "subject", &subjects);
+        let budget = FixedFamily::with_label(&mut r, "zeta_bft_repair_budget_remaining", help, "subject", &subjects);
         let help = "1 while repairs of the subject are paused, until a release or a budget refill";
-        let held = Closed::of(&mut r, "zeta_bft_held", help, "subject", &subjects);
+        let held = FixedFamily::with_label(&mut r, "zeta_bft_held", help, "subject", &subjects);
         let help = "1 for the health that a quorum of vendors reports for the subject, 0 for all others";
-        let health = Closed::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
+        let health =
+            FixedFamily::per_subject(&mut r, "zeta_bft_subject_health", help, &subjects, "health", Health::ALL);
 
         let post_count = zeta_bft_published::staffing::count_posts(policy);
         let posts = PostsMetrics::new(&mut r, post_count);
@@ -124,7 +127,7 @@ impl WardenMetrics {
             PAGE_CAUSE_LABELS.iter().copied().filter(|cause| post_count > 0 || !posts::PAGE_CAUSES.contains(cause)),
         );
         let help = "Pages raised, by cause";
-        let pages = Closed::of(&mut r, "zeta_bft_pages", help, "cause", &causes);
+        let pages = FixedFamily::with_label(&mut r, "zeta_bft_pages", help, "cause", &causes);
         let help = "Pages and resolved notices that a destination has not accepted yet and that are being retried";
         let pages_undelivered = register(&mut r, "zeta_bft_pages_undelivered", help, Gauge::default());
 
@@ -161,30 +164,32 @@ impl WardenMetrics {
     /// Updates the metrics for an event from the core.
     pub(crate) fn record_event(&self, event: &WardenEvent) {
         match event {
-            WardenEvent::StateChanged { subject, to, .. } => self.committee.show_state(subject.as_str(), Some(*to)),
-            WardenEvent::Rejected { reason, .. } => self.committee.reject(*reason),
-            WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.count([subject.as_str(), kind]),
+            WardenEvent::StateChanged { subject, to, .. } => {
+                self.committee.set_subject_state(subject.as_str(), Some(*to))
+            }
+            WardenEvent::Rejected { reason, .. } => self.committee.count_rejection(*reason),
+            WardenEvent::VoteCounted { subject, kind, .. } => self.committee.votes.increment([subject.as_str(), kind]),
             WardenEvent::SessionOpened { .. } => {}
-            WardenEvent::Refused { reason, .. } => self.refused.count([label_or_other(REFUSAL_LABELS, reason)]),
+            WardenEvent::Refused { reason, .. } => self.refused.increment([label_or_other(REFUSAL_LABELS, reason)]),
             WardenEvent::Repaired { subject, action, outcome, took, detection } => {
-                self.repairs.count([subject.as_str(), action.as_str(), outcome.as_str()]);
+                self.repairs.increment([subject.as_str(), action.as_str(), outcome.as_str()]);
                 self.repair_duration.observe(took.as_secs_f64());
                 self.detection.observe(detection.as_secs_f64());
             }
-            WardenEvent::Equivocated { persona } => self.committee.equivocations.count([persona.as_str()]),
+            WardenEvent::Equivocated { persona } => self.committee.equivocations.increment([persona.as_str()]),
         }
     }
 
     /// Registers the repair counters for this subject's runbooks. Runbooks are counted under the action label `run`.
     pub(crate) fn add_runbook_series(&self, subject: &SubjectName) {
         for outcome in Outcome::ALL {
-            self.repairs.add([subject.as_str(), "run", outcome.as_str()]);
+            self.repairs.add_series([subject.as_str(), "run", outcome.as_str()]);
         }
     }
 
     /// Counts a repair by subject, action and outcome, without timing it.
     pub(crate) fn count_repair(&self, labels: [&str; 3]) {
-        self.repairs.count(labels);
+        self.repairs.increment(labels);
     }
 
     /// Adds a subject's new downtime and repair results to their counters.
@@ -202,7 +207,7 @@ impl WardenMetrics {
 
     /// Counts a page by its cause. The subject is not a label; the log names it.
     pub fn on_page(&self, cause: &str) {
-        self.pages.count([label_or_other(PAGE_CAUSE_LABELS, cause)]);
+        self.pages.increment([label_or_other(PAGE_CAUSE_LABELS, cause)]);
     }
 
     pub(crate) fn set_pages_undelivered(&self, count: u32) {
@@ -230,7 +235,7 @@ impl WardenMetrics {
 
         for subject in &view.subjects {
             let name = subject.name.as_str();
-            self.committee.show_state(name, subject.state.known());
+            self.committee.set_subject_state(name, subject.state.known());
             for verdict in Verdict::ALL {
                 let count = subject.verdicts.iter().filter(|v| v.verdict == *verdict).count();
                 self.committee.verdict.set([name, verdict.as_str()], i64::try_from(count).unwrap_or(i64::MAX));

@@ -13,8 +13,8 @@ use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::{Answer, WardenInput};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::server::peer;
-use zeta_bft_net::grpc::{MAX_MESSAGE, Peer};
+use zeta_bft_net::grpc::server::calling_process;
+use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess};
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::operator_service_server::{OperatorService, OperatorServiceServer, SERVICE_NAME};
 
@@ -32,7 +32,7 @@ pub enum AllowedOperators {
 
 impl AllowedOperators {
     /// Fails unless the peer may give operator commands.
-    pub(super) fn check(self, peer: Peer) -> Result<(), Status> {
+    pub(super) fn check(self, peer: PeerProcess) -> Result<(), Status> {
         match (peer.uid, self) {
             (0, _) => Ok(()),
             (uid, Self::RootAnd { uid: own }) if uid == own => Ok(()),
@@ -76,7 +76,7 @@ impl OperatorSocket {
         request: Request<T>,
         read: impl FnOnce(&T) -> Result<(OperatorOrder, &str), Status>,
     ) -> Result<Response<v1::OperatorResponse>, Status> {
-        let peer = peer(&request)?;
+        let peer = calling_process(&request)?;
         self.operators.check(peer)?;
 
         let (order, reason) = read(request.get_ref())?;
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn only_root_is_accepted_and_with_dir_also_the_wardens_user() {
-        let by = |uid| Peer { uid, pid: 1 };
+        let by = |uid| PeerProcess { uid, pid: 1 };
         assert!(AllowedOperators::Root.check(by(0)).is_ok());
         assert_eq!(AllowedOperators::Root.check(by(1000)).unwrap_err().code(), tonic::Code::PermissionDenied);
         let own = AllowedOperators::RootAnd { uid: 1000 };

@@ -6,7 +6,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::server::peer;
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::v1;
 use zeta_bft_net::v1::page_service_server::{PageService, PageServiceServer};
 use zeta_bft_paging::notice::Ack;
@@ -32,7 +32,7 @@ impl PageSocket {
     fn require_operator<T>(&self, request: &Request<T>, what: &str) -> Result<u32, Status> {
         let refusal = || Status::permission_denied(format!("{what} needs the operator socket"));
         let operator = self.operator.ok_or_else(refusal)?;
-        let caller = peer(request)?;
+        let caller = calling_process(request)?;
         operator.check(caller)?;
         Ok(caller.uid)
     }

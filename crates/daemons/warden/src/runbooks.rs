@@ -16,7 +16,7 @@ use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::rate::Admission;
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::Sparing;
-use zeta_bft_net::grpc::server::peer;
+use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::runbook_v1 as v1;
 use zeta_bft_net::runbook_v1::runbook_service_server::{RunbookService, RunbookServiceServer};
 use zeta_bft_published::runbooks;
@@ -60,7 +60,7 @@ pub(super) fn add_service(routes: Routes, mailbox: &Mailbox, callers: AllowedCal
 #[tonic::async_trait]
 impl RunbookService for RunbookSocket {
     async fn vote(&self, request: Request<v1::VoteRequest>) -> Result<Response<v1::VoteResponse>, Status> {
-        let peer = peer(&request)?;
+        let peer = calling_process(&request)?;
         if !self.callers.admit_agent(peer.uid) {
             return Err(Status::permission_denied(format!("uid {} is not an agent, or votes too often", peer.uid)));
         }
@@ -77,7 +77,7 @@ impl RunbookService for RunbookSocket {
     }
 
     async fn order(&self, request: Request<v1::OrderRequest>) -> Result<Response<v1::OrderResponse>, Status> {
-        let peer = peer(&request)?;
+        let peer = calling_process(&request)?;
         let AllowedCallers::Operator(operators) = &self.callers else {
             return Err(Status::permission_denied("an order needs the operator socket"));
         };

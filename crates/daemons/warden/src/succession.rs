@@ -75,7 +75,7 @@ pub fn record_roster(
         }
     }
 
-    let envelope = roster::read(&paths.roster())?;
+    let envelope = roster::read_envelope(&paths.roster())?;
     if envelope.digest() != given.digest() {
         return Err(SuccessionError::Changed);
     }

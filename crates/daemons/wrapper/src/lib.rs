@@ -55,7 +55,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::server;
-use zeta_bft_net::http::{self, Health, HttpError};
+use zeta_bft_net::http::{self, DaemonHealth, HttpError};
 use zeta_bft_net::runbook_v1::question_service_server::{self, QuestionServiceServer};
 use zeta_bft_net::v1::host_service_server::{self, HostServiceServer};
 use zeta_bft_net::v1::wrapper_service_server::{SERVICE_NAME, WrapperServiceServer};
@@ -142,7 +142,7 @@ pub async fn run(
     let job = job::TickJob::for_own_persona(Arc::new(config.clone()), relay, stopped.clone());
     let metrics = WrapperMetrics::new(&config.persona);
     let exposition = metrics.exposition();
-    let health = Health::starting();
+    let health = DaemonHealth::starting();
     let progress = TickProgress::new(config.settings.tick_interval, metrics);
     if config.posts.is_none() {
         // The agents take a wrapper that has begun no tick for an idle host of guard posts, which is healthy.

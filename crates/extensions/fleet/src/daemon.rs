@@ -29,7 +29,7 @@ use zeta_bft_cli::error::Failure;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_host::clock;
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
-use zeta_bft_net::http::{self, Health};
+use zeta_bft_net::http::{self, DaemonHealth};
 use zeta_bft_net::v1;
 
 /// Time between two reports to the warden.
@@ -46,11 +46,11 @@ pub async fn run(
     let key = identity::load_or_create_key(&paths)?;
 
     let metrics = FleetMetrics::new();
-    let health = Health::starting();
+    let health = DaemonHealth::starting();
     let address_file = paths.0.metrics_address("fleet");
     let never = std::future::pending();
     let web = http::routes(metrics.exposition.clone(), health.clone());
-    http::serve(settings.metrics, http::IfBusy::Retry, address_file, web, never).await?;
+    http::serve(settings.metrics, http::IfPortBusy::Retry, address_file, web, never).await?;
 
     let mut link = WardenClient::new(paths.clone());
     let (findings_sender, findings) = tokio::sync::watch::channel(None);

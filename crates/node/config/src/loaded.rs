@@ -174,7 +174,7 @@ pub fn publish_wrapper(paths: &Paths, persona: &PersonaId, settings: &WrapperSet
 
 fn write_loaded_file(paths: &Paths, daemon: &Daemon, wrapper: Option<String>) {
     let try_write = || -> io::Result<()> {
-        let roster = roster::read(&paths.roster()).map_err(io::Error::other)?.digest();
+        let roster = roster::read_envelope(&paths.roster()).map_err(io::Error::other)?.digest();
         let snapshot =
             ConfigSnapshot::without_wrappers(&fallback::sources_in_force(paths).map_err(io::Error::other)?, roster);
         let loaded = LoadedConfig {

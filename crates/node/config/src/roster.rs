@@ -1,6 +1,6 @@
 //! Signs a roster for a configuration, and checks that a roster has the configured cluster, node, personas and vendors.
 
-pub use zeta_bft_net::roster::{MAX_BYTES, RosterFileError, load, open, read, write};
+pub use zeta_bft_net::roster::{MAX_BYTES, RosterFileError, load, read_envelope, verify_envelope, write};
 
 use super::settings::Settings;
 use std::collections::BTreeMap;
@@ -86,6 +86,6 @@ pub fn sign(
 
     let envelope = Envelope::seal(&statement, keys.operator, codec);
     debug_assert_eq!(envelope.domain, RosterStatement::DOMAIN);
-    open(&envelope, codec)?;
+    verify_envelope(&envelope, codec)?;
     Ok(envelope)
 }

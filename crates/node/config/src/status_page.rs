@@ -43,7 +43,7 @@ pub fn url(settings: &Settings) -> Option<String> {
         files::read_text(&file, files::SMALL_FILE).ok()?.trim().parse::<SocketAddr>().ok()
     };
     let address = settings.personas.keys().find_map(announced)?;
-    Some(format!("http://{}/", zeta_bft_net::http::on_loopback(address)))
+    Some(format!("http://{}/", zeta_bft_net::http::local_client_address(address)))
 }
 
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<StatusPageSettings, ConfigError> {

@@ -74,7 +74,7 @@ impl ConfigOnDisk {
     fn load(paths: &Paths) -> Option<Self> {
         let sources = fallback::sources_in_force(paths).ok()?;
         let settings = check_sources(&sources, paths, &Users::OfThisMachine).ok()?;
-        let roster = roster::read(&paths.roster()).ok()?.digest();
+        let roster = roster::read_envelope(&paths.roster()).ok()?.digest();
         Some(Self { policy: settings.policy.digest, snapshot: ConfigSnapshot::new(&sources, &settings, roster) })
     }
 }

@@ -5,7 +5,7 @@ use tonic::Response;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::connect_quietly;
-use zeta_bft_net::grpc::inspector::inspector;
+use zeta_bft_net::grpc::inspector::connect_inspector;
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::wrapper_service_client::WrapperServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView, TicksRequest, TicksResponse};
@@ -16,13 +16,13 @@ pub async fn with_timeout<T>(limit: Duration, request: impl Future<Output = Opti
 }
 
 pub async fn fetch_quorum(paths: &Paths) -> Option<QuorumView> {
-    let mut warden = inspector(&paths.inspect_socket()).await?;
+    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
     warden.quorum(QuorumRequest::default()).await.ok().map(Response::into_inner)
 }
 
 pub async fn fetch_overview(paths: &Paths) -> Option<NodeOverview> {
     let request = NodeOverview::grpc_request(QuorumRequest::default());
-    let mut warden = inspector(&paths.inspect_socket()).await?;
+    let mut warden = connect_inspector(&paths.inspect_socket()).await?;
     warden.quorum(request).await.ok().map(NodeOverview::from_grpc_response)
 }
 

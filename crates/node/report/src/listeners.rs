@@ -57,7 +57,7 @@ fn read_listening_sockets(proc: &Path) -> Result<BTreeMap<String, Listener>, Str
     for (protocol, listening) in PROTOCOLS {
         let version_4 = read_trimmed(&proc.join(format!("net/{protocol}")))?;
         let version_6 = read_trimmed(&proc.join(format!("net/{protocol}6"))).unwrap_or_default();
-        let sockets = version_4.lines().chain(version_6.lines()).filter_map(socket_table::parse);
+        let sockets = version_4.lines().chain(version_6.lines()).filter_map(socket_table::parse_line);
         for socket in sockets.filter(|socket| socket.state == listening) {
             let listener = Listener { protocol, address: socket.local_address, holder: None };
             listeners.insert(format!("socket:[{}]", socket.inode), listener);

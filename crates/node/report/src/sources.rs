@@ -18,7 +18,7 @@ use zeta_bft_host::paths::{Manager, Paths};
 use zeta_bft_host::systemd::sample_unit;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::advice::observation::Observation;
-use zeta_bft_net::grpc::inspector::inspector;
+use zeta_bft_net::grpc::inspector::connect_inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, SubjectView};
 use zeta_bft_paging::error_digests::{self, ErrorDigest};
 use zeta_bft_status::response::details::{self, TickDetails};
@@ -30,7 +30,7 @@ const CRASH_READER_LIMIT: Duration = Duration::from_secs(8);
 /// The subject's recent receipts, oldest first.
 pub(super) async fn fetch_receipts(paths: &Paths, subject: &SubjectView, limit: Duration) -> Option<Vec<HistoryEntry>> {
     let request = ExplainRequest { about: subject.name.clone() };
-    let explain = async { inspector(&paths.inspect_socket()).await?.explain(request).await.ok() };
+    let explain = async { connect_inspector(&paths.inspect_socket()).await?.explain(request).await.ok() };
     let answer = with_timeout(limit, explain).await?;
     Some(answer.into_inner().receipts)
 }
@@ -94,7 +94,7 @@ pub(super) async fn fetch_observations(paths: &Paths, subject: &SubjectView, lim
         let socket = paths.agent_socket(&persona);
         let request = ExplainRequest { about: subject.name.clone() };
         requests.spawn(with_timeout(limit, async move {
-            let entries = inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
+            let entries = connect_inspector(&socket).await?.explain(request).await.ok()?.into_inner().looks;
             let mut observation = Observation::decode(entries)?;
             // Trust the socket for the author, not the reply.
             observation.finding.persona = persona.to_string();

@@ -1,4 +1,5 @@
-//! The HTTP/1.1 client for probes and pages. The caller opens the stream, with or without TLS, and sets the time limits.
+//! The HTTP/1.1 client for probes and pages. The caller opens the stream, with or without TLS, and sets the time
+//! limits.
 
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -23,19 +24,21 @@ pub async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     let uri = if host.contains(':') { format!("http://[{host}]:{port}") } else { format!("http://{host}:{port}") };
     let uri = Uri::try_from(uri).map_err(|error| error.to_string())?;
 
-    let stream = HttpConnector::new().oneshot(uri).await;
-    stream.map(TokioIo::into_inner).map_err(|error| error.source().unwrap_or(&error).to_string())
+    match HttpConnector::new().oneshot(uri).await {
+        Ok(stream) => Ok(stream.into_inner()),
+        Err(error) => Err(error.source().unwrap_or(&error).to_string()),
+    }
 }
 
 /// One connection. Dropping it closes the stream.
 #[derive(Debug)]
-pub struct Connection {
+pub struct HttpConnection {
     sender: SendRequest<String>,
     /// The task that drives the connection. Aborted on drop.
     driver: JoinSet<hyper::Result<()>>,
 }
 
-impl Connection {
+impl HttpConnection {
     /// Starts HTTP/1.1 on a stream. Response headers over `max_head` bytes are a parse error.
     pub async fn open(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -55,15 +55,18 @@ pub fn generate() -> SigningKey {
 }
 
 /// The path of a daemon's key: the systemd credential `key` on an installed node, if there is one, otherwise `file`.
-pub fn place(paths: &Paths, file: PathBuf) -> PathBuf {
-    place_among(paths, file, std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from))
+pub fn daemon_key_path(paths: &Paths, file: PathBuf) -> PathBuf {
+    choose_key_path(paths, file, std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from))
 }
 
-fn place_among(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
+fn choose_key_path(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
     // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
     // `zeta-bft up` runs as a service with credentials.
-    let credentials = credentials.filter(|directory| Manager::of(paths) == Manager::Systemd && directory.is_absolute());
-    credentials.map_or(file, |directory| directory.join("key"))
+    let is_installed = Manager::of(paths) == Manager::Systemd;
+    match credentials {
+        Some(directory) if is_installed && directory.is_absolute() => directory.join("key"),
+        _ => file,
+    }
 }
 
 /// Reads a key file, and refuses one that other users can access.
@@ -136,10 +139,11 @@ pub fn encode(key: &SigningKey) -> io::Result<Zeroizing<String>> {
     pem.map_err(|error| io::Error::other(error.to_string()))
 }
 
+/// Whether only its owner can access the file. A root-owned file in `credentials` may also be group-readable.
 fn is_private(meta: &Metadata, path: &Path, credentials: Option<&Path>) -> bool {
     let open_to_others = meta.mode() & 0o077;
-    let credential = credentials.is_some_and(|directory| path.parent() == Some(directory)) && meta.uid() == 0;
-    open_to_others == 0 || (credential && open_to_others == 0o040)
+    let is_credential = credentials.is_some_and(|directory| path.parent() == Some(directory)) && meta.uid() == 0;
+    open_to_others == 0 || (is_credential && open_to_others == 0o040)
 }
 
 #[cfg(test)]
@@ -239,7 +243,7 @@ mod tests {
         let node = Paths::system();
         let directory = Paths::below(Path::new("/srv/x"));
         let credentials = Some(PathBuf::from("/run/credentials/zeta-bft-warden.service"));
-        let place = |paths: &Paths, credentials| place_among(paths, paths.warden_key(), credentials);
+        let place = |paths: &Paths, credentials| choose_key_path(paths, paths.warden_key(), credentials);
         assert_eq!(place(&node, credentials.clone()), Path::new("/run/credentials/zeta-bft-warden.service/key"));
         assert_eq!(place(&node, None), Path::new("/etc/zeta-bft/keys/warden.pem"));
         assert_eq!(place(&node, Some(PathBuf::new())), Path::new("/etc/zeta-bft/keys/warden.pem"));

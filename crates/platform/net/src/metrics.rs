@@ -22,7 +22,7 @@ pub type FloatGauge = Gauge<f64, AtomicU64>;
 
 /// A metric family whose label sets are all known at startup.
 #[derive(Clone, Debug)]
-pub struct Closed<M, const N: usize> {
+pub struct FixedFamily<M, const N: usize> {
     names: [&'static str; N],
     family: Family<Labels<N>, M>,
 }
@@ -32,17 +32,23 @@ pub trait Series: Metric + TypedMetric + Clone + Default {}
 
 impl<M: Metric + TypedMetric + Clone + Default> Series for M {}
 
-impl<M: Series> Closed<M, 1> {
+impl<M: Series> FixedFamily<M, 1> {
     /// Registers a metric with one series for each label value in `values`.
-    pub fn of(r: &mut Registry, name: &str, help: &str, label: &'static str, values: &[impl ToString]) -> Self {
-        Self::new(r, name, help, [label], values.iter().map(|value| [value.to_string()]))
+    pub fn with_label(
+        registry: &mut Registry,
+        name: &str,
+        help: &str,
+        label: &'static str,
+        values: &[impl ToString],
+    ) -> Self {
+        Self::new(registry, name, help, [label], values.iter().map(|value| [value.to_string()]))
     }
 }
 
-impl<M: Series> Closed<M, 2> {
+impl<M: Series> FixedFamily<M, 2> {
     /// Registers a metric with one series for each combination of a subject and a label value in `values`.
     pub fn per_subject(
-        r: &mut Registry,
+        registry: &mut Registry,
         name: &str,
         help: &str,
         subjects: &[&str],
@@ -52,11 +58,12 @@ impl<M: Series> Closed<M, 2> {
         let pairs = subjects
             .iter()
             .flat_map(|subject| values.iter().map(move |value| [subject.to_string(), value.to_string()]));
-        Self::new(r, name, help, ["subject", label], pairs)
+        Self::new(registry, name, help, ["subject", label], pairs)
     }
 }
 
-impl<M: Series, const N: usize> Closed<M, N> {
+impl<M: Series, const N: usize> FixedFamily<M, N> {
+    /// Registers a metric with the label `names`, and one series for each of the `sets` of label values.
     pub fn new(
         registry: &mut Registry,
         name: &str,
@@ -66,14 +73,14 @@ impl<M: Series, const N: usize> Closed<M, N> {
     ) -> Self {
         let this = Self { names, family: Family::default() };
         for set in sets {
-            this.add(set);
+            this.add_series(set);
         }
         registry.register(name, help, this.family.clone());
         this
     }
 
     /// Registers one more series. Call this only at startup.
-    pub fn add(&self, values: [impl ToString; N]) {
+    pub fn add_series(&self, values: [impl ToString; N]) {
         drop(self.family.get_or_create(&self.labels(values)));
     }
 
@@ -87,15 +94,15 @@ impl<M: Series, const N: usize> Closed<M, N> {
     }
 }
 
-impl<const N: usize> Closed<Counter, N> {
-    pub fn count(&self, values: [&str; N]) {
+impl<const N: usize> FixedFamily<Counter, N> {
+    pub fn increment(&self, values: [&str; N]) {
         if let Some(counter) = self.series(values) {
             counter.inc();
         }
     }
 }
 
-impl<const N: usize> Closed<Gauge, N> {
+impl<const N: usize> FixedFamily<Gauge, N> {
     pub fn set(&self, values: [&str; N], value: i64) {
         if let Some(gauge) = self.series(values) {
             gauge.set(value);
@@ -103,7 +110,7 @@ impl<const N: usize> Closed<Gauge, N> {
     }
 }
 
-impl<const N: usize> Closed<FloatGauge, N> {
+impl<const N: usize> FixedFamily<FloatGauge, N> {
     pub fn set_float(&self, values: [&str; N], value: f64) {
         if let Some(gauge) = self.series(values) {
             gauge.set(value);
@@ -112,9 +119,9 @@ impl<const N: usize> Closed<FloatGauge, N> {
 }
 
 /// A new registry with `zeta_bft_build_info`.
-pub fn registry() -> Registry {
+pub fn new_registry() -> Registry {
     let mut registry = Registry::default();
-    info(&mut registry, "zeta_bft_build_info", "version", env!("CARGO_PKG_VERSION"));
+    register_info(&mut registry, "zeta_bft_build_info", "version", env!("CARGO_PKG_VERSION"));
     registry
 }
 
@@ -136,7 +143,7 @@ pub fn register<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &s
 }
 
 /// Registers a gauge that is always 1 and carries its information in a label.
-pub fn info(registry: &mut Registry, name: &str, label: &'static str, value: &str) {
+pub fn register_info(registry: &mut Registry, name: &str, label: &'static str, value: &str) {
     let help = format!("Always 1; the {label} is in the label");
-    Closed::<Gauge, 1>::of(registry, name, &help, label, &[value]).set([value], 1);
+    FixedFamily::<Gauge, 1>::with_label(registry, name, &help, label, &[value]).set([value], 1);
 }

@@ -46,12 +46,12 @@ pub struct Pulse {
 
 impl Pulse {
     /// Whether the process that wrote this pulse reads the pulse of process `pid`.
-    pub fn reads(&self, pid: u32) -> bool {
+    pub fn reads_pulse_of(&self, pid: u32) -> bool {
         self.reads.contains(&u64::from(pid))
     }
 }
 
-fn beside(socket: &Path) -> PathBuf {
+fn pulse_path(socket: &Path) -> PathBuf {
     socket.with_file_name("pulse")
 }
 
@@ -72,7 +72,7 @@ impl PulseWriter {
     /// Creates the pulse file beside `socket`, which this process must be serving. A failure is only logged: without a
     /// pulse, agents check this process by pings and heartbeats, which just cost more CPU time.
     pub fn create(socket: &Path) -> Option<Self> {
-        let path = beside(socket);
+        let path = pulse_path(socket);
         match create_file(&path) {
             Ok(file) => Some(Self { file, path, pid: std::process::id() }),
             Err(error) => {
@@ -112,6 +112,7 @@ impl Drop for PulseWriter {
     }
 }
 
+/// Creates the pulse file at `path`. If that directory is on a disk, creates a memfd and links `path` to it.
 fn create_file(path: &Path) -> io::Result<File> {
     // Ignore a failure to remove the old file, because creating the new file then reports the error.
     let _ = std::fs::remove_file(path);
@@ -134,7 +135,7 @@ pub struct PulseReader {
 
 impl PulseReader {
     pub fn new(socket: &Path) -> Self {
-        Self { path: beside(socket), file: None }
+        Self { path: pulse_path(socket), file: None }
     }
 
     /// Reads the latest pulse, if process `pid` wrote one. The file is in memory, so reading it cannot block. Opening
@@ -142,22 +143,30 @@ impl PulseReader {
     /// directory.
     pub fn read(&mut self, pid: u32) -> Option<Pulse> {
         // Try the file that is already open. If it has no pulse from `pid`, close it and open the path again.
-        let file = self.file.take().and_then(|file| Some((parse(&file, pid)?, file)));
-        let (pulse, file) = file.or_else(|| self.open().and_then(|file| Some((parse(&file, pid)?, file))))?;
+        if let Some(file) = &self.file
+            && let Some(pulse) = read_pulse(file, pid)
+        {
+            return Some(pulse);
+        }
+        self.close();
+
+        let file = self.open()?;
+        let pulse = read_pulse(&file, pid)?;
         self.file = Some(file);
         Some(pulse)
     }
 
     /// Reads the statement digests ([`Head`]s) that the agent wrote after its pulse, from the file that [`Self::read`]
     /// last opened. `None` if they are malformed, as they can be during a write.
-    pub fn heads(&self) -> Option<Vec<Head>> {
+    pub fn read_heads(&self) -> Option<Vec<Head>> {
         let mut bytes = [0; MAX_HEADS_BYTES];
         let length = self.file.as_ref()?.read_at(&mut bytes, HEADS_OFFSET).ok()?;
         let message = v1::Heartbeat::decode_length_delimited(&bytes[..length]).ok()?;
         message.heads.into_iter().map(|head| head.try_into().ok()).collect()
     }
 
-    /// Closes the file until the next read. An open file would keep its writer's runtime directory from being unmounted.
+    /// Closes the file until the next read. An open file would keep its writer's runtime directory from being
+    /// unmounted.
     pub fn close(&mut self) {
         self.file = None;
     }
@@ -169,15 +178,19 @@ impl PulseReader {
             return None;
         }
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        Some(File::from(rustix::fs::open(&self.path, flags, Mode::empty()).ok()?)).filter(is_in_memory)
+        let file = File::from(rustix::fs::open(&self.path, flags, Mode::empty()).ok()?);
+        is_in_memory(&file).then_some(file)
     }
 }
 
-fn parse(file: &File, pid: u32) -> Option<Pulse> {
+fn read_pulse(file: &File, pid: u32) -> Option<Pulse> {
     let mut bytes = [[0; 8]; WORDS];
     file.read_exact_at(bytes.as_flattened_mut(), 0).ok()?;
     let [format, writer, at, changes, reads @ ..] = bytes.map(u64::from_le_bytes);
-    (format == FORMAT && writer == u64::from(pid)).then_some(Pulse { at: Timestamp::from_nanos(at), changes, reads })
+    if format != FORMAT || writer != u64::from(pid) {
+        return None;
+    }
+    Some(Pulse { at: Timestamp::from_nanos(at), changes, reads })
 }
 
 #[cfg(test)]
@@ -197,7 +210,10 @@ mod tests {
             assert_eq!(reader.read(me), None, "nothing is written yet");
             writer.write(AT, 3, &[11, 12]);
             let pulse = reader.read(me).unwrap();
-            assert_eq!((pulse.at, pulse.changes, pulse.reads(12), pulse.reads(13)), (AT, 3, true, false));
+            assert_eq!(
+                (pulse.at, pulse.changes, pulse.reads_pulse_of(12), pulse.reads_pulse_of(13)),
+                (AT, 3, true, false)
+            );
             assert_eq!(reader.read(me + 1), None, "it is another process's");
             drop(writer);
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -217,10 +233,10 @@ mod tests {
             writer.write_heads(&vec![head.clone(); count]);
             writer.write(AT, 1, &[]);
             reader.read(std::process::id()).unwrap();
-            assert_eq!(reader.heads(), Some(vec![head.clone(); count]));
+            assert_eq!(reader.read_heads(), Some(vec![head.clone(); count]));
         }
         writer.file.write_all_at(&[0xff; 16], HEADS_OFFSET).unwrap();
-        assert_eq!(reader.heads(), None);
+        assert_eq!(reader.read_heads(), None);
     }
 
     #[test]

@@ -59,13 +59,14 @@ pub enum RosterFileError {
     NoKey(PersonaId),
 }
 
+/// Reads a roster file, and verifies its signature and content.
 pub fn load(path: &Path, codec: &impl Codec<RosterStatement>) -> Result<Arc<Roster>, RosterFileError> {
-    open(&read(path)?, codec)
+    verify_envelope(&read_envelope(path)?, codec)
 }
 
 /// Reads a roster file without verifying it. Returns the signed envelope, which is the form in which the journal stores
 /// a roster.
-pub fn read(path: &Path) -> Result<Envelope, RosterFileError> {
+pub fn read_envelope(path: &Path) -> Result<Envelope, RosterFileError> {
     let io = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => RosterFileError::Missing { path: path.into() },
         _ => RosterFileError::Io { doing: "read", path: path.into(), source },
@@ -75,7 +76,10 @@ pub fn read(path: &Path) -> Result<Envelope, RosterFileError> {
 }
 
 /// Verifies the signature against the operator key that the roster names, then validates the roster.
-pub fn open(envelope: &Envelope, codec: &impl Codec<RosterStatement>) -> Result<Arc<Roster>, RosterFileError> {
+pub fn verify_envelope(
+    envelope: &Envelope,
+    codec: &impl Codec<RosterStatement>,
+) -> Result<Arc<Roster>, RosterFileError> {
     Roster::open(envelope, codec).map(Arc::new).map_err(|error| match error {
         RosterError::NotSigned(why) => RosterFileError::BadSignature(why),
         rule => RosterFileError::Refused(rule),

@@ -17,7 +17,7 @@ const SYSTEM: ExplicitSystemInfo = ExplicitSystemInfo {
 /// Parses one line. `None` for the header or a damaged line. UDP's tables have the columns and state codes of TCP's.
 ///
 /// Given a whole table, `procfs-core` would read every connection of a busy node, and fail at the first damaged line.
-pub fn parse(line: &str) -> Option<Socket> {
+pub fn parse_line(line: &str) -> Option<Socket> {
     let empty_header = "\n".as_bytes();
     TcpNetEntries::from_buf_read(empty_header.chain(line.as_bytes()), &SYSTEM).ok()?.0.pop()
 }
@@ -29,7 +29,7 @@ mod tests {
 
     fn listed(table: &str, address: SocketAddr, state: State) -> Socket {
         let table = std::fs::read_to_string(format!("/proc/self/net/{table}")).unwrap();
-        let mut sockets = table.lines().filter_map(parse);
+        let mut sockets = table.lines().filter_map(parse_line);
         sockets.find(|socket| socket.local_address == address && socket.state == state).expect("the socket is listed")
     }
 
@@ -53,10 +53,10 @@ mod tests {
         let words = address.octets().as_chunks().0.iter().map(|word| u32::from_ne_bytes(*word)).collect::<Vec<_>>();
         let host = words.iter().map(|word| format!("{word:08X}")).collect::<Vec<_>>().concat();
         let line = format!("0: {host}:192B {:032}:0000 0A 0:0 0:0 0 0 0 11", 0);
-        assert_eq!(parse(&line).unwrap().local_address, SocketAddr::from((address, 6443)));
+        assert_eq!(parse_line(&line).unwrap().local_address, SocketAddr::from((address, 6443)));
 
         for damaged in ["", "sl local_address rem_address st", &line.replace("192B", "zz"), &line[..line.len() - 3]] {
-            assert!(parse(damaged).is_none(), "{damaged}");
+            assert!(parse_line(damaged).is_none(), "{damaged}");
         }
     }
 }

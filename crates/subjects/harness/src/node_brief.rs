@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::inspector::inspector;
+use zeta_bft_net::grpc::inspector::connect_inspector;
 use zeta_bft_net::v1::{ExplainRequest, HistoryEntry, QuorumRequest, QuorumView, SubjectView};
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::overview::NodeOverview;
@@ -57,7 +57,7 @@ pub async fn fault_sections(
 /// Asks the warden for its view and its problem list, for at most `limit`.
 pub async fn fetch_overview(paths: &Paths, limit: Duration) -> Option<NodeOverview> {
     let asking = async {
-        let mut client = inspector(&paths.inspect_socket()).await?;
+        let mut client = connect_inspector(&paths.inspect_socket()).await?;
         let response = client.quorum(NodeOverview::grpc_request(QuorumRequest::default())).await;
         Some(NodeOverview::from_grpc_response(response.ok()?))
     };
@@ -214,7 +214,7 @@ fn warning_lines(problems: &[Problem]) -> Vec<String> {
 }
 
 async fn fetch_repair_receipts(paths: Paths, subject: String) -> Option<Vec<HistoryEntry>> {
-    let mut client = inspector(&paths.inspect_socket()).await?;
+    let mut client = connect_inspector(&paths.inspect_socket()).await?;
     let all = client.explain(ExplainRequest { about: subject }).await.ok()?.into_inner().receipts;
     Some(all.iter().filter_map(zeta_bft_status::runbooks::record::to_repair_entry).collect())
 }

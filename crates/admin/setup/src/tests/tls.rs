@@ -24,10 +24,11 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::tls::Material;
-use zeta_bft_net::grpc::tls::issue::{Authority, CA_LIFE, LEAF_LIFE, Validity};
+use zeta_bft_net::grpc::tls::TlsMaterial;
+use zeta_bft_net::grpc::tls::issue::{CA_LIFE, CertificateAuthority, LEAF_LIFE, Validity};
 use zeta_bft_net::grpc::tls::{
-    ConnectError, Holder, Identity, InspectorName, Outcome, Place, TcpServer, Wanted, holder, serve,
+    ExpectedServer, HandshakeOutcome, InspectorName, KeyHolder, TcpServer, TlsConnectError, TlsIdentity, TlsPaths,
+    calling_key_holder, serve,
 };
 use zeta_bft_net::keys;
 use zeta_bft_net::v1;
@@ -40,8 +41,8 @@ fn persona(name: &str) -> PersonaId {
     PersonaId::new(name).unwrap()
 }
 
-fn inspector(name: &str) -> Holder {
-    Holder::Inspector(InspectorName::new(name).unwrap())
+fn inspector(name: &str) -> KeyHolder {
+    KeyHolder::Inspector(InspectorName::new(name).unwrap())
 }
 
 /// A node with a CA, in a temporary directory.
@@ -67,9 +68,9 @@ impl Node {
         node
     }
 
-    fn signed_by<T>(&self, ca: &SigningKey, make: impl FnOnce(&Authority<'_>) -> T) -> T {
+    fn signed_by<T>(&self, ca: &SigningKey, make: impl FnOnce(&CertificateAuthority<'_>) -> T) -> T {
         // The cluster and node names match `default_up_toml`.
-        make(&Authority::new(ca, &ClusterId::new("local").unwrap(), &NodeId::new("local").unwrap()))
+        make(&CertificateAuthority::new(ca, &ClusterId::new("local").unwrap(), &NodeId::new("local").unwrap()))
     }
 
     fn key(&self, name: &str) -> SigningKey {
@@ -98,8 +99,8 @@ impl Node {
         (key, pem)
     }
 
-    fn identity(&self, name: &str) -> Identity {
-        let identity = Identity::new(Place::of_agent(&self.paths, &persona(name)), &self.key(name)).unwrap();
+    fn identity(&self, name: &str) -> TlsIdentity {
+        let identity = TlsIdentity::new(TlsPaths::of_agent(&self.paths, &persona(name)), &self.key(name)).unwrap();
         tokio::spawn(identity.clone().follow(|_| {}));
         identity
     }
@@ -141,18 +142,18 @@ impl WrapperService for Counter {
 
     async fn ticks(&self, request: Request<v1::TicksRequest>) -> Result<Response<v1::TicksResponse>, Status> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        let from = holder(&request).ok_or_else(|| Status::unauthenticated("nobody"))?;
-        assert!(zeta_bft_net::grpc::server::peer(&request).is_err(), "a TLS client has no peer credentials");
-        let begun = if *from == Holder::Agent(persona("lior")) { 1 } else { 2 };
+        let from = calling_key_holder(&request).ok_or_else(|| Status::unauthenticated("nobody"))?;
+        assert!(zeta_bft_net::grpc::server::calling_process(&request).is_err(), "a TLS client has no peer credentials");
+        let begun = if *from == KeyHolder::Agent(persona("lior")) { 1 } else { 2 };
         Ok(Response::new(v1::TicksResponse { begun, ..Default::default() }))
     }
 }
 
 struct Served {
     server: TcpServer,
-    identity: Identity,
+    identity: TlsIdentity,
     address: SocketAddr,
-    outcomes: mpsc::UnboundedReceiver<Outcome>,
+    outcomes: mpsc::UnboundedReceiver<HandshakeOutcome>,
     calls: Arc<AtomicU32>,
 }
 
@@ -161,17 +162,17 @@ impl Served {
     fn certificate_end(&self) -> Option<u64> {
         // `follow` reports the current files at its first poll, before it reloads them.
         let mut end = None;
-        let following = self.identity.clone().follow(|material| end = material.map(Material::own_end));
+        let following = self.identity.clone().follow(|material| end = material.map(TlsMaterial::own_end));
         let _ = Box::pin(following).as_mut().poll(&mut Context::from_waker(Waker::noop()));
         end
     }
 
-    async fn outcome(&mut self) -> Outcome {
+    async fn outcome(&mut self) -> HandshakeOutcome {
         tokio::time::timeout(TIMEOUT, self.outcomes.recv()).await.expect("a handshake ends").unwrap()
     }
 
     /// Asserts that a client is refused with the `wanted` outcome and reaches no service.
-    async fn refuses(&mut self, config: ClientConfig, wanted: Outcome) {
+    async fn refuses(&mut self, config: ClientConfig, wanted: HandshakeOutcome) {
         let heard = self.calls.load(Ordering::Relaxed);
         let tcp = TcpStream::connect(self.address).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
@@ -263,10 +264,11 @@ const ONLY_13: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13]
 async fn two_agents_identify_each_other_by_certificate() {
     let node = Node::new();
     let mut otto = node.serve("otto").await;
-    let (channel, who) = node.identity("lior").connect(otto.address, Wanted::Agent(persona("otto"))).await.unwrap();
-    assert_eq!(who, Holder::Agent(persona("otto")));
+    let (channel, who) =
+        node.identity("lior").connect(otto.address, ExpectedServer::Agent(persona("otto"))).await.unwrap();
+    assert_eq!(who, KeyHolder::Agent(persona("otto")));
     assert_eq!(call(&channel).await.unwrap(), 1);
-    assert_eq!(otto.outcome().await, Outcome::Welcome);
+    assert_eq!(otto.outcome().await, HandshakeOutcome::Welcome);
     otto.server.stop().await;
     assert!(call(&channel).await.is_err(), "a stopped server does not answer");
 }
@@ -274,7 +276,7 @@ async fn two_agents_identify_each_other_by_certificate() {
 #[tokio::test]
 async fn a_client_without_a_certificate_is_refused_in_the_handshake() {
     let node = Node::new();
-    node.serve("otto").await.refuses(client(None, ONLY_13), Outcome::NoCertificate).await;
+    node.serve("otto").await.refuses(client(None, ONLY_13), HandshakeOutcome::NoCertificate).await;
 }
 
 #[tokio::test]
@@ -282,7 +284,7 @@ async fn an_expired_certificate_is_refused_in_the_handshake() {
     let node = Node::new();
     let pem = node.certificate("lior", &node.ca, past());
     let shown = client(Some((&node.key("lior"), &pem)), ONLY_13);
-    node.serve("otto").await.refuses(shown, Outcome::OutOfTime).await;
+    node.serve("otto").await.refuses(shown, HandshakeOutcome::OutOfTime).await;
 }
 
 #[tokio::test]
@@ -290,7 +292,7 @@ async fn a_certificate_from_another_ca_is_refused_even_if_its_key_is_in_the_rost
     let node = Node::new();
     let pem = node.certificate("lior", &keys::generate(), Validity::lasting(LEAF_LIFE));
     let shown = client(Some((&node.key("lior"), &pem)), ONLY_13);
-    node.serve("otto").await.refuses(shown, Outcome::NotVouched).await;
+    node.serve("otto").await.refuses(shown, HandshakeOutcome::NotVouched).await;
 }
 
 #[tokio::test]
@@ -301,9 +303,9 @@ async fn a_certificate_from_the_ca_is_refused_without_a_pinned_key() {
     let forged = node.signed_by(&node.ca, |authority| {
         authority.agent(&persona("lior"), key.public(), Validity::lasting(LEAF_LIFE)).unwrap()
     });
-    otto.refuses(client(Some((&key, &forged)), ONLY_13), Outcome::NotPinned).await;
+    otto.refuses(client(Some((&key, &forged)), ONLY_13), HandshakeOutcome::NotPinned).await;
     let (key, unpinned) = node.inspector("laptop", false);
-    otto.refuses(client(Some((&key, &unpinned)), ONLY_13), Outcome::NotPinned).await;
+    otto.refuses(client(Some((&key, &unpinned)), ONLY_13), HandshakeOutcome::NotPinned).await;
 }
 
 #[tokio::test]
@@ -326,7 +328,7 @@ async fn a_certificate_without_its_private_key_is_refused() {
             .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
             .with_client_cert_resolver(Arc::new(pair))
     };
-    node.serve("vera").await.refuses(shown, Outcome::NotVouched).await;
+    node.serve("vera").await.refuses(shown, HandshakeOutcome::NotVouched).await;
 }
 
 #[tokio::test]
@@ -334,11 +336,12 @@ async fn older_tls_versions_and_plain_text_are_refused() {
     let node = Node::new();
     let mut otto = node.serve("otto").await;
     let pem = node.certificate("lior", &node.ca, Validity::lasting(LEAF_LIFE));
-    otto.refuses(client(Some((&node.key("lior"), &pem)), &[&rustls::version::TLS12]), Outcome::OldVersion).await;
+    otto.refuses(client(Some((&node.key("lior"), &pem)), &[&rustls::version::TLS12]), HandshakeOutcome::OldVersion)
+        .await;
 
     let mut plain = TcpStream::connect(otto.address).await.unwrap();
     plain.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-    assert_eq!(otto.outcome().await, Outcome::NotTls);
+    assert_eq!(otto.outcome().await, HandshakeOutcome::NotTls);
     let mut answer = Vec::new();
     let _ = plain.read_to_end(&mut answer).await;
     assert!(answer.len() < 16 && !answer.starts_with(b"HTTP"), "no more than an alert: {answer:?}");
@@ -350,14 +353,14 @@ async fn a_client_accepts_only_the_expected_server() {
     let node = Node::new();
     let vera = node.serve("vera").await;
     let lior = node.identity("lior");
-    let error = lior.connect(vera.address, Wanted::Agent(persona("otto"))).await.unwrap_err();
-    assert!(matches!(error, ConnectError::NotTrusted { .. }), "{error}");
-    lior.connect(vera.address, Wanted::AnyAgent).await.unwrap();
+    let error = lior.connect(vera.address, ExpectedServer::Agent(persona("otto"))).await.unwrap_err();
+    assert!(matches!(error, TlsConnectError::NotTrusted { .. }), "{error}");
+    lior.connect(vera.address, ExpectedServer::AnyAgent).await.unwrap();
 
     // An agent of the same name on another node is refused too.
     let other = Node::new().serve("otto").await;
-    let error = lior.connect(other.address, Wanted::Agent(persona("otto"))).await.unwrap_err();
-    assert!(matches!(error, ConnectError::NotTrusted { .. }), "{error}");
+    let error = lior.connect(other.address, ExpectedServer::Agent(persona("otto"))).await.unwrap_err();
+    assert!(matches!(error, TlsConnectError::NotTrusted { .. }), "{error}");
 }
 
 #[tokio::test]
@@ -365,7 +368,7 @@ async fn certificate_expiry_closes_connections_and_renewal_needs_no_restart() {
     let node = Node::new();
     let otto = node.serve("otto").await;
     let lior = node.identity("lior");
-    let wanted = || Wanted::Agent(persona("otto"));
+    let wanted = || ExpectedServer::Agent(persona("otto"));
     let now = clock::unix();
     let brief = Validity { from: now - Duration::from_secs(60), to: now + Duration::from_secs(8) };
     node.certify("otto", &node.ca, brief);
@@ -391,14 +394,17 @@ async fn a_removed_inspector_is_disconnected_and_refused_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let laptop = inspector_identity(&node, directory.path(), &node.inspector("laptop", true));
     let mut otto = node.serve("otto").await;
-    let (channel, who) = laptop.connect(otto.address, Wanted::AnyAgent).await.unwrap();
-    assert_eq!((who, call(&channel).await.unwrap()), (Holder::Agent(persona("otto")), 2));
-    assert_eq!(otto.outcome().await, Outcome::Welcome);
+    let (channel, who) = laptop.connect(otto.address, ExpectedServer::AnyAgent).await.unwrap();
+    assert_eq!((who, call(&channel).await.unwrap()), (KeyHolder::Agent(persona("otto")), 2));
+    assert_eq!(otto.outcome().await, HandshakeOutcome::Welcome);
     std::fs::remove_file(node.paths.tls_inspectors().join("laptop.crt")).unwrap();
     until("the open connection is cut", async || call(&channel).await.is_err()).await;
-    let error = laptop.connect(otto.address, Wanted::AnyAgent).await.unwrap_err();
-    assert!(matches!(error, ConnectError::Unwelcome { alert: rustls::AlertDescription::AccessDenied, .. }), "{error}");
-    assert_eq!(otto.outcome().await, Outcome::NotPinned);
+    let error = laptop.connect(otto.address, ExpectedServer::AnyAgent).await.unwrap_err();
+    assert!(
+        matches!(error, TlsConnectError::Unwelcome { alert: rustls::AlertDescription::AccessDenied, .. }),
+        "{error}"
+    );
+    assert_eq!(otto.outcome().await, HandshakeOutcome::NotPinned);
 }
 
 #[tokio::test]
@@ -406,9 +412,9 @@ async fn a_key_removed_from_the_roster_is_disconnected_and_refused_without_a_res
     let node = Node::new();
     let mut otto = node.serve("otto").await;
     let lior = node.identity("lior");
-    let (channel, _) = lior.connect(otto.address, Wanted::Agent(persona("otto"))).await.unwrap();
+    let (channel, _) = lior.connect(otto.address, ExpectedServer::Agent(persona("otto"))).await.unwrap();
     call(&channel).await.unwrap();
-    assert_eq!(otto.outcome().await, Outcome::Welcome);
+    assert_eq!(otto.outcome().await, HandshakeOutcome::Welcome);
     // Lior's key is stolen, so the operator signs a roster with a new one.
     let stolen = node.key("lior");
     let pem = node.certificate("lior", &node.ca, Validity::lasting(LEAF_LIFE));
@@ -417,11 +423,11 @@ async fn a_key_removed_from_the_roster_is_disconnected_and_refused_without_a_res
     let settings = zeta_bft_config::load(&node.paths).unwrap();
     succession::sign_next(&settings, &keys::load(&node.paths.operator_key()).unwrap(), false).unwrap();
     until("the open connection is cut", async || call(&channel).await.is_err()).await;
-    otto.refuses(client(Some((&stolen, &pem)), ONLY_13), Outcome::NotPinned).await;
+    otto.refuses(client(Some((&stolen, &pem)), ONLY_13), HandshakeOutcome::NotPinned).await;
     // With the new key and a certificate for it, lior is accepted again.
     node.certify("lior", &node.ca, Validity::lasting(LEAF_LIFE));
     let lior = node.identity("lior");
-    let (channel, _) = lior.connect(otto.address, Wanted::Agent(persona("otto"))).await.unwrap();
+    let (channel, _) = lior.connect(otto.address, ExpectedServer::Agent(persona("otto"))).await.unwrap();
     call(&channel).await.unwrap();
 }
 
@@ -434,23 +440,23 @@ async fn invalid_tls_files_block_incoming_and_outgoing_connections() {
     for bad in ["", "nonsense", &node.certificate("vera", &node.ca, Validity::lasting(LEAF_LIFE))] {
         replace(&node.paths.tls_certificate("otto"), bad);
         let identity = node.identity("otto");
-        let error = identity.connect(otto.address, Wanted::AnyAgent).await.unwrap_err();
-        assert!(matches!(error, ConnectError::Unable), "{error}");
+        let error = identity.connect(otto.address, ExpectedServer::AnyAgent).await.unwrap_err();
+        assert!(matches!(error, TlsConnectError::Unable), "{error}");
         until("it is noticed", async || otto.certificate_end().is_none()).await;
-        otto.refuses(client(Some((&node.key("lior"), &pem)), ONLY_13), Outcome::Unable).await;
+        otto.refuses(client(Some((&node.key("lior"), &pem)), ONLY_13), HandshakeOutcome::Unable).await;
         replace(&node.paths.tls_certificate("otto"), &good);
         until("the fix is noticed", async || otto.certificate_end().is_some()).await;
     }
-    node.identity("lior").connect(otto.address, Wanted::AnyAgent).await.unwrap();
+    node.identity("lior").connect(otto.address, ExpectedServer::AnyAgent).await.unwrap();
 }
 
-fn inspector_identity(node: &Node, directory: &Path, (key, pem): &(SigningKey, String)) -> Identity {
+fn inspector_identity(node: &Node, directory: &Path, (key, pem): &(SigningKey, String)) -> TlsIdentity {
     std::fs::create_dir_all(directory).unwrap();
     std::fs::write(directory.join("inspector.crt"), pem).unwrap();
     for (from, to) in [(node.paths.tls_ca(), "ca.crt"), (node.paths.roster(), "roster")] {
         std::fs::copy(from, directory.join(to)).unwrap();
     }
-    Identity::new(Place::of_inspector(directory), key).unwrap()
+    TlsIdentity::new(TlsPaths::of_inspector(directory), key).unwrap()
 }
 
 #[tokio::test]
@@ -463,15 +469,16 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     let otto = node.serve("otto").await;
     let lior = node.identity("lior");
 
-    let connect =
-        async |from: &Identity| from.connect(otto.address, Wanted::AnyAgent).await.map(|(channel, _)| channel);
+    let connect = async |from: &TlsIdentity| {
+        from.connect(otto.address, ExpectedServer::AnyAgent).await.map(|(channel, _)| channel)
+    };
     let of_alice = connect(&alice).await.unwrap();
     let of_bob = connect(&bob).await.unwrap();
     let of_lior = connect(&lior).await.unwrap();
 
     std::fs::write(pins.join("bob.crt"), "").unwrap();
     until("bob is cut", async || call(&of_bob).await.is_err()).await;
-    assert!(matches!(connect(&bob).await, Err(ConnectError::Unwelcome { .. })), "bob is refused");
+    assert!(matches!(connect(&bob).await, Err(TlsConnectError::Unwelcome { .. })), "bob is refused");
     call(&of_alice).await.unwrap();
     call(&of_lior).await.unwrap();
     call(&connect(&lior).await.unwrap()).await.unwrap();
@@ -484,7 +491,7 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
     std::fs::create_dir(pins.join("folder.crt")).unwrap();
     std::fs::remove_file(pins.join("alice.crt")).unwrap();
     until("alice is cut", async || call(&of_alice).await.is_err()).await;
-    assert!(matches!(connect(&alice).await, Err(ConnectError::Unwelcome { .. })), "alice is refused");
+    assert!(matches!(connect(&alice).await, Err(TlsConnectError::Unwelcome { .. })), "alice is refused");
     call(&of_lior).await.unwrap();
     assert_eq!(call(&connect(&lior).await.unwrap()).await.unwrap(), 1, "its key still names lior");
 }
@@ -495,7 +502,7 @@ async fn an_expired_certificate_is_disconnected_even_while_a_file_is_invalid() {
     let otto = node.serve("otto").await;
     let now = clock::unix();
     node.certify("lior", &node.ca, Validity { from: now - Duration::from_secs(60), to: now + Duration::from_secs(5) });
-    let (channel, _) = node.identity("lior").connect(otto.address, Wanted::AnyAgent).await.unwrap();
+    let (channel, _) = node.identity("lior").connect(otto.address, ExpectedServer::AnyAgent).await.unwrap();
     replace(&node.paths.tls_certificate("otto"), "nonsense");
     until("it is noticed", async || otto.certificate_end().is_none()).await;
     call(&channel).await.unwrap();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_host::{clock, files};
-use zeta_bft_net::http_client::{Connection, MAX_HEAD, connect, read_body};
+use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, connect, read_body};
 
 /// CA bundle paths on Debian and NixOS, on Fedora, and on Alpine and Arch.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -65,11 +65,14 @@ pub(super) async fn send(
     let tls = if url.tls { Some(tls_connector(ca)?) } else { None };
     let tcp = connect(&url.host, url.port).await.map_err(|error| format!("cannot connect: {error}"))?;
     let connection = match tls {
-        None => Connection::open(tcp, MAX_HEAD).await,
+        None => HttpConnection::open(tcp, MAX_HEAD).await,
         Some(tls) => {
             let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
-            Connection::open(tls.connect(name, tcp).await.map_err(|error| describe_handshake_error(&error))?, MAX_HEAD)
-                .await
+            HttpConnection::open(
+                tls.connect(name, tcp).await.map_err(|error| describe_handshake_error(&error))?,
+                MAX_HEAD,
+            )
+            .await
         }
     };
 

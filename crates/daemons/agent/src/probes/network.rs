@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use zeta_bft_net::http_client::{Connection, MAX_HEAD};
+use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD};
 
 /// How many bytes of a TCP reply are searched for the expected text.
 const MAX_REPLY: u64 = 4096;
@@ -22,7 +22,7 @@ pub(super) async fn probe_http(address: SocketAddr, host: &str, path: &str, limi
     };
     run_with_limit(limit, async {
         let stream = TcpStream::connect(address).await?;
-        let response = async { Connection::open(stream, MAX_HEAD).await?.send(request).await };
+        let response = async { HttpConnection::open(stream, MAX_HEAD).await?.send(request).await };
         Ok(match response.await.map(|response| response.status()) {
             Ok(status) if status.is_success() || status.is_redirection() => ProbeOutcome::Passed,
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)) => {

@@ -4,7 +4,7 @@ use super::super::inspect::AgentInspector;
 use super::super::mailbox::{self, LoopMessage};
 use super::*;
 use v1::inspect_service_server::InspectService as _;
-use zeta_bft_net::grpc::limits::Visitors;
+use zeta_bft_net::grpc::limits::QueryLimiter;
 
 /// Lets all runnable tasks run.
 async fn settle() {
@@ -50,5 +50,5 @@ async fn disconnected_clients_cannot_fill_the_request_queue() {
         settle().await;
     }
 
-    assert!(asked <= Visitors::AT_ONCE + 1, "{asked} abandoned requests were queued first");
+    assert!(asked <= QueryLimiter::AT_ONCE + 1, "{asked} abandoned requests were queued first");
 }

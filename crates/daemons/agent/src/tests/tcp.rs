@@ -7,7 +7,7 @@ use v1::peer_service_client::PeerServiceClient;
 use zeta_bft_config::settings::TcpSettings;
 use zeta_bft_core::wire::encode_envelope;
 use zeta_bft_net::grpc::tls::issue::LEAF_LIFE;
-use zeta_bft_net::grpc::tls::{Identity, InspectorName, Place, Wanted};
+use zeta_bft_net::grpc::tls::{ExpectedServer, InspectorName, TlsIdentity, TlsPaths};
 use zeta_bft_net::keys;
 use zeta_bft_setup::certificates::Ca;
 
@@ -35,10 +35,10 @@ fn address(node: &Node, name: &str) -> SocketAddr {
 }
 
 /// A channel to an agent's TCP port, once it listens.
-async fn dial(identity: &Identity, address: SocketAddr) -> tonic::transport::Channel {
+async fn dial(identity: &TlsIdentity, address: SocketAddr) -> tonic::transport::Channel {
     let dialled = async {
         loop {
-            match identity.connect(address, Wanted::AnyAgent).await {
+            match identity.connect(address, ExpectedServer::AnyAgent).await {
                 Ok((channel, _)) => return channel,
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
@@ -96,7 +96,7 @@ async fn agents_configured_for_tcp_connect_without_their_unix_sockets() {
 async fn a_certificate_is_accepted_only_for_its_own_persona() {
     let (node, _) = node();
     let vera = node.start("vera");
-    let lior = Identity::new(Place::of_agent(&node.settings.paths, &persona("lior")), &key("lior")).unwrap();
+    let lior = TlsIdentity::new(TlsPaths::of_agent(&node.settings.paths, &persona("lior")), &key("lior")).unwrap();
     let channel = dial(&lior, address(&node, "vera")).await;
     let status = greet(channel.clone(), "otto").await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied);
@@ -116,7 +116,7 @@ async fn an_inspector_is_read_only_and_its_handshake_is_counted() {
     ca.certify_inspector(paths, &node.roster, &laptop, directory.path(), LEAF_LIFE).unwrap();
     let vera = node.start("vera");
     let key = keys::load(&directory.path().join("inspector.pem")).unwrap();
-    let identity = Identity::new(Place::of_inspector(directory.path()), &key).unwrap();
+    let identity = TlsIdentity::new(TlsPaths::of_inspector(directory.path()), &key).unwrap();
     let channel = dial(&identity, address(&node, "vera")).await;
     let everything = v1::QuorumRequest::default();
     let view = InspectServiceClient::new(channel.clone()).quorum(everything).await.unwrap().into_inner();

@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::roster::fixture::{key, roster};
 use zeta_bft_core::protocol::statement::{Codec as _, ReceiptKind};
 use zeta_bft_core::protocol::types::{BootId, Digest, Nonce, WardenInstance};
 use zeta_bft_core::protocol::warden::{PeerUnit, PlacedHold, Recovered, WardenConfig};
-use zeta_bft_net::exposition::Format;
+use zeta_bft_net::exposition::ExpositionFormat;
 
 /// A service manager that reports no units.
 #[derive(Default)]
@@ -94,10 +94,10 @@ fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
         receipts: Receipts::default(),
         durable: JournalHead::default(),
         metrics,
-        health: Health::starting(),
+        health: DaemonHealth::starting(),
         returns,
         tracker: ProblemTracker::new(zeta_bft_status::site::LocalSetup::default(), clock::now()),
-        refusals: zeta_bft_net::grpc::refusals::Refusals::default(),
+        refusals: zeta_bft_net::grpc::refusals::RefusedProcesses::default(),
         outages: OutageKeeper::new(Default::default()),
         forecasts: crate::forecasts::Forecasts::new(zeta_bft_host::paths::Paths::below("/nonexistent".as_ref())),
     };
@@ -159,7 +159,7 @@ async fn a_queued_challenge_answer_is_processed_before_the_cpu_reading() {
     assert!(ends.answers.try_send(WardenInput::ChallengeAnswered { pid: 7, nonce }).is_ok());
     let metrics = engine.parts.metrics.exposition();
     engine.run(inbox, one_turn()).await.unwrap();
-    let told = metrics.render(Format::Text);
+    let told = metrics.render(ExpositionFormat::Text);
     assert!(told.contains("zeta_bft_statements_rejected_total{reason=\"unasked_answer\"} 1"), "{told}");
 }
 

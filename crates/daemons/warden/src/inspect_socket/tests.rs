@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::roster::fixture::roster;
 use zeta_bft_core::protocol::statement::ReceiptKind;
 use zeta_bft_core::protocol::types::{Digest, Timestamp, WardenInstance};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_net::grpc::limits::Visitors;
+use zeta_bft_net::grpc::limits::QueryLimiter;
 use zeta_bft_status::receipts::Receipts;
 
 /// Long enough for every runnable task to run.
@@ -146,5 +146,5 @@ async fn a_waiting_query_is_dropped_when_its_client_disconnects() {
         view = socket.quorum(Request::new(v1::QuorumRequest::default())) => drop(view.unwrap()),
         () = looking => {}
     }
-    assert!(taken <= Visitors::AT_ONCE + 1, "{taken} queries of disconnected clients came first");
+    assert!(taken <= QueryLimiter::AT_ONCE + 1, "{taken} queries of disconnected clients came first");
 }

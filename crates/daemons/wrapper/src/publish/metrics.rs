@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::TokenUsage;
 use zeta_bft_host::clock;
 use zeta_bft_net::exposition::{Exposition, expose};
-use zeta_bft_net::metrics::{Closed, info, register, registry, seconds_histogram, unix_seconds};
+use zeta_bft_net::metrics::{FixedFamily, new_registry, register, register_info, seconds_histogram, unix_seconds};
 
 const GOOD: &str = "good";
 const BROKEN: &str = "broken";
@@ -21,26 +21,26 @@ const TOKEN_KINDS: [&str; 4] = ["input", "output", "cache_read", "cache_write"];
 #[derive(Clone, Debug)]
 pub struct WrapperMetrics {
     exposition: Exposition,
-    ticks: Closed<Counter, 1>,
+    ticks: FixedFamily<Counter, 1>,
     duration: Histogram,
     running: Gauge,
     silence: Gauge<f64, AtomicU64>,
     deadline: Gauge<f64, AtomicU64>,
     last_good: Gauge<f64, AtomicU64>,
     resume_at: Gauge,
-    tokens: Closed<Counter, 1>,
+    tokens: FixedFamily<Counter, 1>,
     cost: Counter<f64, AtomicU64>,
 }
 
 impl WrapperMetrics {
     /// Registers every series with the value 0.
     pub fn new(persona: &PersonaId) -> Self {
-        let mut r = registry();
+        let mut r = new_registry();
         // Export the persona's name, because the metrics port does not identify it: a persona's port depends on which
         // other personas exist.
-        info(&mut r, "zeta_bft_wrapper_info", "persona", persona.as_str());
+        register_info(&mut r, "zeta_bft_wrapper_info", "persona", persona.as_str());
         let help = "Finished ticks, by outcome";
-        let ticks = Closed::of(&mut r, "zeta_bft_ticks", help, "result", &[GOOD, BROKEN, ENVIRONMENT]);
+        let ticks = FixedFamily::with_label(&mut r, "zeta_bft_ticks", help, "result", &[GOOD, BROKEN, ENVIRONMENT]);
         let duration = register(&mut r, "zeta_bft_tick_duration_seconds", "Duration of ticks", seconds_histogram());
         let running = register(&mut r, "zeta_bft_tick_running", "1 while a tick runs", Gauge::default());
         let help = "Time since the running tick last printed anything; 0 if no tick runs";
@@ -55,7 +55,7 @@ impl WrapperMetrics {
             "Unix time at which the vendor says ticks can resume; 0 if the persona is not blocked or no time is known";
         let resume_at = register(&mut r, "zeta_bft_tick_resume_timestamp_seconds", help, Gauge::default());
         let help = "Tokens used by ticks and questions, if the CLI reports them";
-        let tokens = Closed::of(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
+        let tokens = FixedFamily::with_label(&mut r, "zeta_bft_tick_tokens", help, "kind", &TOKEN_KINDS);
         let help = "Cost of ticks and questions in US dollars, if the CLI reports it";
         let cost = register(&mut r, "zeta_bft_tick_cost_usd", help, Counter::<f64, AtomicU64>::default());
         Self { exposition: expose(r), ticks, duration, running, silence, deadline, last_good, resume_at, tokens, cost }
@@ -98,7 +98,7 @@ impl WrapperMetrics {
             Some(FaultClass::Environment) => ENVIRONMENT,
             Some(_) => BROKEN,
         };
-        self.ticks.count([result]);
+        self.ticks.increment([result]);
         self.duration.observe(end.duration.as_secs_f64());
         let resume_at = end.resume_at.and_then(|at| i64::try_from(at).ok());
         self.resume_at.set(resume_at.unwrap_or(0));

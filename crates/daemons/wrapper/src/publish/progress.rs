@@ -192,7 +192,7 @@ impl WrapperService for TickProgress {
 
     async fn ticks(&self, _: Request<TicksRequest>) -> Result<Response<TicksResponse>, Status> {
         let reported = self.lock_state();
-        Ok(older_peers::response(TicksResponse {
+        Ok(older_peers::response_with_headers(TicksResponse {
             error_line: reported.error_line.clone(),
             failing_since_ms: reported.failing_since_ms,
             ..TicksResponse::from(&reported.state)

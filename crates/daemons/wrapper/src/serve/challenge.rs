@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use zeta_bft_net::grpc::MAX_MESSAGE;
-use zeta_bft_net::grpc::client::{Backoff, connect_quietly};
+use zeta_bft_net::grpc::client::{JitteredBackoff, connect_quietly};
 use zeta_bft_net::v1::ChallengeReply;
 use zeta_bft_net::v1::warden_service_client::WardenServiceClient;
 
@@ -14,7 +14,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Answers each challenge at once, and reconnects whenever the stream ends. Never returns.
 pub async fn keep_answering(warden: PathBuf) {
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     loop {
         let began = zeta_bft_host::clock::now();
         match answer_one_stream(&warden).await {

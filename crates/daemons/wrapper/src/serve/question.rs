@@ -27,7 +27,7 @@ use zeta_bft_core::protocol::runbook::question::{self as runbook, ANSWER_LIMIT};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_diagnosis::request as diagnosis;
 use zeta_bft_harness::question::{CliQuestion, RunbookChoice};
-use zeta_bft_net::grpc::{Peer, server};
+use zeta_bft_net::grpc::{PeerProcess, server};
 use zeta_bft_net::runbook_v1::diagnose_response::Outcome;
 use zeta_bft_net::runbook_v1::question_service_server::QuestionService;
 use zeta_bft_net::runbook_v1::{Answer, AskRequest, AskResponse, DiagnoseRequest, DiagnoseResponse};
@@ -118,7 +118,7 @@ impl QuestionHandler {
     }
 
     /// Refuses a call that does not come from this persona's agent, or whose evidence is too large.
-    async fn check_call(&self, caller: Peer, evidence: &str) -> Result<(), Status> {
+    async fn check_call(&self, caller: PeerProcess, evidence: &str) -> Result<(), Status> {
         if !self.is_own_agent(caller).await {
             return Err(Status::permission_denied("only this persona's agent may call this service"));
         }
@@ -130,7 +130,7 @@ impl QuestionHandler {
 
     /// Whether the caller is this persona's agent, judged by its uid. Under `zeta-bft up` all processes share one user,
     /// so there the caller must be the agent's main process.
-    async fn is_own_agent(&self, caller: Peer) -> bool {
+    async fn is_own_agent(&self, caller: PeerProcess) -> bool {
         if let Some(uid) = self.asker.wrapper.agent_uid {
             return caller.uid == uid;
         }
@@ -166,7 +166,7 @@ impl QuestionHandler {
 #[tonic::async_trait]
 impl QuestionService for QuestionHandler {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskResponse>, Status> {
-        self.check_call(server::peer(&request)?, request.get_ref().evidence()).await?;
+        self.check_call(server::calling_process(&request)?, request.get_ref().evidence()).await?;
         let AskRequest { question: digest, evidence } = request.into_inner();
         let call = self.find_published_question(&digest).await.ok_or_else(unknown_question_status)?;
 
@@ -181,7 +181,7 @@ impl QuestionService for QuestionHandler {
     }
 
     async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<DiagnoseResponse>, Status> {
-        self.check_call(server::peer(&request)?, &request.get_ref().evidence).await?;
+        self.check_call(server::calling_process(&request)?, &request.get_ref().evidence).await?;
         let DiagnoseRequest { request: id, evidence } = request.into_inner();
 
         let paths = self.asker.wrapper.paths.clone();

@@ -13,7 +13,7 @@ use rcgen::{
 };
 use std::path::Path;
 use zeta_bft_core::protocol::signing::signed_bytes;
-use zeta_bft_net::grpc::tls::issue::{CA_LIFE, LEAF_LIFE, Validity, limit};
+use zeta_bft_net::grpc::tls::issue::{CA_LIFE, LEAF_LIFE, Validity, set_validity_and_serial};
 
 pub(super) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
@@ -36,7 +36,7 @@ impl CertificateAuthority {
         let mut params = certificate_params(&authority_name(cluster), Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        limit(&mut params, Validity::lasting(CA_LIFE));
+        set_validity_and_serial(&mut params, Validity::lasting(CA_LIFE));
 
         if !certificate_file.exists() {
             write_if_changed(&certificate_file, &params.self_signed(&key)?.pem(), 0o600)?;
@@ -56,7 +56,7 @@ impl CertificateAuthority {
         }
         // Only etcd members get a server certificate. It lasts as long as the CA, because the fleet process cannot
         // renew it: only root can replace that file.
-        limit(&mut params, Validity::lasting(if is_server { CA_LIFE } else { LEAF_LIFE }));
+        set_validity_and_serial(&mut params, Validity::lasting(if is_server { CA_LIFE } else { LEAF_LIFE }));
 
         let certificate = params.signed_by(&load_or_create_key(&stem.with_extension("key"))?, &self.issuer)?;
         write_if_changed(&stem.with_extension("crt"), &certificate.pem(), 0o600)

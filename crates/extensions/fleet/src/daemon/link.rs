@@ -48,7 +48,9 @@ impl WardenClient {
 
     /// Sends a report to the local warden, without retrying, and asks it for the node's state.
     pub(super) async fn exchange(&mut self, report: v1::FleetReport) -> WardenPoll {
-        let send = async |channel| FleetGateServiceClient::new(channel).report(older_peers::request(report)).await;
+        let send = async |channel| {
+            FleetGateServiceClient::new(channel).report(older_peers::request_with_headers(report)).await
+        };
         let gate = call_warden(&mut self.gate, &self.paths.gate_socket(), send).await;
         let ask = async |channel| InspectServiceClient::new(channel).quorum(v1::QuorumRequest::default()).await;
         let view = call_warden(&mut self.inspect, &self.paths.0.inspect_socket(), ask).await;

@@ -5,7 +5,7 @@ use crate::survey::FleetSurvey;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use zeta_bft_net::exposition::{Exposition, expose};
-use zeta_bft_net::metrics::{Closed, Labels, register, registry};
+use zeta_bft_net::metrics::{FixedFamily, Labels, new_registry, register};
 
 const NODE_STATES: [&str; 3] = ["enrolled", "stale", "failing"];
 
@@ -18,16 +18,16 @@ pub(super) struct FleetMetrics {
     pub(super) slot_age: Gauge,
     pub(super) hold: Gauge,
     pub(super) breaker_tripped: Gauge,
-    nodes: Closed<Gauge, 1>,
+    nodes: FixedFamily<Gauge, 1>,
     /// The health of each etcd member, labelled by endpoint. The endpoints come from the configuration or the signed
     /// node list, never from etcd's replies.
     members: Family<Labels<1>, Gauge>,
-    alarms: Closed<Gauge, 1>,
+    alarms: FixedFamily<Gauge, 1>,
 }
 
 impl FleetMetrics {
     pub(super) fn new() -> Self {
-        let mut r = registry();
+        let mut r = new_registry();
         let mut gauge = |name, help| register(&mut r, name, help, Gauge::default());
         let etcd_up = gauge("zeta_bft_fleet_etcd_up", "1 while the fleet's etcd answers");
         let slot_held = gauge("zeta_bft_fleet_slot_held", "1 while this node holds a repair slot");
@@ -38,12 +38,12 @@ impl FleetMetrics {
         let breaker_tripped = gauge("zeta_bft_fleet_breaker_tripped", "1 while the circuit breaker is tripped");
 
         let help = "Nodes of the fleet; 0 on a node that is not one of its monitors";
-        let nodes = Closed::new(&mut r, "zeta_bft_fleet_nodes", help, ["state"], NODE_STATES.map(|state| [state]));
+        let nodes = FixedFamily::new(&mut r, "zeta_bft_fleet_nodes", help, ["state"], NODE_STATES.map(|state| [state]));
         let help = "1 while this member of the fleet's etcd is healthy; only on monitors and members";
         let members = register(&mut r, "zeta_bft_fleet_etcd_member_up", help, Family::default());
         let help = "1 while the fleet's etcd has raised this alarm";
         let kinds = Alarm::ALL.iter().map(|alarm| [alarm.as_str()]);
-        let alarms = Closed::new(&mut r, "zeta_bft_fleet_etcd_alarm", help, ["alarm"], kinds);
+        let alarms = FixedFamily::new(&mut r, "zeta_bft_fleet_etcd_alarm", help, ["alarm"], kinds);
         Self {
             exposition: expose(r),
             etcd_up,

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::StandardStream;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_net::grpc::client::{ConnectError, connect_quietly};
+use zeta_bft_net::grpc::client::{UnixConnectError, connect_quietly};
 use zeta_bft_net::grpc::{MAX_MESSAGE, older_peers};
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{LatestRequest, QuorumView, RunRequest, TickName};
@@ -54,7 +54,7 @@ pub(super) struct WrapperCall {
 pub(super) async fn connect_to_wrapper(
     paths: &Paths,
     member: &PersonaId,
-) -> Result<HostServiceClient<Channel>, ConnectError> {
+) -> Result<HostServiceClient<Channel>, UnixConnectError> {
     // Send keep-alive pings only rarely. Otherwise a wrapper that answers a few seconds late would lose the connection,
     // which kills its running tick.
     let channel = connect_quietly(&paths.wrapper_socket(member)).await?.channel;
@@ -79,7 +79,7 @@ impl WrapperCall {
             Err(error) => return CallEnd::NotStarted(error.to_string()),
         };
 
-        let request = older_peers::request(request).map(tokio_stream::once);
+        let request = older_peers::request_with_headers(request).map(tokio_stream::once);
         let TickClaim { persona, instance, post, placement, .. } = &self.claim;
         let mut lines = match client.run(request).await {
             Ok(response) => response.into_inner(),

@@ -6,8 +6,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use zeta_bft_host::{clock, paths::Paths};
-use zeta_bft_net::grpc::client::Backoff;
-use zeta_bft_net::grpc::inspector::inspector;
+use zeta_bft_net::grpc::client::JitteredBackoff;
+use zeta_bft_net::grpc::inspector::connect_inspector;
 use zeta_bft_net::v1::inspect_service_client::InspectServiceClient;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
 
@@ -40,7 +40,7 @@ impl ViewQuery {
         let query = async move {
             let mut client = match client {
                 Some(client) => client,
-                None => inspector(&paths.inspect_socket()).await?,
+                None => connect_inspector(&paths.inspect_socket()).await?,
             };
             let view = client.quorum(QuorumRequest::default()).await.ok()?.into_inner();
             Some((client, view))
@@ -66,9 +66,9 @@ impl ViewQuery {
 /// The streamed views are discarded, and the receiver requests a fresh one instead. It needs the time of that request:
 /// guard posts compare those times to decide whose list of holds is the newest.
 pub(super) async fn follow_warden(paths: Paths, announcements: watch::Sender<bool>) {
-    let mut backoff = Backoff::new();
+    let mut backoff = JitteredBackoff::new();
     loop {
-        if let Some(mut client) = inspector(&paths.inspect_socket()).await
+        if let Some(mut client) = connect_inspector(&paths.inspect_socket()).await
             && let Ok(mut views) = client.watch(QuorumRequest::default()).await
         {
             while let Ok(Some(_)) = views.get_mut().message().await {

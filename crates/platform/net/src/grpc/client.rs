@@ -1,11 +1,11 @@
 //! Unix socket clients: one connection to one process, with timeouts and backoff.
 //!
-//! A [`Connection`] never reconnects by itself, so the remote process stays the same and a broken connection shows as a
-//! failed call. The caller reconnects, using [`Backoff`].
+//! A [`UnixConnection`] never reconnects by itself, so the remote process stays the same and a broken connection shows
+//! as a failed call. The caller reconnects, using [`JitteredBackoff`].
 
 use super::quiet_stream::QuietStream;
 use super::server::QUIET_KEEP_ALIVE;
-use super::{MAX_SOCKET_PATH, Peer};
+use super::{MAX_SOCKET_PATH, PeerProcess};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -20,15 +20,15 @@ pub const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
-pub struct Connection {
+pub struct UnixConnection {
     /// The channel for generated clients. It never reconnects.
     pub channel: Channel,
     /// The server process at the other end of the socket.
-    pub peer: Peer,
+    pub peer: PeerProcess,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub enum UnixConnectError {
     #[error("socket path {path} is too long: {len} bytes, limit {MAX_SOCKET_PATH}")]
     PathTooLong { path: PathBuf, len: usize },
     /// The socket does not exist, or no process listens on it.
@@ -44,39 +44,41 @@ pub enum ConnectError {
 }
 
 /// Connects to a Unix socket within [`CONNECT_LIMIT`].
-pub async fn connect(path: &Path) -> Result<Connection, ConnectError> {
-    connect_with(path, KEEP_ALIVE).await
+pub async fn connect(path: &Path) -> Result<UnixConnection, UnixConnectError> {
+    connect_with_keep_alive(path, KEEP_ALIVE).await
 }
 
 /// Like [`connect`], but sends keep-alive pings rarely. Use it if pings are not needed to detect a hung server. The
 /// kernel still closes the connection when the server exits.
-pub async fn connect_quietly(path: &Path) -> Result<Connection, ConnectError> {
-    connect_with(path, QUIET_KEEP_ALIVE).await
+pub async fn connect_quietly(path: &Path) -> Result<UnixConnection, UnixConnectError> {
+    connect_with_keep_alive(path, QUIET_KEEP_ALIVE).await
 }
 
 /// As [`connect`], with the given keep-alive interval and timeout.
-pub async fn connect_with(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
+pub async fn connect_with_keep_alive(path: &Path, keep_alive: Duration) -> Result<UnixConnection, UnixConnectError> {
     let len = path.as_os_str().as_bytes().len();
     if len > MAX_SOCKET_PATH {
-        return Err(ConnectError::PathTooLong { path: path.to_owned(), len });
+        return Err(UnixConnectError::PathTooLong { path: path.to_owned(), len });
     }
     tokio::time::timeout(CONNECT_LIMIT, Box::pin(dial(path, keep_alive)))
         .await
-        .unwrap_or_else(|_| Err(ConnectError::TimedOut { path: path.to_owned() }))
+        .unwrap_or_else(|_| Err(UnixConnectError::TimedOut { path: path.to_owned() }))
 }
 
-async fn dial(path: &Path, keep_alive: Duration) -> Result<Connection, ConnectError> {
+async fn dial(path: &Path, keep_alive: Duration) -> Result<UnixConnection, UnixConnectError> {
     use std::io::ErrorKind;
     let refused = |source: std::io::Error| match source.kind() {
-        ErrorKind::NotFound | ErrorKind::ConnectionRefused => ConnectError::Absent { path: path.to_owned(), source },
-        _ => ConnectError::Refused { path: path.to_owned(), source },
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+            UnixConnectError::Absent { path: path.to_owned(), source }
+        }
+        _ => UnixConnectError::Refused { path: path.to_owned(), source },
     };
     let stream = UnixStream::connect(path).await.map_err(refused)?;
-    let peer = Peer::of(&stream).map_err(refused)?;
+    let peer = PeerProcess::from_stream(&stream).map_err(refused)?;
     let channel = channel_over(QuietStream::new(stream).map_err(refused)?, keep_alive)
         .await
-        .map_err(|source| ConnectError::Handshake { path: path.to_owned(), source })?;
-    Ok(Connection { channel, peer })
+        .map_err(|source| UnixConnectError::Handshake { path: path.to_owned(), source })?;
+    Ok(UnixConnection { channel, peer })
 }
 
 /// An HTTP/2 channel over `stream` that fails instead of reconnecting.
@@ -85,7 +87,7 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let stream = Mutex::new(Some(stream));
-    let once = tower::service_fn(move |_: tonic::codegen::http::Uri| {
+    let connect_once = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let stream = stream.lock().ok().and_then(|mut stream| stream.take());
         std::future::ready(
             stream
@@ -98,18 +100,18 @@ where
         .http2_keep_alive_interval(keep_alive)
         .keep_alive_timeout(keep_alive)
         .keep_alive_while_idle(true)
-        .connect_with_connector(once)
+        .connect_with_connector(connect_once)
         .await
 }
 
 /// Reconnect delays: 50 ms, doubling up to 2 s. Each is randomly shortened by up to half, so that the clients of a
 /// restarted server do not all reconnect at once.
 #[derive(Clone, Debug)]
-pub struct Backoff {
+pub struct JitteredBackoff {
     waits: backoff::Backoff,
 }
 
-impl Backoff {
+impl JitteredBackoff {
     pub const FIRST: Duration = Duration::from_millis(50);
     pub const LONGEST: Duration = Duration::from_secs(2);
 
@@ -125,17 +127,18 @@ impl Backoff {
     /// The delay before the next retry, shortened by random jitter. If the system's random source fails, there is no
     /// jitter.
     pub fn next_delay(&mut self) -> Duration {
-        self.shortened(getrandom::u32().unwrap_or(0))
+        self.next_delay_with_jitter(getrandom::u32().unwrap_or(0))
     }
 
-    fn shortened(&mut self, entropy: u32) -> Duration {
+    /// The next delay, shortened in proportion to `entropy`: not at all for 0, and by half for `u32::MAX`.
+    fn next_delay_with_jitter(&mut self, entropy: u32) -> Duration {
         let delay = self.waits.next_delay();
         let half = u64::try_from((delay / 2).as_nanos()).unwrap_or(u64::MAX);
         delay - Duration::from_nanos(half.saturating_mul(u64::from(entropy)) / u64::from(u32::MAX))
     }
 }
 
-impl Default for Backoff {
+impl Default for JitteredBackoff {
     fn default() -> Self {
         Self::new()
     }
@@ -147,11 +150,11 @@ mod tests {
 
     #[test]
     fn backoff_doubles_up_to_its_limit_and_jitter_at_most_halves_it() {
-        let mut backoff = Backoff::new();
-        let whole: Vec<_> = (0..8).map(|_| backoff.shortened(0).as_millis()).collect();
+        let mut backoff = JitteredBackoff::new();
+        let whole: Vec<_> = (0..8).map(|_| backoff.next_delay_with_jitter(0).as_millis()).collect();
         assert_eq!(whole, [50, 100, 200, 400, 800, 1600, 2000, 2000]);
-        assert_eq!(backoff.shortened(u32::MAX).as_millis(), 1000);
+        assert_eq!(backoff.next_delay_with_jitter(u32::MAX).as_millis(), 1000);
         backoff.reset();
-        assert_eq!(backoff.shortened(u32::MAX).as_millis(), 25);
+        assert_eq!(backoff.next_delay_with_jitter(u32::MAX).as_millis(), 25);
     }
 }

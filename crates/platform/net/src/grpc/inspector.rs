@@ -7,6 +7,7 @@ use std::path::Path;
 use tonic::transport::Channel;
 
 /// Connects to the warden or agent at `socket`, for callers that do not need the reason for a failure.
-pub async fn inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
-    Some(InspectServiceClient::new(connect_quietly(socket).await.ok()?.channel).max_decoding_message_size(MAX_VIEW))
+pub async fn connect_inspector(socket: &Path) -> Option<InspectServiceClient<Channel>> {
+    let connection = connect_quietly(socket).await.ok()?;
+    Some(InspectServiceClient::new(connection.channel).max_decoding_message_size(MAX_VIEW))
 }

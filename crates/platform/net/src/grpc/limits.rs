@@ -1,10 +1,10 @@
 //! Limits on a peer's connections, calls and queued messages. Rate limits are in [`zeta_bft_host::rate`].
 //!
-//! * [`Guests`] counts connections and calls per user or certificate holder, so that one client cannot lock out the
-//!   others.
-//! * [`Neighbours`] reserves slots for the committee's users, in proportion to the units that each runs.
-//! * [`leaves_files`] keeps the last file descriptors from being used for connections.
-//! * [`Visitors`] limits concurrent read-only queries, because they run on the same task as time-critical protocol
+//! * [`ClientLimits`] counts connections and calls per user or certificate holder, so that one client cannot lock out
+//!   the others.
+//! * [`UnixSocketLimits`] reserves slots for the committee's users, in proportion to the units that each runs.
+//! * [`has_spare_descriptors`] keeps the last file descriptors from being used for connections.
+//! * [`QueryLimiter`] limits concurrent read-only queries, because they run on the same task as time-critical protocol
 //!   work.
 //! * [`Inbox`] queues votes separately, so that a flood of heartbeats cannot delay them. A full queue rejects; it never
 //!   blocks or grows.
@@ -21,10 +21,10 @@ use zeta_bft_core::protocol::statement::Envelope;
 
 /// Connection and call counts for one socket or port, per client (a user or a certificate holder).
 #[derive(Debug)]
-pub struct Guests<K: Ord> {
-    by_guest: Mutex<BTreeMap<K, Held>>,
+pub struct ClientLimits<K: Ord> {
+    by_guest: Mutex<BTreeMap<K, ClientUsage>>,
     /// Maximum connections in total.
-    most: usize,
+    max_connections: usize,
     calls: Arc<Semaphore>,
     /// How many systemd units each client runs beyond its first. Each extra unit raises that client's limits.
     further_units: BTreeMap<K, usize>,
@@ -32,19 +32,19 @@ pub struct Guests<K: Ord> {
 
 /// One client's open connections and calls.
 #[derive(Debug)]
-struct Held {
+struct ClientUsage {
     connections: usize,
     /// Limits this client's concurrent calls. Each open call holds one permit.
     calls: Arc<Semaphore>,
 }
 
-impl<K: Ord> Default for Guests<K> {
+impl<K: Ord> Default for ClientLimits<K> {
     fn default() -> Self {
-        Self::at_most(Self::ALL, CALLS_IN_TOTAL)
+        Self::with_totals(Self::ALL, CALLS_IN_TOTAL)
     }
 }
 
-impl<K: Ord> Guests<K> {
+impl<K: Ord> ClientLimits<K> {
     /// Maximum connections per user. A user that runs several units gets `CONNECTIONS_PER_UNIT` more for each
     /// additional unit.
     pub const OF_ONE_USER: usize = 24;
@@ -52,9 +52,9 @@ impl<K: Ord> Guests<K> {
     /// wrappers of f faulty personas, the most that the node tolerates, cannot take every connection.
     pub const ALL: usize = 128;
 
-    fn at_most(connections: usize, calls: usize) -> Self {
+    fn with_totals(connections: usize, calls: usize) -> Self {
         let calls = Arc::new(Semaphore::new(calls));
-        Self { by_guest: Mutex::default(), most: connections, calls, further_units: BTreeMap::new() }
+        Self { by_guest: Mutex::default(), max_connections: connections, calls, further_units: BTreeMap::new() }
     }
 
     /// Creates connection and call limits that grow with the number of client systemd units. `users` lists each unit's
@@ -68,38 +68,41 @@ impl<K: Ord> Guests<K> {
         }
         let connections = Self::ALL + units * CONNECTIONS_PER_UNIT;
         let calls = CALLS_IN_TOTAL + units * CALLS_PER_UNIT;
-        Self { further_units, ..Self::at_most(connections, calls) }
+        Self { further_units, ..Self::with_totals(connections, calls) }
     }
 }
 
-impl<K: Ord + Clone> Guests<K> {
+impl<K: Ord + Clone> ClientLimits<K> {
     /// Reserves a connection slot for a client. `None` if a limit is reached.
-    pub fn admit(self: &Arc<Self>, guest: K) -> Option<Place<K>> {
+    pub fn admit(self: &Arc<Self>, guest: K) -> Option<ConnectionSlot<K>> {
         let mut by_guest = self.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
-        if by_guest.values().map(|held| held.connections).sum::<usize>() >= self.most {
+        let total_connections: usize = by_guest.values().map(|held| held.connections).sum();
+        if total_connections >= self.max_connections {
             return None;
         }
+
         let further = self.further_units.get(&guest).copied().unwrap_or(0);
         let calls = || Arc::new(Semaphore::new(CALLS_PER_CLIENT + further * CALLS_PER_UNIT));
-        let held = by_guest.entry(guest.clone()).or_insert_with(|| Held { connections: 0, calls: calls() });
+        let held = by_guest.entry(guest.clone()).or_insert_with(|| ClientUsage { connections: 0, calls: calls() });
         if held.connections >= Self::OF_ONE_USER + further * CONNECTIONS_PER_UNIT {
             return None;
         }
+
         held.connections += 1;
-        Some(Place { guests: Arc::clone(self), guest, calls: Arc::clone(&held.calls) })
+        Some(ConnectionSlot { guests: Arc::clone(self), guest, calls: Arc::clone(&held.calls) })
     }
 }
 
 /// Connection limits for a Unix socket. All users outside the committee share one small, separate pool, because one
 /// person can control thousands of uids (subuid(5)).
 #[derive(Debug)]
-pub struct Neighbours {
+pub struct UnixSocketLimits {
     known: BTreeSet<u32>,
-    committee: Arc<Guests<u32>>,
-    strangers: Arc<Guests<u32>>,
+    committee: Arc<ClientLimits<u32>>,
+    strangers: Arc<ClientLimits<u32>>,
 }
 
-impl Neighbours {
+impl UnixSocketLimits {
     /// Creates the limits. `users` has the uid of each of the committee's units. Root and this process's user also
     /// count as committee users.
     pub fn new(users: impl IntoIterator<Item = u32>) -> Self {
@@ -107,23 +110,24 @@ impl Neighbours {
         let always = [0, rustix::process::geteuid().as_raw()];
         Self {
             known: users.iter().copied().chain(always).collect(),
-            committee: Arc::new(Guests::for_units(users)),
-            strangers: Arc::new(Guests::at_most(2 * Guests::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
+            committee: Arc::new(ClientLimits::for_units(users)),
+            strangers: Arc::new(ClientLimits::with_totals(2 * ClientLimits::<u32>::OF_ONE_USER, 2 * CALLS_PER_CLIENT)),
         }
     }
 
-    /// Reserves a connection slot for a user, as [`Guests::admit`] does.
-    pub fn admit(&self, uid: u32) -> Option<Place<u32>> {
-        if self.knows(uid) { &self.committee } else { &self.strangers }.admit(uid)
+    /// Reserves a connection slot for a user, as [`ClientLimits::admit`] does.
+    pub fn admit(&self, uid: u32) -> Option<ConnectionSlot<u32>> {
+        let pool = if self.is_committee_user(uid) { &self.committee } else { &self.strangers };
+        pool.admit(uid)
     }
 
-    pub(super) fn knows(&self, uid: u32) -> bool {
+    pub(super) fn is_committee_user(&self, uid: u32) -> bool {
         self.known.contains(&uid)
     }
 }
 
 /// The uid of each configured unit. A unit without a user, as under `zeta-bft up`, gets this process's uid.
-pub fn unit_users(policy: &Policy) -> Vec<u32> {
+pub fn unit_uids(policy: &Policy) -> Vec<u32> {
     let own = rustix::process::geteuid().as_raw();
     policy.subjects.values().map(|subject| subject.uid.unwrap_or(own)).collect()
 }
@@ -140,38 +144,38 @@ const RESERVED_FDS: u64 = 8;
 /// Whether `RESERVED_FDS` file descriptors are still free after accepting a connection. Repairs need them to reach
 /// /proc, systemd and the executor. The kernel assigns the lowest free number, so the fd number of `accepted` serves as
 /// an estimate of how many are open.
-pub fn leaves_files(accepted: &impl AsRawFd) -> bool {
+pub fn has_spare_descriptors(accepted: &impl AsRawFd) -> bool {
     let number = u64::try_from(accepted.as_raw_fd()).unwrap_or(0);
     getrlimit(Resource::Nofile).current.is_none_or(|limit| number + RESERVED_FDS < limit)
 }
 
-/// A connection slot in [`Guests`], released on drop.
+/// A connection slot in [`ClientLimits`], released on drop.
 #[derive(Debug)]
-pub struct Place<K: Ord> {
-    guests: Arc<Guests<K>>,
+pub struct ConnectionSlot<K: Ord> {
+    guests: Arc<ClientLimits<K>>,
     pub(super) guest: K,
     calls: Arc<Semaphore>,
 }
 
-impl<K: Ord> Place<K> {
+impl<K: Ord> ConnectionSlot<K> {
     /// Takes a permit for one more concurrent call. `None` if this client, over all its connections, or all clients
     /// together have reached their limit.
-    pub fn begin_call(self: &Arc<Self>) -> Option<Call<K>> {
-        let of_guest = Arc::clone(&self.calls).try_acquire_owned().ok()?;
-        let of_all = Arc::clone(&self.guests.calls).try_acquire_owned().ok()?;
-        Some(Call { _counted: [of_guest, of_all], _place: Arc::clone(self) })
+    pub fn begin_call(self: &Arc<Self>) -> Option<CallPermit<K>> {
+        let client_permit = Arc::clone(&self.calls).try_acquire_owned().ok()?;
+        let total_permit = Arc::clone(&self.guests.calls).try_acquire_owned().ok()?;
+        Some(CallPermit { _counted: [client_permit, total_permit], _place: Arc::clone(self) })
     }
 }
 
 /// A call in progress. It keeps its connection counted even after the client disconnects, so that the client cannot
 /// reset its number of open calls by reconnecting.
 #[derive(Debug)]
-pub struct Call<K: Ord> {
+pub struct CallPermit<K: Ord> {
     _counted: [OwnedSemaphorePermit; 2],
-    _place: Arc<Place<K>>,
+    _place: Arc<ConnectionSlot<K>>,
 }
 
-impl<K: Ord> Drop for Place<K> {
+impl<K: Ord> Drop for ConnectionSlot<K> {
     fn drop(&mut self) {
         let mut by_guest = self.guests.by_guest.lock().unwrap_or_else(PoisonError::into_inner);
         match by_guest.get_mut(&self.guest) {
@@ -183,35 +187,36 @@ impl<K: Ord> Drop for Place<K> {
 
 /// Limits concurrent read-only queries. Excess queries wait in order.
 #[derive(Clone, Debug)]
-pub struct Visitors(Arc<Semaphore>);
+pub struct QueryLimiter(Arc<Semaphore>);
 
-/// A permit from [`Visitors`], released on drop.
+/// A permit from [`QueryLimiter`], released on drop.
 #[derive(Debug)]
-pub struct Visit(#[expect(dead_code, reason = "held only for its drop")] OwnedSemaphorePermit);
+pub struct QueryPermit(#[expect(dead_code, reason = "held only for its drop")] OwnedSemaphorePermit);
 
-impl Default for Visitors {
+impl Default for QueryLimiter {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(Self::AT_ONCE)))
     }
 }
 
-impl Visitors {
+impl QueryLimiter {
     pub const AT_ONCE: usize = 8;
 
-    pub async fn enter(&self) -> Visit {
-        Visit(Arc::clone(&self.0).acquire_owned().await.expect("the semaphore is never closed"))
+    /// Waits for a permit to run one query.
+    pub async fn enter(&self) -> QueryPermit {
+        QueryPermit(Arc::clone(&self.0).acquire_owned().await.expect("the semaphore is never closed"))
     }
 }
 
 /// The queue that a message waits in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum InboxLane {
     /// The queue for votes, which is read first.
     Vote,
     Other,
 }
 
-impl Lane {
+impl InboxLane {
     /// Chooses the queue from the envelope's domain (its message type), which is not verified yet. A message falsely
     /// labelled as a vote is read sooner, but then fails verification.
     pub fn of(envelope: &Envelope) -> Self {
@@ -220,7 +225,7 @@ impl Lane {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum InboxError {
     #[error("the queue is full")]
     Full,
     /// The receiver is gone.
@@ -228,7 +233,7 @@ pub enum Refused {
     Closed,
 }
 
-impl Refused {
+impl InboxError {
     /// The label value under which `zeta_bft_statements_rejected_total` counts this refusal.
     pub const fn rejection(self) -> Rejection {
         match self {
@@ -259,7 +264,7 @@ impl<T> Clone for InboxSender<T> {
 }
 
 /// Creates an inbox with these two queue capacities.
-pub fn inbox<T>(votes: usize, others: usize) -> (InboxSender<T>, Inbox<T>) {
+pub fn inbox_channel<T>(votes: usize, others: usize) -> (InboxSender<T>, Inbox<T>) {
     let (vote_sender, votes) = mpsc::channel(votes.max(1));
     let (other_sender, others) = mpsc::channel(others.max(1));
     (InboxSender { votes: vote_sender, others: other_sender }, Inbox { votes, others })
@@ -267,14 +272,14 @@ pub fn inbox<T>(votes: usize, others: usize) -> (InboxSender<T>, Inbox<T>) {
 
 impl<T> InboxSender<T> {
     /// Queues an item from a peer without waiting. Fails if the queue is full or closed.
-    pub fn offer(&self, lane: Lane, item: T) -> Result<(), Refused> {
+    pub fn offer(&self, lane: InboxLane, item: T) -> Result<(), InboxError> {
         let queue = match lane {
-            Lane::Vote => &self.votes,
-            Lane::Other => &self.others,
+            InboxLane::Vote => &self.votes,
+            InboxLane::Other => &self.others,
         };
         queue.try_send(item).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => Refused::Full,
-            mpsc::error::TrySendError::Closed(_) => Refused::Closed,
+            mpsc::error::TrySendError::Full(_) => InboxError::Full,
+            mpsc::error::TrySendError::Closed(_) => InboxError::Closed,
         })
     }
 }
@@ -305,9 +310,9 @@ mod tests {
 
     #[test]
     fn a_user_at_its_connection_limit_does_not_lock_out_others() {
-        let guests = Arc::new(Guests::default());
+        let guests = Arc::new(ClientLimits::default());
         let mut hoard: Vec<_> = std::iter::from_fn(|| guests.admit(1000)).collect();
-        assert_eq!(hoard.len(), Guests::<u32>::OF_ONE_USER);
+        assert_eq!(hoard.len(), ClientLimits::<u32>::OF_ONE_USER);
         // Three more users also take every connection they can. With user 1000, they stand for the agents and wrappers
         // of two faulty personas.
         for uid in 1001..1004 {
@@ -317,13 +322,13 @@ mod tests {
         drop(hoard);
         assert!(guests.admit(1000).is_some());
         let all: Vec<_> = (0..1000).flat_map(|uid| guests.admit(uid)).collect();
-        assert_eq!(all.len(), Guests::<u32>::ALL - 1);
+        assert_eq!(all.len(), ClientLimits::<u32>::ALL - 1);
     }
 
     #[test]
     fn the_largest_committee_fits_the_connection_limits_even_if_it_runs_as_one_user() {
         let units = 2 * zeta_bft_core::wire::MAX_AGENTS;
-        let neighbours = Neighbours::new(vec![1000; units]);
+        let neighbours = UnixSocketLimits::new(vec![1000; units]);
         let places: Vec<_> = (0..2 * units).map(|_| Arc::new(neighbours.admit(1000).unwrap())).collect();
         let calls: Vec<_> = places.iter().flat_map(|place| [place.begin_call(), place.begin_call()]).collect();
         assert!(calls.iter().all(Option::is_some));
@@ -335,7 +340,7 @@ mod tests {
     #[test]
     fn thousands_of_unknown_uids_cannot_use_up_the_committees_slots() {
         let committee = 1000..1010;
-        let neighbours = Neighbours::new(committee.clone());
+        let neighbours = UnixSocketLimits::new(committee.clone());
         let mut hoard = Vec::new();
         for stranger in 100_000..165_536 {
             let Some(place) = neighbours.admit(stranger).map(Arc::new) else { continue };
@@ -352,7 +357,7 @@ mod tests {
 
     #[test]
     fn calls_are_limited_per_client_across_its_connections() {
-        let guests = Arc::new(Guests::default());
+        let guests = Arc::new(ClientLimits::default());
         let connect = |uid: u32| Arc::new(guests.admit(uid).unwrap());
         let mut open = Vec::new();
         // Simulate two faulty personas. Each has an agent user and a wrapper user, which makes four users.
@@ -374,11 +379,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_heartbeats_never_delays_a_vote() {
-        let (sender, mut inbox) = inbox(4, 4);
-        let heartbeats = (0..100).filter(|i| sender.offer(Lane::Other, *i).is_ok()).count();
+        let (sender, mut inbox) = inbox_channel(4, 4);
+        let heartbeats = (0..100).filter(|i| sender.offer(InboxLane::Other, *i).is_ok()).count();
         assert_eq!(heartbeats, 4, "a full queue refuses");
-        assert_eq!(sender.offer(Lane::Other, 0), Err(Refused::Full));
-        sender.offer(Lane::Vote, 1000).unwrap();
+        assert_eq!(sender.offer(InboxLane::Other, 0), Err(InboxError::Full));
+        sender.offer(InboxLane::Vote, 1000).unwrap();
         assert_eq!(inbox.recv().await, Some(1000));
         assert_eq!(inbox.recv().await, Some(0));
         drop(sender);

@@ -1,8 +1,8 @@
-//! What daemons and clients up to 0.3.0 need in place of some fields: seven headers, and the problem list as JSON in the
-//! last of a view's notes.
+//! Compatibility with daemons and clients up to 0.3.0, which lack some message fields. They use seven headers instead,
+//! and take the problem list as JSON from the last of a view's notes.
 //!
-//! A sender does not know its peer's version, so it sends both the field and the header. A receiver uses the header only
-//! if the field is not set. The problem list is large, and is sent only in the form that the client asked for.
+//! A sender does not know its peer's version, so it sends both the field and the header. A receiver uses the header
+//! only if the field is not set. The problem list is large, and is sent only in the form that the client asked for.
 //!
 //! A new field needs nothing here.
 
@@ -34,52 +34,54 @@ pub trait ReadHeaders {
     fn read(&mut self, headers: &MetadataMap);
 }
 
-pub fn request<T: WriteHeaders>(message: T) -> Request<T> {
+pub fn request_with_headers<T: WriteHeaders>(message: T) -> Request<T> {
     let mut request = Request::new(());
     message.write(request.metadata_mut());
     request.map(|()| message)
 }
 
-pub fn response<T: WriteHeaders>(message: T) -> Response<T> {
+pub fn response_with_headers<T: WriteHeaders>(message: T) -> Response<T> {
     let mut response = Response::new(());
     message.write(response.metadata_mut());
     response.map(|()| message)
 }
 
+/// Takes a request's message, and fills the fields that an older peer sent as headers.
 pub fn read_request<T: ReadHeaders>(request: Request<T>) -> T {
     let (headers, _, message) = request.into_parts();
-    completed(message, &headers)
+    fill_from_headers(message, &headers)
 }
 
 /// The first message of a streamed request, if it has one.
-pub async fn read_first<T: ReadHeaders>(request: Request<Streaming<T>>) -> Result<Option<T>, Status> {
+pub async fn read_first_message<T: ReadHeaders>(request: Request<Streaming<T>>) -> Result<Option<T>, Status> {
     let (headers, _, mut messages) = request.into_parts();
-    Ok(messages.message().await?.map(|message| completed(message, &headers)))
+    Ok(messages.message().await?.map(|message| fill_from_headers(message, &headers)))
 }
 
+/// Takes a response's message, and fills the fields that an older peer sent as headers.
 pub fn read_response<T: ReadHeaders>(response: Response<T>) -> T {
     let (headers, message, _) = response.into_parts();
-    completed(message, &headers)
+    fill_from_headers(message, &headers)
 }
 
 /// The messages of a streamed response.
-pub struct Responses<T> {
+pub struct ResponseStream<T> {
     headers: MetadataMap,
     messages: Streaming<T>,
 }
 
-impl<T: ReadHeaders> Responses<T> {
+impl<T: ReadHeaders> ResponseStream<T> {
     pub fn new(response: Response<Streaming<T>>) -> Self {
         let (headers, messages, _) = response.into_parts();
         Self { headers, messages }
     }
 
     pub async fn message(&mut self) -> Result<Option<T>, Status> {
-        Ok(self.messages.message().await?.map(|message| completed(message, &self.headers)))
+        Ok(self.messages.message().await?.map(|message| fill_from_headers(message, &self.headers)))
     }
 }
 
-fn completed<T: ReadHeaders>(mut message: T, headers: &MetadataMap) -> T {
+fn fill_from_headers<T: ReadHeaders>(mut message: T, headers: &MetadataMap) -> T {
     message.read(headers);
     message
 }
@@ -164,7 +166,7 @@ impl WriteHeaders for QuorumRequest {
 impl ReadHeaders for QuorumView {
     fn read(&mut self, headers: &MetadataMap) {
         if self.problem_list.is_none() && headers.contains_key(PROBLEMS) {
-            let list = self.notes.pop().and_then(|note| serde_json::from_str::<JsonList>(&note).ok());
+            let list = self.notes.pop().and_then(|note| serde_json::from_str::<JsonProblemList>(&note).ok());
             self.problem_list = list.map(ProblemList::from);
         }
     }
@@ -172,13 +174,13 @@ impl ReadHeaders for QuorumView {
 
 /// The form in which a client wants a view's problem list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListForm {
+pub enum ProblemListForm {
     Omitted,
     Field,
     LastNote,
 }
 
-impl ListForm {
+impl ProblemListForm {
     pub fn wanted_by(request: &Request<QuorumRequest>) -> Self {
         if request.get_ref().with_problems {
             Self::Field
@@ -189,26 +191,31 @@ impl ListForm {
         }
     }
 
-    pub fn response(self, view: QuorumView) -> Response<QuorumView> {
-        self.announced(self.apply(view))
+    pub fn to_response(self, view: QuorumView) -> Response<QuorumView> {
+        self.response_with_flag(self.convert_view(view))
     }
 
-    pub fn responses(self, views: impl Stream<Item = QuorumView>) -> Response<impl Stream<Item = QuorumView>> {
-        self.announced(views.map(move |view| self.apply(view)))
+    pub fn to_streamed_response(
+        self,
+        views: impl Stream<Item = QuorumView>,
+    ) -> Response<impl Stream<Item = QuorumView>> {
+        self.response_with_flag(views.map(move |view| self.convert_view(view)))
     }
 
-    fn announced<T>(self, body: T) -> Response<T> {
+    /// Wraps `body` in a response, with a header that tells an older client if the list is in the last note.
+    fn response_with_flag<T>(self, body: T) -> Response<T> {
         let mut response = Response::new(body);
         write_flag(response.metadata_mut(), PROBLEMS, self == Self::LastNote);
         response
     }
 
-    fn apply(self, mut view: QuorumView) -> QuorumView {
+    /// Puts the view's problem list into this form.
+    fn convert_view(self, mut view: QuorumView) -> QuorumView {
         match self {
             Self::Omitted => view.problem_list = None,
             Self::Field => {}
             Self::LastNote => {
-                let list = JsonList::from(view.problem_list.take().unwrap_or_default());
+                let list = JsonProblemList::from(view.problem_list.take().unwrap_or_default());
                 view.notes.push(serde_json::to_string(&list).expect("these types have no map"));
             }
         }
@@ -217,7 +224,7 @@ impl ListForm {
 }
 
 #[derive(Serialize, Deserialize)]
-struct JsonList(Vec<JsonProblem>, JsonResults);
+struct JsonProblemList(Vec<JsonProblem>, JsonResults);
 
 #[derive(Serialize, Deserialize)]
 struct JsonProblem {
@@ -241,7 +248,7 @@ struct JsonResults {
     newest_runbook_receipt: u64,
 }
 
-impl From<ProblemList> for JsonList {
+impl From<ProblemList> for JsonProblemList {
     fn from(list: ProblemList) -> Self {
         let problems = list.problems.into_iter().map(|problem| JsonProblem {
             severity: problem.severity(),
@@ -262,8 +269,8 @@ impl From<ProblemList> for JsonList {
 }
 
 #[allow(clippy::needless_update, reason = "a new field needs no change in this file")]
-impl From<JsonList> for ProblemList {
-    fn from(JsonList(problems, results): JsonList) -> Self {
+impl From<JsonProblemList> for ProblemList {
+    fn from(JsonProblemList(problems, results): JsonProblemList) -> Self {
         let problems = problems.into_iter().map(|problem| ProblemView {
             kind: problem.kind,
             severity: problem.severity.into(),

@@ -1,7 +1,7 @@
 //! A Unix stream that wakes its process only for incoming data.
 //!
-//! Tokio also waits for free space, and Linux reports that whenever the peer has read a message. On an idle node, those
-//! were a fifth of all wake-ups.
+//! Tokio's own stream also waits for free space, which Linux reports whenever the peer has read a message. On an idle
+//! node, those reports would be a fifth of all wake-ups.
 
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::Shutdown;
@@ -36,7 +36,7 @@ impl AsyncRead for QuietStream {
             let Ok(read) = readable.try_io(|socket| socket.get_ref().read(buf.initialize_unfilled())) else { continue };
 
             let count = read?;
-            // A short read has emptied the socket, so the next would only fail.
+            // A short read has emptied the socket, so the next read would only fail with `WouldBlock`.
             if (1..buf.remaining()).contains(&count) {
                 readable.clear_ready();
             }

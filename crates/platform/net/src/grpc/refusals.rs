@@ -15,20 +15,20 @@ const MAX_LISTED: usize = 1024;
 
 /// A shared list of the processes that the server refused recently.
 #[derive(Clone, Debug, Default)]
-pub struct Refusals(Arc<Mutex<List>>);
+pub struct RefusedProcesses(Arc<Mutex<RefusalTimes>>);
 
 #[derive(Debug, Default)]
-struct List {
+struct RefusalTimes {
     by_pid: BTreeMap<u32, Timestamp>,
     /// When `by_pid` was last too full to record a refusal. That pid is lost, so for the next [`KEPT_FOR`] every
     /// process is treated as refused.
     overflow: Option<Timestamp>,
 }
 
-impl Refusals {
+impl RefusedProcesses {
     pub fn add(&self, pid: u32, now: Timestamp) {
-        let mut list = self.list();
-        list.by_pid.retain(|_, at| counts(*at, now));
+        let mut list = self.lock();
+        list.by_pid.retain(|_, at| is_recent(*at, now));
         if list.by_pid.len() < MAX_LISTED {
             list.by_pid.insert(pid, now);
         } else {
@@ -36,17 +36,18 @@ impl Refusals {
         }
     }
 
+    /// Whether the process was refused recently, or may have been while the list was full.
     pub fn includes(&self, pid: u32, now: Timestamp) -> bool {
-        let list = self.list();
-        list.by_pid.get(&pid).into_iter().chain(&list.overflow).any(|at| counts(*at, now))
+        let list = self.lock();
+        list.by_pid.get(&pid).into_iter().chain(&list.overflow).any(|at| is_recent(*at, now))
     }
 
-    fn list(&self) -> MutexGuard<'_, List> {
+    fn lock(&self) -> MutexGuard<'_, RefusalTimes> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn counts(at: Timestamp, now: Timestamp) -> bool {
+fn is_recent(at: Timestamp, now: Timestamp) -> bool {
     now.saturating_since(at) < KEPT_FOR
 }
 
@@ -56,7 +57,7 @@ mod tests {
 
     #[test]
     fn a_process_that_the_server_refused_stays_listed_until_the_entry_expires() {
-        let refusals = Refusals::default();
+        let refusals = RefusedProcesses::default();
         let start = Timestamp::ZERO;
         refusals.add(7, start);
         assert!(refusals.includes(7, start + KEPT_FOR / 2));
@@ -66,10 +67,10 @@ mod tests {
 
     #[test]
     fn a_refused_process_still_counts_as_refused_when_the_list_is_full() {
-        let refusals = Refusals::default();
+        let refusals = RefusedProcesses::default();
         let start = Timestamp::ZERO;
         (0..2000).for_each(|pid| refusals.add(pid, start));
-        assert_eq!(refusals.list().by_pid.len(), MAX_LISTED);
+        assert_eq!(refusals.lock().by_pid.len(), MAX_LISTED);
         assert!((0..2000).all(|pid| refusals.includes(pid, start)));
         assert!(!refusals.includes(1999, start + KEPT_FOR));
     }

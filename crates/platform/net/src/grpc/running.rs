@@ -1,6 +1,6 @@
 //! The transport-independent part of a server: routes, limits, health, reflection and shutdown.
 
-use super::calls::{self, Client};
+use super::calls::{self, ConnectedClient};
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
@@ -18,11 +18,11 @@ const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(5);
 /// How long open calls may continue during shutdown.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 
-const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/{*method}";
+const REFLECTION_PATH: &str = "/grpc.reflection.v1.ServerReflection/{*method}";
 
 /// The server's shutdown phase. A server never returns to an earlier phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(super) enum ServerPhase {
     Serving,
     /// Accepts no new connections; open calls may finish.
     Draining,
@@ -31,26 +31,26 @@ pub(super) enum Phase {
 }
 
 /// Completes when the server has reached the `wanted` phase.
-pub(super) async fn reached(mut phases: watch::Receiver<Phase>, wanted: Phase) {
+pub(super) async fn wait_for_phase(mut phases: watch::Receiver<ServerPhase>, wanted: ServerPhase) {
     let _ = phases.wait_for(|phase| *phase >= wanted).await;
 }
 
 /// The part of a server that handles gRPC. A separate listener accepts connections and passes them in through a
 /// channel.
 #[derive(Debug)]
-pub(super) struct Running {
-    phase: watch::Sender<Phase>,
+pub(super) struct RunningServer {
+    phase: watch::Sender<ServerPhase>,
     task: JoinHandle<()>,
     health: tonic_health::server::HealthReporter,
 }
 
-impl Running {
+impl RunningServer {
     /// Serves `routes` on the connections from `incoming`, with `grpc.health.v1` and server reflection for `services`.
     /// `place` names the listener in logs. An idle connection is pinged every `keep_alive`.
     pub(super) fn start<S, K>(
         services: &[&'static str],
         routes: Routes,
-        incoming: mpsc::Receiver<std::io::Result<Accepted<S, Client<K>>>>,
+        incoming: mpsc::Receiver<std::io::Result<ClosableStream<S, ConnectedClient<K>>>>,
         place: String,
         keep_alive: Duration,
     ) -> Self
@@ -59,21 +59,22 @@ impl Running {
         K: Ord + Clone + Send + Sync + 'static,
     {
         let (health, health_service) = tonic_health::server::health_reporter();
-        let router = routes.add_service(health_service).into_axum_router().route(REFLECTION, reflection(services));
-        let routes = Routes::from(router.layer(axum::middleware::from_fn(calls::limit::<K>)));
+        let router =
+            routes.add_service(health_service).into_axum_router().route(REFLECTION_PATH, reflection_route(services));
+        let routes = Routes::from(router.layer(axum::middleware::from_fn(calls::enforce_limits::<K>)));
 
-        let (phase, phases) = watch::channel(Phase::Serving);
+        let (phase, phases) = watch::channel(ServerPhase::Serving);
         let server = tonic::transport::Server::builder()
             .max_concurrent_streams(calls::CALLS_PER_CONNECTION)
             .initial_stream_window_size(calls::STREAM_WINDOW)
             .initial_connection_window_size(calls::CONNECTION_WINDOW)
-            .http2_max_header_list_size(calls::HEADERS)
+            .http2_max_header_list_size(calls::MAX_HEADER_BYTES)
             .http2_keepalive_interval(Some(keep_alive))
             .http2_keepalive_timeout(Some(KEEP_ALIVE_LIMIT))
             .add_routes(routes)
             .serve_with_incoming_shutdown(
                 tokio_stream::wrappers::ReceiverStream::new(incoming),
-                reached(phases, Phase::Draining),
+                wait_for_phase(phases, ServerPhase::Draining),
             );
 
         let reporter = health.clone();
@@ -89,34 +90,34 @@ impl Running {
         Self { phase, task, health }
     }
 
-    pub(super) fn phases(&self) -> watch::Receiver<Phase> {
+    pub(super) fn subscribe_to_phase(&self) -> watch::Receiver<ServerPhase> {
         self.phase.subscribe()
     }
 
     /// Stops accepting, gives open calls one second to finish, then closes the remaining connections.
     pub(super) async fn stop(&mut self) {
         self.health.set_service_status("", tonic_health::ServingStatus::NotServing).await;
-        self.phase.send_replace(Phase::Draining);
+        self.phase.send_replace(ServerPhase::Draining);
         if tokio::time::timeout(DRAIN_LIMIT, &mut self.task).await.is_err() {
-            self.cut();
+            self.close_connections();
             let _ = tokio::time::timeout(DRAIN_LIMIT, &mut self.task).await;
         }
     }
 
     /// Closes all connections at once.
-    pub(super) fn cut(&self) {
-        self.phase.send_replace(Phase::Cut);
+    pub(super) fn close_connections(&self) {
+        self.phase.send_replace(ServerPhase::Cut);
     }
 
     /// Completes when the server task has exited.
-    pub(super) async fn ended(&mut self) {
+    pub(super) async fn wait_for_exit(&mut self) {
         let _ = (&mut self.task).await;
     }
 }
 
 /// The route for gRPC server reflection. It is built on first use, because its tables take 200 KiB and most servers
 /// never need them.
-fn reflection(services: &[&'static str]) -> axum::routing::MethodRouter {
+fn reflection_route(services: &[&'static str]) -> axum::routing::MethodRouter {
     let services = services.to_vec();
     let built = Arc::new(LazyLock::new(move || {
         let builder = tonic_reflection::server::Builder::configure()
@@ -133,29 +134,29 @@ fn reflection(services: &[&'static str]) -> axum::routing::MethodRouter {
     })
 }
 
-/// An accepted connection, which is closed when the `cut` future completes. The `with` field identifies the client, and
-/// counts against its connection limit until dropped.
-pub(super) struct Accepted<S, I> {
+/// A connection that is closed when the `cut` future completes. On a server, the `client` field identifies the client,
+/// and counts against its connection limit until dropped.
+pub(super) struct ClosableStream<S, I> {
     stream: S,
-    with: I,
+    client: I,
     cut: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl<S, I> Accepted<S, I> {
-    pub(super) fn new(stream: S, with: I, cut: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { stream, with, cut: Box::pin(cut) }
+impl<S, I> ClosableStream<S, I> {
+    pub(super) fn new(stream: S, client: I, cut: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { stream, client, cut: Box::pin(cut) }
     }
 }
 
-impl<S, I: Clone + Send + Sync + 'static> Connected for Accepted<S, I> {
+impl<S, I: Clone + Send + Sync + 'static> Connected for ClosableStream<S, I> {
     type ConnectInfo = I;
 
     fn connect_info(&self) -> I {
-        self.with.clone()
+        self.client.clone()
     }
 }
 
-impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Accepted<S, I> {
+impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for ClosableStream<S, I> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         // Once `cut` completes, close the connection by reporting end of file, as if the client had closed it.
         if self.cut.as_mut().poll(cx).is_ready() {
@@ -165,7 +166,7 @@ impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Accepted<S, I> {
     }
 }
 
-impl<S: AsyncWrite + Unpin, I: Unpin> AsyncWrite for Accepted<S, I> {
+impl<S: AsyncWrite + Unpin, I: Unpin> AsyncWrite for ClosableStream<S, I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

@@ -2,17 +2,18 @@
 //! services.
 //!
 //! * A stale socket file is replaced. A socket that a running process listens on is never taken over.
-//! * The connecting process is identified ([`peer`]) before anything is read. If that fails, the connection is closed.
+//! * The connecting process is identified ([`calling_process`]) before anything is read. If that fails, the connection
+//!   is closed.
 //! * Connections and calls (per user and in total), message sizes and the time to the first response are limited
 //!   (`calls`). Streams have no time limit; HTTP/2 pings detect dead ones.
 
-use super::calls::Client;
+use super::calls::ConnectedClient;
 pub use super::error::ServeError;
-use super::limits::{Neighbours, leaves_files};
+use super::limits::{UnixSocketLimits, has_spare_descriptors};
 use super::quiet_stream::QuietStream;
-use super::refusals::Refusals;
-use super::running::{Accepted, Phase, Running, reached};
-use super::{MAX_SOCKET_PATH, Peer};
+use super::refusals::RefusedProcesses;
+use super::running::{ClosableStream, RunningServer, ServerPhase, wait_for_phase};
+use super::{MAX_SOCKET_PATH, PeerProcess};
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
@@ -37,10 +38,10 @@ pub const QUIET_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A running server. Stops when dropped, without waiting.
 #[derive(Debug)]
-pub struct Server {
-    running: Running,
+pub struct UnixServer {
+    running: RunningServer,
     file: SocketFile,
-    refusals: Refusals,
+    refusals: RefusedProcesses,
 }
 
 /// Identifies the socket file that this server created.
@@ -57,7 +58,7 @@ impl SocketFile {
     }
 }
 
-impl Server {
+impl UnixServer {
     /// Stops accepting, gives open calls one second to finish, closes the rest and removes the socket.
     pub async fn stop(mut self) {
         self.running.stop().await;
@@ -73,18 +74,18 @@ impl Server {
 
     /// Completes if the server task exits, which happens only after a serious error.
     pub async fn ended(&mut self) {
-        self.running.ended().await;
+        self.running.wait_for_exit().await;
     }
 }
 
 /// The committee's processes whose requests `server` recently refused.
-pub fn refusals_of(server: &Server) -> Refusals {
+pub fn refused_processes(server: &UnixServer) -> RefusedProcesses {
     server.refusals.clone()
 }
 
-impl Drop for Server {
+impl Drop for UnixServer {
     fn drop(&mut self) {
-        self.running.cut();
+        self.running.close_connections();
         // Remove only this server's own socket file. A newer process may have bound the same path.
         if self.file.is_there() {
             let _ = std::fs::remove_file(&self.file.path);
@@ -105,18 +106,24 @@ pub fn serve(
     services: &[&'static str],
     routes: Routes,
     keep_alive: Duration,
-) -> Result<Server, ServeError> {
+) -> Result<UnixServer, ServeError> {
     let (listener, file) = listen(path, mode)?;
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, path.display().to_string(), keep_alive);
-    let refusals = Refusals::default();
-    tokio::spawn(accept(listener, Neighbours::new(users), refusals.clone(), accepted, running.phases()));
-    Ok(Server { running, file, refusals })
+    let running = RunningServer::start(services, routes, incoming, path.display().to_string(), keep_alive);
+    let refusals = RefusedProcesses::default();
+    tokio::spawn(accept_connections(
+        listener,
+        UnixSocketLimits::new(users),
+        refusals.clone(),
+        accepted,
+        running.subscribe_to_phase(),
+    ));
+    Ok(UnixServer { running, file, refusals })
 }
 
 /// The process that sent a request. Fails with `UNAUTHENTICATED` if it did not come over a Unix socket.
-pub fn peer<T>(request: &tonic::Request<T>) -> Result<Peer, Status> {
-    let client = request.extensions().get::<Client<u32>>();
+pub fn calling_process<T>(request: &tonic::Request<T>) -> Result<PeerProcess, Status> {
+    let client = request.extensions().get::<ConnectedClient<u32>>();
     client.and_then(|client| client.peer).ok_or_else(|| Status::unauthenticated("cannot identify the caller"))
 }
 
@@ -125,16 +132,19 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
     if len > MAX_SOCKET_PATH {
         return Err(ServeError::PathTooLong { path: path.to_owned(), len });
     }
+
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     if let Some(parent) = path.parent() {
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(parent).map_err(io("create the directory of"))?;
     }
-    clear_stale(path)?;
+    remove_stale_socket(path)?;
+
     let listener = std::os::unix::net::UnixListener::bind(path).map_err(|source| match source.kind() {
         ErrorKind::AddrInUse => ServeError::InUse { path: path.to_owned(), pid: None },
         _ => io("listen on")(source),
     })?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(io("set the mode of"))?;
+
     let inode = std::fs::symlink_metadata(path).map_err(io("inspect"))?.ino();
     listener.set_nonblocking(true).map_err(io("listen on"))?;
     let file = SocketFile { path: path.to_owned(), inode };
@@ -142,7 +152,7 @@ fn listen(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ServeErr
 }
 
 /// Removes a socket file that no process listens on.
-fn clear_stale(path: &Path) -> Result<(), ServeError> {
+fn remove_stale_socket(path: &Path) -> Result<(), ServeError> {
     let io = |what| move |source| ServeError::Io { what, path: path.to_owned(), source };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -150,6 +160,7 @@ fn clear_stale(path: &Path) -> Result<(), ServeError> {
         Ok(file) if !file.file_type().is_socket() => return Err(ServeError::NotASocket { path: path.to_owned() }),
         Ok(_) => {}
     }
+
     match std::os::unix::net::UnixStream::connect(path) {
         Ok(stream) => {
             let owner = rustix::net::sockopt::socket_peercred(&stream).ok();
@@ -168,17 +179,18 @@ fn clear_stale(path: &Path) -> Result<(), ServeError> {
     }
 }
 
-async fn accept(
+/// Identifies each new connection and, if the limits allow it, passes it to `accepted`. Ends when the server drains.
+async fn accept_connections(
     listener: UnixListener,
-    neighbours: Neighbours,
-    refusals: Refusals,
-    accepted: mpsc::Sender<std::io::Result<Accepted<QuietStream, Client<u32>>>>,
-    phases: watch::Receiver<Phase>,
+    neighbours: UnixSocketLimits,
+    refusals: RefusedProcesses,
+    accepted: mpsc::Sender<std::io::Result<ClosableStream<QuietStream, ConnectedClient<u32>>>>,
+    phases: watch::Receiver<ServerPhase>,
 ) {
-    let mut stopped = std::pin::pin!(reached(phases.clone(), Phase::Draining));
-    let mut failed = Sparing::default();
-    let mut crowded = Sparing::default();
-    let mut refused = Sparing::default();
+    let mut stopped = std::pin::pin!(wait_for_phase(phases.clone(), ServerPhase::Draining));
+    let mut failure_log = Sparing::default();
+    let mut over_limit_log = Sparing::default();
+    let mut unidentified_log = Sparing::default();
 
     loop {
         let next = tokio::select! {
@@ -188,7 +200,7 @@ async fn accept(
         let stream = match next {
             Ok((stream, _)) => stream,
             Err(error) => {
-                if let Some(unsaid) = failed.say(clock::now()) {
+                if let Some(unsaid) = failure_log.say(clock::now()) {
                     tracing::warn!(%error, unsaid, "accept failed");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -196,31 +208,37 @@ async fn accept(
             }
         };
 
-        let has_files = leaves_files(&stream);
-        let (peer, stream) = match Peer::of(&stream).and_then(|peer| Ok((peer, QuietStream::new(stream)?))) {
-            Ok(identified) => identified,
-            Err(error) => {
-                if let Some(unsaid) = refused.say(clock::now()) {
-                    tracing::warn!(%error, unsaid, "connection rejected");
+        let has_files = has_spare_descriptors(&stream);
+        let (peer, stream) =
+            match PeerProcess::from_stream(&stream).and_then(|peer| Ok((peer, QuietStream::new(stream)?))) {
+                Ok(identified) => identified,
+                Err(error) => {
+                    if let Some(unsaid) = unidentified_log.say(clock::now()) {
+                        tracing::warn!(%error, unsaid, "connection rejected");
+                    }
+                    continue;
                 }
-                continue;
-            }
-        };
+            };
 
-        let refusals = neighbours.knows(peer.uid).then(|| refusals.clone());
-        let Some(place) = has_files.then(|| neighbours.admit(peer.uid)).flatten() else {
+        let refusals = neighbours.is_committee_user(peer.uid).then(|| refusals.clone());
+        let slot = if has_files { neighbours.admit(peer.uid) } else { None };
+        let Some(place) = slot else {
             if let Some(refusals) = refusals {
                 refusals.add(peer.pid, clock::now());
             }
-            if let Some(unsaid) = crowded.say(clock::now()) {
+            if let Some(unsaid) = over_limit_log.say(clock::now()) {
                 let why = if has_files { "too many connections" } else { "too few file descriptors left" };
                 tracing::warn!(uid = peer.uid, pid = peer.pid, unsaid, "connection rejected: {why}");
             }
             continue;
         };
 
-        let client = Client { place: Arc::new(place), peer: Some(peer), refusals };
-        if accepted.send(Ok(Accepted::new(stream, client, reached(phases.clone(), Phase::Cut)))).await.is_err() {
+        let client = ConnectedClient { place: Arc::new(place), peer: Some(peer), refusals };
+        if accepted
+            .send(Ok(ClosableStream::new(stream, client, wait_for_phase(phases.clone(), ServerPhase::Cut))))
+            .await
+            .is_err()
+        {
             return;
         }
     }

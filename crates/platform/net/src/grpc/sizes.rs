@@ -1,7 +1,7 @@
 //! The size limit of every gRPC method's messages, derived from the data that they carry.
 //!
 //! The build generates [`Method`] from the `.proto` files, so a new method does not compile until [`Method::limit`]
-//! places it. A crate that bounds its own data asserts at compile time that the data fits.
+//! gives it a limit. A crate that bounds its own data asserts at compile time that the data fits.
 
 use zeta_bft_core::protocol::runbook::question::Note;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -9,7 +9,8 @@ use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS as MAX_SUBJECTS};
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
-/// The most bytes of one line of outside text: 300 characters of up to four bytes. Escaping it as JSON adds nothing to that.
+/// The most bytes of one line of outside text: 300 characters of up to four bytes. Escaping the line as JSON does not
+/// exceed that.
 pub const MAX_LINE: usize = 300 * 4;
 /// The largest evidence document that is sent to a model, in bytes.
 pub const MAX_EVIDENCE: usize = 64 * 1024;
@@ -17,10 +18,10 @@ pub const MAX_EVIDENCE: usize = 64 * 1024;
 pub const MAX_DIAGNOSIS: usize = 6 * MAX_LINE;
 /// The largest response of `InspectService`, in bytes. Every subject can have a verdict and a vote from each persona,
 /// and problems. Each client of that service sets it as its limit.
-pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_AGENTS * 2 * VERDICT + PROBLEMS_PER_SUBJECT);
+pub const MAX_VIEW: usize = MAX_SUBJECTS * (MAX_AGENTS * 2 * VERDICT_BYTES + PROBLEMS_PER_SUBJECT);
 
 /// A verdict or vote has two names of up to 64 bytes, and a few words and numbers.
-const VERDICT: usize = 256;
+const VERDICT_BYTES: usize = 256;
 /// A subject's share of the problem list, which a view holds as sentences and as fields (JSON, for an older client).
 const PROBLEMS_PER_SUBJECT: usize = 32 * 1024;
 
@@ -30,7 +31,7 @@ pub(super) const SMALL_MESSAGE: usize = 8 * 1024;
 
 /// How large a method's requests may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Limit {
+pub(super) enum SizeLimit {
     /// Messages of up to this many bytes are read before the method sees the call.
     Buffered(usize),
     /// Messages may have [`super::MAX_MESSAGE`] bytes. The method must take a stream, and check its caller before it
@@ -38,15 +39,16 @@ pub(super) enum Limit {
     AfterCallerCheck,
 }
 
-impl Limit {
+impl SizeLimit {
     const SMALL: Self = Self::Buffered(SMALL_MESSAGE);
 
     const fn carrying(data_bytes: usize) -> Self {
         Self::Buffered(SMALL_MESSAGE + data_bytes)
     }
 
-    /// The limit of a call to `path`. Only the committee's users can make the server buffer more than [`SMALL_MESSAGE`].
-    pub(super) fn of(path: &str, is_committee: bool) -> Self {
+    /// The limit of a call to `path`. Only the committee's users can make the server buffer more than
+    /// [`SMALL_MESSAGE`].
+    pub(super) fn for_path(path: &str, is_committee: bool) -> Self {
         let method = METHODS.iter().find(|(known, _)| *known == path);
         match method.map(|(_, method)| method.limit()) {
             Some(Self::AfterCallerCheck) => Self::AfterCallerCheck,
@@ -58,15 +60,15 @@ impl Limit {
 }
 
 impl Method {
-    const fn limit(self) -> Limit {
+    const fn limit(self) -> SizeLimit {
         match self {
             // Signed statements from an agent's main process, and a persona's memory from a guard post.
-            Self::WardenSubmit | Self::PeerExchange | Self::HostRun => Limit::AfterCallerCheck,
+            Self::WardenSubmit | Self::PeerExchange | Self::HostRun => SizeLimit::AfterCallerCheck,
 
-            Self::QuestionAsk | Self::QuestionDiagnose => Limit::carrying(MAX_EVIDENCE),
-            Self::DiagnosisReport => Limit::carrying(MAX_DIAGNOSIS),
-            Self::RunbookVote => Limit::carrying(Note::MAX_PER_AGENT),
-            Self::FleetGateReport => Limit::carrying(PageCause::FLEET_ALERTS.len() * MAX_LINE),
+            Self::QuestionAsk | Self::QuestionDiagnose => SizeLimit::carrying(MAX_EVIDENCE),
+            Self::DiagnosisReport => SizeLimit::carrying(MAX_DIAGNOSIS),
+            Self::RunbookVote => SizeLimit::carrying(Note::MAX_PER_AGENT),
+            Self::FleetGateReport => SizeLimit::carrying(PageCause::FLEET_ALERTS.len() * MAX_LINE),
 
             Self::DiagnosisStart
             | Self::FleetGateOverride
@@ -92,7 +94,7 @@ impl Method {
             | Self::WardenOpenSession
             | Self::WardenWatchEpisodes
             | Self::WrapperPing
-            | Self::WrapperTicks => Limit::SMALL,
+            | Self::WrapperTicks => SizeLimit::SMALL,
         }
     }
 }

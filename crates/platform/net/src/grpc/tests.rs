@@ -1,8 +1,8 @@
-use super::client::{ConnectError, connect};
+use super::client::{UnixConnectError, connect};
 use super::error::ServeError;
-use super::server::{KEEP_ALIVE, peer, refusals_of, serve};
-use super::sizes::{Limit, MAX_EVIDENCE, SMALL_MESSAGE};
-use super::{MAX_MESSAGE, Peer};
+use super::server::{KEEP_ALIVE, calling_process, refused_processes, serve};
+use super::sizes::{MAX_EVIDENCE, SMALL_MESSAGE, SizeLimit};
+use super::{MAX_MESSAGE, PeerProcess};
 use crate::runbook_v1::question_service_client::QuestionServiceClient;
 use crate::runbook_v1::question_service_server::{QuestionService, QuestionServiceServer};
 use crate::runbook_v1::{AskRequest, AskResponse, DiagnoseRequest, DiagnoseResponse};
@@ -26,7 +26,7 @@ impl WrapperService for Echo {
     }
 
     async fn ticks(&self, request: Request<v1::TicksRequest>) -> Result<Response<v1::TicksResponse>, Status> {
-        Ok(Response::new(v1::TicksResponse { begun: peer(&request)?.pid.into(), ..Default::default() }))
+        Ok(Response::new(v1::TicksResponse { begun: calling_process(&request)?.pid.into(), ..Default::default() }))
     }
 }
 
@@ -34,8 +34,8 @@ fn echo() -> Routes {
     Routes::new(WrapperServiceServer::new(Echo).max_decoding_message_size(MAX_MESSAGE))
 }
 
-fn me() -> Peer {
-    Peer { uid: rustix::process::getuid().as_raw(), pid: std::process::id() }
+fn me() -> PeerProcess {
+    PeerProcess { uid: rustix::process::getuid().as_raw(), pid: std::process::id() }
 }
 
 async fn asked(path: &Path) -> u64 {
@@ -54,7 +54,7 @@ async fn both_ends_get_each_others_peer_credentials() {
     assert_eq!(asked(&path).await, u64::from(me().pid));
     server.stop().await;
     assert!(!path.exists(), "a stopped server leaves no socket");
-    assert!(matches!(connect(&path).await, Err(ConnectError::Absent { .. })));
+    assert!(matches!(connect(&path).await, Err(UnixConnectError::Absent { .. })));
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_process_that_cannot_open_a_challenge_stream_counts_as_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("warden.sock");
     let server = serve(&path, 0o600, [me().uid], &[SERVICE_NAME], echo(), KEEP_ALIVE).unwrap();
-    let is_refused = || refusals_of(&server).includes(me().pid, zeta_bft_host::clock::now());
+    let is_refused = || refused_processes(&server).includes(me().pid, zeta_bft_host::clock::now());
     asked(&path).await;
     assert!(!is_refused());
     let mut client = v1::warden_service_client::WardenServiceClient::new(connect(&path).await.unwrap().channel);
@@ -95,7 +95,7 @@ async fn an_overlong_socket_path_gets_its_own_error() {
     let path = Path::new("/tmp").join("x".repeat(200));
     let error = serve(&path, 0o600, [], &[], echo(), KEEP_ALIVE).unwrap_err();
     assert!(matches!(error, ServeError::PathTooLong { len: 205, .. }), "{error}");
-    assert!(matches!(connect(&path).await, Err(ConnectError::PathTooLong { len: 205, .. })));
+    assert!(matches!(connect(&path).await, Err(UnixConnectError::PathTooLong { len: 205, .. })));
 }
 
 #[tokio::test]
@@ -205,9 +205,9 @@ async fn both_questions_carry_the_largest_evidence() {
 #[test]
 fn a_user_outside_the_committee_cannot_have_a_large_message_buffered() {
     let diagnose = "/zeta.bft.runbook.v1.QuestionService/Diagnose";
-    assert_eq!(Limit::of(diagnose, true), Limit::Buffered(SMALL_MESSAGE + MAX_EVIDENCE));
-    assert_eq!(Limit::of(diagnose, false), Limit::Buffered(SMALL_MESSAGE));
-    assert_eq!(Limit::of("/grpc.health.v1.Health/Check", true), Limit::Buffered(SMALL_MESSAGE));
+    assert_eq!(SizeLimit::for_path(diagnose, true), SizeLimit::Buffered(SMALL_MESSAGE + MAX_EVIDENCE));
+    assert_eq!(SizeLimit::for_path(diagnose, false), SizeLimit::Buffered(SMALL_MESSAGE));
+    assert_eq!(SizeLimit::for_path("/grpc.health.v1.Health/Check", true), SizeLimit::Buffered(SMALL_MESSAGE));
 }
 
 #[tokio::test]

@@ -9,8 +9,8 @@
 //! * Both certificates are verified during the handshake, before any gRPC data is read. Older TLS versions, session
 //!   resumption and early data are disabled.
 //! * A client names the peer that it expects and rejects the certificate of any other roster member.
-//! * Files are reloaded when they change ([`Identity::follow`]). A connection is closed once its certificate is expired
-//!   or no longer accepted.
+//! * Files are reloaded when they change ([`TlsIdentity::follow`]). A connection is closed once its certificate is
+//!   expired or no longer accepted.
 //! * An invalid inspector file is ignored. While any other file is invalid, no connection is accepted or opened, and
 //!   open ones are checked against the last valid files.
 //! * Concurrent handshakes are limited. At the limit, the server aborts the oldest handshake from the busiest source
@@ -25,10 +25,10 @@ pub mod issue;
 mod judge;
 pub mod server;
 
-pub use client::ConnectError;
-pub use files::{Material, MaterialError, Place};
-pub use identity::{BadKey, Identity};
-pub use server::{TcpServer, holder, serve};
+pub use client::TlsConnectError;
+pub use files::{TlsMaterial, TlsMaterialError, TlsPaths};
+pub use identity::{TlsIdentity, TlsKeyError};
+pub use server::{TcpServer, calling_key_holder, serve};
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,20 +39,20 @@ use zeta_bft_core::protocol::types::PersonaId;
 const ALPN: &[u8] = b"h2";
 pub const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
 /// Maximum concurrent handshakes.
-pub const HANDSHAKES: usize = 64;
+pub const MAX_HANDSHAKES: usize = 64;
 /// How often the TLS files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The owner of a pinned key: a public key that this node explicitly accepts for TLS connections.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum KeyHolder {
     /// A persona's agent.
     Agent(PersonaId),
     /// A remote user with read-only access.
     Inspector(InspectorName),
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for KeyHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Agent(persona) => write!(f, "the agent of {persona}"),
@@ -92,26 +92,26 @@ impl fmt::Display for InspectorName {
 
 /// The server identity that a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ExpectedServer {
     /// Only this persona's agent.
     Agent(PersonaId),
     /// The agent of any member of the roster.
     AnyAgent,
 }
 
-impl Wanted {
-    fn is(&self, holder: &Holder) -> bool {
+impl ExpectedServer {
+    fn accepts(&self, holder: &KeyHolder) -> bool {
         match (self, holder) {
-            (Self::Agent(wanted), Holder::Agent(persona)) => wanted == persona,
-            (Self::AnyAgent, Holder::Agent(_)) => true,
-            (_, Holder::Inspector(_)) => false,
+            (Self::Agent(wanted), KeyHolder::Agent(persona)) => wanted == persona,
+            (Self::AnyAgent, KeyHolder::Agent(_)) => true,
+            (_, KeyHolder::Inspector(_)) => false,
         }
     }
 }
 
 /// The result of an incoming handshake. Also used as a label of `zeta_bft_tls_handshakes_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum HandshakeOutcome {
     Welcome,
     /// The client sent no certificate.
     NoCertificate,
@@ -135,7 +135,7 @@ pub enum Outcome {
     Broken,
 }
 
-impl Outcome {
+impl HandshakeOutcome {
     pub const ALL: &'static [Self] = &[
         Self::Welcome,
         Self::NoCertificate,
@@ -166,7 +166,7 @@ impl Outcome {
         }
     }
 
-    fn of(error: &std::io::Error) -> Self {
+    fn from_error(error: &std::io::Error) -> Self {
         use rustls::{CertificateError as Bad, Error, PeerIncompatible};
         let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else { return Self::Broken };
         match error {

@@ -1,6 +1,6 @@
 //! Metrics about subjects, votes and personas, shared by the warden and the agents.
 
-use super::{Closed, FloatGauge, register};
+use super::{FixedFamily, FloatGauge, register};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::statement::{Choice, StateName};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 
 /// The help texts that differ between the warden and an agent.
-pub struct Meanings {
+pub struct MetricHelpTexts {
     pub subject_state: &'static str,
     pub verdict: &'static str,
     pub votes: &'static str,
@@ -19,47 +19,71 @@ pub struct Meanings {
 
 #[derive(Clone, Debug)]
 pub struct CommitteeMetrics {
-    subject_state: Closed<Gauge, 2>,
-    pub verdict: Closed<Gauge, 2>,
-    pub peer_heartbeat: Closed<FloatGauge, 1>,
-    pub votes: Closed<Counter, 2>,
-    rejected: Closed<Counter, 1>,
-    pub equivocations: Closed<Counter, 1>,
+    subject_state: FixedFamily<Gauge, 2>,
+    pub verdict: FixedFamily<Gauge, 2>,
+    pub peer_heartbeat: FixedFamily<FloatGauge, 1>,
+    pub votes: FixedFamily<Counter, 2>,
+    rejected: FixedFamily<Counter, 1>,
+    pub equivocations: FixedFamily<Counter, 1>,
 }
 
 impl CommitteeMetrics {
     pub fn new(
-        r: &mut Registry,
+        registry: &mut Registry,
         policy: &Policy,
         personas: &[PersonaId],
         isolation: bool,
-        meanings: &Meanings,
+        meanings: &MetricHelpTexts,
     ) -> Self {
         let help = "1 if every wrapper and agent runs as a separate user, 0 if any share one";
-        register(r, "zeta_bft_isolation", help, Gauge::<i64>::default()).set(isolation.into());
+        register(registry, "zeta_bft_isolation", help, Gauge::<i64>::default()).set(isolation.into());
+
         let subjects: Vec<&str> = policy.subjects.keys().map(SubjectName::as_str).collect();
         let help = meanings.subject_state;
-        let subject_state = Closed::per_subject(r, "zeta_bft_subject_state", help, &subjects, "state", StateName::ALL);
-        let verdict = Closed::per_subject(r, "zeta_bft_verdict", meanings.verdict, &subjects, "verdict", Verdict::ALL);
+        let subject_state =
+            FixedFamily::per_subject(registry, "zeta_bft_subject_state", help, &subjects, "state", StateName::ALL);
+        let verdict = FixedFamily::per_subject(
+            registry,
+            "zeta_bft_verdict",
+            meanings.verdict,
+            &subjects,
+            "verdict",
+            Verdict::ALL,
+        );
+
         let help = "Unix time of the last heartbeat from the persona's agent";
-        let peer_heartbeat = Closed::of(r, "zeta_bft_peer_last_heartbeat_timestamp_seconds", help, "persona", personas);
-        let votes = Closed::per_subject(r, "zeta_bft_votes", meanings.votes, &subjects, "kind", Choice::ALL);
+        let peer_heartbeat = FixedFamily::with_label(
+            registry,
+            "zeta_bft_peer_last_heartbeat_timestamp_seconds",
+            help,
+            "persona",
+            personas,
+        );
+        let votes =
+            FixedFamily::per_subject(registry, "zeta_bft_votes", meanings.votes, &subjects, "kind", Choice::ALL);
+
         let reasons = Rejection::ALL.iter().map(|reason| [reason.as_str()]);
-        let rejected =
-            Closed::new(r, "zeta_bft_statements_rejected", "Statements rejected, by reason", ["reason"], reasons);
+        let rejected = FixedFamily::new(
+            registry,
+            "zeta_bft_statements_rejected",
+            "Statements rejected, by reason",
+            ["reason"],
+            reasons,
+        );
+
         let help = "Proofs that the persona's agent signed two conflicting statements";
-        let equivocations = Closed::of(r, "zeta_bft_equivocations", help, "persona", personas);
+        let equivocations = FixedFamily::with_label(registry, "zeta_bft_equivocations", help, "persona", personas);
         Self { subject_state, verdict, peer_heartbeat, votes, rejected, equivocations }
     }
 
     /// Sets a subject's current repair state. `None` clears it.
-    pub fn show_state(&self, subject: &str, current: Option<StateName>) {
+    pub fn set_subject_state(&self, subject: &str, current: Option<StateName>) {
         for state in StateName::ALL {
             self.subject_state.set([subject, state.as_str()], (current == Some(*state)).into());
         }
     }
 
-    pub fn reject(&self, reason: Rejection) {
-        self.rejected.count([reason.as_str()]);
+    pub fn count_rejection(&self, reason: Rejection) {
+        self.rejected.increment([reason.as_str()]);
     }
 }

@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::{clock, files};
-use zeta_bft_net::grpc::client::{ConnectError, connect_with};
+use zeta_bft_net::grpc::client::{UnixConnectError, connect_with_keep_alive};
 use zeta_bft_untrusted as untrusted;
 
 const SOCKET: &str = "run/k3s/containerd/containerd.sock";
@@ -137,12 +137,14 @@ impl ContainerdWatch {
             return ContainerdState::Ready;
         }
 
-        let channel = match connect_with(&self.socket, KEEP_ALIVE).await {
+        let channel = match connect_with_keep_alive(&self.socket, KEEP_ALIVE).await {
             Ok(connection) => connection.channel,
-            Err(ConnectError::Absent { .. } | ConnectError::Handshake { .. }) => return ContainerdState::Absent,
-            Err(ConnectError::TimedOut { .. }) => return ContainerdState::TimedOut,
-            Err(ConnectError::Refused { source, .. }) => return ContainerdState::Unknown(source.to_string()),
-            Err(error @ ConnectError::PathTooLong { .. }) => return ContainerdState::Unknown(error.to_string()),
+            Err(UnixConnectError::Absent { .. } | UnixConnectError::Handshake { .. }) => {
+                return ContainerdState::Absent;
+            }
+            Err(UnixConnectError::TimedOut { .. }) => return ContainerdState::TimedOut,
+            Err(UnixConnectError::Refused { source, .. }) => return ContainerdState::Unknown(source.to_string()),
+            Err(error @ UnixConnectError::PathTooLong { .. }) => return ContainerdState::Unknown(error.to_string()),
         };
         match request_version(&channel).await {
             Ok(()) => {

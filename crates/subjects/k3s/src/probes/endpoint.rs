@@ -26,7 +26,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_net::http_client::{Connection, read_body};
+use zeta_bft_net::http_client::{HttpConnection, read_body};
 
 /// Maximum time a connection is reused, so that a renewed server certificate is noticed.
 pub(crate) const MAX_REUSE_TIME: Duration = Duration::from_mins(10);
@@ -262,7 +262,7 @@ fn connect_failure(address: SocketAddr, error: &io::Error) -> Probe {
 
 /// An open connection, with the CA and credential that were used to open it.
 struct ReusableConnection {
-    http: Connection,
+    http: HttpConnection,
     identity: Option<Arc<TlsIdentity>>,
     until: Timestamp,
     leaf_ends: Option<u64>,
@@ -273,7 +273,7 @@ impl ReusableConnection {
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let http = Connection::open(stream, MAX_HEADER_BYTES).await;
+        let http = HttpConnection::open(stream, MAX_HEADER_BYTES).await;
         let http = http.map_err(|error| Probe::Unable(format!("HTTP handshake failed: {error}").into()))?;
         Ok(Self { http, identity, until: clock::now() + MAX_REUSE_TIME, leaf_ends })
     }

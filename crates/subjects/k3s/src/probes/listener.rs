@@ -110,7 +110,7 @@ fn parse_listeners(table: impl BufRead, port: u16, max_bytes: u64) -> io::Result
     for line in table.lines().skip(1) {
         let line = line?;
         left = left.checked_sub(line.len() as u64 + 1).ok_or(io::ErrorKind::FileTooLarge)?;
-        let Some(socket) = socket_table::parse(&line) else { continue };
+        let Some(socket) = socket_table::parse_line(&line) else { continue };
         if socket.state != State::Listen {
             break;
         }

@@ -12,7 +12,7 @@ use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
 use zeta_bft_host::clock;
-use zeta_bft_net::grpc::{Peer, older_peers, server};
+use zeta_bft_net::grpc::{PeerProcess, older_peers, server};
 use zeta_bft_net::v1::{
     CollectRequest, CollectResponse, LatestRequest, LatestResponse, OutputLine, RunRequest, host_service_server,
 };
@@ -27,7 +27,7 @@ pub(crate) struct HostService {
 impl HostService {
     /// Checks that the caller runs as the posts' user. Under `zeta-bft up` all processes share one user, so the caller
     /// must be a post's main process.
-    async fn check_caller(&self, caller: Peer) -> Result<(), Status> {
+    async fn check_caller(&self, caller: PeerProcess) -> Result<(), Status> {
         let is_post = match self.host.config.uid {
             Some(uid) => caller.uid == uid,
             None => self.is_main_process_of_post(caller).await,
@@ -36,7 +36,7 @@ impl HostService {
     }
 
     /// Asks `zeta-bft up` whether the caller is the main process of a guard post.
-    async fn is_main_process_of_post(&self, caller: Peer) -> bool {
+    async fn is_main_process_of_post(&self, caller: PeerProcess) -> bool {
         let unit = ProcessBackend::new(self.host.own.wrapper.paths.pid1_socket(), []).unit_of(caller.pid).await;
         let Ok(Some(unit)) = unit else { return false };
 
@@ -82,9 +82,9 @@ impl host_service_server::HostService for HostService {
     type RunStream = Pin<Box<dyn Stream<Item = Result<OutputLine, Status>> + Send>>;
 
     async fn run(&self, request: Request<Streaming<RunRequest>>) -> Result<Response<Self::RunStream>, Status> {
-        let caller = server::peer(&request)?;
+        let caller = server::calling_process(&request)?;
         self.check_caller(caller).await?;
-        let request = older_peers::read_first(request).await?.unwrap_or_default();
+        let request = older_peers::read_first_message(request).await?.unwrap_or_default();
         let (output, lines) = OutputRelay::with_stream();
         self.accept(request, output).map_err(Status::failed_precondition)?;
         Ok(Response::new(Box::pin(
@@ -93,7 +93,7 @@ impl host_service_server::HostService for HostService {
     }
 
     async fn collect(&self, request: Request<CollectRequest>) -> Result<Response<CollectResponse>, Status> {
-        self.check_caller(server::peer(&request)?).await?;
+        self.check_caller(server::calling_process(&request)?).await?;
         let instance = request.into_inner().instance;
         let workspace =
             self.host.workspace(&instance).ok_or_else(|| Status::invalid_argument("invalid instance id"))?;
@@ -110,7 +110,7 @@ impl host_service_server::HostService for HostService {
         let found = found.map_err(|error| Status::internal(error.to_string()))?;
 
         let pace = latest.as_ref().map(|latest| latest.pace).unwrap_or_default();
-        Ok(older_peers::response(CollectResponse {
+        Ok(older_peers::response_with_headers(CollectResponse {
             known: true,
             running: false,
             result: latest.and_then(|latest| latest.result),
@@ -123,7 +123,7 @@ impl host_service_server::HostService for HostService {
     }
 
     async fn latest(&self, request: Request<LatestRequest>) -> Result<Response<LatestResponse>, Status> {
-        self.check_caller(server::peer(&request)?).await?;
+        self.check_caller(server::calling_process(&request)?).await?;
         let latest = self.host.lock_latest().clone();
         let running = latest.as_ref().is_some_and(|latest| latest.running);
         Ok(Response::new(LatestResponse { tick: latest.map(|latest| latest.tick), running }))

@@ -1,9 +1,9 @@
 //! The TLS client, which opens one connection to a server that is identified by its certificate.
 
-use super::identity::Identity;
-use super::{Holder, Wanted};
+use super::identity::TlsIdentity;
+use super::{ExpectedServer, KeyHolder};
 use crate::grpc::client::{CONNECT_LIMIT, KEEP_ALIVE, channel_over};
-use crate::grpc::running::Accepted;
+use crate::grpc::running::ClosableStream;
 use rustls::AlertDescription;
 use rustls::pki_types::ServerName;
 use std::io;
@@ -14,7 +14,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub enum TlsConnectError {
     /// The local TLS files are unusable; the log names the file.
     #[error("the local TLS certificates are unusable; run `zeta-bft doctor`")]
     Unable,
@@ -37,42 +37,52 @@ pub enum ConnectError {
     Handshake { address: SocketAddr, source: tonic::transport::Error },
 }
 
-impl Identity {
+impl TlsIdentity {
     /// Connects within [`CONNECT_LIMIT`], checks that the server is the `wanted` one, and waits until it accepts this
     /// client. Returns a channel that never reconnects, and the server's identity.
-    pub async fn connect(&self, address: SocketAddr, wanted: Wanted) -> Result<(Channel, Holder), ConnectError> {
+    pub async fn connect(
+        &self,
+        address: SocketAddr,
+        wanted: ExpectedServer,
+    ) -> Result<(Channel, KeyHolder), TlsConnectError> {
         let dialled = tokio::time::timeout(CONNECT_LIMIT, self.dial(address, wanted));
-        dialled.await.unwrap_or(Err(ConnectError::TimedOut { address }))
+        dialled.await.unwrap_or(Err(TlsConnectError::TimedOut { address }))
     }
 
-    async fn dial(&self, address: SocketAddr, wanted: Wanted) -> Result<(Channel, Holder), ConnectError> {
-        let not_trusted = |source: io::Error| match alert_in(&source) {
-            Some(alert) => ConnectError::Unwelcome { address, alert },
-            None => ConnectError::NotTrusted { address, source },
+    async fn dial(&self, address: SocketAddr, wanted: ExpectedServer) -> Result<(Channel, KeyHolder), TlsConnectError> {
+        let not_trusted = |source: io::Error| match received_alert(&source) {
+            Some(alert) => TlsConnectError::Unwelcome { address, alert },
+            None => TlsConnectError::NotTrusted { address, source },
         };
-        let loaded = self.loaded().ok_or(ConnectError::Unable)?;
-        let config = loaded.client(wanted).map_err(|error| not_trusted(io::Error::other(error)))?;
-        let refused = |source| ConnectError::Refused { address, source };
+        let loaded = self.current_config().ok_or(TlsConnectError::Unable)?;
+        let config = loaded.client_config(wanted).map_err(|error| not_trusted(io::Error::other(error)))?;
+
+        let refused = |source| TlsConnectError::Refused { address, source };
         let tcp = TcpStream::connect(address).await.map_err(refused)?;
         tcp.set_nodelay(true).map_err(refused)?;
+
         let name = ServerName::IpAddress(address.ip().into());
         let stream = TlsConnector::from(config).connect(name, tcp).await.map_err(not_trusted)?;
         let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let holder = loaded.holder(&chain).ok_or_else(|| not_trusted(io::ErrorKind::PermissionDenied.into()))?;
+        let holder =
+            loaded.verified_holder(&chain).ok_or_else(|| not_trusted(io::ErrorKind::PermissionDenied.into()))?;
+
         // Wait for the server's HTTP/2 preface (RFC 9113, 3.4), which shows that it accepted our certificate. The
         // handshake does not show that, because in TLS 1.3 the client finishes before the server has verified it.
         let mut stream = BufReader::new(stream);
         if stream.fill_buf().await.map_err(not_trusted)?.is_empty() {
             return Err(not_trusted(io::ErrorKind::UnexpectedEof.into()));
         }
-        let revoked = self.clone().revoked(chain, holder.clone());
-        let channel = channel_over(Accepted::new(stream, (), revoked), KEEP_ALIVE).await;
-        Ok((channel.map_err(|source| ConnectError::Handshake { address, source })?, holder))
+
+        let revoked = self.clone().wait_until_revoked(chain, holder.clone());
+        let channel = channel_over(ClosableStream::new(stream, (), revoked), KEEP_ALIVE).await;
+        let channel = channel.map_err(|source| TlsConnectError::Handshake { address, source })?;
+        Ok((channel, holder))
     }
 }
 
 /// The TLS alert with which the server ended the handshake, if any.
-fn alert_in(error: &io::Error) -> Option<AlertDescription> {
+fn received_alert(error: &io::Error) -> Option<AlertDescription> {
     match error.get_ref()?.downcast_ref()? {
         rustls::Error::AlertReceived(alert) => Some(*alert),
         _ => None,

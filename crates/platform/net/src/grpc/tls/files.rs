@@ -1,7 +1,7 @@
 //! Loads an endpoint's TLS files: its certificate, the CA and the pinned keys.
 
-use super::judge::Pins;
-use super::{Holder, InspectorName};
+use super::judge::PinnedKeys;
+use super::{InspectorName, KeyHolder};
 use crate::roster::{self, RosterFileError};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -24,14 +24,14 @@ const ED25519_SPKI: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 
 
 /// The paths of one endpoint's TLS files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct TlsPaths {
     ca: PathBuf,
     certificate: PathBuf,
     roster: PathBuf,
     inspectors: Option<PathBuf>,
 }
 
-impl Place {
+impl TlsPaths {
     /// The paths of the TLS files that a persona's agent uses.
     pub fn of_agent(paths: &Paths, persona: &PersonaId) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Place {
 
 /// Why the TLS files are unusable.
 #[derive(Debug, thiserror::Error)]
-pub enum MaterialError {
+pub enum TlsMaterialError {
     #[error("cannot read {}: {source}", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
     #[error("{} is not a valid PEM certificate: {why}", path.display())]
@@ -78,7 +78,7 @@ pub enum MaterialError {
     BadName { path: PathBuf, why: String },
 }
 
-impl MaterialError {
+impl TlsMaterialError {
     /// The affected file, if there is one.
     pub fn path(&self) -> Option<&Path> {
         match self {
@@ -95,93 +95,102 @@ impl MaterialError {
 
 /// The files' raw contents, compared to detect changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Files {
+pub(super) struct TlsFileContents {
     ca: Vec<u8>,
     certificate: Vec<u8>,
     roster: Vec<u8>,
-    inspectors: BTreeMap<PathBuf, Found>,
+    inspectors: BTreeMap<PathBuf, InspectorFile>,
 }
 
 /// The content of the certificate file of an inspector (a read-only remote client), or the error from reading it. An
 /// error locks out only that inspector.
-type Found = Result<Vec<u8>, (io::ErrorKind, String)>;
+type InspectorFile = Result<Vec<u8>, (io::ErrorKind, String)>;
 
-impl Files {
+impl TlsFileContents {
     /// Reads the CA, this endpoint's certificate, the roster and the inspectors' certificates. This is blocking I/O.
-    pub(super) fn read(place: &Place) -> Result<Self, MaterialError> {
-        Self::with_certificate(bytes(&place.certificate)?, place)
+    pub(super) fn read(place: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::with_certificate(read_required_file(&place.certificate)?, place)
     }
 
     /// Reads the TLS files, but uses `certificate` in place of the endpoint's own certificate file.
-    fn with_certificate(certificate: Vec<u8>, place: &Place) -> Result<Self, MaterialError> {
+    fn with_certificate(certificate: Vec<u8>, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
         Ok(Self {
-            ca: bytes(&place.ca)?,
+            ca: read_required_file(&place.ca)?,
             certificate,
-            roster: bytes(&place.roster)?,
-            inspectors: place.inspectors.as_deref().map(certificates_in).unwrap_or_default(),
+            roster: read_required_file(&place.roster)?,
+            inspectors: place.inspectors.as_deref().map(read_certificates).unwrap_or_default(),
         })
     }
 }
 
 /// One endpoint's certificate, trusted CA and pinned keys.
 #[derive(Debug)]
-pub struct Material {
+pub struct TlsMaterial {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) chain: Vec<CertificateDer<'static>>,
-    pub(super) pins: Arc<Pins>,
-    pins_nobody: Vec<MaterialError>,
-    /// The expiry of the endpoint's own certificate and of the CA's, in Unix seconds.
-    ends: (u64, u64),
+    pub(super) pins: Arc<PinnedKeys>,
+    inspector_errors: Vec<TlsMaterialError>,
+    /// The expiry of the endpoint's own certificate, in Unix seconds.
+    own_expiry: u64,
+    /// The earliest expiry among the CA certificates, in Unix seconds.
+    ca_expiry: u64,
 }
 
-impl Material {
+impl TlsMaterial {
     /// Reads and parses the files. Blocks on the file system. An expired certificate is not an error here, but peers
     /// will reject it.
-    pub fn read(place: &Place) -> Result<Self, MaterialError> {
-        Self::of(&Files::read(place)?, place)
+    pub fn read(place: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::parse(&TlsFileContents::read(place)?, place)
     }
 
-    /// As [`Material::read`], with `pem` in place of the endpoint's own certificate file.
-    pub fn with(pem: &str, place: &Place) -> Result<Self, MaterialError> {
-        Self::of(&Files::with_certificate(pem.into(), place)?, place)
+    /// As [`Self::read`], with `pem` in place of the endpoint's own certificate file.
+    pub fn with(pem: &str, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
+        Self::parse(&TlsFileContents::with_certificate(pem.into(), place)?, place)
     }
 
-    pub(super) fn of(files: &Files, place: &Place) -> Result<Self, MaterialError> {
+    pub(super) fn parse(files: &TlsFileContents, place: &TlsPaths) -> Result<Self, TlsMaterialError> {
         let mut roots = RootCertStore::empty();
-        let authorities = chain(&files.ca, &place.ca)?;
+        let authorities = parse_chain(&files.ca, &place.ca)?;
         for authority in &authorities {
-            roots.add(authority.clone()).map_err(|error| malformed(&place.ca, error))?;
+            roots.add(authority.clone()).map_err(|error| malformed_error(&place.ca, error))?;
         }
-        let chain = chain(&files.certificate, &place.certificate)?;
-        let ends = (end_of(&chain, &place.certificate)?, end_of(&authorities, &place.ca)?);
+
+        let chain = parse_chain(&files.certificate, &place.certificate)?;
+        let own_expiry = earliest_expiry(&chain, &place.certificate)?;
+        let ca_expiry = earliest_expiry(&authorities, &place.ca)?;
+
         let envelope =
-            decode_envelope(&files.roster).map_err(|_| MaterialError::NoRoster { path: place.roster.clone() })?;
-        let roster = roster::open(&envelope, &Proto)?;
-        let agents = roster.members().map(|member| (spki_of(&member.key), Holder::Agent(member.persona.clone())));
-        let mut pins: Pins = agents.collect();
-        let mut pins_nobody = Vec::new();
+            decode_envelope(&files.roster).map_err(|_| TlsMaterialError::NoRoster { path: place.roster.clone() })?;
+        let roster = roster::verify_envelope(&envelope, &Proto)?;
+        let agents =
+            roster.members().map(|member| (public_key_info(&member.key), KeyHolder::Agent(member.persona.clone())));
+        let mut pins: PinnedKeys = agents.collect();
+
+        let mut inspector_errors = Vec::new();
         for (path, found) in &files.inspectors {
             if let Err(error) = pin_inspector(&mut pins, path, found) {
-                pins_nobody.push(error);
+                inspector_errors.push(error);
             }
         }
-        Ok(Self { roots: Arc::new(roots), chain, pins: Arc::new(pins), pins_nobody, ends })
+        Ok(Self { roots: Arc::new(roots), chain, pins: Arc::new(pins), inspector_errors, own_expiry, ca_expiry })
     }
 
     /// Whether the first certificate in a file is for `key`.
-    pub fn is_for(path: &Path, key: &PublicKey) -> Result<bool, MaterialError> {
-        Ok(key_of(chain(&bytes(path)?, path)?.first(), path)? == spki_of(key))
+    pub fn is_for(path: &Path, key: &PublicKey) -> Result<bool, TlsMaterialError> {
+        let certificates = parse_chain(&read_required_file(path)?, path)?;
+        Ok(certificate_key(certificates.first(), path)? == public_key_info(key))
     }
 
     /// The earliest expiry among the certificates in a file, in Unix seconds.
-    pub fn end_in(path: &Path) -> Result<u64, MaterialError> {
-        end_of(&chain(&bytes(path)?, path)?, path)
+    pub fn end_in(path: &Path) -> Result<u64, TlsMaterialError> {
+        let certificates = parse_chain(&read_required_file(path)?, path)?;
+        earliest_expiry(&certificates, path)
     }
 
     /// Checks that the endpoint's own certificate is for `key`.
-    pub fn check_own(&self, key: &PublicKey, place: &Place) -> Result<(), MaterialError> {
-        let same = key_of(self.chain.first(), &place.certificate)? == spki_of(key);
-        if same { Ok(()) } else { Err(MaterialError::OtherKey { path: place.certificate.clone() }) }
+    pub fn check_own(&self, key: &PublicKey, place: &TlsPaths) -> Result<(), TlsMaterialError> {
+        let same = certificate_key(self.chain.first(), &place.certificate)? == public_key_info(key);
+        if same { Ok(()) } else { Err(TlsMaterialError::OtherKey { path: place.certificate.clone() }) }
     }
 
     /// Verifies the endpoint's own certificate against the CA, as a peer would.
@@ -194,95 +203,96 @@ impl Material {
 
     /// The expiry of the endpoint's own certificate, in Unix seconds.
     pub fn own_end(&self) -> u64 {
-        self.ends.0
+        self.own_expiry
     }
 
     /// The earliest expiry among the CA certificates, in Unix seconds.
     pub fn ca_end(&self) -> u64 {
-        self.ends.1
+        self.ca_expiry
     }
 
     /// One error for each invalid, and therefore ignored, file of an inspector (a remote user with read-only access).
-    pub fn pins_nobody(&self) -> &[MaterialError] {
-        &self.pins_nobody
+    pub fn pins_nobody(&self) -> &[TlsMaterialError] {
+        &self.inspector_errors
     }
 
     /// The owners of all pinned keys.
-    pub fn holders(&self) -> impl Iterator<Item = &Holder> {
+    pub fn holders(&self) -> impl Iterator<Item = &KeyHolder> {
         self.pins.values()
     }
 }
 
 /// Adds an inspector's public key to the accepted keys in `pins`. Fails if the file is invalid or the key already
 /// belongs to another holder.
-fn pin_inspector(pins: &mut Pins, path: &Path, found: &Found) -> Result<(), MaterialError> {
-    let pem = found.as_ref().map_err(|(kind, said)| MaterialError::Unreadable {
+fn pin_inspector(pins: &mut PinnedKeys, path: &Path, found: &InspectorFile) -> Result<(), TlsMaterialError> {
+    let pem = found.as_ref().map_err(|(kind, message)| TlsMaterialError::Unreadable {
         path: path.to_owned(),
-        source: io::Error::new(*kind, said.clone()),
+        source: io::Error::new(*kind, message.clone()),
     })?;
     let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let name = InspectorName::new(stem).map_err(|why| MaterialError::BadName { path: path.to_owned(), why })?;
-    let holder = Holder::Inspector(name);
-    let key = key_of(chain(pem, path)?.first(), path)?;
+    let name = InspectorName::new(stem).map_err(|why| TlsMaterialError::BadName { path: path.to_owned(), why })?;
+    let holder = KeyHolder::Inspector(name);
+
+    let key = certificate_key(parse_chain(pem, path)?.first(), path)?;
     if let Some(first) = pins.get(&key) {
         let first = first.to_string();
         let second = holder.to_string();
-        return Err(MaterialError::DuplicateKey { path: path.to_owned(), first, second });
+        return Err(TlsMaterialError::DuplicateKey { path: path.to_owned(), first, second });
     }
     pins.insert(key, holder);
     Ok(())
 }
 
 /// The SubjectPublicKeyInfo of an Ed25519 key.
-pub(super) fn spki_of(key: &PublicKey) -> Vec<u8> {
+pub(super) fn public_key_info(key: &PublicKey) -> Vec<u8> {
     [ED25519_SPKI.as_slice(), &key.0].concat()
 }
 
-fn key_of(leaf: Option<&CertificateDer<'_>>, path: &Path) -> Result<Vec<u8>, MaterialError> {
-    let leaf = leaf.ok_or_else(|| malformed(path, "no certificate found"))?;
-    let parsed = ParsedCertificate::try_from(leaf).map_err(|error| malformed(path, error))?;
+fn certificate_key(leaf: Option<&CertificateDer<'_>>, path: &Path) -> Result<Vec<u8>, TlsMaterialError> {
+    let leaf = leaf.ok_or_else(|| malformed_error(path, "no certificate found"))?;
+    let parsed = ParsedCertificate::try_from(leaf).map_err(|error| malformed_error(path, error))?;
     Ok(parsed.subject_public_key_info().to_vec())
 }
 
-fn chain(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, MaterialError> {
+fn parse_chain(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsMaterialError> {
     let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| malformed(path, error))?;
-    if chain.is_empty() { Err(malformed(path, "no certificate found")) } else { Ok(chain) }
+        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| malformed_error(path, error))?;
+    if chain.is_empty() { Err(malformed_error(path, "no certificate found")) } else { Ok(chain) }
 }
 
 /// The earliest expiry in `chain`, in Unix seconds.
-fn end_of(chain: &[CertificateDer<'_>], path: &Path) -> Result<u64, MaterialError> {
-    let mut first = u64::MAX;
+fn earliest_expiry(chain: &[CertificateDer<'_>], path: &Path) -> Result<u64, TlsMaterialError> {
+    let mut earliest = u64::MAX;
     for certificate in chain {
-        let read = x509_cert::Certificate::from_der(certificate).map_err(|error| malformed(path, error))?;
-        first = first.min(read.tbs_certificate().validity().not_after.to_unix_duration().as_secs());
+        let parsed = x509_cert::Certificate::from_der(certificate).map_err(|error| malformed_error(path, error))?;
+        earliest = earliest.min(parsed.tbs_certificate().validity().not_after.to_unix_duration().as_secs());
     }
-    Ok(first)
+    Ok(earliest)
 }
 
-fn malformed(path: &Path, why: impl std::fmt::Display) -> MaterialError {
-    MaterialError::Malformed { path: path.to_owned(), why: why.to_string() }
+fn malformed_error(path: &Path, why: impl std::fmt::Display) -> TlsMaterialError {
+    TlsMaterialError::Malformed { path: path.to_owned(), why: why.to_string() }
 }
 
-fn bytes(path: &Path) -> Result<Vec<u8>, MaterialError> {
-    read(path).map_err(|source| MaterialError::Unreadable { path: path.to_owned(), source })
+fn read_required_file(path: &Path) -> Result<Vec<u8>, TlsMaterialError> {
+    read_tls_file(path).map_err(|source| TlsMaterialError::Unreadable { path: path.to_owned(), source })
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+fn read_tls_file(path: &Path) -> io::Result<Vec<u8>> {
     zeta_bft_host::files::read_limited(zeta_bft_host::files::open_plain(path)?, MAX_BYTES)
 }
 
-/// The `.crt` files in a directory; empty if it does not exist.
-fn certificates_in(directory: &Path) -> BTreeMap<PathBuf, Found> {
+/// Reads the `.crt` files in a directory. The result is empty if the directory does not exist.
+fn read_certificates(directory: &Path) -> BTreeMap<PathBuf, InspectorFile> {
     let found = |read: io::Result<Vec<u8>>| read.map_err(|error| (error.kind(), error.to_string()));
-    match list(directory) {
-        Ok(paths) => paths.iter().map(|path| (path.clone(), found(read(path)))).collect(),
+    match list_certificates(directory) {
+        Ok(paths) => paths.iter().map(|path| (path.clone(), found(read_tls_file(path)))).collect(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
         Err(error) => [(directory.to_owned(), found(Err(error)))].into(),
     }
 }
 
-fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_certificates(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();

@@ -1,9 +1,9 @@
 //! A TLS endpoint's identity: its key, its loaded certificate files, and the verifier that checks peers against those
 //! files.
 
-use super::files::{Files, Material, MaterialError, Place};
-use super::judge::{PinnedServer, Verifier, client_verifier, provider};
-use super::{ALPN, Holder, RELOAD_INTERVAL, Wanted};
+use super::files::{TlsFileContents, TlsMaterial, TlsMaterialError, TlsPaths};
+use super::judge::{ExpectedServerVerifier, PinnedKeyVerifier, client_verifier, crypto_provider};
+use super::{ALPN, ExpectedServer, KeyHolder, RELOAD_INTERVAL};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
@@ -24,61 +24,64 @@ const ED25519_PKCS8: [u8; 16] =
 /// The signing key cannot be used for TLS. This never happens with a key that was made from a seed.
 #[derive(Debug, thiserror::Error)]
 #[error("the key cannot be used for TLS: {0}")]
-pub struct BadKey(#[source] Error);
+pub struct TlsKeyError(#[source] Error);
 
 /// This process's TLS key and certificates, used both as a server and as a client. Clones share the loaded files.
 #[derive(Clone, Debug)]
-pub struct Identity {
-    place: Arc<Place>,
+pub struct TlsIdentity {
+    place: Arc<TlsPaths>,
     key: Arc<dyn rustls::sign::SigningKey>,
     public: PublicKey,
     /// The files as last read, or the read error.
-    last: Arc<Mutex<Option<Result<Files, String>>>>,
-    versions: watch::Sender<Versions>,
+    last: Arc<Mutex<Option<Result<TlsFileContents, String>>>>,
+    versions: watch::Sender<ConfigVersions>,
 }
 
-impl Identity {
-    /// Loads the files once; [`Identity::follow`] reloads them. Blocks on the file system.
+impl TlsIdentity {
+    /// Loads the files once; [`Self::follow`] reloads them. Blocks on the file system.
     ///
     /// Invalid files are logged rather than returned as an error, and all connections are refused until they are fixed.
-    pub fn new(place: Place, key: &SigningKey) -> Result<Self, BadKey> {
+    pub fn new(place: TlsPaths, key: &SigningKey) -> Result<Self, TlsKeyError> {
         let pkcs8 = Zeroizing::new([ED25519_PKCS8.as_slice(), key.seed().as_slice()].concat());
         let private = PrivatePkcs8KeyDer::from(pkcs8.as_slice());
         let identity = Self {
             place: Arc::new(place),
-            key: rustls::crypto::ring::sign::any_eddsa_type(&private).map_err(BadKey)?,
+            key: rustls::crypto::ring::sign::any_eddsa_type(&private).map_err(TlsKeyError)?,
             public: key.public(),
             last: Arc::default(),
             versions: watch::Sender::default(),
         };
-        identity.take(Files::read(&identity.place));
+        identity.apply_files(TlsFileContents::read(&identity.place));
         Ok(identity)
     }
 
-    /// Reloads the files every second, forever. Passes the loaded certificates and keys to `seen`, or `None` while the
-    /// files are invalid.
-    pub async fn follow(self, mut seen: impl FnMut(Option<&Material>)) {
+    /// Reloads the files every second, forever. Passes the loaded certificates and keys to `report`, or `None` while
+    /// the files are invalid.
+    pub async fn follow(self, mut report: impl FnMut(Option<&TlsMaterial>)) {
         loop {
-            seen(self.loaded().as_deref().map(|loaded| &loaded.material));
+            report(self.current_config().as_deref().map(|loaded| &loaded.material));
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let place = Arc::clone(&self.place);
             // Read on a blocking thread, so that a hung disk cannot block the agent.
-            if let Ok(read) = tokio::task::spawn_blocking(move || Files::read(&place)).await {
-                self.take(read);
+            if let Ok(read) = tokio::task::spawn_blocking(move || TlsFileContents::read(&place)).await {
+                self.apply_files(read);
             }
         }
     }
 
     /// Rebuilds the TLS configuration if the files have changed.
-    fn take(&self, read: Result<Files, MaterialError>) {
+    fn apply_files(&self, read: Result<TlsFileContents, TlsMaterialError>) {
         let read = read.map_err(|error| error.to_string());
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if last.as_ref() == Some(&read) {
             return;
         }
 
-        let made = read.as_ref().map_err(Clone::clone).and_then(|files| self.load(files));
-        match &made {
+        let config = match &read {
+            Ok(files) => self.build_config(files),
+            Err(error) => Err(error.clone()),
+        };
+        match &config {
             Ok(loaded) => {
                 info!(
                     ends = loaded.material.own_end(),
@@ -90,40 +93,40 @@ impl Identity {
                 error!(%error, "TCP connections are disabled until the certificates are fixed; run `zeta-bft doctor`")
             }
         }
-        for error in made.iter().flat_map(|loaded| loaded.material.pins_nobody()) {
+        for error in config.iter().flat_map(|loaded| loaded.material.pins_nobody()) {
             let file = error.path().unwrap_or(Path::new("it")).display();
             warn!(%error, "ignoring an invalid inspector file; move {file} out of its directory, or reissue it with `zeta-bft certify --inspector`");
         }
 
         self.versions.send_modify(|versions| {
-            versions.now = made.ok().map(Arc::new);
-            if versions.now.is_some() {
-                versions.last.clone_from(&versions.now);
+            versions.current = config.ok().map(Arc::new);
+            if versions.current.is_some() {
+                versions.last_valid.clone_from(&versions.current);
             }
         });
         *last = Some(read);
     }
 
-    fn load(&self, files: &Files) -> Result<Loaded, String> {
-        let material = Material::of(files, &self.place).map_err(|error| error.to_string())?;
+    fn build_config(&self, files: &TlsFileContents) -> Result<TlsConfig, String> {
+        let material = TlsMaterial::parse(files, &self.place).map_err(|error| error.to_string())?;
         material.check_own(&self.public, &self.place).map_err(|error| error.to_string())?;
-        Loaded::new(material, &self.key).map_err(|error| error.to_string())
+        TlsConfig::new(material, &self.key).map_err(|error| error.to_string())
     }
 
     /// The current TLS configuration; `None` while the files are invalid.
-    pub(super) fn loaded(&self) -> Option<Arc<Loaded>> {
-        self.versions.borrow().now.clone()
+    pub(super) fn current_config(&self) -> Option<Arc<TlsConfig>> {
+        self.versions.borrow().current.clone()
     }
 
     /// Completes once the certificate `chain` no longer authenticates `holder`, so that the connection can be closed.
     /// If the TLS files on disk become invalid, it checks against the last valid ones, and so still notices an expired
     /// certificate.
-    pub(super) async fn revoked(self, chain: Vec<CertificateDer<'static>>, holder: Holder) {
+    pub(super) async fn wait_until_revoked(self, chain: Vec<CertificateDer<'static>>, holder: KeyHolder) {
         let mut changes = self.versions.subscribe();
         loop {
-            let last = changes.borrow_and_update().last.clone();
-            if let Some(loaded) = last
-                && loaded.holder(&chain).is_none_or(|now| now != holder)
+            let last_valid = changes.borrow_and_update().last_valid.clone();
+            if let Some(loaded) = last_valid
+                && loaded.verified_holder(&chain).as_ref() != Some(&holder)
             {
                 info!(%holder, "closed a connection whose certificate is no longer valid");
                 return;
@@ -136,31 +139,31 @@ impl Identity {
 
 /// The current TLS configuration and the last valid one.
 #[derive(Debug, Default)]
-struct Versions {
-    now: Option<Arc<Loaded>>,
-    last: Option<Arc<Loaded>>,
+struct ConfigVersions {
+    current: Option<Arc<TlsConfig>>,
+    last_valid: Option<Arc<TlsConfig>>,
 }
 
 /// The TLS configuration built from valid files.
 #[derive(Debug)]
-pub struct Loaded {
-    pub material: Material,
+pub struct TlsConfig {
+    pub material: TlsMaterial,
     pub(super) server: Arc<ServerConfig>,
     certified: Arc<CertifiedKey>,
-    verifier: Arc<Verifier>,
+    verifier: Arc<PinnedKeyVerifier>,
 }
 
-impl Loaded {
-    fn new(material: Material, key: &Arc<dyn rustls::sign::SigningKey>) -> Result<Self, Error> {
+impl TlsConfig {
+    fn new(material: TlsMaterial, key: &Arc<dyn rustls::sign::SigningKey>) -> Result<Self, Error> {
         let certified = Arc::new(CertifiedKey::new(material.chain.clone(), Arc::clone(key)));
-        let verifier = Arc::new(Verifier {
+        let verifier = Arc::new(PinnedKeyVerifier {
             clients: client_verifier(&material.roots)?,
             roots: Arc::clone(&material.roots),
             pins: Arc::clone(&material.pins),
         });
-        let mut server = ServerConfig::builder_with_provider(provider())
+        let mut server = ServerConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(Arc::<Verifier>::clone(&verifier))
+            .with_client_cert_verifier(Arc::<PinnedKeyVerifier>::clone(&verifier))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&certified))));
         server.alpn_protocols = vec![ALPN.to_vec()];
         // No session resumption: every connection is verified against the current files.
@@ -170,11 +173,14 @@ impl Loaded {
     }
 
     /// A client configuration that accepts only the `wanted` server.
-    pub(super) fn client(&self, wanted: Wanted) -> Result<Arc<ClientConfig>, Error> {
-        let mut client = ClientConfig::builder_with_provider(provider())
+    pub(super) fn client_config(&self, wanted: ExpectedServer) -> Result<Arc<ClientConfig>, Error> {
+        let mut client = ClientConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PinnedServer { verifier: Arc::clone(&self.verifier), wanted }))
+            .with_custom_certificate_verifier(Arc::new(ExpectedServerVerifier {
+                verifier: Arc::clone(&self.verifier),
+                wanted,
+            }))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.certified))));
         client.alpn_protocols = vec![ALPN.to_vec()];
         client.resumption = Resumption::disabled();
@@ -183,9 +189,9 @@ impl Loaded {
     }
 
     /// The holder of a certificate chain, if the chain is accepted now.
-    pub(super) fn holder(&self, chain: &[CertificateDer<'_>]) -> Option<Holder> {
+    pub(super) fn verified_holder(&self, chain: &[CertificateDer<'_>]) -> Option<KeyHolder> {
         let (leaf, rest) = chain.split_first()?;
         let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::unix());
-        self.verifier.client(leaf, rest, now).ok().cloned()
+        self.verifier.verify_client(leaf, rest, now).ok().cloned()
     }
 }

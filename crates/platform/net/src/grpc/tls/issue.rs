@@ -20,7 +20,7 @@ pub const LEAF_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long before its expiry a certificate should be renewed.
 pub const RENEW_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Certificates are backdated by this much, so that a peer whose clock is behind accepts them.
-const SKEW: Duration = Duration::from_secs(24 * 3600);
+const CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot create a certificate: {0}")]
@@ -37,22 +37,22 @@ impl Validity {
     /// Valid from a day ago until `life` from now.
     pub fn lasting(life: Duration) -> Self {
         let now = zeta_bft_host::clock::unix();
-        Self { from: now.saturating_sub(SKEW), to: now + life }
+        Self { from: now.saturating_sub(CLOCK_SKEW), to: now + life }
     }
 }
 
 /// The node's CA. Issuing a certificate needs only the CA's key, not its certificate, because the issuer name is
 /// derived from the cluster and node names.
 #[derive(Debug)]
-pub struct Authority<'a> {
+pub struct CertificateAuthority<'a> {
     key: &'a SigningKey,
     cluster: &'a ClusterId,
     node: &'a NodeId,
 }
 
-struct Public(PublicKey);
+struct LeafKey(PublicKey);
 
-impl PublicKeyData for Public {
+impl PublicKeyData for LeafKey {
     fn der_bytes(&self) -> &[u8] {
         &self.0.0
     }
@@ -83,7 +83,7 @@ impl rcgen::SigningKey for CaKey<'_> {
     }
 }
 
-impl<'a> Authority<'a> {
+impl<'a> CertificateAuthority<'a> {
     pub const fn new(key: &'a SigningKey, cluster: &'a ClusterId, node: &'a NodeId) -> Self {
         Self { key, cluster, node }
     }
@@ -92,7 +92,7 @@ impl<'a> Authority<'a> {
         CaKey(self.key, self.key.public())
     }
 
-    fn params(&self) -> CertificateParams {
+    fn ca_params(&self) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, format!("zeta-bft {}/{}", self.cluster, self.node));
@@ -104,25 +104,25 @@ impl<'a> Authority<'a> {
 
     /// The CA's self-signed certificate, in PEM.
     pub fn certificate(&self, validity: Validity) -> Result<String, IssueError> {
-        let mut params = self.params();
-        limit(&mut params, validity);
+        let mut params = self.ca_params();
+        set_validity_and_serial(&mut params, validity);
         Ok(params.self_signed(&self.signer())?.pem())
     }
 
     /// A certificate for a persona's agent, in PEM.
     pub fn agent(&self, persona: &PersonaId, key: PublicKey, validity: Validity) -> Result<String, IssueError> {
         let uses = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.leaf("agent", persona.as_str(), key, &uses, validity)
+        self.issue_leaf("agent", persona.as_str(), key, &uses, validity)
     }
 
     /// Issues a PEM certificate for an inspector, a remote user with read-only access.
     pub fn inspector(&self, name: &InspectorName, key: PublicKey, validity: Validity) -> Result<String, IssueError> {
-        self.leaf("inspector", name.as_str(), key, &[ExtendedKeyUsagePurpose::ClientAuth], validity)
+        self.issue_leaf("inspector", name.as_str(), key, &[ExtendedKeyUsagePurpose::ClientAuth], validity)
     }
 
-    fn leaf(
+    fn issue_leaf(
         &self,
-        what: &str,
+        role: &str,
         name: &str,
         key: PublicKey,
         uses: &[ExtendedKeyUsagePurpose],
@@ -130,22 +130,23 @@ impl<'a> Authority<'a> {
     ) -> Result<String, IssueError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, format!("{what} {name}"));
-        let uri = format!("zeta-bft://{}/{}/{what}/{name}", self.cluster, self.node);
+        params.distinguished_name.push(DnType::CommonName, format!("{role} {name}"));
+        let uri = format!("zeta-bft://{}/{}/{role}/{name}", self.cluster, self.node);
         params.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
-        limit(&mut params, validity);
-        let issuer = Issuer::new(self.params(), self.signer());
-        Ok(params.signed_by(&Public(key), &issuer)?.pem())
+        set_validity_and_serial(&mut params, validity);
+        let issuer = Issuer::new(self.ca_params(), self.signer());
+        Ok(params.signed_by(&LeafKey(key), &issuer)?.pem())
     }
 }
 
-pub fn limit(params: &mut CertificateParams, validity: Validity) {
-    let day_0 = date_time_ymd(1970, 1, 1);
-    params.not_before = day_0 + validity.from;
-    params.not_after = day_0 + validity.to;
+pub fn set_validity_and_serial(params: &mut CertificateParams, validity: Validity) {
+    let epoch = date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + validity.from;
+    params.not_after = epoch + validity.to;
+
     // Use a random serial number, so that certificates issued for the same key have different ones. RFC 5280 allows at
     // most 20 bytes, with the first bit clear.
     let mut serial = [0; 16];
@@ -157,7 +158,7 @@ pub fn limit(params: &mut CertificateParams, validity: Validity) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::files::spki_of;
+    use super::super::files::public_key_info;
     use super::*;
     use rustls::pki_types::CertificateDer;
     use rustls::pki_types::pem::PemObject as _;
@@ -169,7 +170,7 @@ mod tests {
         let otto = SigningKey::from_seed(&[2; 32]);
         let cluster = ClusterId::new("home").unwrap();
         let node = NodeId::new("n1").unwrap();
-        let authority = Authority::new(&ca, &cluster, &node);
+        let authority = CertificateAuthority::new(&ca, &cluster, &node);
         let made = || {
             let validity = Validity::lasting(LEAF_LIFE);
             authority.agent(&PersonaId::new("otto").unwrap(), otto.public(), validity).unwrap()
@@ -178,6 +179,6 @@ mod tests {
         assert_ne!(pem, made());
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let spki = ParsedCertificate::try_from(&der).unwrap().subject_public_key_info();
-        assert_eq!(spki.as_ref(), spki_of(&otto.public()));
+        assert_eq!(spki.as_ref(), public_key_info(&otto.public()));
     }
 }

@@ -1,6 +1,6 @@
 //! Verifies a peer's certificate: it must chain to the CA and have a pinned key.
 
-use super::{Holder, Wanted};
+use super::{ExpectedServer, KeyHolder};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 
 /// The shared `ring` crypto provider. It supports several signature algorithms, but only Ed25519 is used: a peer's key
 /// must be pinned, and all pinned keys are Ed25519.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
     Arc::clone(&PROVIDER)
@@ -23,7 +23,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 
 /// A verifier that checks a client certificate against the CA, but not against the pinned keys.
 pub(super) fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
+    WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), crypto_provider())
         .build()
         .map_err(|error| Error::General(error.to_string()))
 }
@@ -31,33 +31,38 @@ pub(super) fn client_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn Clie
 /// Verifies that a certificate chains to the CA and has a pinned key. A new verifier is built whenever the TLS files
 /// change.
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub(super) struct PinnedKeyVerifier {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
-    pub(super) pins: Arc<Pins>,
+    pub(super) pins: Arc<PinnedKeys>,
 }
 
-impl Verifier {
+impl PinnedKeyVerifier {
     /// Verifies a client's certificate chain and returns its holder.
-    pub(super) fn client(
+    pub(super) fn verify_client(
         &self,
         leaf: &CertificateDer<'_>,
         rest: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<&Holder, Error> {
+    ) -> Result<&KeyHolder, Error> {
         self.clients.verify_client_cert(leaf, rest, now)?;
-        self.pinned(leaf)
+        self.pinned_holder(leaf)
     }
 
     /// Verifies a server's certificate chain and returns its holder.
-    fn server(&self, leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>], now: UnixTime) -> Result<&Holder, Error> {
+    fn verify_server(
+        &self,
+        leaf: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<&KeyHolder, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
-        let algorithms = provider().signature_verification_algorithms.all;
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, rest, now, algorithms)?;
-        self.pinned(leaf)
+        self.pinned_holder(leaf)
     }
 
-    fn pinned(&self, leaf: &CertificateDer<'_>) -> Result<&Holder, Error> {
+    fn pinned_holder(&self, leaf: &CertificateDer<'_>) -> Result<&KeyHolder, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
         self.pins.get(parsed.subject_public_key_info().as_ref()).ok_or(NOT_PINNED)
     }
@@ -66,7 +71,7 @@ impl Verifier {
 const NOT_PINNED: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
 /// The handshake signature checks that the client and server certificate verifiers share. Only TLS 1.3 is accepted.
-macro_rules! proof_of_the_key {
+macro_rules! verify_signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -83,17 +88,17 @@ macro_rules! proof_of_the_key {
             leaf: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature(message, leaf, signed, &provider().signature_verification_algorithms)
+            verify_tls13_signature(message, leaf, signed, &crypto_provider().signature_verification_algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            provider().signature_verification_algorithms.supported_schemes()
+            crypto_provider().signature_verification_algorithms.supported_schemes()
         }
     };
 }
 
 /// Accepts any client whose certificate chains to the CA and has a pinned key.
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for PinnedKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.clients.root_hint_subjects()
     }
@@ -104,20 +109,20 @@ impl ClientCertVerifier for Verifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.client(leaf, rest, now).map(|_| ClientCertVerified::assertion())
+        self.verify_client(leaf, rest, now).map(|_| ClientCertVerified::assertion())
     }
 
-    proof_of_the_key!();
+    verify_signature_methods!();
 }
 
 /// Accepts only the `wanted` server. Its address and host name are not checked.
 #[derive(Debug)]
-pub(super) struct PinnedServer {
-    pub(super) verifier: Arc<Verifier>,
-    pub(super) wanted: Wanted,
+pub(super) struct ExpectedServerVerifier {
+    pub(super) verifier: Arc<PinnedKeyVerifier>,
+    pub(super) wanted: ExpectedServer,
 }
 
-impl ServerCertVerifier for PinnedServer {
+impl ServerCertVerifier for ExpectedServerVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -126,12 +131,12 @@ impl ServerCertVerifier for PinnedServer {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let holder = self.verifier.server(leaf, rest, now)?;
-        if self.wanted.is(holder) { Ok(ServerCertVerified::assertion()) } else { Err(NOT_PINNED) }
+        let holder = self.verifier.verify_server(leaf, rest, now)?;
+        if self.wanted.accepts(holder) { Ok(ServerCertVerified::assertion()) } else { Err(NOT_PINNED) }
     }
 
-    proof_of_the_key!();
+    verify_signature_methods!();
 }
 
 /// Maps each pinned key (as SubjectPublicKeyInfo) to its holder.
-pub(super) type Pins = BTreeMap<Vec<u8>, Holder>;
+pub(super) type PinnedKeys = BTreeMap<Vec<u8>, KeyHolder>;

@@ -1,11 +1,11 @@
 //! The TLS listener: runs handshakes concurrently, each with a timeout, and passes accepted connections to gRPC.
 
-use super::identity::Identity;
-use super::{HANDSHAKE_LIMIT, HANDSHAKES, Holder, Outcome};
-use crate::grpc::calls::Client;
+use super::identity::TlsIdentity;
+use super::{HANDSHAKE_LIMIT, HandshakeOutcome, KeyHolder, MAX_HANDSHAKES};
+use crate::grpc::calls::ConnectedClient;
 use crate::grpc::error::ServeError;
-use crate::grpc::limits::Guests;
-use crate::grpc::running::{Accepted, Phase, Running, reached};
+use crate::grpc::limits::ClientLimits;
+use crate::grpc::running::{ClosableStream, RunningServer, ServerPhase, wait_for_phase};
 use crate::grpc::server::{ACCEPT_PAUSE, KEEP_ALIVE};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const USUAL_PER_ORIGIN: usize = 4;
 /// A running server. Stops when dropped, without waiting.
 #[derive(Debug)]
 pub struct TcpServer {
-    running: Running,
+    running: RunningServer,
     bound: watch::Receiver<Option<SocketAddr>>,
 }
 
@@ -49,40 +49,40 @@ impl TcpServer {
 
 impl Drop for TcpServer {
     fn drop(&mut self) {
-        self.running.cut();
+        self.running.close_connections();
     }
 }
 
 /// The certificate holder that sent a request; `None` if it did not come over TLS.
-pub fn holder<T>(request: &tonic::Request<T>) -> Option<&Holder> {
-    request.extensions().get::<Client<Holder>>().map(|client| &client.place.guest)
+pub fn calling_key_holder<T>(request: &tonic::Request<T>) -> Option<&KeyHolder> {
+    request.extensions().get::<ConnectedClient<KeyHolder>>().map(|client| &client.place.guest)
 }
 
-/// Serves `routes` over TCP to holders of pinned certificates, and reports each handshake's outcome to `seen`. Must be
-/// called inside a Tokio runtime.
+/// Serves `routes` over TCP to holders of pinned certificates, and reports each handshake's outcome to `report`. Must
+/// be called inside a Tokio runtime.
 ///
 /// Binding is retried forever, because a container's network interface may appear later.
 pub fn serve(
     address: SocketAddr,
     services: &[&'static str],
     routes: Routes,
-    identity: Identity,
-    seen: impl Fn(Outcome) + Send + Sync + 'static,
+    identity: TlsIdentity,
+    report: impl Fn(HandshakeOutcome) + Send + Sync + 'static,
 ) -> Result<TcpServer, ServeError> {
     let (accepted, incoming) = mpsc::channel(1);
-    let running = Running::start(services, routes, incoming, address.to_string(), KEEP_ALIVE);
+    let running = RunningServer::start(services, routes, incoming, address.to_string(), KEEP_ALIVE);
     let acceptor = Arc::new(Acceptor {
         identity,
         accepted,
-        phases: running.phases(),
+        phases: running.subscribe_to_phase(),
         guests: Arc::default(),
-        seen: Box::new(seen),
+        report: Box::new(report),
         refusals: std::sync::Mutex::default(),
     });
 
     let (binds, bound) = watch::channel(None);
     tokio::spawn(async move {
-        let stopped = reached(acceptor.phases.clone(), Phase::Draining);
+        let stopped = wait_for_phase(acceptor.phases.clone(), ServerPhase::Draining);
         tokio::select! {
             () = stopped => {}
             () = Arc::clone(&acceptor).listen(address, binds) => {}
@@ -92,15 +92,16 @@ pub fn serve(
 }
 
 struct Acceptor {
-    identity: Identity,
-    accepted: mpsc::Sender<std::io::Result<Accepted<TlsStream<TcpStream>, Client<Holder>>>>,
-    phases: watch::Receiver<Phase>,
-    guests: Arc<Guests<Holder>>,
-    seen: Box<dyn Fn(Outcome) + Send + Sync>,
+    identity: TlsIdentity,
+    accepted: mpsc::Sender<std::io::Result<ClosableStream<TlsStream<TcpStream>, ConnectedClient<KeyHolder>>>>,
+    phases: watch::Receiver<ServerPhase>,
+    guests: Arc<ClientLimits<KeyHolder>>,
+    report: Box<dyn Fn(HandshakeOutcome) + Send + Sync>,
     refusals: std::sync::Mutex<Sparing>,
 }
 
 impl Acceptor {
+    /// Binds `address`, sends the bound address to `binds`, and then starts a handshake for each new connection.
     async fn listen(self: Arc<Self>, address: SocketAddr, binds: watch::Sender<Option<SocketAddr>>) {
         let mut failed = Sparing::default();
         let listener = loop {
@@ -123,7 +124,7 @@ impl Acceptor {
         binds.send_replace(Some(address));
         tracing::info!(%address, "listening with mutual TLS");
 
-        let mut handshakes = Handshakes::default();
+        let mut handshakes = OpenHandshakes::default();
         let mut crowded = Sparing::default();
         loop {
             let next = tokio::select! {
@@ -137,16 +138,16 @@ impl Acceptor {
 
             match next {
                 Ok((tcp, from)) => {
-                    if let Some(ended) = handshakes.evict() {
-                        (self.seen)(Outcome::Slow);
+                    if let Some(ended) = handshakes.evict_if_full() {
+                        (self.report)(HandshakeOutcome::Slow);
                         if let Some(unsaid) = crowded.say(clock::now()) {
                             tracing::warn!(
-                                from = %ended, most = HANDSHAKES, unsaid,
+                                from = %ended, most = MAX_HANDSHAKES, unsaid,
                                 "too many concurrent TLS handshakes; dropped one. Restrict this port with a firewall"
                             );
                         }
                     }
-                    handshakes.begin(from.ip(), Arc::clone(&self).greet(tcp, from));
+                    handshakes.spawn(from.ip(), Arc::clone(&self).handle_connection(tcp, from));
                 }
                 Err(error) => {
                     if let Some(unsaid) = failed.say(clock::now()) {
@@ -158,14 +159,15 @@ impl Acceptor {
         }
     }
 
-    async fn greet(self: Arc<Self>, tcp: TcpStream, from: SocketAddr) {
+    /// Runs one connection's handshake with a timeout, and reports the outcome.
+    async fn handle_connection(self: Arc<Self>, tcp: TcpStream, from: SocketAddr) {
         let outcome = match tokio::time::timeout(HANDSHAKE_LIMIT, self.handshake(tcp)).await {
-            Ok(Ok(())) => Outcome::Welcome,
+            Ok(Ok(())) => HandshakeOutcome::Welcome,
             Ok(Err(outcome)) => outcome,
-            Err(_) => Outcome::Slow,
+            Err(_) => HandshakeOutcome::Slow,
         };
-        (self.seen)(outcome);
-        if outcome != Outcome::Welcome {
+        (self.report)(outcome);
+        if outcome != HandshakeOutcome::Welcome {
             let mut refusals = self.refusals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             if let Some(unsaid) = refusals.say(clock::now()) {
                 tracing::warn!(%from, why = outcome.as_str(), unsaid, "TLS client rejected");
@@ -173,52 +175,58 @@ impl Acceptor {
         }
     }
 
-    async fn handshake(&self, tcp: TcpStream) -> Result<(), Outcome> {
-        let loaded = self.identity.loaded().ok_or(Outcome::Unable)?;
-        tcp.set_nodelay(true).map_err(|_| Outcome::Broken)?;
+    /// Authenticates a client, reserves a slot for it, and passes its connection to the gRPC server.
+    async fn handshake(&self, tcp: TcpStream) -> Result<(), HandshakeOutcome> {
+        let loaded = self.identity.current_config().ok_or(HandshakeOutcome::Unable)?;
+        tcp.set_nodelay(true).map_err(|_| HandshakeOutcome::Broken)?;
         let acceptor = TlsAcceptor::from(Arc::clone(&loaded.server));
-        let stream = acceptor.accept(tcp).await.map_err(|error| Outcome::of(&error))?;
+        let stream = acceptor.accept(tcp).await.map_err(|error| HandshakeOutcome::from_error(&error))?;
+
         let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let holder = loaded.holder(&chain).ok_or(Outcome::NotPinned)?;
-        let place = self.guests.admit(holder.clone()).ok_or(Outcome::Crowded)?;
-        let revoked = self.identity.clone().revoked(chain, holder);
-        let end = reached(self.phases.clone(), Phase::Cut);
+        let holder = loaded.verified_holder(&chain).ok_or(HandshakeOutcome::NotPinned)?;
+        let place = self.guests.admit(holder.clone()).ok_or(HandshakeOutcome::Crowded)?;
+
+        let revoked = self.identity.clone().wait_until_revoked(chain, holder);
+        let end = wait_for_phase(self.phases.clone(), ServerPhase::Cut);
         let cut = async move {
             tokio::select! {
                 () = revoked => {}
                 () = end => {}
             }
         };
-        let client = Client { place: Arc::new(place), peer: None, refusals: None };
-        self.accepted.send(Ok(Accepted::new(stream, client, cut))).await.map_err(|_| Outcome::Broken)
+        let client = ConnectedClient { place: Arc::new(place), peer: None, refusals: None };
+        self.accepted.send(Ok(ClosableStream::new(stream, client, cut))).await.map_err(|_| HandshakeOutcome::Broken)
     }
 }
 
 #[derive(Default)]
-pub struct Handshakes {
+pub struct OpenHandshakes {
     tasks: JoinSet<()>,
     /// The origin and task of each handshake in progress, oldest first. Tokio never reuses a task's id.
     open: Vec<(IpAddr, AbortHandle)>,
 }
 
-impl Handshakes {
-    pub fn begin(&mut self, from: IpAddr, handshake: impl Future<Output = ()> + Send + 'static) {
-        self.open.push((origin(from), self.tasks.spawn(handshake)));
+impl OpenHandshakes {
+    pub fn spawn(&mut self, from: IpAddr, handshake: impl Future<Output = ()> + Send + 'static) {
+        self.open.push((source_network(from), self.tasks.spawn(handshake)));
     }
 
-    /// If [`HANDSHAKES`] handshakes are in progress, aborts the oldest handshake of the busiest origin (source network)
-    /// and returns the origin.
+    /// If [`MAX_HANDSHAKES`] handshakes are in progress, aborts the oldest handshake of the busiest origin (source
+    /// network) and returns the origin.
     ///
     /// If no origin has more than [`USUAL_PER_ORIGIN`] handshakes, the oldest handshake overall is aborted. The oldest
     /// most likely belongs to a stalled client, because a normal handshake takes milliseconds.
-    pub fn evict(&mut self) -> Option<IpAddr> {
-        if self.open.len() < HANDSHAKES {
+    pub fn evict_if_full(&mut self) -> Option<IpAddr> {
+        if self.open.len() < MAX_HANDSHAKES {
             return None;
         }
-        let mut of_origin: BTreeMap<IpAddr, usize> = BTreeMap::new();
-        self.open.iter().for_each(|(from, _)| *of_origin.entry(*from).or_insert(0) += 1);
-        let crowds = self.open.iter().map(|(from, _)| of_origin[from].max(USUAL_PER_ORIGIN));
-        let (index, _) = crowds.enumerate().max_by_key(|&(index, crowd)| (crowd, Reverse(index)))?;
+
+        let mut per_origin: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        for (from, _) in &self.open {
+            *per_origin.entry(*from).or_insert(0) += 1;
+        }
+        let counts = self.open.iter().map(|(from, _)| per_origin[from].max(USUAL_PER_ORIGIN));
+        let (index, _) = counts.enumerate().max_by_key(|&(index, count)| (count, Reverse(index)))?;
 
         let (from, task) = self.open.remove(index);
         task.abort();
@@ -228,7 +236,7 @@ impl Handshakes {
 
 /// Maps an address to its source network. All of loopback is one network, and so is each IPv6 /64, because one client
 /// can control all those addresses.
-fn origin(from: IpAddr) -> IpAddr {
+fn source_network(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         loopback if loopback.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),

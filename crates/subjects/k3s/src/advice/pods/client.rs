@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::backoff::Backoff;
 use zeta_bft_host::clock;
-use zeta_bft_net::http_client::{Connection, MAX_HEAD};
+use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD};
 
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(15);
@@ -206,7 +206,7 @@ pub(super) fn apply_watch_event(
 
 struct StreamedResponse {
     /// Held only to keep the connection open while `body` is read.
-    _connection: Connection,
+    _connection: HttpConnection,
     body: Incoming,
 }
 
@@ -273,13 +273,13 @@ async fn send_request(
     timeout(ANSWER_TIMEOUT, asking).await.unwrap_or(Err(PodReadError::Unreachable))
 }
 
-async fn connect(identity: &TlsIdentity, address: SocketAddr) -> Result<Connection, PodReadError> {
+async fn connect(identity: &TlsIdentity, address: SocketAddr) -> Result<HttpConnection, PodReadError> {
     let tcp = TcpStream::connect(address).await.map_err(|_| PodReadError::Unreachable)?;
     let (tls, _) = identity.connect(tcp, address).await.map_err(|refusal| match refusal {
         TlsRefusal::Rejected(reason) => connection_error(Some(reason)),
         TlsRefusal::Stranger(_) => PodReadError::Unreachable,
     })?;
-    Connection::open(tls, MAX_HEAD).await.map_err(|_| PodReadError::Unreachable)
+    HttpConnection::open(tls, MAX_HEAD).await.map_err(|_| PodReadError::Unreachable)
 }
 
 /// Classifies a connection failure as a rejected credential or an unreachable server. A reset counts as unreachable,
