@@ -64,8 +64,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
 
 impl ScoredCase<'_> {
     fn text(&self) -> String {
-        let name = untrusted::line(&self.case.name);
-        let expected = untrusted::line(&self.case.cause);
+        let name = untrusted::safe_line(&self.case.name);
+        let expected = untrusted::safe_line(&self.case.cause);
         format!("{name}: {}\n  Expected: {expected}\n  {HEADING}: {}\n", self.grade.as_str(), self.opinion)
     }
 }

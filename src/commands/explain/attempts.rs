@@ -65,7 +65,7 @@ fn series_line(series: &[HistoryEntry]) -> String {
         text += &format!(", {} times until {}", series.len(), truncate_to_second(&last.at));
     }
     if matches!(last.outcome, Some(Known(Outcome::Failed | Outcome::Aborted))) {
-        text += &format!(": {}", untrusted::line(&detail_text(last)));
+        text += &format!(": {}", untrusted::safe_line(&detail_text(last)));
     }
     text
 }

@@ -104,9 +104,9 @@ impl ListedTick {
 
         let mut lines = vec![facts.join(", ")];
         if !tick.answer.is_empty() && tick.error_line.as_ref() != Some(&tick.answer) {
-            lines.push(format!("    {}", untrusted::quoted(&tick.answer)));
+            lines.push(format!("    {}", untrusted::safe_quote(&tick.answer)));
         }
-        lines.extend(tick.error_line.as_ref().map(|line| format!("    error: {}", untrusted::quoted(line))));
+        lines.extend(tick.error_line.as_ref().map(|line| format!("    error: {}", untrusted::safe_quote(line))));
         lines
     }
 

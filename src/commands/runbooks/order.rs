@@ -88,7 +88,7 @@ async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequ
         };
         field("Result", &result)?;
         if let Some(reason) = checked.iter().flat_map(|exit| exit.output.lines()).next_back() {
-            field("Reason", &zeta_bft_untrusted::line(reason))?;
+            field("Reason", &zeta_bft_untrusted::safe_line(reason))?;
         }
         field("Run", &to_json(&configured.run))?;
     }
@@ -118,8 +118,8 @@ async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Resu
     let trusted = on_node.then_some(trusted_part(&configured.check));
     match command::run_with_unit_path(unit, &configured.check, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
-        Ok(exit) => Err(zeta_bft_untrusted::line(&exit.to_string())),
-        Err(error) => Err(zeta_bft_untrusted::line(&error.to_string())),
+        Ok(exit) => Err(zeta_bft_untrusted::safe_line(&exit.to_string())),
+        Err(error) => Err(zeta_bft_untrusted::safe_line(&error.to_string())),
     }
 }
 

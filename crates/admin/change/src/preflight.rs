@@ -45,7 +45,7 @@ pub(super) fn try_probe(settings: &Settings, subject: &SubjectName, say: &dyn Fn
     if let Some(other) =
         target_address(target).and_then(|address| listeners::other_holder(&listeners, address, &[unit]))
     {
-        let other = zeta_bft_untrusted::line(other);
+        let other = zeta_bft_untrusted::safe_line(other);
         return Err(refusal(
             format!(
                 "{other} answers the probe, so {unit} would be restarted whenever {other} is down. Nothing was changed"

@@ -42,7 +42,7 @@ fn model_families<'a>(persona: &'a PersonaSettings, settings: &Settings) -> Vec<
     let Some(cli) = persona.cli() else { return vec![(vendor, None)] };
     let family_of_model = |model: &str| {
         let family = model_vendor(model).unwrap_or(vendor);
-        (family, Some(format!("{} with {}", cli.name(), untrusted::line(model))))
+        (family, Some(format!("{} with {}", cli.name(), untrusted::safe_line(model))))
     };
 
     let main_family = match selected_model(&persona.command).filter(|model| !model.eq_ignore_ascii_case("auto")) {

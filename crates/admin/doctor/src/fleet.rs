@@ -58,7 +58,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
             _ if etcd.up_count() > 0 => member.advice(),
             _ => continue,
         };
-        section.warning("fleet-etcd-member", SUBJECT, zeta_bft_untrusted::line(&member.describe()), fix);
+        section.warning("fleet-etcd-member", SUBJECT, zeta_bft_untrusted::safe_line(&member.describe()), fix);
     }
 
     if let Err(error) = store.publish_and_read(settings.node.as_str(), None).await {
@@ -68,7 +68,7 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
             EtcdError::Unavailable(_) => "check `systemctl status zeta-bft-etcd` on the members, and the firewall",
             EtcdError::Refused { .. } => "run `zeta-bft fleet authorize` where you ran `fleet init`",
         };
-        let text = format!("cannot use the fleet's etcd: {}", zeta_bft_untrusted::line(&error.to_string()));
+        let text = format!("cannot use the fleet's etcd: {}", zeta_bft_untrusted::safe_line(&error.to_string()));
         section.error("fleet-etcd", SUBJECT, text, fix);
     }
 }

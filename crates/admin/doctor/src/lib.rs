@@ -323,7 +323,7 @@ fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem])
         personas.filter_map(|persona| PublishedWarnings::read_for_node(paths, persona)).flat_map(|it| it.unmeasured)
     {
         let text = "no agent or wrapper can measure this disk, so it gets no `disk_low` warning; check it with `df`";
-        section.skipped("disk-unwatched", &zeta_bft_untrusted::line(&path), text);
+        section.skipped("disk-unwatched", &zeta_bft_untrusted::safe_line(&path), text);
     }
     section
 }

@@ -26,7 +26,7 @@ pub(super) async fn check(settings: &Settings, section: &mut ReportSection) {
         let Ok(shown) = tools::systemctl_show(&[unit], "Id,ConsistsOf").await else { continue };
         let own_units: Vec<_> =
             ["Id", "ConsistsOf"].iter().filter_map(|name| shown.get(name)).flat_map(str::split_whitespace).collect();
-        let Some(other) = other_holder(&listeners, address, &own_units).map(untrusted::line) else { continue };
+        let Some(other) = other_holder(&listeners, address, &own_units).map(untrusted::safe_line) else { continue };
 
         let text = format!(
             "the probe's address {address} belongs to {other}, so {unit} is restarted whenever {other} is down"

@@ -168,7 +168,7 @@ impl TickEnvironment<'_> {
             && let Some(interpreter) = script_interpreter(&text)
             && let Err(problem) = self.find_executable(interpreter)
         {
-            let what = format!("`{}`, the interpreter of {},", untrusted::line(interpreter), file.display());
+            let what = format!("`{}`, the interpreter of {},", untrusted::safe_line(interpreter), file.display());
             self.report_exec_problem(id, &what, interpreter, problem, section);
         }
     }
@@ -253,7 +253,7 @@ impl TickEnvironment<'_> {
                 let place = if program.contains('/') {
                     String::new()
                 } else {
-                    format!(" in the persona's PATH ({})", untrusted::line(&self.search_path))
+                    format!(" in the persona's PATH ({})", untrusted::safe_line(&self.search_path))
                 };
                 section.error("cli-missing", id.as_str(), format!("{what} was not found{place}"), fix);
             }

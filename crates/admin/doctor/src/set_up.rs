@@ -124,7 +124,7 @@ pub(super) fn check_unfinished_change(paths: &Paths, section: &mut ReportSection
     // Ignore a read error. The change record is in the keys directory, and `check_keys` already reports if the caller
     // cannot read that directory.
     if let Ok(Some(command)) = change::unfinished_command(paths) {
-        let command = untrusted::line(&command);
+        let command = untrusted::safe_line(&command);
         let text = format!("`zeta-bft {command}` has not finished");
         section.warning("change-unfinished", "node", text, "unless it is still running, run it again");
     }

@@ -32,7 +32,7 @@ fn describe_tool_error(program: &str, arguments: &[&str], error: ToolError) -> U
         ToolError::NotRun(error) => Unread::Other(format!("{program}: {error}")),
         ToolError::TimedOut(limit) => Unread::Other(format!("{program}: timed out after {} s", limit.as_secs())),
         ToolError::Failed { stderr, .. } => {
-            let stderr = zeta_bft_untrusted::line(stderr.lines().next().unwrap_or_default());
+            let stderr = zeta_bft_untrusted::safe_line(stderr.lines().next().unwrap_or_default());
             Unread::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" ")))
         }
     }

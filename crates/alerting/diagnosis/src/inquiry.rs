@@ -112,7 +112,7 @@ fn sanitise_reply(mut reply: ModelReply) -> ModelReply {
         ModelReply::Unknown | ModelReply::OverLimit => Vec::new(),
     };
     for text in texts {
-        *text = untrusted::line(text);
+        *text = untrusted::safe_line(text);
     }
     reply
 }

@@ -189,7 +189,7 @@ fn diagnoses_mut(opinions: &mut [Opinion]) -> impl Iterator<Item = &mut Diagnosi
 
 /// Shortens a model's text until it fits into a page once it is quoted.
 fn shorten_for_page(text: &mut String) {
-    while untrusted::quoted(text).len() > MAX_PAGE_FIELD {
+    while untrusted::safe_quote(text).len() > MAX_PAGE_FIELD {
         text.truncate(text.floor_char_boundary(text.len() * 9 / 10));
         text.push('…');
     }

@@ -286,7 +286,7 @@ impl DeliveryError {
     /// Decodes [`Self::to_line`]. A line without a valid prefix is a failure that is retried soon.
     pub fn from_line(line: &str) -> Self {
         let (retry, why) = Self::split_retry_prefix(line).unwrap_or((RetryAdvice::Soon, line));
-        Self { why: untrusted::line(why), retry }
+        Self { why: untrusted::safe_line(why), retry }
     }
 
     fn split_retry_prefix(line: &str) -> Option<(RetryAdvice, &str)> {

@@ -119,7 +119,7 @@ fn parse_answer(answer: &str) -> Result<UncheckedAnswer, &'static str> {
 
 impl UncheckedAnswer {
     fn check(self, evidence: &str) -> Result<ModelReply, &'static str> {
-        let cause = untrusted::line(&self.cause);
+        let cause = untrusted::safe_line(&self.cause);
         if cause.trim_end_matches('.').eq_ignore_ascii_case(UNKNOWN) {
             return Ok(ModelReply::Unknown);
         }
@@ -127,14 +127,14 @@ impl UncheckedAnswer {
             return Err("its cause is empty");
         }
 
-        let next_step = untrusted::line(&self.next_step.ok_or("it has no next_step")?);
+        let next_step = untrusted::safe_line(&self.next_step.ok_or("it has no next_step")?);
         let mut diagnosis = Diagnosis { cause, next_step, ..Diagnosis::default() };
 
         let document = NormalisedEvidence::new(evidence);
         for quote in &self.evidence {
             let found = document.find(quote).ok_or("it quotes text that is not in the evidence")?;
             if found.is_substantial && diagnosis.evidence.len() < KEPT_QUOTES {
-                diagnosis.evidence.push(untrusted::line(&quotes::unescape(quote)));
+                diagnosis.evidence.push(untrusted::safe_line(&quotes::unescape(quote)));
                 diagnosis.lines.insert(found.line);
             }
         }

@@ -63,7 +63,7 @@ pub struct BriefAnswer {
 impl BriefAnswer {
     /// Keeps the start of `answer`, with secrets masked. `None` if it is blank.
     pub fn new(at_ms: u64, answer: &str) -> Option<Self> {
-        let text = untrusted::line(answer);
+        let text = untrusted::safe_line(answer);
         if text.is_empty() {
             return None;
         }

@@ -21,6 +21,6 @@ impl fmt::Display for RunawayTick {
     /// The size comes first, because a long line is cut.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = Figure::Bytes(self.bytes);
-        write!(f, "tick was ended because it was filling the disk: {size} in {}", untrusted::quoted(&self.file))
+        write!(f, "tick was ended because it was filling the disk: {size} in {}", untrusted::safe_quote(&self.file))
     }
 }

@@ -99,13 +99,13 @@ impl Sentence {
             // Keep the spaces next to a figure.
             let before = if words.starts_with(' ') { " " } else { "" };
             let after = if words.ends_with(' ') { " " } else { "" };
-            *words = format!("{before}{}{after}", untrusted::line(words));
+            *words = format!("{before}{}{after}", untrusted::safe_line(words));
         }
     }
 
     /// The sentence as one line that is safe to show.
     pub fn to_safe_line(&self) -> String {
-        untrusted::line(&self.to_string())
+        untrusted::safe_line(&self.to_string())
     }
 }
 

@@ -99,19 +99,19 @@ impl SettingsDamage {
 
 impl SettingsNote {
     pub(crate) fn sanitise(&mut self) {
-        self.files = untrusted::line(&self.files);
+        self.files = untrusted::safe_line(&self.files);
         if let SettingsStage::AwaitsEdit { copy: text }
         | SettingsStage::Restored { kept_in: text, .. }
         | SettingsStage::Loosened { keys: text } = &mut self.stage
         {
-            *text = untrusted::line(text);
+            *text = untrusted::safe_line(text);
         }
     }
 }
 
 impl fmt::Display for SettingsNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let files = untrusted::quoted(&self.files);
+        let files = untrusted::safe_quote(&self.files);
         let damage = self.damage.describe("has");
 
         match self.exposure {
@@ -121,7 +121,7 @@ impl fmt::Display for SettingsNote {
         }
         match &self.stage {
             SettingsStage::Loosened { keys } => {
-                write!(f, "a tick removed or loosened a restriction in {files}: {}", untrusted::quoted(keys))
+                write!(f, "a tick removed or loosened a restriction in {files}: {}", untrusted::safe_quote(keys))
             }
             SettingsStage::AwaitsEdit { .. } if self.damage == SettingsDamage::Unreadable => {
                 write!(f, "{files} {damage}; check its mode and that of its directory")
@@ -146,14 +146,18 @@ impl fmt::Display for SettingsNote {
                 f,
                 "{files} {damage}; a restore would change a key, a deny rule or another user's file. The last good \
                  version is {}",
-                untrusted::quoted(copy)
+                untrusted::safe_quote(copy)
             ),
             SettingsStage::Restored { .. } if self.damage == SettingsDamage::Deleted => {
                 write!(f, "{files} {} and was restored", self.damage.describe("had"))
             }
             SettingsStage::Restored { kept_in, .. } => {
                 let damage = self.damage.describe("had");
-                write!(f, "{files} {damage} and was restored; the rejected file is in {}", untrusted::quoted(kept_in))
+                write!(
+                    f,
+                    "{files} {damage} and was restored; the rejected file is in {}",
+                    untrusted::safe_quote(kept_in)
+                )
             }
             SettingsStage::HasMistypedRule => write!(
                 f,

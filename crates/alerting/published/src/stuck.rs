@@ -42,7 +42,7 @@ pub struct StallCause {
 impl StallCause {
     pub fn text_with_call(&self) -> String {
         match &self.failed_call {
-            Some(call) => format!("{self}: {}", untrusted::quoted(call)),
+            Some(call) => format!("{self}: {}", untrusted::safe_quote(call)),
             None => self.to_string(),
         }
     }

@@ -74,7 +74,7 @@ impl TickLog {
         let mut ticks = self.read_last(KEPT_TICKS);
         for tick in &mut ticks {
             for text in tick.error_line.iter_mut().chain([&mut tick.answer, &mut tick.reason]) {
-                *text = untrusted::line(text);
+                *text = untrusted::safe_line(text);
             }
         }
         ticks

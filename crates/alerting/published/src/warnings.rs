@@ -87,7 +87,7 @@ fn sanitise(warnings: &mut Vec<Warning>) {
     for Warning { key, text, next_step, error, related, .. } in warnings {
         text.sanitise();
         related.truncate(MAX_RELATED);
-        [key, next_step].into_iter().chain(error).chain(related).for_each(|text| *text = untrusted::line(text));
+        [key, next_step].into_iter().chain(error).chain(related).for_each(|text| *text = untrusted::safe_line(text));
     }
 }
 

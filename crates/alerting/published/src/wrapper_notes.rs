@@ -207,12 +207,12 @@ impl WrapperNotes {
         let call = call.chain(self.timeout.iter_mut().flat_map(|timeout| &mut timeout.open_call));
         for text in versions.chain(&mut self.failed_check).chain(tick_error).chain(call).chain(&mut self.unloaded_rules)
         {
-            *text = untrusted::line(text);
+            *text = untrusted::safe_line(text);
         }
 
         self.disk_blocks = std::mem::take(&mut self.disk_blocks).into_iter().take(MAX_DISK_BLOCKS).collect();
         for path in self.disk_blocks.values_mut().flat_map(|block| [&mut block.file, &mut block.mount_point]) {
-            *path = untrusted::line(path);
+            *path = untrusted::safe_line(path);
         }
 
         self.settings.truncate(3);

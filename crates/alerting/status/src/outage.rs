@@ -91,7 +91,7 @@ impl OutageHeadline {
         let mut headline = format!("{}{length}", self.what);
         headline.extend(self.missing_votes.iter().map(|agents| format!(", and cannot be repaired while {agents}")));
         headline.extend(why.map(|why| format!(": {why}")));
-        untrusted::field(&headline)
+        untrusted::escape_field_separator(&headline)
     }
 }
 

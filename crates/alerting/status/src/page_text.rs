@@ -77,13 +77,13 @@ impl PageText {
         let start = problem.span().map(|span| zeta_bft_host::dates::rfc3339_s(span.start_ms() / 1000));
         let fields = [
             start.map(|start| PageField::start_time(is_only_noticed, start)),
-            problem.error.as_ref().map(|error| PageField::new("Error", untrusted::quoted(error))),
+            problem.error.as_ref().map(|error| PageField::new("Error", untrusted::safe_quote(error))),
             Some(PageField::new("Action", problem.attention().text())),
             problem.next_step.as_ref().map(|next_step| PageField::new("Next step", next_step)),
         ];
         let fields = fields.into_iter().flatten().collect();
         Self {
-            headline: untrusted::field(&problem.text),
+            headline: untrusted::escape_field_separator(&problem.text),
             fields,
             since_ms: problem.since_ms,
             is_only_noticed,

@@ -13,7 +13,9 @@ pub(crate) const RESUME: &str =
 ///
 /// It reads only /run, so a hung disk cannot block it.
 pub(crate) fn read_failure() -> Option<String> {
-    files::read_text(Path::new(FAILURE_FILE), files::SMALL_FILE).ok().map(|reason| zeta_bft_untrusted::line(&reason))
+    files::read_text(Path::new(FAILURE_FILE), files::SMALL_FILE)
+        .ok()
+        .map(|reason| zeta_bft_untrusted::safe_line(&reason))
 }
 
 /// The next step for a unit that the rollout has yet to restart.

@@ -150,7 +150,7 @@ impl WarningReports {
 
         let Some(text) = self.agreed_text(&reports) else {
             let error = common.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
-            let error = untrusted::line(&format!("one agent reports: {}{error}", common.text));
+            let error = untrusted::safe_line(&format!("one agent reports: {}{error}", common.text));
             return Some(Warning {
                 text: format!("{}: {key}", generic_text(cause)).into(),
                 error: Some(error),

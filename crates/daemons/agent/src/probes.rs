@@ -63,7 +63,7 @@ async fn run_once(target: &ProbeTarget, root_owned: bool, limit: Duration) -> Pr
 pub async fn try_probe(probe: &Probe) -> Result<(), String> {
     match run_once(&probe.target, true, probe.timeout).await {
         ProbeOutcome::Passed => Ok(()),
-        ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error) => Err(untrusted::line(&error)),
+        ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error) => Err(untrusted::safe_line(&error)),
     }
 }
 
@@ -306,7 +306,7 @@ impl Prober {
             row: status.rule_name().to_owned(),
             fault_class: status.verdict().1.map(Known),
             says: status.describe(&self.probe),
-            seen: untrusted::line(&seen),
+            seen: untrusted::safe_line(&seen),
             ..LookView::default()
         };
 

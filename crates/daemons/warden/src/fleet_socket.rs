@@ -82,7 +82,7 @@ fn active_hold(hold: &v1::FleetHold) -> Option<FleetHold> {
     if !hold.on {
         return None;
     }
-    Some(FleetHold { reason: format!("fleet hold: {}", untrusted::line(&hold.reason)), until: hold.until })
+    Some(FleetHold { reason: format!("fleet hold: {}", untrusted::safe_line(&hold.reason)), until: hold.until })
 }
 
 /// Whether the `reported` hold is older than the active `saved` one, and could end or shorten it. This happens when the
@@ -93,7 +93,7 @@ fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
 
 fn decode_absence(reported: &v1::FleetAbsence) -> Absence {
     let v1::FleetAbsence { node, since_ms, first_ms, count } = reported;
-    Absence { node: untrusted::line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
+    Absence { node: untrusted::safe_line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
 }
 
 impl FleetSocket {
@@ -111,7 +111,7 @@ impl FleetSocket {
             let written = tokio::task::spawn_blocking(move || files::replace(&file, &bytes, 0o600)).await;
             match written.unwrap_or_else(|error| Err(error.into())) {
                 Ok(()) => {
-                    tracing::info!(on = hold.on, reason = untrusted::line(&hold.reason), "fleet hold changed");
+                    tracing::info!(on = hold.on, reason = untrusted::safe_line(&hold.reason), "fleet hold changed");
                     *saved = hold;
                 }
                 Err(error) => tracing::error!(%error, "cannot save the fleet hold; a restart would lose it"),
@@ -134,7 +134,7 @@ impl FleetGateService for FleetSocket {
         let alert = |alert: &v1::FleetAlert| {
             Some(FleetAlert {
                 cause: allowed(&alert.cause)?,
-                text: untrusted::line(&alert.text),
+                text: untrusted::safe_line(&alert.text),
                 since_ms: alert.since_ms,
                 absences: alert.absences.iter().map(decode_absence).collect(),
             })
@@ -142,7 +142,7 @@ impl FleetGateService for FleetSocket {
         let report = FleetReport {
             grant: grant
                 .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
-            blocker: blocker.as_deref().map(untrusted::line),
+            blocker: blocker.as_deref().map(untrusted::safe_line),
             alerts: alerts.iter().filter_map(alert).collect(),
             cleared: cleared.iter().filter_map(|cause| allowed(cause)).collect(),
         };

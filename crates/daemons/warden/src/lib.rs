@@ -294,7 +294,7 @@ fn start_core(
         default_limits: settings.default_limits.clone(),
         stored_retries,
         runbooks: settings.runbooks.clone(),
-        quote: Some(zeta_bft_untrusted::quoted),
+        quote: Some(zeta_bft_untrusted::safe_quote),
         fleet: settings.fleet.as_ref().map(|fleet| fleet_socket::load_core_options(fleet, &recovered)),
     };
     let policy = Arc::clone(&settings.policy);

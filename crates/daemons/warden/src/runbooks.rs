@@ -68,7 +68,7 @@ impl RunbookService for RunbookSocket {
         let report = serde_json::from_str(&request.get_ref().report);
         let mut report: Report = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
         for note in &mut report.notes {
-            note.text = zeta_bft_untrusted::line(&note.text);
+            note.text = zeta_bft_untrusted::safe_line(&note.text);
         }
 
         let report = Box::new(report);

@@ -183,7 +183,7 @@ pub fn apply_changes(files: &mut MemoryFiles, changes: &[MemoryChange], author: 
         }
     }
 
-    notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)).collect()
+    notes.iter().take(MAX_NOTES).map(|note| untrusted::safe_line(note)).collect()
 }
 
 /// Saves an edit that cannot be applied to `path` as a separate file, `PATH.from-ID`. If space is short, removes such

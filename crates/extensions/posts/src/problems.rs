@@ -23,7 +23,8 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
         return Vec::new();
     }
 
-    let problem = |severity, text: &str| Problem::new(ProblemKind::Post, severity, untrusted::line(text), SEE_POSTS);
+    let problem =
+        |severity, text: &str| Problem::new(ProblemKind::Post, severity, untrusted::safe_line(text), SEE_POSTS);
     let Some(board) = status::read_board(&node.paths, count) else {
         let problem = problem(Severity::Error, "no guard post is running, so no persona ticks");
         return vec![problem.with_page_cause(PageCause::PostsUnstaffed).with_normal_at_start(true)];
@@ -86,7 +87,7 @@ fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
     );
     let problem =
         Problem::new(ProblemKind::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
-    let error = row.notes.first().map(|note| untrusted::line(note));
+    let error = row.notes.first().map(|note| untrusted::safe_line(note));
     Some(Problem { error, ..problem.with_subject(name.as_str()).with_start(unix_ms(&row.since)) })
 }
 
@@ -96,7 +97,7 @@ fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {
     PersonaId::new(&refused.culprit).ok()?;
 
     let next_step = format!("To allow it, {}.", refused.fix_advice());
-    let text = untrusted::line(&refused.to_string());
+    let text = untrusted::safe_line(&refused.to_string());
     Some(Problem::new(ProblemKind::Post, Severity::Warning, text, next_step).with_subject(name.as_str()))
 }
 

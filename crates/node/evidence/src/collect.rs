@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::Note;
 use zeta_bft_host::paths::Manager;
 use zeta_bft_k3s::settings::config::K3sConfig;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// A fault's first error can precede its detection by this long.
 const DETECTION_MS: u64 = 3 * 60 * 1000;
@@ -47,7 +47,7 @@ pub async fn collect(settings: &Settings, subject: &str, workload: Option<&str>)
 
 /// Builds a document from a saved log alone. It reads nothing from this machine.
 pub fn document_from_log(log: &[u8]) -> String {
-    let secrets = Secrets::default();
+    let secrets = KnownSecrets::default();
     let mut document = EvidenceDocument::new("a saved log", &secrets);
     add_log(&mut document, DocumentSection::Log, Ok(ParsedLog::new(&input::parse_entries(log), None)), None);
     document.into_text()

@@ -1,7 +1,7 @@
 //! Lays out the document. Every line is masked here and indented, so that outside text cannot pose as a heading.
 
 use std::collections::BTreeMap;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 pub(crate) const MAX_BYTES: usize = 24 * 1024;
 const _: () = assert!(MAX_BYTES <= zeta_bft_published::opinion::MAX_EVIDENCE, "a wrapper must accept the document");
@@ -66,13 +66,13 @@ impl DocumentSection {
 }
 
 pub(crate) struct EvidenceDocument<'a> {
-    secrets: &'a Secrets,
+    secrets: &'a KnownSecrets,
     title: String,
     sections: BTreeMap<DocumentSection, String>,
 }
 
 impl<'a> EvidenceDocument<'a> {
-    pub(crate) fn new(topic: &str, secrets: &'a Secrets) -> Self {
+    pub(crate) fn new(topic: &str, secrets: &'a KnownSecrets) -> Self {
         let title = format!("# Evidence about {}\n", shorten(&secrets.mask(topic), MAX_LINE));
         Self { secrets, title, sections: BTreeMap::new() }
     }
@@ -88,7 +88,7 @@ impl<'a> EvidenceDocument<'a> {
     pub(crate) fn add_excerpt(
         &mut self,
         section: DocumentSection,
-        excerpt: impl FnOnce(&Secrets, usize) -> SourceLines,
+        excerpt: impl FnOnce(&KnownSecrets, usize) -> SourceLines,
     ) {
         match excerpt(self.secrets, self.bytes_available(section)) {
             Ok(masked) => self.insert_masked(section, masked),

@@ -12,8 +12,8 @@ use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::LazyLock;
-use zeta_bft_untrusted::mask::Continuations;
-use zeta_bft_untrusted::printable;
+use zeta_bft_untrusted::mask::MultilineMasker;
+use zeta_bft_untrusted::printable_line;
 
 static ERROR_LINE: LazyLock<Regex> = LazyLock::new(|| {
     compile_regex(concat!(
@@ -93,9 +93,9 @@ impl ParsedLog {
     /// Groups `entries`, which are oldest first, into records. Those before `from_ms` predate the fault.
     pub(crate) fn new(entries: &[LogEntry], from_ms: Option<u64>) -> Self {
         let mut records: Vec<LogRecord> = Vec::new();
-        let mut continuations = Continuations::default();
+        let mut continuations = MultilineMasker::default();
         for entry in entries {
-            let lines = entry.message.lines().map(printable).filter(|line| !line.trim().is_empty());
+            let lines = entry.message.lines().map(printable_line).filter(|line| !line.trim().is_empty());
             for (index, line) in lines.enumerate() {
                 let line = continuations.mask(line.trim_end());
                 match records.last_mut().filter(|last| last.origin == entry.origin) {

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
 use zeta_bft_host::tools::{Limits, journalctl, systemctl};
 use zeta_bft_status::response::details::QuotedLineKind;
-use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 /// How many of a run's last log entries are searched for its error line.
@@ -94,7 +94,7 @@ pub(crate) async fn read_details(settings: &Settings, run: &RunQuery) -> Option<
     let crash = crash.unwrap_or_default();
     let probe = settings.probes.get(&name).map(|probe| probe.target.to_string()).unwrap_or_default();
     let (error_line, quoted) = if run.is_running {
-        (quote::errors(&usual::remove_usual_lines(&log.text, &log.usual), Always::Nothing, MAX_LINE), None)
+        (quote::error_excerpt(&usual::remove_usual_lines(&log.text, &log.usual), AlwaysQuote::Nothing, MAX_LINE), None)
     } else {
         pick_error_line(&log, &policy.kind).unzip()
     };
@@ -190,24 +190,24 @@ async fn read_unit_lines(unit: &str, filters: &[String]) -> String {
 /// The errors of a run that has ended, or else systemd's reason, or else its last line.
 fn pick_error_line(log: &InvocationLog, kind: &SubjectKind) -> Option<(String, QuotedLineKind)> {
     let text = usual::remove_usual_lines(&log.text, &log.usual);
-    let lines = quote::lines(&text);
-    let always = if lines.len() <= FEW_LINES { Always::FirstAndLastLine } else { Always::LastLine };
+    let lines = quote::message_lines(&text);
+    let always = if lines.len() <= FEW_LINES { AlwaysQuote::FirstAndLastLine } else { AlwaysQuote::LastLine };
 
     if let Some(last_error) = lines.iter().rfind(|line| quote::is_error(line)) {
         // k3s and our own daemons log errors that they survive, and end with the one that they do not.
         if *kind != SubjectKind::Unit && !last_error.contains(FAILED_STEP) {
-            return Some((untrusted::line(last_error), QuotedLineKind::Error));
+            return Some((untrusted::safe_line(last_error), QuotedLineKind::Error));
         }
-        return Some((quote::errors(&text, always, MAX_LINE)?, QuotedLineKind::Error));
+        return Some((quote::error_excerpt(&text, always, MAX_LINE)?, QuotedLineKind::Error));
     }
     if let Some(reason) = systemd_failure_reason(&log.warnings) {
-        return Some((untrusted::line(reason), QuotedLineKind::Error));
+        return Some((untrusted::safe_line(reason), QuotedLineKind::Error));
     }
 
     if lines.is_empty() {
-        return Some((untrusted::line(quote::lines(&log.text).last()?), QuotedLineKind::UsualLine));
+        return Some((untrusted::safe_line(quote::message_lines(&log.text).last()?), QuotedLineKind::UsualLine));
     }
-    Some((quote::errors(&text, always, MAX_LINE)?, QuotedLineKind::LastLine))
+    Some((quote::error_excerpt(&text, always, MAX_LINE)?, QuotedLineKind::LastLine))
 }
 
 /// The first of systemd's `warnings` about a run that says why the run failed.
@@ -222,7 +222,7 @@ fn systemd_failure_reason(warnings: &[String]) -> Option<&String> {
 fn masked_last_lines(log: &str) -> Vec<String> {
     // Mask the whole log, because a line of a private key is recognised only beside the others.
     let log = untrusted::mask::mask_lines(log);
-    let mut lines: Vec<_> = log.lines().map(untrusted::line).filter(|line| !line.is_empty()).collect();
+    let mut lines: Vec<_> = log.lines().map(untrusted::safe_line).filter(|line| !line.is_empty()).collect();
     lines.split_off(lines.len().saturating_sub(LAST_LINES))
 }
 

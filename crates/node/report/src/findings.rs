@@ -35,12 +35,12 @@ const MAX_SENTENCES: usize = 8;
 pub(super) fn agreed_finding(view: &QuorumView, samples: &[LookView]) -> Option<QuorumFinding> {
     let sample = agreed_sample(view, samples, |one, other| one.says == other.says)?;
     let says = with_manual_path(&sample.says);
-    let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::line);
+    let mut sentences = says.split_inclusive(". ").take(MAX_SENTENCES).map(untrusted::safe_line);
 
     Some(QuorumFinding {
         cause: sentences.next()?.trim_end_matches('.').to_owned(),
         advice: sentences.reduce(|all, next| format!("{all} {next}")),
-        seen: (!sample.seen.is_empty()).then(|| untrusted::line(&sample.seen)),
+        seen: (!sample.seen.is_empty()).then(|| untrusted::safe_line(&sample.seen)),
         is_fault: sample.fault_class.is_some() && sample.row != CANNOT_RUN,
         has_rule: sample.row != NO_RULE,
     })
@@ -99,7 +99,11 @@ pub(super) fn agreed_changes(view: &QuorumView, observations: &[Observation]) ->
         .collect();
 
     let (_, agreed) = *agreement::quorum_group(&reports, view.threshold as usize, ChangeSummary::eq)?.first()?;
-    Some(ChangeSummary { what: untrusted::line(&agreed.what), way_back: untrusted::line(&agreed.way_back), ..*agreed })
+    Some(ChangeSummary {
+        what: untrusted::safe_line(&agreed.what),
+        way_back: untrusted::safe_line(&agreed.way_back),
+        ..*agreed
+    })
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ pub(crate) async fn query_sources(
         site,
         details,
         changes,
-        node_facts: node_facts.map(|fact| zeta_bft_untrusted::line(fact)).collect(),
+        node_facts: node_facts.map(|fact| zeta_bft_untrusted::safe_line(fact)).collect(),
         samples,
     }
 }

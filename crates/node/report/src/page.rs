@@ -216,15 +216,18 @@ async fn last_crash_field(
     let crash = sources::read_crash(ReportAudience::Page { since_ms: None }, settings, subject, limit).await?;
 
     let label = LineLabel::for_quote(crash.quoted != QuotedLineKind::Error);
-    Some(PageField::new(label.as_str(), untrusted::quoted(&crash.error_line?)))
+    Some(PageField::new(label.as_str(), untrusted::safe_quote(&crash.error_line?)))
 }
 
 /// Quotes the containers' logs. This is done only at delivery, so that the lines are never stored.
 async fn log_fields(paths: &Paths, warning_key: &str) -> Vec<PageField> {
     let field = |(workload, line): (String, String)| {
-        let source =
-            if workload == warning_key { String::new() } else { format!(" ({})", untrusted::field(&workload)) };
-        PageField::new("Log", untrusted::quoted(&line) + &source)
+        let source = if workload == warning_key {
+            String::new()
+        } else {
+            format!(" ({})", untrusted::escape_field_separator(&workload))
+        };
+        PageField::new("Log", untrusted::safe_quote(&line) + &source)
     };
     sources::workload_errors(paths, warning_key).await.into_iter().map(field).collect()
 }

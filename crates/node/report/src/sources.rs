@@ -52,7 +52,7 @@ pub(super) async fn read_ticks(
     let response = with_timeout(limit, client::fetch_ticks(paths, &persona)).await?;
 
     // Mask secrets again: the wrapper runs as the persona's user and is not trusted.
-    let error_line = response.error_line.as_deref().map(untrusted::line);
+    let error_line = response.error_line.as_deref().map(untrusted::safe_line);
     if matches!(reader, ReportAudience::Page { .. })
         && let Some(line) = error_line.as_deref()
     {

@@ -77,7 +77,7 @@ impl HeartbeatSender {
         *slot = Some(stream);
 
         // Treat the text as untrusted, because a page command runs as the same user and could have written it.
-        Some(result.map_err(|why| BackendError::Refused(untrusted::line(&why))))
+        Some(result.map_err(|why| BackendError::Refused(untrusted::safe_line(&why))))
     }
 }
 

@@ -118,7 +118,7 @@ pub(crate) fn read_failure(paths: &Paths, number: &str) -> Option<String> {
     let file = files::open_plain(&failures_directory(paths).join(number)).ok()?;
     let bytes = files::read_limited(file, 4096).ok()?;
 
-    let why = untrusted::line(&String::from_utf8_lossy(&bytes));
+    let why = untrusted::safe_line(&String::from_utf8_lossy(&bytes));
     if why.is_empty() { None } else { Some(why) }
 }
 

@@ -20,7 +20,7 @@ pub struct CommandError {
 impl CommandError {
     fn new(command: String, mut error: ToolError) -> Self {
         if let ToolError::Failed { stderr, .. } = &mut error {
-            *stderr = untrusted::line(stderr);
+            *stderr = untrusted::safe_line(stderr);
         }
         Self { command, problem: error.to_string() }
     }

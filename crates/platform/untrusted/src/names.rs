@@ -30,16 +30,18 @@ pub fn is_secret_name(name: &str) -> bool {
 pub(crate) struct SecretName {
     /// False for a name such as `key` or `webhook`, which logs also use for harmless values.
     pub(crate) is_sure: bool,
-    /// Whether the secret word is the last one, as it is not in `secret.go`.
+    /// Whether the secret word is the name's last word. It is not in `secret.go`.
     pub(crate) ends_in_secret: bool,
+    /// Whether the name has more than one word.
     pub(crate) is_compound: bool,
 }
 
 impl SecretName {
+    /// Classifies a name. Returns `None` if it does not suggest a secret.
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let mut words = words(name);
+        let mut words = split_name(name);
         let is_compound = words.len() > 1;
-        while words.last().is_some_and(|last| has(FORMS, last)) {
+        while words.last().is_some_and(|last| list_contains(FORMS, last)) {
             words.pop();
         }
 
@@ -51,42 +53,49 @@ impl SecretName {
         }
 
         let last = words.last()?;
-        let is_quantity = words.iter().any(|word| word == "tokens") && words.iter().any(|word| has(QUANTITIES, word));
-        if has(DESCRIPTIONS, last) || is_quantity {
+        let is_quantity =
+            words.iter().any(|word| word == "tokens") && words.iter().any(|word| list_contains(QUANTITIES, word));
+        if list_contains(DESCRIPTIONS, last) || is_quantity {
             return None;
         }
 
         // Prose and log fields are not in capitals, so an ambiguous word in `SIGNING_SALT_OLD` is a variable's.
         let is_variable = !name.contains(char::is_lowercase);
-        let is_sure = (0..words.len()).any(|at| is_sure_word(&words, at) || (is_variable && is_ambiguous(&words[at])));
-        let ends_in_secret = is_ambiguous(last) || is_sure_word(&words, words.len() - 1);
-        (is_sure || ends_in_secret).then_some(Self { is_sure, ends_in_secret, is_compound })
+        let is_sure =
+            (0..words.len()).any(|at| is_surely_secret_word(&words, at) || (is_variable && is_ambiguous(&words[at])));
+        let ends_in_secret = is_ambiguous(last) || is_surely_secret_word(&words, words.len() - 1);
+        if !is_sure && !ends_in_secret {
+            return None;
+        }
+        Some(Self { is_sure, ends_in_secret, is_compound })
     }
 }
 
-fn is_sure_word(words: &[String], at: usize) -> bool {
+/// Whether the word at index `at` surely means a secret. `key` does so only after one of the [`KEY_KINDS`].
+fn is_surely_secret_word(words: &[String], at: usize) -> bool {
     let word = words[at].as_str();
     match word.strip_suffix("key") {
-        Some("") => at > 0 && has(KEY_KINDS, &words[at - 1]),
-        Some(kind) => has_ending(KEY_KINDS, kind),
-        None => has_ending(SURE_ENDINGS, word) && !has(LOOKALIKES, word),
+        Some("") => at > 0 && list_contains(KEY_KINDS, &words[at - 1]),
+        Some(kind) => has_listed_ending(KEY_KINDS, kind),
+        None => has_listed_ending(SURE_ENDINGS, word) && !list_contains(LOOKALIKES, word),
     }
 }
 
 fn is_ambiguous(word: &str) -> bool {
-    has_ending(AMBIGUOUS_ENDINGS, word) || has(AMBIGUOUS_WORDS, word)
+    has_listed_ending(AMBIGUOUS_ENDINGS, word) || list_contains(AMBIGUOUS_WORDS, word)
 }
 
-pub(crate) fn has(list: &str, word: &str) -> bool {
+/// Whether `word` is in the space-separated `list`.
+pub(crate) fn list_contains(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed == word)
 }
 
-fn has_ending(list: &str, word: &str) -> bool {
+fn has_listed_ending(list: &str, word: &str) -> bool {
     list.split(' ').any(|ending| word.ends_with(ending))
 }
 
 /// The words of a name in snake, kebab or camel case, in lower case and without a trailing number.
-pub(crate) fn words(name: &str) -> Vec<String> {
+pub(crate) fn split_name(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     let mut previous = ' ';
     for c in name.chars() {
@@ -98,7 +107,8 @@ pub(crate) fn words(name: &str) -> Vec<String> {
     }
 
     let without_number = |word: &str| {
-        if has(FORMS, word) { word } else { word.trim_end_matches(|c: char| c.is_ascii_digit()) }.to_owned()
+        let stem = if list_contains(FORMS, word) { word } else { word.trim_end_matches(|c: char| c.is_ascii_digit()) };
+        stem.to_owned()
     };
     spaced.split_whitespace().map(without_number).filter(|word| !word.is_empty()).collect()
 }

@@ -3,7 +3,7 @@
 //! No list of error words is complete. So a word only ever adds a line to those that the caller requires, and no chosen
 //! line is dropped for its length: long lines share the space.
 
-use crate::{mask, uncut_line};
+use crate::{mask, masked_single_line};
 use regex::Regex;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -11,7 +11,8 @@ use std::sync::LazyLock;
 const SEPARATOR: &str = " / ";
 /// A program names the fault first and then sums up, and its launcher may add an error on either side.
 const ERRORS_AT_EACH_END: usize = 2;
-/// This many lines from the first error to the last are quoted whole, such as a heading, its details and the error.
+/// If the first and the last error span at most this many lines, all those lines are quoted, such as a heading, its
+/// details and the error.
 const MAX_BLOCK: usize = 4;
 /// How many characters a cut may give up in order to fall between two words.
 const MAX_WORD: usize = 20;
@@ -19,7 +20,7 @@ const MAX_WORD: usize = 20;
 /// After a line that ends like this, klog and Rust's `anyhow` print the cause on indented lines.
 const CAUSE_HEADINGS: [&str; 2] = [" err=<", "Caused by:"];
 
-/// In lower case, as is the next list.
+/// Words that mark a line as an error. They are in lower case, as are the [`MINOR_LEVELS`].
 const ERROR_WORDS: [&str; 19] = [
     "error",
     "fatal",
@@ -41,12 +42,12 @@ const ERROR_WORDS: [&str; 19] = [
     "already in use",
     "but not defined",
 ];
-/// A line with one of these is no error, whatever else it says.
+/// A line with one of these is not an error, whatever else it says.
 const MINOR_LEVELS: [&str; 9] =
     ["[warn", "[note]", "[notice]", "[info]", "[debug]", "level=warn", "level=info", "warning:", " info "];
 
-/// What a quote that is too long gives up first, each with its replacement: the date, time and pid with which a log line
-/// begins, and then the directories of long paths.
+/// The patterns that are removed first from a quote that is too long, each with its replacement: the date, time and pid
+/// with which a log line begins, and then the directories of long paths.
 static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
     let stamp = r"^[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[ T] ?[-+0-9:.,Z]+ (([-+0-9A-Z]+ )?\[[0-9]+\] |[0-9]+ )?";
     let directories = r#"([ "'=])(/[^/ "']+){2,}/"#;
@@ -55,7 +56,7 @@ static DISPENSABLE: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
 
 /// The lines that are quoted even if they do not look like errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Always {
+pub enum AlwaysQuote {
     /// For a process that still runs.
     Nothing,
     /// For a service that has ended, whose first line of many is a banner.
@@ -64,36 +65,40 @@ pub enum Always {
     FirstAndLastLine,
 }
 
-/// The first and last errors of `output`, masked, in at most `limit` characters. `None` if no line is chosen.
-pub fn errors(output: &str, always: Always, limit: usize) -> Option<String> {
-    let lines = lines(output);
+/// Quotes the first and last errors of `output`, masked, in at most `limit` characters. `None` if no line is chosen.
+pub fn error_excerpt(output: &str, always: AlwaysQuote, limit: usize) -> Option<String> {
+    let lines = message_lines(output);
     let last = lines.len().checked_sub(1)?;
 
-    let mut chosen = outer_errors(&lines);
-    chosen.extend((always == Always::FirstAndLastLine).then_some(0));
-    chosen.extend((always != Always::Nothing).then_some(last));
+    let mut chosen = first_and_last_errors(&lines);
+    match always {
+        AlwaysQuote::Nothing => {}
+        AlwaysQuote::LastLine => chosen.extend([last]),
+        AlwaysQuote::FirstAndLastLine => chosen.extend([0, last]),
+    }
 
-    let chosen: Vec<_> = without_repeats(&lines, chosen.into_iter()).iter().map(|at| uncut_line(&lines[*at])).collect();
-    (!chosen.is_empty()).then(|| join(chosen, limit))
+    let chosen: Vec<_> =
+        without_repeats(&lines, chosen.into_iter()).iter().map(|at| masked_single_line(&lines[*at])).collect();
+    if chosen.is_empty() { None } else { Some(join_within_limit(chosen, limit)) }
 }
 
 /// The masked lines of `output` that are neither empty nor stack frames. If all are indented, none is a frame.
 /// An indented cause is joined to its heading.
-pub fn lines(output: &str) -> Vec<String> {
+pub fn message_lines(output: &str) -> Vec<String> {
     // Mask the whole text, because a line of a private key is recognised only beside the others.
     let output = mask::mask_lines(output);
     let all = || output.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
 
-    let has_other_lines = !all().all(is_frame);
+    let has_other_lines = !all().all(is_stack_frame);
     let mut lines: Vec<String> = Vec::new();
     let mut is_in_cause = false;
 
     for line in all() {
-        if !(has_other_lines && is_frame(line)) {
+        if !(has_other_lines && is_stack_frame(line)) {
             is_in_cause = CAUSE_HEADINGS.iter().any(|heading| line.ends_with(heading));
             lines.push(line.to_owned());
-        } else if let Some(heading) = lines.last_mut().filter(|_| is_in_cause) {
-            // klog's further values hold a program's output or whole objects.
+        } else if is_in_cause && let Some(heading) = lines.last_mut() {
+            // Stop at the end of klog's `err` value. Its further values hold a program's output or whole objects.
             is_in_cause = !line.starts_with(" >");
             heading.extend([" ", if is_in_cause { line.trim() } else { ">" }]);
         }
@@ -101,11 +106,12 @@ pub fn lines(output: &str) -> Vec<String> {
     lines
 }
 
-fn is_frame(line: &str) -> bool {
+fn is_stack_frame(line: &str) -> bool {
     let is_go_call = line.ends_with(')') && line.split_once('(').is_some_and(|(name, _)| !name.contains(' '));
     is_go_call || line.starts_with(char::is_whitespace)
 }
 
+/// Whether `line` has an error word, and is not marked with a minor log level such as a warning.
 pub fn is_error(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
@@ -113,7 +119,7 @@ pub fn is_error(line: &str) -> bool {
 }
 
 /// The positions of the first and the last errors.
-fn outer_errors(lines: &[String]) -> BTreeSet<usize> {
+fn first_and_last_errors(lines: &[String]) -> BTreeSet<usize> {
     let errors = without_repeats(lines, (0..lines.len()).filter(|at| is_error(&lines[*at])));
     match (errors.first(), errors.last()) {
         (Some(first), Some(last)) if last - first < MAX_BLOCK => (*first..=*last).collect(),
@@ -134,7 +140,8 @@ fn without_repeats(lines: &[String], positions: impl DoubleEndedIterator<Item = 
     kept
 }
 
-/// A word of three digits stays, because it may be a status that tells two errors apart.
+/// The words of `line` without their digits, for comparing lines. A word of three digits stays, because it may be a
+/// status that tells two errors apart.
 fn without_times_and_counts(line: &str) -> Vec<String> {
     let is_status = |word: &str| word.len() == 3 && word.bytes().all(|byte| byte.is_ascii_digit());
     let without_digits = |word: &str| word.replace(|c: char| c.is_ascii_digit(), "");
@@ -142,7 +149,7 @@ fn without_times_and_counts(line: &str) -> Vec<String> {
 }
 
 /// Joins `lines`. If they are too long even without what is [`DISPENSABLE`], the longest lose their middles.
-fn join(mut lines: Vec<String>, limit: usize) -> String {
+fn join_within_limit(mut lines: Vec<String>, limit: usize) -> String {
     for (pattern, replacement) in &*DISPENSABLE {
         if lines.join(SEPARATOR).chars().count() > limit {
             lines = lines.iter().map(|line| pattern.replace_all(line, *replacement).into_owned()).collect();
@@ -154,12 +161,12 @@ fn join(mut lines: Vec<String>, limit: usize) -> String {
     let fits = |share: &usize| lengths.iter().map(|length| length.min(share)).sum::<usize>() <= space;
     let share = (0..=space).rfind(fits).unwrap_or(0);
 
-    lines.iter().map(|line| shorten(line, share)).collect::<Vec<_>>().join(SEPARATOR)
+    lines.iter().map(|line| cut_middle(line, share)).collect::<Vec<_>>().join(SEPARATOR)
 }
 
 /// Cuts out the middle of `line`, because an error often ends with its cause. Whole words are kept where possible, so
 /// that a longer pid or duration does not look like another error.
-fn shorten(line: &str, limit: usize) -> String {
+fn cut_middle(line: &str, limit: usize) -> String {
     let chars: Vec<_> = line.chars().collect();
     if chars.len() <= limit {
         return line.to_owned();

@@ -93,9 +93,9 @@ fn problem_line(problem: &Problem) -> String {
         return "- The fleet has a problem: see `zeta-bft status`.".to_owned();
     }
 
-    let error = problem.error.as_ref().map(|error| format!(" Error: {}", untrusted::quoted(error)));
-    let next_step = problem.next_step.as_ref().map(|step| format!(" Advice: {}", untrusted::quoted(step)));
-    format!("- {}{}{}", untrusted::quoted(&problem.text), error.unwrap_or_default(), next_step.unwrap_or_default())
+    let error = problem.error.as_ref().map(|error| format!(" Error: {}", untrusted::safe_quote(error)));
+    let next_step = problem.next_step.as_ref().map(|step| format!(" Advice: {}", untrusted::safe_quote(step)));
+    format!("- {}{}{}", untrusted::safe_quote(&problem.text), error.unwrap_or_default(), next_step.unwrap_or_default())
 }
 
 pub fn format_section(title: &str, lines: &[String]) -> String {
@@ -112,7 +112,7 @@ fn hold_lines(view: &QuorumView) -> Vec<String> {
         }
         let subject = hold.subject.as_deref().unwrap_or("everything");
         let until = hold.until.as_deref().unwrap_or("released");
-        format!("- {subject}, until {until}: {}", untrusted::line(&hold.reason))
+        format!("- {subject}, until {until}: {}", untrusted::safe_line(&hold.reason))
     });
     let stopped = view.subjects.iter().filter(|subject| assess(view, subject).health == Health::Stopped);
     holds.chain(stopped.map(|subject| format!("- {}: stopped by the operator", subject.name))).collect()
@@ -198,8 +198,8 @@ fn warning_lines(problems: &[Problem]) -> Vec<String> {
     let mut lines: Vec<_> = warnings
         .map(|problem| {
             // Use `{:?}` to escape quotation marks, so that the untrusted error text cannot break out of its quotes.
-            let error = problem.error.as_ref().map(|error| format!(" Error: {:?}", untrusted::line(error)));
-            format!("- {}.{}", untrusted::line(&problem.text), error.unwrap_or_default())
+            let error = problem.error.as_ref().map(|error| format!(" Error: {:?}", untrusted::safe_line(error)));
+            format!("- {}.{}", untrusted::safe_line(&problem.text), error.unwrap_or_default())
         })
         .collect();
 
@@ -221,7 +221,9 @@ async fn fetch_repair_receipts(paths: Paths, subject: String) -> Option<Vec<Hist
 
 fn receipt_line(receipt: &HistoryEntry) -> String {
     let outcome = receipt.outcome.as_deref().unwrap_or("in progress");
-    format!("- {} {}: {outcome} {}", receipt.at, receipt.action, untrusted::line(&receipt.detail)).trim_end().to_owned()
+    format!("- {} {}: {outcome} {}", receipt.at, receipt.action, untrusted::safe_line(&receipt.detail))
+        .trim_end()
+        .to_owned()
 }
 
 #[cfg(test)]

@@ -427,6 +427,6 @@ impl TickUnderReview<'_> {
 
 /// Turns `text` into one line of at most `chars` characters, with its secrets masked.
 pub fn shorten_line(text: &str, chars: usize) -> String {
-    let line = zeta_bft_untrusted::line(text);
+    let line = zeta_bft_untrusted::safe_line(text);
     if line.chars().count() <= chars { line } else { line.chars().take(chars - 1).chain(['…']).collect() }
 }

@@ -31,7 +31,7 @@ pub async fn diagnose(wrapper: &Path, request: &DiagnosisRequest, evidence: &str
     match tokio::time::timeout(request.time_limit + REPORT_GRACE, outcome).await {
         Ok(Ok(Outcome::Answer(answer))) => ModelReply::from_answer(&answer, evidence),
         Ok(Ok(Outcome::OverLimit(_))) => ModelReply::OverLimit,
-        Ok(Ok(Outcome::Failure(why)) | Err(why)) => ModelReply::Failed { why: untrusted::line(&why) },
+        Ok(Ok(Outcome::Failure(why)) | Err(why)) => ModelReply::Failed { why: untrusted::safe_line(&why) },
         Err(_) => {
             ModelReply::Failed { why: format!("no result from the wrapper within {} s", request.time_limit.as_secs()) }
         }

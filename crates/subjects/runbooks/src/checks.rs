@@ -169,7 +169,7 @@ async fn run_check_rounds(
             }
             match result {
                 Ok(exit) => {
-                    let result = untrusted::line(&exit.to_string());
+                    let result = untrusted::safe_line(&exit.to_string());
                     tracing::info!(runbook, holds, result, "checked a runbook's precondition");
                 }
                 Err(error) => {
@@ -207,7 +207,7 @@ fn time_until_applicable(runbook: &RunbookSettings, exit: &CommandExit) -> Optio
 async fn read_log(reader: Option<&LogReader>, subject: &SubjectName) -> Vec<String> {
     let Some(reader) = reader else { return Vec::new() };
     reader(subject.clone()).await.unwrap_or_else(|error| {
-        tracing::warn!(%subject, error = untrusted::line(&error), "cannot read the unit's log for the models");
+        tracing::warn!(%subject, error = untrusted::safe_line(&error), "cannot read the unit's log for the models");
         Vec::new()
     })
 }
@@ -226,12 +226,12 @@ async fn run_precondition(runbook: &RunbookSettings, runner: CheckRunner) -> Res
     let trusted = is_under_systemd.then_some(trusted_part(argv));
     match command::run_with_unit_path(unit, argv, trusted, CHECK_LIMIT).await {
         Ok(exit) if matches!(exit.code, 0 | 1) => Ok(exit),
-        Ok(exit) => Err(untrusted::line(&exit.to_string())),
+        Ok(exit) => Err(untrusted::safe_line(&exit.to_string())),
         Err(CommandRunError::NotExecuted(why)) if runner == CheckRunner::Agent => Err(format!(
             "{}. If the sandbox forbids the program, run `zeta-bft apply --restart-all` or set check_as_root = true",
-            untrusted::line(&why)
+            untrusted::safe_line(&why)
         )),
-        Err(error) => Err(untrusted::line(&error.to_string())),
+        Err(error) => Err(untrusted::safe_line(&error.to_string())),
     }
 }
 

@@ -144,6 +144,6 @@ async fn run_remember_command(settings: RunbookSettings, paths: Paths) {
         Err(error) => error.to_string(),
     };
     let runbook = settings.runbook.name;
-    let error = zeta_bft_untrusted::line(&error);
+    let error = zeta_bft_untrusted::safe_line(&error);
     tracing::error!(runbook, error, "cannot save the healthy state that the runbook would restore");
 }

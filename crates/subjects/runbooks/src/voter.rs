@@ -231,7 +231,7 @@ impl<O: ObservationSource> RunbookVoter<O> {
 
 /// Builds the evidence for the models: the agent's notes, then as many of the newest log lines as fit the size limit.
 fn evidence_notes(notes: Vec<Note>, log: Vec<String>) -> Vec<Note> {
-    let notes = notes.into_iter().map(|note| Note { text: untrusted::line(&note.text), ..note });
+    let notes = notes.into_iter().map(|note| Note { text: untrusted::safe_line(&note.text), ..note });
     let mut notes = Note::fitting(notes.filter(|note| !note.text.is_empty()), Note::MAX_PER_AGENT / 2);
     let newest_first = log.into_iter().rev().map(|text| Note { kind: NoteKind::Log, text });
     let log = Note::fitting(newest_first, Note::MAX_PER_AGENT - to_json(&notes).len());

@@ -143,5 +143,5 @@ fn lists_as_safe(config: &str, checkout: &Path) -> bool {
 }
 
 fn display_path(path: &Path) -> String {
-    untrusted::line(&path.to_string_lossy())
+    untrusted::safe_line(&path.to_string_lossy())
 }

@@ -38,7 +38,7 @@ impl AckOrder {
         for page in sent.open_pages_mut().filter(|page| can_change(page) && is_named(page)) {
             page.ack.clone_from(&self.ack);
             let outage_or_topic = page.topic.outage_of().map(str::to_owned).ok_or_else(|| page.topic.clone());
-            headlines.insert(outage_or_topic, untrusted::line(&page.text.headline));
+            headlines.insert(outage_or_topic, untrusted::safe_line(&page.text.headline));
         }
         if !headlines.is_empty() {
             return Ok(headlines.into_values().collect());

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_status::page_text::{PageField, PageText};
-use zeta_bft_untrusted::quoted;
+use zeta_bft_untrusted::safe_quote;
 
 const URL: &str = "http://127.0.0.1/botT/sendMessage?chat_id=%40ops&message_thread_id=7&wait=false";
 
@@ -74,13 +74,13 @@ fn about_shop(destination: Destination) -> Notice {
 fn outside_text_begins_no_line_mentions_nobody_and_makes_no_link() {
     let hostile = "x\nNext: a\rNext: b\u{2028}Next: c\u{85}Next: d `rm -r` ``` </pre> <!here> <@U1> @everyone \
                    https://evil.example [a](b) evil.org 10.1.2.3";
-    let fields = [("Error", quoted(hostile)), ("Port", hostile.into()), ("Repair", hostile.into())];
+    let fields = [("Error", safe_quote(hostile)), ("Port", hostile.into()), ("Repair", hostile.into())];
     let fields = fields.into_iter().map(|(label, text)| PageField::new(label, text));
     let fields = fields.chain([PageField::new("Next step", "See `journalctl -u shop`.")]).collect();
     let page = PageText { headline: hostile.into(), fields, ..PageText::default() };
 
     for destination in [Ntfy, Slack, Discord, Telegram] {
-        let diagnosis = Some(format!("otto says: {}", quoted(hostile)));
+        let diagnosis = Some(format!("otto says: {}", safe_quote(hostile)));
         let update = Notice { is_update: true, diagnosis, ..about_shop(destination) };
         let resolved = Notice { ended_ms: Some(9), ..about_shop(destination) };
 

@@ -5,7 +5,7 @@
 
 use super::{Diagnosis, KEPT_QUOTES, ModelReply, Opinion, quote_same_evidence};
 use std::fmt;
-use zeta_bft_untrusted::{field, line, quoted};
+use zeta_bft_untrusted::{escape_field_separator, safe_line, safe_quote};
 
 pub const HEADING: &str = "Model output, not verified";
 
@@ -20,7 +20,7 @@ pub fn render_with_quotes(opinions: &[Opinion]) -> Vec<String> {
     for opinion in opinions {
         lines.push(opinion.to_string());
         let quotes = opinion.reply.diagnosis().into_iter().flat_map(|diagnosis| &diagnosis.evidence);
-        lines.extend(quotes.take(KEPT_QUOTES).map(|quote| format!("  quotes: {}", quoted(quote))));
+        lines.extend(quotes.take(KEPT_QUOTES).map(|quote| format!("  quotes: {}", safe_quote(quote))));
     }
     with_heading_and_footer(opinions, lines)
 }
@@ -39,7 +39,13 @@ fn with_heading_and_footer(opinions: &[Opinion], answers: impl IntoIterator<Item
 
 impl fmt::Display for Opinion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}) {}", field(&line(&self.persona)), field(&line(&self.vendor)), self.reply)
+        write!(
+            f,
+            "{} ({}) {}",
+            escape_field_separator(&safe_line(&self.persona)),
+            escape_field_separator(&safe_line(&self.vendor)),
+            self.reply
+        )
     }
 }
 
@@ -48,14 +54,14 @@ impl fmt::Display for ModelReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Diagnosed(Diagnosis { cause, next_step, .. }) if next_step.is_empty() => {
-                write!(f, "says: {}", quoted(cause))
+                write!(f, "says: {}", safe_quote(cause))
             }
             Self::Diagnosed(Diagnosis { cause, next_step, .. }) => {
-                write!(f, "says: {}, suggests: {}", quoted(cause), quoted(next_step))
+                write!(f, "says: {}, suggests: {}", safe_quote(cause), safe_quote(next_step))
             }
             Self::Unknown => f.write_str("says: \"unknown\""),
-            Self::Dropped { why } => write!(f, "gave an answer that was dropped: {}", quoted(why)),
-            Self::Failed { why } => write!(f, "gave no answer: {}", quoted(why)),
+            Self::Dropped { why } => write!(f, "gave an answer that was dropped: {}", safe_quote(why)),
+            Self::Failed { why } => write!(f, "gave no answer: {}", safe_quote(why)),
             Self::OverLimit => f.write_str("was not asked: its daily limit is reached"),
         }
     }

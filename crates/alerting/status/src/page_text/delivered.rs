@@ -51,7 +51,7 @@ fn headline_parts(
     joined: Option<String>,
 ) -> HeadlineParts {
     let label = LineLabel::for_quote(evidence.is_last_line).as_str();
-    let error = evidence.error_line.as_deref().map(|line| PageField::new(label, untrusted::quoted(line)));
+    let error = evidence.error_line.as_deref().map(|line| PageField::new(label, untrusted::safe_quote(line)));
 
     let (why, mut fields) = match (&observed.cause, error) {
         (HeadlineCause::Explained { explanation, has_answer: true }, Some(answer)) => {
@@ -83,7 +83,7 @@ fn exit_text(evidence: &FaultEvidence, is_tick: bool) -> Option<String> {
 fn headline_reason(observed: &ObservedOutage, evidence: &FaultEvidence) -> (Option<String>, Vec<LineLabel>) {
     let label = LineLabel::for_quote(evidence.is_last_line);
     let prefix = if evidence.is_last_line { "last line " } else { "" };
-    let error = evidence.error_line.as_deref().map(|line| format!("{prefix}{}", untrusted::quoted(line)));
+    let error = evidence.error_line.as_deref().map(|line| format!("{prefix}{}", untrusted::safe_quote(line)));
 
     match &observed.cause {
         HeadlineCause::Explained { explanation, has_answer: true } => {
@@ -103,7 +103,7 @@ fn headline_reason(observed: &ObservedOutage, evidence: &FaultEvidence) -> (Opti
         }
         HeadlineCause::Reported { is_tick } => {
             let exit = exit_text(evidence, *is_tick);
-            let settings_note = evidence.notes.settings.first().map(|note| untrusted::line(&note.to_string()));
+            let settings_note = evidence.notes.settings.first().map(|note| untrusted::safe_line(&note.to_string()));
 
             let mut stated = vec![label];
             if exit.is_some() {
@@ -134,13 +134,13 @@ fn response_fields(
         // These describe a persona that works.
         LineLabel::Idle | LineLabel::Hint => None,
         _ if label == LineLabel::for_quote(response.evidence.is_last_line) => {
-            response.evidence.error_line.as_deref().map(untrusted::quoted)
+            response.evidence.error_line.as_deref().map(untrusted::safe_quote)
         }
-        LineLabel::Check => response.line(label, now_ms).map(|text| untrusted::quoted(&text)),
+        LineLabel::Check => response.line(label, now_ms).map(|text| untrusted::safe_quote(&text)),
         // These hold commands to copy, and come from a quorum of agents or from this program. So they are not cut.
         LineLabel::NextStep if has_finding => response.next_step.advice.clone(),
         LineLabel::NextStep | LineLabel::WayBack => response.line(label, now_ms),
-        _ => response.line(label, now_ms).map(|text| untrusted::field(&text)),
+        _ => response.line(label, now_ms).map(|text| untrusted::escape_field_separator(&text)),
     };
     LineLabel::ALL.iter().filter_map(move |&label| match label {
         LineLabel::Since => Some(PageField::start_time(is_only_noticed, text(label)?)),

@@ -40,8 +40,8 @@ pub struct PageLayout<'a> {
 
 impl PageLayout<'_> {
     fn sanitize(self, text: &str) -> String {
-        let text = untrusted::printable(text);
-        if self.makes_links { untrusted::inert(&text) } else { text }
+        let text = untrusted::printable_line(text);
+        if self.makes_links { untrusted::break_links(&text) } else { text }
     }
 
     fn field_line(self, PageField { label, text }: &PageField) -> String {

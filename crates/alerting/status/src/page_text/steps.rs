@@ -10,7 +10,7 @@ const FILLER_ENDINGS: [&str; 2] = [", run", ", see"];
 
 /// Splits `advice` into lines, so that each command ends one. `label` begins the first line.
 pub(super) fn advice_lines(mut label: Option<&str>, advice: &str) -> Vec<String> {
-    let advice = untrusted::printable(advice);
+    let advice = untrusted::printable_line(advice);
     let mut lines = Vec::new();
     let mut done = 0;
 

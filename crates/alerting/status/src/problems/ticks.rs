@@ -26,5 +26,5 @@ pub fn failing_ticks_problem(node: &SurveyedNode, persona: &PersonaId, ticks: &F
         let next_step = format!("Fix what the failed ticks report in {log}. Only failures in a row start a repair.");
         Problem::new(ProblemKind::TicksFail, Severity::Error, text, next_step)
     };
-    Problem { error: ticks.error.as_deref().map(untrusted::line), ..problem.with_subject(persona.as_str()) }
+    Problem { error: ticks.error.as_deref().map(untrusted::safe_line), ..problem.with_subject(persona.as_str()) }
 }

@@ -27,7 +27,7 @@ pub(crate) fn unchecked_problem(name: &SubjectName, parts: &[Part]) -> Option<Pr
         return None;
     }
 
-    let text = format!("{text}. These parts of it are not guarded: {}", untrusted::line(&unguarded.join(", ")));
+    let text = format!("{text}. These parts of it are not guarded: {}", untrusted::safe_line(&unguarded.join(", ")));
     let next_step = format!("Guard those units instead: set `unit` in {table} to one of them, and {apply}.");
     Some(Problem::new(ProblemKind::Unchecked, Severity::Warning, text, next_step).with_subject(name.as_str()))
 }

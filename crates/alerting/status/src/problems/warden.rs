@@ -85,7 +85,7 @@ impl WardenExitError {
     }
 
     fn masked(&self) -> Self {
-        Self { fault: self.fault, line: untrusted::line(&self.line) }
+        Self { fault: self.fault, line: untrusted::safe_line(&self.line) }
     }
 }
 

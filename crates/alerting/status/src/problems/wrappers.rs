@@ -48,7 +48,7 @@ fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>)
     let check = notes.failed_check.as_ref().map(|error| {
         let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
         // Quote the error, because the persona can write it and it becomes the headline of a page.
-        let text = format!("{name} reports: {}", untrusted::quoted(error));
+        let text = format!("{name} reports: {}", untrusted::safe_quote(error));
         Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
     });
     let table = platform().persona(name);
@@ -112,7 +112,7 @@ fn silent_cli_problem(name: &PersonaId) -> Problem {
 }
 
 fn unloaded_rules_problem(name: &PersonaId, error: &str) -> Problem {
-    let text = format!("{name} runs without some of its rules: {}", untrusted::quoted(error));
+    let text = format!("{name} runs without some of its rules: {}", untrusted::safe_quote(error));
     let next_step = "Correct that file. Until then, the commands that it denies can run.";
     Problem {
         key: Some("unloaded".to_owned()),
@@ -134,7 +134,7 @@ fn raise_limits_advice(table: &str) -> String {
 }
 
 fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
-    let call = untrusted::quoted(&calls.call);
+    let call = untrusted::safe_quote(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
         let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
         let raise = format!("Set permissions = \"edit\" or \"full\" in {}", platform().persona(name));

@@ -87,7 +87,7 @@ pub(super) fn run_result_remark(facts: &SubjectFacts) -> Option<String> {
     match facts.runs.note()? {
         UnitNote::Failed(result) => Some(format!("systemd's result is {result}: {}.", run_result_text(*result)?)),
         UnitNote::Unknown(value) => {
-            Some(format!("systemd reports {}, which this version does not know.", untrusted::quoted(value)))
+            Some(format!("systemd reports {}, which this version does not know.", untrusted::safe_quote(value)))
         }
         UnitNote::SlowStop { .. } => None,
     }

@@ -64,7 +64,7 @@ impl FaultEvidence {
         let sees_journal = case.situation.page.is_some() || details.is_root;
         let has_no_error = sees_journal && (details.probed_run.is_some() || is_silent_exit);
         let log = match logged {
-            Some(line) => Some(untrusted::quoted(line)),
+            Some(line) => Some(untrusted::safe_quote(line)),
             None if has_no_error => Some(NO_ERROR_LOGGED.to_owned()),
             None => None,
         };

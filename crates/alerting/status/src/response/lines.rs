@@ -51,7 +51,7 @@ pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
 }
 
 fn timeout_text(TimeoutNote { silence, open_call }: &TimeoutNote) -> String {
-    let call = open_call.as_ref().map(|call| format!(", in the tool call {}", untrusted::quoted(call)));
+    let call = open_call.as_ref().map(|call| format!(", in the tool call {}", untrusted::safe_quote(call)));
     format!("the last tick had printed nothing for {}{}", span(*silence), call.unwrap_or_default())
 }
 

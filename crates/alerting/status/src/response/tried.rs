@@ -7,7 +7,7 @@ use std::ops::Range;
 use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::HistoryEntry;
-use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
 
 pub(crate) const NOTHING: &str = "nothing";
@@ -41,7 +41,7 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
         if let Some(entry) = failed
             && site.steps.name(entry) == name
         {
-            remarks.push(format!("failed: {}", untrusted::quoted(&end_of_output(&entry.detail))));
+            remarks.push(format!("failed: {}", untrusted::safe_quote(&end_of_output(&entry.detail))));
         }
 
         if remarks.is_empty() { name } else { format!("{name} ({})", remarks.join("; ")) }
@@ -54,7 +54,7 @@ pub fn summary(receipts: &[HistoryEntry], incident_ms: Range<u64>, running: Opti
 /// zeta-bft's own description of the failure.
 fn end_of_output(detail: &str) -> String {
     let output = detail.trim_end().split_once('\n').map_or(detail, |(_, rest)| rest);
-    quote::errors(output, Always::LastLine, MAX_LINE).unwrap_or_default()
+    quote::error_excerpt(output, AlwaysQuote::LastLine, MAX_LINE).unwrap_or_default()
 }
 
 /// Whether the last rollback of the incident has failed.

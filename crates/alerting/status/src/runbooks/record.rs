@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::statement::{Codec as _, Envelope, Outcome, Receipt}
 use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::mask::mask_lines;
-use zeta_bft_untrusted::quoted;
+use zeta_bft_untrusted::safe_quote;
 
 /// Text output shows this many lines of the evidence that the models were given when asked to choose a runbook. JSON
 /// output has all of them.
@@ -172,7 +172,7 @@ impl RunbookRecord {
 
     pub fn line_parts(&self) -> LineParts {
         let authority = match (&self.operator, self.chosen_by, &self.undone_because) {
-            (Some(OperatorOrderView { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", quoted(reason)),
+            (Some(OperatorOrderView { uid, reason }), ..) => format!(", ordered by uid {uid}: {}", safe_quote(reason)),
             (_, Some(chosen_by), _) => format!(", chosen by {chosen_by}, votes of {}", self.voters.join(", ")),
             (.., Some(why)) => format!(", because {}", mask_lines(why)),
             _ => String::new(),
@@ -188,16 +188,16 @@ impl RunbookRecord {
         let mut lines = detail.lines().filter(|line| !line.trim().is_empty());
         let Some(first) = lines.next() else { return String::new() };
         let last = if self.receipt.outcome == Some(Outcome::Ok) { None } else { lines.next_back() };
-        format!(": {}{}", quoted(first), last.map(|last| format!(" … {}", quoted(last))).unwrap_or_default())
+        format!(": {}{}", safe_quote(first), last.map(|last| format!(" … {}", safe_quote(last))).unwrap_or_default())
     }
 
     /// The lines to print below [`Self::line`]: the question that the models were asked, or each model's answer.
     pub fn detail_lines(&self) -> Vec<String> {
         let answer = |(persona, answer): (&String, &Option<ModelAnswer>)| match answer {
             Some(ModelAnswer { runbook: Some(name), why, .. }) => {
-                format!("{persona} chose {name}. Model output: {}", quoted(why))
+                format!("{persona} chose {name}. Model output: {}", safe_quote(why))
             }
-            Some(ModelAnswer { why, .. }) => format!("{persona} gave no valid answer. Untrusted: {}", quoted(why)),
+            Some(ModelAnswer { why, .. }) => format!("{persona} gave no valid answer. Untrusted: {}", safe_quote(why)),
             None => format!("{persona} did not answer in time"),
         };
         let answers = self.model_output.iter().flatten().map(answer);
@@ -212,7 +212,7 @@ fn question_lines(question: &Question) -> Vec<String> {
     lines.extend(question.runbooks.iter().map(|offer| format!("Offered: {}: {}", offer.name, offer.description)));
 
     let (shown, more) = question.untrusted.split_at(question.untrusted.len().min(MAX_EVIDENCE_LINES));
-    lines.extend(shown.iter().map(|note| format!("Untrusted evidence: {}", quoted(&note.text))));
+    lines.extend(shown.iter().map(|note| format!("Untrusted evidence: {}", safe_quote(&note.text))));
     if !more.is_empty() {
         lines.push(format!("{} more in `zeta-bft history --json`", more.len()));
     }

@@ -6,7 +6,7 @@ use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_host::clock;
 use zeta_bft_runbooks::command::{self, CommandExit, CommandRunError};
 use zeta_bft_untrusted::MAX_LINE;
-use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
 const SANDBOX_HINT: &str = "`zeta-bft apply --restart-all` allows a probe's program, also once it was replaced; any other needs ExecPaths= in zeta-bft-agent@.service";
 
@@ -32,7 +32,7 @@ fn describe_exit(argv: &[String], exit: &CommandExit) -> String {
     let status = format!("exit status {}", exit.code);
     let taken = format!("{}: {status}: ", ProbeTarget::Exec { argv: argv.to_vec() }).chars().count();
 
-    match quote::errors(&exit.output, Always::FirstAndLastLine, MAX_LINE.saturating_sub(taken)) {
+    match quote::error_excerpt(&exit.output, AlwaysQuote::FirstAndLastLine, MAX_LINE.saturating_sub(taken)) {
         Some(quote) => format!("{status}: {quote}"),
         None => status,
     }

@@ -280,7 +280,7 @@ fn fleet_json(answer: &Result<Vec<u8>, String>) -> Value {
 
 fn mask_secrets(value: &mut Value) {
     match value {
-        Value::String(text) => *text = untrusted::line(text),
+        Value::String(text) => *text = untrusted::safe_line(text),
         Value::Array(items) => items.iter_mut().for_each(mask_secrets),
         Value::Object(fields) => fields.values_mut().for_each(mask_secrets),
         _ => {}

@@ -110,7 +110,7 @@ mod tests {
             end: Some(OutageEnd { at_ms: 1_800_000_300_000, by: OutageEndReason::Recovery }),
             ..open.clone()
         };
-        let shown = |unit, outage| zeta_bft_untrusted::line(&log_command(unit, outage));
+        let shown = |unit, outage| zeta_bft_untrusted::safe_line(&log_command(unit, outage));
 
         assert_eq!(
             shown("shop.service", &ended),

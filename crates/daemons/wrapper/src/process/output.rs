@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
 use zeta_bft_harness::{OutputCapture, plain};
 use zeta_bft_host::clock;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// The longest line that is logged in one piece, in bytes. Longer lines are split.
 const MAX_LINE_BYTES: usize = 8 * 1024;
@@ -19,7 +19,7 @@ const MAX_FORWARDED_BYTES: u64 = 512 * 1024;
 #[derive(Clone)]
 pub(crate) struct OutputLog {
     pub relay: OutputRelay,
-    pub secrets: Arc<Secrets>,
+    pub secrets: Arc<KnownSecrets>,
 }
 
 /// Reads a stream into `capture`. With a `log`, also forwards the stream's first [`MAX_FORWARDED_BYTES`] and its last

@@ -2,13 +2,13 @@
 //! wrapper knows which values are secret.
 
 use std::ffi::OsString;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// The values of the secret variables of this process, and of those among `extra`.
-pub(crate) fn collect(extra: &[(String, OsString)]) -> Secrets {
+pub(crate) fn collect(extra: &[(String, OsString)]) -> KnownSecrets {
     let own = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
 
-    let mut secrets = Secrets::default();
+    let mut secrets = KnownSecrets::default();
     for (name, value) in own.chain(extra.iter().cloned()) {
         secrets.learn(&name, &value.to_string_lossy());
     }

@@ -21,7 +21,7 @@ pub(crate) struct ProbeRun {
 /// the wrapper is stopped first.
 pub(crate) async fn run(runner: &CommandRunner<'_>, argv: &[String], limit: Duration) -> Option<ProbeRun> {
     let probed = run_unlogged(runner, argv, limit).await?;
-    let error = probed.error_line.as_deref().map(zeta_bft_untrusted::line);
+    let error = probed.error_line.as_deref().map(zeta_bft_untrusted::safe_line);
     let millis = u64::try_from(probed.duration.as_millis()).unwrap_or(u64::MAX);
     tracing::info!(persona = %runner.persona, probe = probed.result.as_str(), millis, error, "ran the version probe");
     Some(probed)

@@ -73,7 +73,7 @@ impl NotesFile {
             Some(verdict) if verdict.reading.fault.is_none() => self.recent.record_success(),
             Some(verdict) if verdict.reading == AWAITS_INSTALLER => {}
             Some(verdict) => {
-                let error = verdict.error_line.as_deref().map(zeta_bft_untrusted::line);
+                let error = verdict.error_line.as_deref().map(zeta_bft_untrusted::safe_line);
                 self.recent.record_failure(error, verdict.reading == STOPPED_TURN);
             }
         }

@@ -104,7 +104,7 @@ impl TickProgress {
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         if let Some(class) = fault.map(FaultClass::as_str) {
             let reason = reason.as_str();
-            let error = verdict.error_line.as_deref().map(untrusted::line);
+            let error = verdict.error_line.as_deref().map(untrusted::safe_line);
             tracing::warn!(%persona, number, millis, class, reason, exit = exit_code, signal, resume_at, error, "tick failed");
         } else {
             tracing::info!(%persona, number, millis, "tick succeeded");
@@ -162,7 +162,7 @@ impl TickProgress {
 
         let mut reported = self.lock_state();
         reported.changes += 1;
-        reported.error_line = error_line.map(untrusted::line).filter(|line| !line.is_empty());
+        reported.error_line = error_line.map(untrusted::safe_line).filter(|line| !line.is_empty());
         if end.fault.is_some() {
             reported.failing_since_ms.get_or_insert_with(clock::unix_ms);
         } else {

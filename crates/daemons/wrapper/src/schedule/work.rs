@@ -322,7 +322,7 @@ fn describe_check_failure(key: &str, run: &CommandRun, consequence: &str) -> Str
         ProcessEnd::TimedOut => format!("it ran for more than {} s", CHECK_TIMEOUT.as_secs()),
         ended => run.error_line().unwrap_or_else(|| describe_silent_failure(ended, CHECK_TIMEOUT)),
     };
-    untrusted::line(&format!("its `{key}` command fails, so {consequence}: {line}"))
+    untrusted::safe_line(&format!("its `{key}` command fails, so {consequence}: {line}"))
 }
 
 /// Stores `error` in `slot`. Logs it only if `slot` was empty, so that a lasting error is not logged at every tick.

@@ -214,7 +214,7 @@ fn runbook_answer(outcome: Outcome, call: &runbook::Question) -> Answer {
         Outcome::OverLimit(_) => Err("not asked: its daily limit is reached".to_owned()),
     };
     match choice {
-        Ok(RunbookChoice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::line(&why) },
-        Err(why) => Answer { runbook: None, why: untrusted::line(&why) },
+        Ok(RunbookChoice { runbook, why }) => Answer { runbook: Some(runbook), why: untrusted::safe_line(&why) },
+        Err(why) => Answer { runbook: None, why: untrusted::safe_line(&why) },
     }
 }

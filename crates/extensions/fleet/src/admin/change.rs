@@ -274,7 +274,7 @@ async fn check_departure(
 
     if !unlock && let Some(held) = slots.first() {
         return Err(refused(
-            format!("{}, and may only be cut off", untrusted::line(&held.describe(clock::unix_ms()))),
+            format!("{}, and may only be cut off", untrusted::safe_line(&held.describe(clock::unix_ms()))),
             "make sure that the machine is off, then run this again with --unlock",
         ));
     }

@@ -57,7 +57,7 @@ fn print_summary(done: &AppliedChange, change: &FleetChange) {
     };
     say!("{what}; the fleet has {} nodes and {} etcd members", plan.nodes.len(), plan.members.len());
     for held in &done.unlocked {
-        say!("unlocked: {}", untrusted::line(&held.describe(clock::unix_ms())));
+        say!("unlocked: {}", untrusted::safe_line(&held.describe(clock::unix_ms())));
     }
 }
 
@@ -65,7 +65,7 @@ fn print_next_steps(done: &AppliedChange, directory: &Path) {
     let steps = &done.steps;
     let shown = directory.display();
     for held in &done.still_held {
-        let text = untrusted::line(&held.describe(clock::unix_ms()));
+        let text = untrusted::safe_line(&held.describe(clock::unix_ms()));
         say!("{text}; check that node, then run `zeta-bft fleet unlock {} --reason ...` on another", held.slot);
     }
     if steps.removes_host.is_some() && steps.plan.members.len() == 2 {

@@ -124,7 +124,8 @@ async fn await_member(mut member: BundledMember) -> Result<bool, Failure> {
         let health = member.probe_etcd().await;
         if first_pid.is_none() || main_pid().await != first_pid {
             let log = journalctl::last_messages("_SYSTEMD_UNIT", ETCD_UNIT, 1).await.unwrap_or_default();
-            let problem = format!("the etcd member exits after it starts; its last message: {}", untrusted::line(&log));
+            let problem =
+                format!("the etcd member exits after it starts; its last message: {}", untrusted::safe_line(&log));
             return Err(Failure::new(problem).hint(see_log));
         } else if member.is_up_in(&health) {
             return Ok(true);

@@ -45,7 +45,7 @@ pub async fn set_hold(
         let end = earlier.until_ms.map_or_else(|| "released".to_owned(), zeta_bft_host::dates::rfc3339_ms);
         let done = if is_longer(&earlier) { "kept the longer" } else { "replaced the" };
         let text = format!("{done} hold until {end}, set on {}: {}", earlier.by, earlier.reason);
-        say!("{}", untrusted::line(&text));
+        say!("{}", untrusted::safe_line(&text));
     }
 
     let what = if on { "the fleet is on hold" } else { "the fleet hold is released" };
@@ -123,7 +123,7 @@ pub async fn unlock_slot(mut fleet: FleetConnection, which: Option<&str>, reason
     let by = fleet.settings.node.to_string();
     let now_ms = clock::unix_ms();
     let slots = fleet.store.publish_and_read(&by, None).await.map_err(etcd_failure)?.slots;
-    let describe = |held: &HeldSlot| untrusted::line(&held.describe(now_ms));
+    let describe = |held: &HeldSlot| untrusted::safe_line(&held.describe(now_ms));
 
     let is_selected = |held: &&HeldSlot| match which {
         Some(name) => held.slot.to_string() == name || held.claim().is_some_and(|claim| claim.node == name),
@@ -155,7 +155,7 @@ pub async fn override_slot(paths: &FleetPaths, reason: String) -> Result<ExitCod
     let answer = tokio::time::timeout(OVERRIDE_LIMIT, warden.r#override(FleetOverrideRequest { reason })).await;
     let answer = answer
         .map_err(|_| Failure::new("the warden did not answer in time").hint("check `zeta-bft history --operator`"))?;
-    let response = answer.map_err(|status| Failure::new(untrusted::line(status.message())))?;
+    let response = answer.map_err(|status| Failure::new(untrusted::safe_line(status.message())))?;
     say!("{}", response.into_inner().text);
     Ok(ExitCode::SUCCESS)
 }

@@ -40,7 +40,7 @@ pub async fn authorize(directory: &Path) -> Result<ExitCode, Failure> {
     let removed = change::authorize(directory, &plan).await.map_err(changes::change_failure)?;
     say!("access control is on; {} nodes have access", plan.nodes.len());
     for node in &removed {
-        say!("{} no longer has access", zeta_bft_untrusted::line(node));
+        say!("{} no longer has access", zeta_bft_untrusted::safe_line(node));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -14,7 +14,7 @@ use zeta_bft_untrusted as untrusted;
 
 /// Builds an alert. `text` may quote etcd, so it is truncated to fit into a report to the warden.
 fn alert(cause: PageCause, text: String) -> FleetAlert {
-    FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::line(&text), ..FleetAlert::default() }
+    FleetAlert { cause: cause.as_str().to_owned(), text: untrusted::safe_line(&text), ..FleetAlert::default() }
 }
 
 /// Sets the alert's start time to `lasted` before now.
@@ -28,7 +28,7 @@ pub(super) fn etcd_unreachable(outage: Duration, problem: &str) -> FleetAlert {
         "the fleet's etcd has been unreachable for {} s, so a running k3s cannot be restarted without `zeta-bft fleet override`. \
          Check `systemctl status zeta-bft-etcd` on the members. Error: {}",
         outage.as_secs(),
-        untrusted::quoted(problem)
+        untrusted::safe_quote(problem)
     );
     backdate(alert(PageCause::FleetUnreachable, text), outage)
 }
@@ -37,7 +37,7 @@ pub(super) fn member_down(member: &MemberHealth, etcd: &EtcdHealth) -> FleetAler
     let name = member.label();
     let up = etcd.up_count();
     let all = etcd.members.len();
-    let problem = untrusted::quoted(member.problem.as_deref().unwrap_or_default());
+    let problem = untrusted::safe_quote(member.problem.as_deref().unwrap_or_default());
     let text =
         format!("the fleet's etcd member {name} is down; {up} of {all} are up. {} Error: {problem}", member.advice());
     alert(PageCause::FleetEtcdMember, text)
@@ -65,7 +65,7 @@ pub(super) fn breaker_tripped(breaker: &FleetSwitch) -> Option<FleetAlert> {
 
     let text = format!(
         "the fleet's circuit breaker has tripped: {}. No running k3s is restarted until `zeta-bft fleet resume --reason ...`",
-        untrusted::quoted(&breaker.reason)
+        untrusted::safe_quote(&breaker.reason)
     );
     let since_ms = (breaker.at_ms > 0).then_some(breaker.at_ms);
     Some(FleetAlert { since_ms, ..alert(PageCause::FleetBreaker, text) })

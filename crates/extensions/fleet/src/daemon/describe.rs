@@ -61,7 +61,7 @@ pub(super) fn node_status(
         last_repair: view.and_then(last_repair),
         hold_serial: poll.hold_serial,
         down_member: None,
-        note: note.as_deref().map(untrusted::line),
+        note: note.as_deref().map(untrusted::safe_line),
     }
 }
 

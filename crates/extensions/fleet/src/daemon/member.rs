@@ -149,7 +149,7 @@ impl EtcdLoop {
         v1::FleetReport {
             grant: grant.map(|grant| v1::FleetGrant { episode: grant.episode.0, until_ns: grant.until.as_nanos() }),
             hold: self.fleet_hold(),
-            blocker: self.blocker.as_deref().map(untrusted::line),
+            blocker: self.blocker.as_deref().map(untrusted::safe_line),
             alerts: self.active_alerts(poll),
             cleared: self.cleared_alerts(),
             newest_silence_ns: self.absences.newest.map(Timestamp::as_nanos),
@@ -473,7 +473,7 @@ impl EtcdLoop {
         self.saved.hold.as_ref().map(|hold| v1::FleetHold {
             serial: hold.serial,
             on: hold.on,
-            reason: untrusted::line(&format!("{} (set on {})", hold.reason, hold.by)),
+            reason: untrusted::safe_line(&format!("{} (set on {})", hold.reason, hold.by)),
             until: hold.until_ms.map(|until| until.div_ceil(1000)),
         })
     }

@@ -122,7 +122,7 @@ async fn send_txn(channel: Channel, request: Request<TxnRequest>) -> Result<Resp
 }
 
 fn error_from_status(endpoint: &EtcdEndpoint, status: &Status) -> EtcdError {
-    let message = untrusted::line(status.message());
+    let message = untrusted::safe_line(status.message());
     match status.code() {
         Code::ResourceExhausted if message.contains("database space exceeded") => {
             out_of_space_error(endpoint, &message)

@@ -75,7 +75,7 @@ impl FleetStore {
         let member_health = |(endpoint, answer): (&EtcdEndpoint, MemberProbe)| {
             let listed_member = listed.iter().find(|member| contains_url(&member.client_urls, endpoint));
             MemberHealth {
-                name: listed_member.map(|member| untrusted::line(&member.name)),
+                name: listed_member.map(|member| untrusted::safe_line(&member.name)),
                 endpoint: endpoint.to_string(),
                 never_started: listed.iter().any(|member| !member.has_started() && member.is_on_host(&endpoint.host)),
                 healthy: answer.problem.is_none(),

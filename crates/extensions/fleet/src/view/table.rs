@@ -22,7 +22,7 @@ pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
 
     let rows: Vec<_> =
         [HEADER.map(str::to_owned)].into_iter().chain(view.nodes.iter().map(node_row)).map(Vec::from).collect();
-    let remarks: String = remark_lines(view).iter().map(|remark| untrusted::line(remark) + "\n").collect();
+    let remarks: String = remark_lines(view).iter().map(|remark| untrusted::safe_line(remark) + "\n").collect();
     format!("{}\n\n{}\n{}", terminal.wrap_lines(&summary), terminal.table(&rows), terminal.wrap_lines(&remarks))
 }
 

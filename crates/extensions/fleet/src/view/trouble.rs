@@ -35,7 +35,7 @@ pub async fn read_problems(
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no answer within {} s", limit.as_secs()),
     };
-    let text = untrusted::line(&format!("the fleet's etcd cannot be used: {why}"));
+    let text = untrusted::safe_line(&format!("the fleet's etcd cannot be used: {why}"));
     Ok(vec![FleetProblem { text, since_ms: None, next_step: UNREACHABLE_ADVICE, listed_as: Some(ProblemKind::Fleet) }])
 }
 
@@ -44,7 +44,7 @@ fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     let mut troubles = Vec::new();
     let mut add = |text: String, since: Option<&String>, next_step, listed_as| {
         let since_ms = since.and_then(|at| unix_ms(at));
-        troubles.push(FleetProblem { text: untrusted::line(&text), since_ms, next_step, listed_as });
+        troubles.push(FleetProblem { text: untrusted::safe_line(&text), since_ms, next_step, listed_as });
     };
 
     for alarm in view.etcd.active_alarms() {

@@ -86,7 +86,7 @@ fn end_text(until_ms: Option<u64>) -> String {
 /// The message names no user: a hold file records none, because only its directory's owner can write one.
 pub fn release_persona(paths: &Paths, persona: &str) -> Result<ExitCode, Failure> {
     let ended = match holds::read(paths, persona, clock::unix_ms()) {
-        Some(hold) => format!("That ended the operator's hold: {}", zeta_bft_untrusted::line(&hold.reason)),
+        Some(hold) => format!("That ended the operator's hold: {}", zeta_bft_untrusted::safe_line(&hold.reason)),
         None => format!("No hold had been placed on {persona}"),
     };
     report_result(paths, holds::release(paths, persona), &format!("{persona} is released. {ended}"))

@@ -86,7 +86,7 @@ impl WrapperCall {
             Err(status) => {
                 return match status.code() {
                     Code::FailedPrecondition | Code::PermissionDenied => {
-                        CallEnd::NotStarted(untrusted::line(status.message()))
+                        CallEnd::NotStarted(untrusted::safe_line(status.message()))
                     }
                     _ => CallEnd::Closed,
                 };
@@ -147,7 +147,7 @@ impl WrapperCall {
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err("the wrapper started without [posts]; restart it".into())
             }
-            Ok(Err(status)) => Err(untrusted::line(status.message()).into()),
+            Ok(Err(status)) => Err(untrusted::safe_line(status.message()).into()),
             Err(_) => Err("the wrapper does not answer".into()),
         }
     }

@@ -106,7 +106,7 @@ impl<B: Backend> GuardPost<B> {
         let check_and_commit = move || {
             let author = MemoryAuthor { model_line: &line, instance: &id, is_late };
             let mut notes = history.commit(&answer.changes, author, clock::unix_ms())?;
-            notes.extend(answer.memory_notes.iter().take(MAX_NOTES).map(|note| untrusted::line(note)));
+            notes.extend(answer.memory_notes.iter().take(MAX_NOTES).map(|note| untrusted::safe_line(note)));
             let outcome = match answer.result {
                 Some(result) => TickOutcome::Ended(sanitise_result(&result, pace, wants_diagnosis)),
                 None => TickOutcome::Interrupted,
@@ -251,7 +251,7 @@ fn sanitise_result(result: &HostedResult, pace: TickPace, wants_diagnosis: bool)
 
     TickResult {
         reading: TickClassification { fault, reason, resume_at: result.resume_at },
-        error: result.error_line.as_deref().map(untrusted::line),
+        error: result.error_line.as_deref().map(untrusted::safe_line),
         used: UsageCounts { ticks: 0, cost_micros: result.cost_micros, tokens: result.tokens },
         pace,
         diagnosis: lines.flat_map(wrap_paragraph).take(MAX_DIAGNOSIS_LINES).collect(),
@@ -268,7 +268,7 @@ fn wrap_paragraph(paragraph: &str) -> Vec<String> {
             None => lines.push(word.to_owned()),
         }
     }
-    lines.iter().take(MAX_DIAGNOSIS_LINES).map(|line| untrusted::line(line)).collect()
+    lines.iter().take(MAX_DIAGNOSIS_LINES).map(|line| untrusted::safe_line(line)).collect()
 }
 
 fn log_outcome(claim: &TickClaim, outcome: &TickOutcome, notes: &[String]) {

@@ -6,7 +6,7 @@ use crate::document::{LINE_OVERHEAD, NOTE_BYTES, omission_note, shorten};
 use regex::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 /// The excerpt is filled in stages: the end of the log, then the first error's context, then the other errors. Each
 /// share is the percentage of the budget that may be in use once its stage is done.
@@ -37,7 +37,7 @@ struct RepeatGroup {
 /// The records that have been chosen for an excerpt so far, and the bytes that they use.
 struct ExcerptBuilder<'a> {
     records: &'a [LogRecord],
-    secrets: &'a Secrets,
+    secrets: &'a KnownSecrets,
     groups: Vec<RepeatGroup>,
     /// Each record's index in `groups`.
     group_of: Vec<usize>,
@@ -48,7 +48,7 @@ struct ExcerptBuilder<'a> {
 
 impl ParsedLog {
     /// Masked lines of at most `budget` bytes, oldest first. Records that mention `focus` are preferred.
-    pub(crate) fn excerpt(&self, secrets: &Secrets, budget: usize, focus: Option<&str>) -> Vec<String> {
+    pub(crate) fn excerpt(&self, secrets: &KnownSecrets, budget: usize, focus: Option<&str>) -> Vec<String> {
         let records = &self.records;
         let mut selection = ExcerptBuilder::new(records, secrets, budget);
         let during_fault = || self.fault_start..records.len();
@@ -80,7 +80,7 @@ impl ParsedLog {
 }
 
 impl<'a> ExcerptBuilder<'a> {
-    fn new(records: &'a [LogRecord], secrets: &'a Secrets, budget: usize) -> Self {
+    fn new(records: &'a [LogRecord], secrets: &'a KnownSecrets, budget: usize) -> Self {
         let mut groups = Vec::new();
         let mut group_of = Vec::new();
         let mut by_text = HashMap::new();

@@ -6,7 +6,7 @@ use crate::log::{ParsedLog, input};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::users::Login;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 const MAX_FILES: usize = 5;
 const MAX_KEYS: usize = 3;
@@ -18,7 +18,7 @@ const SKIPPED_DIRECTORIES: [&str; 7] =
     ["/home", "/root", "/proc", "/dev", "/var/lib/zeta", "/var/lib/zeta-bft", "/etc/zeta-bft"];
 
 /// The paths that the newest errors name.
-pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &Secrets) -> Vec<PathBuf> {
+pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &KnownSecrets) -> Vec<PathBuf> {
     let path = compile_regex(r#"[\s"'=(](/(?:etc|var|run|opt|srv|usr|mnt|data|tmp)(?:/\.?[\w@+-]+(?:\.[\w@+-]+)*)+)"#);
     let mut paths = Vec::new();
     for error in log.errors().take(ERRORS_SEARCHED) {

@@ -3,7 +3,7 @@
 use super::files;
 use std::path::{Path, PathBuf};
 use zeta_bft_k3s::settings::discovery::effective::{self, ServiceSetting};
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 const HIDDEN: &str = "[not shown]";
 const ALLOWED_KEYS: &str = include_str!("allowed-keys.txt");
@@ -16,7 +16,7 @@ pub(crate) struct UnitConfiguration {
     pub(crate) lines: Vec<String>,
     /// The program and the files that configure it.
     pub(crate) files: Vec<PathBuf>,
-    pub(crate) secrets: Secrets,
+    pub(crate) secrets: KnownSecrets,
     pub(crate) settings: Vec<ServiceSetting>,
 }
 
@@ -24,7 +24,7 @@ impl UnitConfiguration {
     /// Reads the configuration of `unit`. `k3s_data` is the data directory if the unit runs k3s.
     pub(crate) fn read(root: &Path, unit: &str, k3s_data: Option<&Path>) -> Self {
         let found = effective::read_effective_settings(root, unit, k3s_data);
-        let mut secrets = Secrets::default();
+        let mut secrets = KnownSecrets::default();
         for setting in found.settings.iter().chain(&found.environment).chain(&found.raw_pairs) {
             for value in &setting.values {
                 secrets.learn(&setting.name, value);

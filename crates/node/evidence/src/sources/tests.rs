@@ -5,7 +5,7 @@ use super::*;
 use crate::document::{DocumentSection, EvidenceDocument, MAX_BYTES};
 use std::path::Path;
 use tempfile::TempDir;
-use zeta_bft_untrusted::mask::Secrets;
+use zeta_bft_untrusted::mask::KnownSecrets;
 
 fn root_with(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
@@ -58,7 +58,7 @@ fn configured_secrets_are_hidden_and_are_masked_wherever_they_are_quoted() {
 
 #[test]
 fn a_known_value_never_hides_another_secret_from_the_patterns() {
-    let mut secrets = Secrets::default();
+    let mut secrets = KnownSecrets::default();
     secrets.learn("A_PASS", "password");
     secrets.learn("B_PASS", "one,PLANTED");
     secrets.learn_if_random("PLANTED-0a1b2c");
@@ -81,7 +81,7 @@ fn a_plain_units_arguments_are_hidden() {
 #[test]
 fn every_section_is_masked_and_a_flood_in_all_leaves_space_for_the_log() {
     use DocumentSection::*;
-    let secrets = Secrets::default();
+    let secrets = KnownSecrets::default();
     let mut document = EvidenceDocument::new("k3s", &secrets);
     let of_k3s = [Status, Changes, Pods, Containerd, Unit, Configuration, Versions, Node, Datastore];
     for section in of_k3s.into_iter().chain([Disks, Memory, Kernel, Clock, Network, Ports]) {

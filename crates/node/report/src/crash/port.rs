@@ -43,7 +43,7 @@ fn describe_holder(listeners: &[Listener], unit: &str, wanted: &[u16]) -> Option
     let listener = named.or_else(|| listeners.iter().filter(is_own).find(|listener| listener.protocol == "tcp"))?;
 
     let origin = if is_own(&listener) { ", left over from an earlier run" } else { "" };
-    Some(untrusted::line(&format!("{} is held by {}{origin}", listener.address.port(), listener.holder.as_ref()?)))
+    Some(untrusted::safe_line(&format!("{} is held by {}{origin}", listener.address.port(), listener.holder.as_ref()?)))
 }
 
 /// The ports that a line names as `ADDRESS:PORT` or `port PORT`. A time of day or `file.go:80` names none.

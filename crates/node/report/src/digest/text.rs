@@ -104,8 +104,10 @@ impl DailyDigest {
         let text = match (problem.kind, &problem.subject) {
             // The subject's own line has its downtime.
             (ProblemKind::Recovering, Some(name)) => format!("{name} works now, but its page is still open"),
-            (ProblemKind::Hold | ProblemKind::Acknowledged, _) => untrusted::inert(&untrusted::line(&problem.text)),
-            _ => untrusted::line(&problem.text),
+            (ProblemKind::Hold | ProblemKind::Acknowledged, _) => {
+                untrusted::break_links(&untrusted::safe_line(&problem.text))
+            }
+            _ => untrusted::safe_line(&problem.text),
         };
         let label = if problem.kind == ProblemKind::Acknowledged { "Acknowledged" } else { "Open" };
         format!("{label}{since}: {text}")
@@ -115,7 +117,7 @@ impl DailyDigest {
         format!(
             ". Its model wrote on {}: {}",
             self.format_time(report.at_ms),
-            untrusted::inert(&untrusted::quoted(report.text()))
+            untrusted::break_links(&untrusted::safe_quote(report.text()))
         )
     }
 

@@ -44,7 +44,8 @@ pub(super) fn runbook_hint(
 /// The other listed problems that belong in a page on `topic`.
 pub(super) fn problem_fields(overview: &NodeOverview, topic: &Topic) -> impl Iterator<Item = PageField> {
     let related = overview.problems.iter().filter(|problem| is_related(overview, problem, topic));
-    related.map(|problem| PageField::new("Also", untrusted::field(&untrusted::mask::mask(&problem.text))))
+    related
+        .map(|problem| PageField::new("Also", untrusted::escape_field_separator(&untrusted::mask::mask(&problem.text))))
 }
 
 /// Whether `problem` belongs in a page on `topic`. A full disk can cause any fault, so other pages mention it, and its

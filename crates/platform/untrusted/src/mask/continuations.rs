@@ -1,61 +1,72 @@
 //! Finds the secrets that only an earlier line identifies: the body of a key in PEM format, whose header may have been
 //! cut off, and a value that follows its name on a later line.
 
-use super::{MASK, pairs, replace, shapes};
+use super::{MASK, pairs, replace_with_mask, shapes};
 use crate::names::SecretName;
 
 /// Masks the secrets that span consecutive lines.
 #[derive(Default)]
-pub struct Continuations(Expected);
+pub struct MultilineMasker(ExpectedNext);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Expected {
+enum ExpectedNext {
     #[default]
     Nothing,
     KeyBody,
     /// `value: VALUE`, after Kubernetes's `name: DB_PASSWORD`.
     ValueField,
-    /// Lines that are indented further than `password:`. Outside a block of text, one with its own name is no value.
+    /// Lines that are indented further than `password:`. Unless they are a YAML block of text (`is_text`), a line of
+    /// the form `name: value` is not part of the secret.
     Indented {
         indent: usize,
         is_text: bool,
     },
 }
 
-impl Continuations {
+impl MultilineMasker {
     /// Masks the next line if it continues a secret. A log's prefix stays.
     pub fn mask(&mut self, line: &str) -> String {
-        replace(line, Vec::from_iter(self.find(line))).into_owned()
+        replace_with_mask(line, Vec::from_iter(self.find_secret(line))).into_owned()
     }
 
-    pub(super) fn find<'a>(&mut self, line: &'a str) -> Option<&'a str> {
-        let expected = std::mem::replace(&mut self.0, announced(line).unwrap_or_default());
+    /// Returns the part of `line` that continues a secret, and remembers what to expect on the next line.
+    pub(super) fn find_secret<'a>(&mut self, line: &'a str) -> Option<&'a str> {
+        let expected = std::mem::replace(&mut self.0, expected_after(line).unwrap_or_default());
         let text = line.trim();
         let value = match expected {
-            Expected::Indented { indent, is_text } if indent_of(line) > indent && (is_text || !text.contains(": ")) => {
+            ExpectedNext::Indented { indent, is_text }
+                if indent_of(line) > indent && (is_text || !text.contains(": ")) =>
+            {
                 self.0 = expected;
-                return Some(text).filter(|text| !text.is_empty());
+                return if text.is_empty() { None } else { Some(text) };
             }
-            Expected::ValueField => text.find("value").and_then(|at| pairs::value_field(&text[at..])),
+            ExpectedNext::ValueField => text.find("value").and_then(|at| pairs::strip_value_field(&text[at..])),
             _ => None,
         };
         if value.is_some_and(|value| value.starts_with(['|', '>'])) {
-            self.0 = Expected::Indented { indent: indent_of(line), is_text: true };
+            self.0 = ExpectedNext::Indented { indent: indent_of(line), is_text: true };
             return None;
         }
 
-        let body = full_key_line(line).or_else(|| last_key_line(line).filter(|_| expected == Expected::KeyBody));
-        if body.is_some() {
-            self.0 = Expected::KeyBody;
+        let mut body = full_key_line(line);
+        if body.is_none() && expected == ExpectedNext::KeyBody {
+            body = last_key_line(line);
         }
-        value.filter(|value| !shapes::is_harmless(value) && !value.contains(MASK)).or(body)
+        if body.is_some() {
+            self.0 = ExpectedNext::KeyBody;
+        }
+
+        match value {
+            Some(value) if !shapes::is_harmless(value) && !value.contains(MASK) => Some(value),
+            _ => body,
+        }
     }
 }
 
-/// What `line` says about the lines after it.
-fn announced(line: &str) -> Option<Expected> {
+/// The kind of secret that `line` announces for the lines after it, if any.
+fn expected_after(line: &str) -> Option<ExpectedNext> {
     if line.contains("-----BEGIN ") {
-        return Some(Expected::KeyBody);
+        return Some(ExpectedNext::KeyBody);
     }
 
     let is_quoting = |c| " \r\\\"',-".contains(c);
@@ -65,33 +76,42 @@ fn announced(line: &str) -> Option<Expected> {
     let value = value.trim_matches(is_quoting);
 
     if name.ends_with("name") && !value.contains(' ') && is_secret(value) {
-        return Some(Expected::ValueField);
+        return Some(ExpectedNext::ValueField);
     }
+
     let is_text = matches!(value, "|" | ">");
     let is_open = is_text || value.is_empty() || value.ends_with(['(', '[']);
-    (is_open && !name.contains(' ') && is_secret(name)).then(|| Expected::Indented { indent: indent_of(line), is_text })
+    if is_open && !name.contains(' ') && is_secret(name) {
+        return Some(ExpectedNext::Indented { indent: indent_of(line), is_text });
+    }
+    None
 }
 
 fn indent_of(line: &str) -> usize {
     line.len() - line.trim_start().len()
 }
 
-/// The end of `line`, if it has the width and the characters of a key's line. A digest has no capitals.
+/// The last word of `line`, if it has the width and the characters of a full line of a PEM key. It must have both
+/// cases, which rules out a digest.
 fn full_key_line(line: &str) -> Option<&str> {
-    let body = base64_end(line)?;
+    let body = trailing_base64(line)?;
     let has_both_cases = body.contains(char::is_uppercase) && body.contains(char::is_lowercase);
-    ((60..=76).contains(&body.trim_end_matches('=').len()) && has_both_cases && !shapes::is_harmless(body))
-        .then_some(body)
+    let has_full_width = (60..=76).contains(&body.trim_end_matches('=').len());
+    let is_key_line = has_full_width && has_both_cases && !shapes::is_harmless(body);
+    is_key_line.then_some(body)
 }
 
-/// A key's last line has any width, so only a log's prefix may precede it.
+/// The last word of `line`, if it could be the last line of a PEM key. That line can have any width, so the word counts
+/// only if nothing but a log's prefix precedes it.
 fn last_key_line(line: &str) -> Option<&str> {
-    let body = base64_end(line)?;
+    let body = trailing_base64(line)?;
     let before = line.trim_end().strip_suffix(body)?.trim_end();
-    (before.is_empty() || before.ends_with([':', ']'])).then_some(body)
+    let stands_alone = before.is_empty() || before.ends_with([':', ']']);
+    stands_alone.then_some(body)
 }
 
-fn base64_end(line: &str) -> Option<&str> {
+fn trailing_base64(line: &str) -> Option<&str> {
     let word = line.split_whitespace().next_back()?;
-    word.trim_end_matches('=').chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/')).then_some(word)
+    let is_base64 = word.trim_end_matches('=').chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '/'));
+    is_base64.then_some(word)
 }

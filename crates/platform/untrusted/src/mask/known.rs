@@ -1,7 +1,7 @@
 //! Masks secrets whose values are known. A log can quote them in a form that nothing else would recognise.
 
-use super::{Continuations, MASK, find, mask, replace, shapes};
-use crate::{is_secret_name, printable};
+use super::{MASK, MultilineMasker, find_secrets, mask, replace_with_mask, shapes};
+use crate::{is_secret_name, printable_line};
 use std::collections::BTreeSet;
 
 /// A shorter value would also match ordinary words and numbers.
@@ -9,9 +9,9 @@ const MIN_LENGTH: usize = 6;
 
 /// The secret values of a configuration or an environment.
 #[derive(Default)]
-pub struct Secrets(BTreeSet<String>);
+pub struct KnownSecrets(BTreeSet<String>);
 
-impl Secrets {
+impl KnownSecrets {
     /// Remembers the secret in a setting, if it has one.
     pub fn learn(&mut self, name: &str, value: &str) {
         if let Some(password) = url_password(value) {
@@ -22,8 +22,10 @@ impl Secrets {
             self.add(value);
             // A k3s token ends in `:PASSWORD`, and a header in `: VALUE`.
             self.add(value.rsplit(':').next().unwrap_or_default());
-        } else if let Some((_, value)) = value.split_once('=').filter(|(name, _)| is_secret_name(name)) {
-            self.add(value);
+        } else if let Some((inner_name, inner_value)) = value.split_once('=')
+            && is_secret_name(inner_name)
+        {
+            self.add(inner_value);
         }
     }
 
@@ -34,28 +36,30 @@ impl Secrets {
         }
     }
 
+    /// Remembers each line of `value` that is neither too short nor harmless.
     fn add(&mut self, value: &str) {
         let lines = value.lines().map(str::trim).filter(|line| line.len() >= MIN_LENGTH && !shapes::is_harmless(line));
         self.0.extend(lines.map(str::to_owned));
     }
 
-    /// `text` as one printable line, without the known values and without the secrets that [`super::mask`] finds.
+    /// Turns `text` into one printable line, and masks the known values and the secrets that [`super::mask`] finds.
     pub fn mask(&self, text: &str) -> String {
-        let line = printable(text);
+        let line = printable_line(text);
 
-        let mut found = find(&line);
+        let mut found = find_secrets(&line);
         for secret in &self.0 {
             found.extend(line.matches(secret.as_str()));
-            found.extend(shortened(&line, secret));
+            found.extend(find_truncated_secret(&line, secret));
         }
-        if found.is_empty() { line } else { mask(&replace(&line, found)).into_owned() }
+        if found.is_empty() { line } else { mask(&replace_with_mask(&line, found)).into_owned() }
     }
 
-    /// Masks only the known values, also as JSON writes them, and changes nothing else. `text` may end in the middle of one.
+    /// Masks only the known values, also as JSON writes them, and changes nothing else. If `text` ends in the
+    /// middle of a value, that part is masked too.
     pub fn mask_values(&self, text: &str) -> String {
-        let forms = self.forms();
+        let forms = self.plain_and_escaped();
         let found = forms.iter().flat_map(|form| text.matches(form.as_str())).collect();
-        let mut masked = replace(text, found).into_owned();
+        let mut masked = replace_with_mask(text, found).into_owned();
 
         let unfinished = self.unfinished_length(masked.as_bytes());
         if unfinished >= MIN_LENGTH && masked.is_char_boundary(masked.len() - unfinished) {
@@ -67,19 +71,20 @@ impl Secrets {
     /// How many bytes at the end of `text` are the start of a known value, but not all of it.
     pub fn unfinished_length(&self, text: &[u8]) -> usize {
         let longest = |form: &String| (1..form.len()).rfind(|length| text.ends_with(&form.as_bytes()[..*length]));
-        self.forms().iter().filter_map(longest).max().unwrap_or(0)
+        self.plain_and_escaped().iter().filter_map(longest).max().unwrap_or(0)
     }
 
-    fn forms(&self) -> BTreeSet<String> {
+    /// Each known value, both as it is and as JSON escapes it.
+    fn plain_and_escaped(&self) -> BTreeSet<String> {
         let escaped = self.0.iter().map(|secret| secret.replace('\\', r"\\").replace('"', "\\\""));
         self.0.iter().cloned().chain(escaped).collect()
     }
 
     /// Like [`Self::mask`] for each line of `text`. A line without a secret stays exactly as it is.
     pub fn mask_lines(&self, text: &str) -> String {
-        let mut continuations = Continuations::default();
+        let mut continuations = MultilineMasker::default();
         let mask_line = |line: &str| {
-            let visible = printable(line);
+            let visible = printable_line(line);
             let masked = self.mask(&continuations.mask(&visible));
             if masked == visible { line.to_owned() } else { masked }
         };
@@ -89,15 +94,21 @@ impl Secrets {
 
 /// The password in `scheme://user:password@host` or `user:password@host`.
 fn url_password(value: &str) -> Option<&str> {
-    let (login, _) = value.rsplit_once('@').filter(|_| !value.contains("@sha256:"))?;
+    let is_image = value.contains("@sha256:");
+    if is_image {
+        return None;
+    }
+
+    let (login, _) = value.rsplit_once('@')?;
     let login = login.split_once("://").map_or(login, |(_, login)| login);
     let (user, password) = login.split_once(':')?;
-    (!user.contains(['/', ' '])).then_some(password)
+    if user.contains(['/', ' ']) { None } else { Some(password) }
 }
 
-/// The start of `secret`, where another process has shortened the line in the middle of it.
-fn shortened<'a>(line: &'a str, secret: &str) -> Option<&'a str> {
+/// Finds the start of `secret` before a `…` in `line`, where another process has cut the line in the middle of it.
+fn find_truncated_secret<'a>(line: &'a str, secret: &str) -> Option<&'a str> {
     let (before, _) = line.rsplit_once('…')?;
     let mut starts = (MIN_LENGTH..secret.len()).rev().filter_map(|length| secret.get(..length));
-    starts.find(|start| before.ends_with(start)).map(|start| &before[before.len() - start.len()..])
+    let start = starts.find(|start| before.ends_with(start))?;
+    Some(&before[before.len() - start.len()..])
 }

@@ -1,8 +1,8 @@
 //! Finds values that follow a secret name, in environments, command lines, URLs, headers, JSON, YAML and XML.
 
 use super::shapes::{self, MAX_EXAMINED};
-use super::{leading, range_in};
-use crate::names::{SecretName, has};
+use super::{prefix_while, range_in};
+use crate::names::{SecretName, list_contains};
 
 const QUOTES: [char; 2] = ['"', '\''];
 /// The most bytes between a name and the quotation that holds its value.
@@ -10,11 +10,11 @@ const MAX_WRAPPER: usize = 64;
 /// The most words of a passphrase without quotation marks.
 const MAX_WORDS: usize = 24;
 /// Words that follow a passphrase in an error message.
-const VERDICTS: &str = "incorrect invalid wrong refused rejected denied failed expired not";
+const REJECTION_WORDS: &str = "incorrect invalid wrong refused rejected denied failed expired not";
 
 /// What stands between a name and its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Separator {
     /// `name=value`, `name = value`, or Kubernetes's `"name":"NAME","value":"value"`.
     Assignment,
     /// `--name value`
@@ -28,26 +28,30 @@ enum Form {
 }
 
 /// A name and its value, with the text around them.
-struct Pair<'a> {
+struct NamedValue<'a> {
     before: &'a str,
     name: &'a str,
     is_name_quoted: bool,
-    form: Form,
+    form: Separator,
     value: &'a str,
     is_value_quoted: bool,
     after: &'a str,
 }
 
+/// Finds the values that follow a secret name, as slices of `line`.
 pub(super) fn find(line: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut at = 0;
     while let Some(offset) = line[at..].find(is_name_character) {
-        let name = leading(&line[at + offset..], is_name_character);
+        let name = prefix_while(&line[at + offset..], is_name_character);
         let secret = secret_after(line, name);
 
         found.extend(secret);
-        // In `--token password: x`, what was taken for a value is the next name.
-        let passed = secret.filter(|secret| secret.len() > MAX_EXAMINED).unwrap_or(name);
+        // Continue after the name, not after the value: in `--token password: x`, the value is also the next name.
+        let passed = match secret {
+            Some(secret) if secret.len() > MAX_EXAMINED => secret,
+            _ => name,
+        };
         at = range_in(line, passed).end;
     }
     found
@@ -57,19 +61,24 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.')
 }
 
+/// The secret value that follows `name`, which is a slice of `line`. `None` if the name or the value is harmless.
 fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
     let place = range_in(line, name);
     let before = &line[..place.start];
     let unquoted = line[place.end..].trim_start_matches('\\').strip_prefix(QUOTES);
-    let (form, rest) = separator(before, name, unquoted.unwrap_or(&line[place.end..]))?;
+    let (form, rest) = parse_separator(before, name, unquoted.unwrap_or(&line[place.end..]))?;
     let kind = SecretName::parse(name)?;
 
-    let quoted = quoted_value(rest).filter(|_| form != Form::Element);
-    let wrapped = || wrapped_value(rest).filter(|_| kind.ends_in_secret && form != Form::Element);
-    let quoted = quoted.or_else(wrapped);
+    let quoted = if form == Separator::Element {
+        None
+    } else if kind.ends_in_secret {
+        quoted_value(rest).or_else(|| wrapped_value(rest))
+    } else {
+        quoted_value(rest)
+    };
     let value = quoted.or_else(|| bare_value(rest, form))?;
     let after = &line[range_in(line, value).end..];
-    let pair = Pair {
+    let pair = NamedValue {
         before,
         name,
         is_name_quoted: unquoted.is_some(),
@@ -82,46 +91,53 @@ fn secret_after<'a>(line: &'a str, name: &'a str) -> Option<&'a str> {
     if value.len() > MAX_EXAMINED {
         return Some(value);
     }
-    let is_secret = !shapes::is_harmless(value) && pair.is_secret(kind);
-    is_secret.then(|| &line[range_in(line, value).start..][..value.len() + pair.further_words().len()])
+    if shapes::is_harmless(value) || !pair.is_secret(kind) {
+        return None;
+    }
+
+    let range = range_in(line, value);
+    Some(&line[range.start..range.end + pair.rest_of_value().len()])
 }
 
 /// Reads the separator at the start of `text`, and returns the text after it.
-fn separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Form, &'a str)> {
+fn parse_separator<'a>(before: &str, name: &str, text: &'a str) -> Option<(Separator, &'a str)> {
     let is_flag = name.starts_with('-');
     let trimmed = text.trim_start_matches(' ');
     let has_space = trimmed.len() < text.len();
 
     if let Some(rest) = text.strip_prefix('>') {
-        return before.ends_with('<').then_some((Form::Element, rest));
+        return before.ends_with('<').then_some((Separator::Element, rest));
     }
-    if let Some(value) = value_field(text.trim_start_matches([',', ' ', ':', '{'])) {
-        return Some((Form::Assignment, value));
+    if let Some(value) = strip_value_field(text.trim_start_matches([',', ' ', ':', '{'])) {
+        return Some((Separator::Assignment, value));
     }
     if let Some(rest) = text.strip_prefix(',').map(str::trim_start) {
         // `["--password", "x"]` or `('password', 'x')`
         let is_in_list = is_flag || before.trim_end_matches(['"', '\'', '\\']).ends_with('(');
-        return (is_in_list && rest.starts_with(['"', '\'', '\\'])).then_some((Form::Flag, rest));
+        let is_quoted_item = is_in_list && rest.starts_with(['"', '\'', '\\']);
+        return is_quoted_item.then_some((Separator::Flag, rest));
     }
     if let Some(rest) = ["] =>", "=>", "->", ":=", "=", "%3D"].iter().find_map(|sign| trimmed.strip_prefix(sign)) {
         // `token= user=x` has an empty value.
         let rest = if has_space || text.starts_with(']') { rest.trim_start() } else { rest };
-        return (!rest.starts_with('=')).then_some((Form::Assignment, rest));
+        return if rest.starts_with('=') { None } else { Some((Separator::Assignment, rest)) };
     }
     if let Some(rest) = trimmed.strip_prefix(':') {
-        let form = if rest.starts_with(' ') { Form::Label } else { Form::Colon };
-        return (!rest.starts_with([':', '/'])).then_some((form, rest.trim_start()));
+        let form = if rest.starts_with(' ') { Separator::Label } else { Separator::Colon };
+        return if rest.starts_with([':', '/']) { None } else { Some((form, rest.trim_start())) };
     }
 
-    match trimmed.strip_prefix("provided: ") {
-        _ if !has_space || trimmed.starts_with('-') => None,
-        _ if is_flag => Some((Form::Flag, trimmed)),
-        rest => rest.map(|rest| (Form::Label, rest)),
+    if !has_space || trimmed.starts_with('-') {
+        return None;
     }
+    if is_flag {
+        return Some((Separator::Flag, trimmed));
+    }
+    trimmed.strip_prefix("provided: ").map(|rest| (Separator::Label, rest))
 }
 
 /// The text after `"value":`, `Value:` or `value=`.
-pub(super) fn value_field(text: &str) -> Option<&str> {
+pub(super) fn strip_value_field(text: &str) -> Option<&str> {
     let quoting = ['\\', '"', '\''];
     let rest = text.trim_start_matches(quoting).strip_prefix(['v', 'V'])?.strip_prefix("alue")?;
     Some(rest.trim_start_matches(quoting).strip_prefix([':', '='])?.trim_start())
@@ -136,70 +152,89 @@ fn quoted_value(text: &str) -> Option<&str> {
     let quote = opened.chars().next().filter(|c| QUOTES.contains(c))?;
 
     // In `msg="no token=" user=x`, the mark closes a quotation.
-    let body = Some(&opened[1..]).filter(|body| !body.starts_with(' '))?;
+    let body = &opened[1..];
+    if body.starts_with(' ') {
+        return None;
+    }
+
     let end = body.match_indices(quote).find_map(|(at, _)| {
         let backslashes = at - body[..at].trim_end_matches('\\').len();
-        (backslashes < depth || backslashes % (2 * depth + 2) == depth).then(|| at - backslashes.min(depth))
+        let is_closing = backslashes < depth || backslashes % (2 * depth + 2) == depth;
+        is_closing.then(|| at - backslashes.min(depth))
     });
     Some(&body[..end.unwrap_or(body.len())])
 }
 
-/// The value within a wrapper, as in `Some("x")`, `b'x'` and `Secret { value: "x" }`. Of a pair such as
-/// `('user', 'x')`, both parts.
+/// The value within a wrapper, as in `Some("x")`, `b'x'` and `Secret { value: "x" }`. For a pair such as
+/// `('user', 'x')`, it covers both parts.
 fn wrapped_value(text: &str) -> Option<&str> {
     let is_wrapper = |c: &u8| c.is_ascii_alphabetic() || b"_.:([{ =".contains(c);
     let (wrapper, rest) = text.split_at(text.bytes().take(MAX_WRAPPER).take_while(is_wrapper).count());
+
     let is_call = wrapper.contains('(') && wrapper.ends_with(['(', '[', '=']) && !wrapper.contains(' ');
     let is_field = |field: &str| field.strip_suffix(": ").is_some_and(|name| !name.contains(' '));
     let is_structure = wrapper.starts_with(char::is_uppercase)
         && wrapper.split_once(" { ").is_some_and(|(kind, field)| !kind.contains(' ') && is_field(field));
     let is_open = is_call || is_structure;
     let is_error = wrapper.contains("Err") || wrapper.contains("NotFound");
-    let first = quoted_value(rest).filter(|_| (is_open && !is_error) || matches!(wrapper, "b" | "u" | "r"))?;
+    let holds_value = (is_open && !is_error) || matches!(wrapper, "b" | "u" | "r");
+    if !holds_value {
+        return None;
+    }
+
+    let first = quoted_value(rest)?;
 
     let after = text[range_in(text, first).end..].trim_start_matches(['"', '\'', '\\']);
     if after.starts_with(':') {
         return None;
     }
-    let second = after.strip_prefix(',').filter(|_| is_open).and_then(|rest| quoted_value(rest.trim_start()));
+    let second = match after.strip_prefix(',') {
+        Some(rest) if is_open => quoted_value(rest.trim_start()),
+        _ => None,
+    };
     Some(&text[range_in(text, first).start..range_in(text, second.unwrap_or(first)).end])
 }
 
-fn bare_value(text: &str, form: Form) -> Option<&str> {
-    if form == Form::Element {
-        let value = leading(text, |c| c != '<');
+/// The unquoted value at the start of `text`. `None` if a structure or a placeholder starts there.
+fn bare_value(text: &str, form: Separator) -> Option<&str> {
+    if form == Separator::Element {
+        let value = prefix_while(text, |c| c != '<');
         return text[value.len()..].starts_with("</").then_some(value);
     }
 
     // Go prints a header as `Name:[value]`. Any other bracket starts a structure or a placeholder.
-    let text = text.strip_prefix('[').filter(|_| form == Form::Colon && !text.starts_with(super::MASK)).unwrap_or(text);
-    let is_structure = form != Form::Assignment && text.starts_with(['{', '(', '|', '>', '&']);
+    let text = match text.strip_prefix('[') {
+        Some(inner) if form == Separator::Colon && !text.starts_with(super::MASK) => inner,
+        _ => text,
+    };
+    let is_structure = form != Separator::Assignment && text.starts_with(['{', '(', '|', '>', '&']);
     if is_structure || text.starts_with(['[', '<']) || text.starts_with("map[") {
         return None;
     }
 
-    // A password can contain punctuation, so that ends a value only before a space or another pair.
+    // A password can contain punctuation, so punctuation ends a value only before a space or another pair.
     let ends_value = |(at, c): &(usize, char)| match c {
-        ',' | ';' | '&' => form == Form::Colon || starts_next_field(&text[at + 1..]),
+        ',' | ';' | '&' => form == Separator::Colon || starts_next_field(&text[at + 1..]),
         '\'' | '"' | '`' => text[..*at].ends_with('(') || !text[at + 1..].starts_with(char::is_alphanumeric),
         '\\' => !text[at + 1..].starts_with(|c: char| c.is_alphanumeric() && !"nrtu".contains(c)),
         _ => c.is_whitespace(),
     };
     let end = text.char_indices().find(ends_value).map_or(text.len(), |(at, _)| at);
     let value = &text[..end];
-    // `Some(` is a wrapper, whose value is on the next line or was no secret.
+
+    // A wrapper such as `Some(` is not a value. Its value is on the next line, or is not a secret.
     if end <= MAX_WRAPPER && value.ends_with('(') && value.chars().all(|c| c.is_alphabetic() || c == '(') {
         return None;
     }
-    Some(if value.starts_with(['{', '(']) || end > MAX_EXAMINED {
-        value
-    } else {
-        value.trim_end_matches([')', ']', '}'])
-    })
+    if value.starts_with(['{', '(']) || end > MAX_EXAMINED {
+        return Some(value);
+    }
+    Some(value.trim_end_matches([')', ']', '}']))
 }
 
+/// Whether `text`, which follows a `,`, `;` or `&`, starts another pair or ends the list of pairs.
 fn starts_next_field(text: &str) -> bool {
-    let name = leading(text, is_name_character);
+    let name = prefix_while(text, is_name_character);
     let rest = &text[name.len()..];
     if name.is_empty() {
         rest.chars().next().is_none_or(|c| " \"'\\}".contains(c))
@@ -208,16 +243,17 @@ fn starts_next_field(text: &str) -> bool {
     }
 }
 
-impl Pair<'_> {
+impl NamedValue<'_> {
+    /// Whether the value is a secret, given the `kind` of its name and the text around the pair.
     fn is_secret(&self, kind: SecretName) -> bool {
         let is_in_path = self.before.ends_with(['/', '@']);
         match self.form {
-            Form::Colon | Form::Label if is_in_path => false,
-            Form::Flag if self.is_name_quoted && !self.is_value_quoted => false,
-            Form::Colon if !self.is_value_quoted => kind.ends_in_secret && kind.is_sure,
-            Form::Label if !self.is_value_quoted => self.is_labelled_secret(kind),
+            Separator::Colon | Separator::Label if is_in_path => false,
+            Separator::Flag if self.is_name_quoted && !self.is_value_quoted => false,
+            Separator::Colon if !self.is_value_quoted => kind.ends_in_secret && kind.is_sure,
+            Separator::Label if !self.is_value_quoted => self.is_labelled_secret(kind),
             // In a chain of errors, as in `cannot refresh: oauth2: "invalid_grant"`, the name is a package's.
-            Form::Label if !kind.is_sure && self.before.ends_with(": ") => self.looks_generated(),
+            Separator::Label if !kind.is_sure && self.before.ends_with(": ") => self.looks_generated(),
             // Kubernetes logs a Secret as `secret="NAMESPACE/NAME"`.
             _ if self.name == "secret" && self.value.contains('/') => !shapes::is_object_name(self.value),
             _ if kind.is_sure || self.before.ends_with(['?', '&']) => true,
@@ -227,7 +263,8 @@ impl Pair<'_> {
         }
     }
 
-    /// Tells `token: VALUE` from `cannot read the token: permission denied`.
+    /// Whether an unquoted value after `name: ` is a secret, as in `token: VALUE`. It is not in
+    /// `cannot read the token: permission denied`.
     fn is_labelled_secret(&self, kind: SecretName) -> bool {
         if !kind.ends_in_secret {
             return false;
@@ -248,8 +285,8 @@ impl Pair<'_> {
         if value.ends_with(':') || is_place || (shapes::is_variable_name(value) && value.contains('_')) {
             false
         } else if self.is_small_number() {
-            is_last && self.is_password()
-        } else if is_word && self.is_password() {
+            is_last && self.has_password_name()
+        } else if is_word && self.has_password_name() {
             is_last || !is_prose || !(shapes::starts_error_message(value) || self.ends_failed_action())
         } else if is_word {
             let is_setting = kind.is_compound && !self.is_name_quoted && !self.name.contains('.');
@@ -271,28 +308,34 @@ impl Pair<'_> {
 
     /// The rest of a value with spaces but no quotation marks: a passphrase, or the credentials after a scheme such as
     /// `Basic`. It ends before the next setting, or before a verdict such as `is incorrect`.
-    fn further_words(&self) -> &str {
+    fn rest_of_value(&self) -> &str {
         if self.is_yaml_password() {
             return self.after.trim_end();
         }
 
-        let is_scheme = has("basic bearer token", &self.value.to_ascii_lowercase());
+        let is_scheme = list_contains("basic bearer token", &self.value.to_ascii_lowercase());
         let is_phrase =
             self.value.chars().all(char::is_alphabetic) || self.name.to_ascii_lowercase().ends_with("phrase");
-        let most = if self.is_password() && is_phrase { MAX_WORDS } else { usize::from(is_scheme) };
+        let max_words = if self.is_value_quoted {
+            0
+        } else if self.has_password_name() && is_phrase {
+            MAX_WORDS
+        } else {
+            usize::from(is_scheme)
+        };
 
         let mut length = 0;
         let mut rest = self.after;
-        for _ in 0..if self.is_value_quoted { 0 } else { most } {
+        for _ in 0..max_words {
             let Some(text) = rest.strip_prefix(' ') else { break };
-            let word = leading(text, |c| !" \"\\,;()[]{}".contains(c));
+            let word = prefix_while(text, |c| !" \"\\,;()[]{}".contains(c));
             let is_setting = word.starts_with('-') || word.trim_end_matches('=').contains('=');
-            if word.is_empty() || is_setting || has(VERDICTS, word.trim_end_matches([':', '.'])) {
+            if word.is_empty() || is_setting || list_contains(REJECTION_WORDS, word.trim_end_matches([':', '.'])) {
                 break;
             }
 
             rest = &text[word.len()..];
-            if !has("is was does", word) {
+            if !list_contains("is was does", word) {
                 length = self.after.len() - rest.len();
             }
         }
@@ -301,22 +344,24 @@ impl Pair<'_> {
 
     /// Whether the line is `password: some words`. In YAML, a value with spaces needs no quotation marks.
     fn is_yaml_password(&self) -> bool {
-        let is_unquoted = self.form == Form::Label && !self.is_value_quoted && !self.is_name_quoted;
+        let is_unquoted = self.form == Separator::Label && !self.is_value_quoted && !self.is_name_quoted;
         let is_phrase = || self.after.starts_with(' ') && !self.value.ends_with(':') && !self.after.contains(": ");
-        is_unquoted && self.is_password() && self.starts_line() && is_phrase()
+        is_unquoted && self.has_password_name() && self.starts_line() && is_phrase()
     }
 
+    /// Whether only indentation, or a list or quote marker, precedes the name.
     fn starts_line(&self) -> bool {
         self.before.chars().rev().all(|c| matches!(c, ' ' | '>' | '-'))
     }
 
-    /// A person chooses a password, so it can be an ordinary word or a small number.
-    fn is_password(&self) -> bool {
+    /// Whether the name is that of a password. A person chooses a password, so it can be an ordinary word or a small
+    /// number.
+    fn has_password_name(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
         ["password", "passwd", "passphrase", "mnemonic", "_pass", "_pwd"].iter().any(|ending| name.ends_with(ending))
     }
 
-    /// A status code, a port, a count or an address.
+    /// Whether the value looks like a status code, a port, a count or an address.
     fn is_small_number(&self) -> bool {
         self.value.split(['.', ':']).all(|part| part.len() <= 5 && part.chars().all(|c| c.is_ascii_digit()))
     }

@@ -2,7 +2,7 @@
 //!
 //! A pattern is compiled only once a line has one of its keywords, so most daemons never compile any.
 
-use super::{leading, range_in, shapes};
+use super::{prefix_while, range_in, shapes};
 use regex::bytes::{Regex, RegexBuilder};
 use std::sync::OnceLock;
 
@@ -47,8 +47,8 @@ const PATTERNS: &[(&[&str], &str)] = &[
     (&["bearer"], r#"(?i)\bbearer(?: +|%20)([^\s"'`\\\]]{8,})"#),
     (&["basic "], r"\bBasic ([A-Za-z0-9+/]{6,}={1,2})"),
     (&["cookie"], r#"(?i)\bcookie[\\"']*[:=] *[\[\\"']*([\w.-]+(?:="[^"]*"|=)(?:="[^"]*"|[^"'\\])*)"#),
-    // A session's cookie outside its header. `session` is no secret name, or `DESKTOP_SESSION=ubuntu` would mask that word
-    // in every path.
+    // A session's cookie outside its header. `session` is not a secret name, because `DESKTOP_SESSION=ubuntu` would
+    // then mask `ubuntu` in every path.
     (
         &["session", ".sid"],
         r#"(?i)(?:session(?:[_-]?id)?|\.sid)(?:(?:=\\*["']?|\\*["']: ?\\*["'])([\w%+][\w%+/=.:|~$!@#*^?-]{4,}[\w=])|: ([a-z]*\d[\w%+/=-]{11,}))"#,
@@ -85,7 +85,7 @@ const PATTERNS: &[(&[&str], &str)] = &[
 ];
 
 /// Like [`PATTERNS`], for command lines. These also match a list of arguments, such as `['sshpass', '-p', 'x']`.
-const COMMANDS: &[(&[&str], &str)] = &[
+const COMMAND_PATTERNS: &[(&[&str], &str)] = &[
     (
         &[" -u", "\"-u", "'-u", "-user", "curl "],
         r#"[\s"'](?:-[a-zA-Z]*[uU] *|--(?:proxy-)?user(?: +|=))(?:\\*"[^\s:"]*:([^"]+)|'[^\s:']*:([^']+)|(?:\d*[a-zA-Z_.@+-][\w.@+-]*)?:([^\s"']+))"#,
@@ -102,40 +102,46 @@ const COMMANDS: &[(&[&str], &str)] = &[
 const LIST_SEPARATORS: [&str; 6] = ["', '", "','", r#"", ""#, r#"",""#, r#"\", \""#, r#"\",\""#];
 
 static COMPILED: [OnceLock<Regex>; PATTERNS.len()] = [const { OnceLock::new() }; PATTERNS.len()];
-static COMPILED_COMMANDS: [OnceLock<Regex>; COMMANDS.len()] = [const { OnceLock::new() }; COMMANDS.len()];
+static COMPILED_COMMANDS: [OnceLock<Regex>; COMMAND_PATTERNS.len()] =
+    [const { OnceLock::new() }; COMMAND_PATTERNS.len()];
 
+/// Finds the secrets that a pattern matches, as slices of `line`.
 pub(super) fn find(line: &str) -> Vec<&str> {
-    let mut found = matches(PATTERNS, &COMPILED, line);
+    let mut found = match_patterns(PATTERNS, &COMPILED, line);
 
     // Spaces of the same length take the place of a list's punctuation, so that positions stay the same.
-    let command = LIST_SEPARATORS.iter().fold(line.to_owned(), |line, it| line.replace(it, &" ".repeat(it.len())));
-    let arguments = matches(COMMANDS, &COMPILED_COMMANDS, &command);
+    let command = LIST_SEPARATORS
+        .iter()
+        .fold(line.to_owned(), |line, separator| line.replace(separator, &" ".repeat(separator.len())));
+    let arguments = match_patterns(COMMAND_PATTERNS, &COMPILED_COMMANDS, &command);
     for range in arguments.into_iter().map(|argument| range_in(&command, argument)) {
         // In a list, an argument can have spaces.
         let is_listed = LIST_SEPARATORS.iter().any(|separator| line[..range.start].ends_with(separator));
-        let rest = if is_listed { leading(&line[range.end..], |c| !"\"'\\".contains(c)) } else { "" };
+        let rest = if is_listed { prefix_while(&line[range.end..], |c| !"\"'\\".contains(c)) } else { "" };
         found.push(line[range.start..range.end + rest.len()].trim_end_matches('\\'));
     }
     found
 }
 
-fn matches<'a>(patterns: &[(&[&str], &str)], compiled: &[OnceLock<Regex>], line: &'a str) -> Vec<&'a str> {
+/// The secrets that `patterns` capture in `line`. A pattern is tried only if the line has one of its keywords.
+fn match_patterns<'a>(patterns: &[(&[&str], &str)], compiled: &[OnceLock<Regex>], line: &'a str) -> Vec<&'a str> {
     let lower_case = line.to_ascii_lowercase();
     let mut found = Vec::new();
     for ((keywords, pattern), compiled) in patterns.iter().zip(compiled) {
         if keywords.iter().any(|keyword| lower_case.contains(keyword)) {
-            found.extend(groups(compiled.get_or_init(|| compile(pattern)), line));
+            found.extend(captured_secrets(compiled.get_or_init(|| compile(pattern)), line));
         }
     }
     found
 }
 
-/// Without Unicode classes, a compiled pattern is much smaller.
+/// Compiles a pattern without Unicode classes, which makes it much smaller.
 fn compile(pattern: &str) -> Regex {
     RegexBuilder::new(pattern).unicode(false).build().expect("a test compiles every pattern")
 }
 
-fn groups<'a>(pattern: &Regex, line: &'a str) -> Vec<&'a str> {
+/// The groups that `pattern` captures in `line`, except for image names and ordinary words.
+fn captured_secrets<'a>(pattern: &Regex, line: &'a str) -> Vec<&'a str> {
     let mut found = Vec::new();
     for captures in pattern.captures_iter(line.as_bytes()) {
         for group in captures.iter().skip(1).flatten() {
@@ -159,7 +165,7 @@ mod tests {
 
     #[test]
     fn every_pattern_compiles_and_has_a_group_and_keywords_in_lower_case() {
-        for (keywords, pattern) in PATTERNS.iter().chain(COMMANDS) {
+        for (keywords, pattern) in PATTERNS.iter().chain(COMMAND_PATTERNS) {
             assert!(compile(pattern).captures_len() > 1, "{pattern}");
             assert!(keywords.iter().all(|keyword| !keyword.contains(char::is_uppercase)), "{pattern}");
         }

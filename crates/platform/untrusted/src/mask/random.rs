@@ -6,8 +6,8 @@
 #[cfg(test)]
 mod tests;
 
-use super::identifiers::{self, Place};
-use super::{leading, range_in};
+use super::identifiers::{self, RunContext};
+use super::{prefix_while, range_in};
 
 /// The fewest characters of a random word.
 const MIN_LENGTH: usize = 12;
@@ -30,61 +30,65 @@ const FOLLOWERS: [&str; 26] = [
 ];
 
 /// A run of letters and digits, or a UUID.
-struct Run<'a> {
+struct AlphanumericRun<'a> {
     text: &'a str,
     /// The text since the previous run.
     gap: &'a str,
-    place: Place,
+    place: RunContext,
 }
 
-/// `marked` are the secrets that were found by their form.
+/// Finds the long numbers, tokens and passwords that look random, as slices of `line`. `marked` are the secrets that
+/// were already found by their form.
 pub(super) fn find<'a>(line: &'a str, marked: &[&str]) -> Vec<&'a str> {
-    let runs = runs(line);
+    let runs = split_into_runs(line);
     let mut found = Vec::new();
 
-    let is_of_etcd = identifiers::is_of_etcd(line);
+    let is_etcd_line = identifiers::may_be_etcd_line(line);
     let mut labelled = None;
     for run in runs.iter().filter(|run| identifiers::is_long_number(run.text)) {
         let shares_label = labelled.is_some_and(|first| identifiers::are_compared(line, first, run.text));
         if shares_label || identifiers::is_labelled(line, run.text, run.place) {
             labelled = Some(run.text);
-        } else if !identifiers::is_harmless_number(line, run.text, run.place, is_of_etcd) {
+        } else if !identifiers::is_harmless_number(line, run.text, run.place, is_etcd_line) {
             found.push(run.text);
         }
     }
 
     for stretch in stretches(&runs, 3, joins_token).filter(|stretch| is_token(stretch)) {
-        let token = span(line, stretch, |c| "+=_".contains(c));
+        let token = stretch_text(line, stretch, |c| "+=_".contains(c));
         let is_name = !has_both_cases(token) && identifiers::is_in_name(line, token, stretch[0].place);
         if !is_name && !identifiers::is_labelled(line, token, stretch[0].place) {
             found.push(token);
         }
     }
 
-    // A secret's form says where it ends, so the `@host:port` after it is not more of a password.
+    // A secret's form says where it ends, so the `@host:port` after it must not be taken for part of a password.
     let mut is_marked = vec![false; line.len()];
     marked.iter().for_each(|secret| is_marked[range_in(line, secret)].fill(true));
     let unmarked = runs.split(|run| is_marked[range_in(line, run.text).start]);
     let passwords = unmarked.flat_map(|runs| stretches(runs, 4, joins_password)).filter(|stretch| is_password(stretch));
-    found.extend(passwords.map(|stretch| span(line, stretch, |c| PASSWORD_MARKS.contains(&c))));
+    found.extend(passwords.map(|stretch| stretch_text(line, stretch, |c| PASSWORD_MARKS.contains(&c))));
     found
 }
 
-fn runs(line: &str) -> Vec<Run<'_>> {
-    let mut runs: Vec<Run<'_>> = Vec::new();
+fn split_into_runs(line: &str) -> Vec<AlphanumericRun<'_>> {
+    let mut runs: Vec<AlphanumericRun<'_>> = Vec::new();
     let mut end = 0;
     let mut at = 0;
     while let Some(offset) = line[at..].find(|c: char| c.is_ascii_alphanumeric()) {
         let (before, rest) = line.split_at(at + offset);
         let rest = &rest[escape_length(before, rest)..];
-        let text = identifiers::uuid_at(rest).unwrap_or_else(|| leading(rest, |c| c.is_ascii_alphanumeric()));
+        let text = identifiers::leading_uuid(rest).unwrap_or_else(|| prefix_while(rest, |c| c.is_ascii_alphanumeric()));
         let range = range_in(line, text);
         at = range.end;
 
         if !text.is_empty() {
             let gap = &line[end..range.start];
-            let (previous, place) = runs.last().map_or(("", Place::Text), |last| (last.text, last.place));
-            runs.push(Run { text, gap, place: place.next(previous, gap, text) });
+            let place = match runs.last() {
+                Some(previous) => previous.place.next(previous.text, gap, text),
+                None => RunContext::Text.next("", gap, text),
+            };
+            runs.push(AlphanumericRun { text, gap, place });
             end = range.end;
         }
     }
@@ -106,45 +110,50 @@ fn escape_length(before: &str, rest: &str) -> usize {
 
 /// The sequences of joined runs that lie between long numbers and ordinary words of at least `min_word` letters.
 fn stretches<'a>(
-    runs: &'a [Run<'a>],
+    runs: &'a [AlphanumericRun<'a>],
     min_word: usize,
-    joins: fn(&Run<'_>) -> bool,
-) -> impl Iterator<Item = &'a [Run<'a>]> {
+    joins: fn(&AlphanumericRun<'_>) -> bool,
+) -> impl Iterator<Item = &'a [AlphanumericRun<'a>]> {
     let is_word = move |text: &str| {
-        let most = if text.len() < 6 { -2 } else { -4 };
-        text.len() >= min_word && (oddness(text) <= most || identifiers::is_label(text))
+        let max_oddness = if text.len() < 6 { -2 } else { -4 };
+        text.len() >= min_word && (oddness(text) <= max_oddness || identifiers::is_id_label(text))
     };
     let between = runs.split(move |run| identifiers::is_number(run.text) || is_word(run.text));
     between.flat_map(move |runs| runs.chunk_by(move |_, next| joins(next)))
 }
 
-fn joins_token(run: &Run<'_>) -> bool {
-    let separates_directories = run.gap == "/" && matches!(run.place, Place::File | Place::UrlPath);
+/// Whether the gap before `run` could be part of a token.
+fn joins_token(run: &AlphanumericRun<'_>) -> bool {
+    let separates_directories = run.gap == "/" && matches!(run.place, RunContext::File | RunContext::UrlPath);
     let is_escaped = matches!(run.gap, "\\n" | "\\/" | "%2B" | "%2F");
     is_escaped || (!separates_directories && run.gap.chars().all(|c| TOKEN_MARKS.contains(c)))
 }
 
-fn joins_password(run: &Run<'_>) -> bool {
+/// Whether the gap before `run` could be part of a password.
+fn joins_password(run: &AlphanumericRun<'_>) -> bool {
     run.gap.len() <= MAX_MARKS && run.gap.chars().all(|c| c.is_ascii_graphic() && c != '"')
 }
 
-/// Names, versions and dates consist of short runs too, but have one case, and no groups like those of a licence key.
-fn is_token(stretch: &[Run<'_>]) -> bool {
+/// Whether `stretch` looks like a random token: it has a long run, equal groups like a licence key, or mixed case like
+/// base64. Names, versions and dates consist of short runs too, but have none of these.
+fn is_token(stretch: &[AlphanumericRun<'_>]) -> bool {
     let texts = || stretch.iter().map(|run| run.text);
     let has_long_run = texts().any(|text| text.len() >= MIN_LENGTH);
     let is_grouped = stretch.len() >= 4 && texts().all(|text| text.len() == stretch[0].text.len() && text.len() >= 4);
-    let is_base64 = texts().any(has_inner_capital) && stretch[0].place != Place::File;
-    (has_long_run || is_grouped || is_base64) && is_odd(stretch)
+    let is_base64 = texts().any(has_inner_capital) && stretch[0].place != RunContext::File;
+    (has_long_run || is_grouped || is_base64) && looks_random(stretch)
 }
 
-fn is_password(stretch: &[Run<'_>]) -> bool {
-    let is_marked =
-        |runs: &[Run<'_>]| runs[0].gap.contains(PASSWORD_MARKS) && !is_module_version(runs) && !is_query(runs);
-    (1..stretch.len()).any(|at| is_marked(&stretch[at..])) && is_odd(stretch)
+/// Whether `stretch` looks like a generated password: it looks random, and has one of the [`PASSWORD_MARKS`] inside.
+fn is_password(stretch: &[AlphanumericRun<'_>]) -> bool {
+    let is_marked = |runs: &[AlphanumericRun<'_>]| {
+        runs[0].gap.contains(PASSWORD_MARKS) && !is_module_version(runs) && !is_query(runs)
+    };
+    (1..stretch.len()).any(|at| is_marked(&stretch[at..])) && looks_random(stretch)
 }
 
 /// Whether the runs begin like `?timeout=15s` in a URL.
-fn is_query(runs: &[Run<'_>]) -> bool {
+fn is_query(runs: &[AlphanumericRun<'_>]) -> bool {
     let [name, value, ..] = runs else { return false };
     [name.gap, value.gap] == ["?", "="]
         && name.text.len() >= 4
@@ -152,7 +161,7 @@ fn is_query(runs: &[Run<'_>]) -> bool {
 }
 
 /// Whether the runs begin like `@v1.2.3` in the path of a Go module.
-fn is_module_version(runs: &[Run<'_>]) -> bool {
+fn is_module_version(runs: &[AlphanumericRun<'_>]) -> bool {
     let [major, minor, patch, ..] = runs else { return false };
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
 
@@ -161,12 +170,12 @@ fn is_module_version(runs: &[Run<'_>]) -> bool {
         && [minor.text, patch.text].into_iter().all(is_digits)
 }
 
-fn is_odd(stretch: &[Run<'_>]) -> bool {
+fn looks_random(stretch: &[AlphanumericRun<'_>]) -> bool {
     let length = stretch.iter().map(|run| run.gap.len() + run.text.len()).sum::<usize>() - stretch[0].gap.len();
     length >= MIN_LENGTH && stretch.iter().map(|run| oddness(run.text)).sum::<isize>() >= MIN_ODDNESS
 }
 
-/// How unlike a word or an identifier a run is. Each two neighbouring characters count for or against.
+/// How unlike a word or an identifier a run is. Each pair of neighbouring characters raises or lowers the score.
 fn oddness(run: &str) -> isize {
     let is_mixed = has_inner_capital(run);
     let mut oddness = 0;
@@ -193,6 +202,7 @@ fn oddness(run: &str) -> isize {
     oddness
 }
 
+/// Whether the letter `second` often follows the letter `first` in ordinary words.
 fn often_follows(first: u8, second: u8) -> bool {
     let followers = FOLLOWERS.get(usize::from(first.to_ascii_lowercase().wrapping_sub(b'a')));
     followers.is_some_and(|followers| followers.as_bytes().contains(&second.to_ascii_lowercase()))
@@ -207,10 +217,11 @@ fn has_inner_capital(run: &str) -> bool {
 }
 
 /// The text of `stretch`, with the `marks` at its end, such as base64's padding.
-fn span<'a>(line: &'a str, stretch: &[Run<'_>], marks: impl Fn(char) -> bool) -> &'a str {
+fn stretch_text<'a>(line: &'a str, stretch: &[AlphanumericRun<'_>], marks: impl Fn(char) -> bool) -> &'a str {
     let start = range_in(line, stretch[0].text).start;
     let end = range_in(line, stretch[stretch.len() - 1].text).end;
-    let marks = leading(&line[end..], marks).len();
-    let is_last = !line[end + marks..].starts_with(char::is_alphanumeric);
-    &line[start..if is_last { end + marks } else { end }]
+    let end_with_marks = end + prefix_while(&line[end..], marks).len();
+
+    let word_follows = line[end_with_marks..].starts_with(char::is_alphanumeric);
+    if word_follows { &line[start..end] } else { &line[start..end_with_marks] }
 }

@@ -20,7 +20,7 @@ const ERROR_STARTS: &str = "a an the access bad can't command connection context
 /// What advice and usage messages write in place of a value.
 const PLACEHOLDERS: [&str; 5] = ["FILE", "PATH", "DIR", "NAME", "VALUE"];
 
-/// Whether `value` is no secret, whatever its name: an ordinary word, a path, an image or the name of a variable.
+/// Whether `value` is harmless, whatever its name: an ordinary word, a path, an image or the name of a variable.
 pub(super) fn is_harmless(value: &str) -> bool {
     let word = value.trim_end_matches(['.', ',', ':', '{', '}']);
     let is_variable = value.strip_prefix('$').is_some_and(|name| is_variable_name(name.trim_matches(['{', '}'])));
@@ -38,13 +38,19 @@ pub(super) fn starts_error_message(word: &str) -> bool {
     ERROR_STARTS.split(' ').any(|start| start.eq_ignore_ascii_case(word))
 }
 
-/// A secret can start with a slash too, but hardly ever with a short directory name in lower case.
+/// Whether `value` looks like a file's path. A secret can start with a slash too, but hardly ever with a short
+/// directory name in lower case.
 fn is_path(value: &str) -> bool {
     // systemd writes `LoadCredential=NAME:PATH`.
-    let value = value.split_once(':').filter(|(_, path)| path.starts_with("/etc/")).map_or(value, |(_, path)| path);
+    let value = match value.split_once(':') {
+        Some((_, path)) if path.starts_with("/etc/") => path,
+        _ => value,
+    };
     let Some(rest) = value.trim_start_matches(['.', '~']).strip_prefix('/') else { return false };
-    let (first, is_directory) = rest.split_once('/').map_or((rest, false), |(first, _)| (first, true));
-    let looks_random = is_mixed(first) && (!is_directory || first.len() > MAX_NUMBERED_DIRECTORY);
+
+    let first = rest.split('/').next().unwrap_or_default();
+    let is_directory = rest.contains('/');
+    let looks_random = has_letters_and_digits(first) && (!is_directory || first.len() > MAX_NUMBERED_DIRECTORY);
     first.chars().all(is_object_character)
         && !(value.starts_with('/') && looks_random)
         && !value.contains(['+', '=', ' '])
@@ -67,14 +73,16 @@ pub(super) fn is_variable_name(value: &str) -> bool {
 
 /// Whether `value` is one word of at least 12 characters, with both letters and digits.
 pub(super) fn looks_generated(value: &str) -> bool {
-    value.len() >= 12 && is_mixed(value) && value.chars().all(|c| c.is_ascii_alphanumeric() || "+/=_-.".contains(c))
+    value.len() >= 12
+        && has_letters_and_digits(value)
+        && value.chars().all(|c| c.is_ascii_alphanumeric() || "+/=_-.".contains(c))
 }
 
 /// Whether `value` mixes letters and digits for 16 characters in a row. The parts of a pod's name are shorter.
 fn has_random_run(value: &str) -> bool {
-    value.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= 16 && is_mixed(run))
+    value.split(|c: char| !c.is_ascii_alphanumeric()).any(|run| run.len() >= 16 && has_letters_and_digits(run))
 }
 
-fn is_mixed(value: &str) -> bool {
+fn has_letters_and_digits(value: &str) -> bool {
     value.contains(char::is_alphabetic) && value.contains(char::is_numeric)
 }

@@ -297,7 +297,7 @@ fn fixture(directory: &str) -> Vec<String> {
 #[test]
 fn recorded_logs_and_documents_lose_only_their_secret() {
     let lines = ["evidence", "k3s/containerd", "k3s/etcd", "k3s/pods"].map(fixture).concat();
-    let changed: BTreeSet<_> = lines.iter().flat_map(|line| find(line)).collect();
+    let changed: BTreeSet<_> = lines.iter().flat_map(|line| find_secrets(line)).collect();
 
     assert!(lines.len() > 2000, "{}", lines.len());
     assert_eq!(changed, BTreeSet::from(["spec-secret-value"]));
@@ -307,8 +307,9 @@ fn recorded_logs_and_documents_lose_only_their_secret() {
 #[test]
 fn of_the_vendors_output_and_k3ss_errors_only_a_sessions_uuid_is_taken_for_a_secret_by_its_looks() {
     let lines = ["vendor", "k3s"].map(fixture).concat();
-    let is_changed_by_looks = |line: &&String| replace(line, find(line)) != replace(line, find_marked(line));
-    let changed: BTreeSet<_> = lines.iter().filter(is_changed_by_looks).flat_map(|line| find(line)).collect();
+    let is_changed_by_looks =
+        |line: &&String| replace_with_mask(line, find_secrets(line)) != replace_with_mask(line, find_known_forms(line));
+    let changed: BTreeSet<_> = lines.iter().filter(is_changed_by_looks).flat_map(|line| find_secrets(line)).collect();
 
     assert!(lines.len() > 2000, "{}", lines.len());
     assert_eq!(changed, BTreeSet::from(["11111111-1111-4111-8111-111111111111"]));
@@ -332,7 +333,7 @@ proptest! {
         before in noise(), form in prop::sample::select(Vec::from_iter(FORMS.lines())), after in noise(),
     ) {
         let text = format!("{before}\n{}\n{after}", form.replace('§', "hunter2x"));
-        for masked in [mask_lines(&text), crate::line(&text)] {
+        for masked in [mask_lines(&text), crate::safe_line(&text)] {
             prop_assert!(!masked.contains("hunter2x"), "{masked}");
         }
     }

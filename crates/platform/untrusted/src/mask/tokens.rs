@@ -1,11 +1,11 @@
 //! Finds the tokens that a service marks with a prefix.
 
-use super::leading;
+use super::prefix_while;
 use super::shapes::MAX_EXAMINED;
 
 /// Prefixes that only tokens have, so even the start of a token is masked.
 #[rustfmt::skip]
-const DISTINCT: &[&str] = &[
+const DISTINCT_PREFIXES: &[&str] = &[
     // Anthropic, OpenAI, OpenRouter
     "sk-ant-", "sk-proj-", "sk-svcacct-", "sk-admin-", "sk-or-v1-",
     // Google: API keys, access tokens, refresh tokens, client secrets
@@ -29,7 +29,7 @@ const MIN_DISTINCT_BODY: usize = 6;
 
 /// Prefixes that the name of a pod, a variable or a function could have too.
 #[rustfmt::skip]
-const SHORT: &[&str] = &[
+const AMBIGUOUS_PREFIXES: &[&str] = &[
     // OpenAI and compatible services, xAI, Kiro, Groq, Perplexity, NVIDIA, Replicate, Hugging Face
     "sk-", "xai-", "ksk_", "gsk_", "pplx-", "nvapi-", "r8_", "hf_",
     // AWS: access keys, session keys, Bedrock keys
@@ -41,6 +41,7 @@ const SHORT: &[&str] = &[
 ];
 const MIN_RANDOM_BODY: usize = 16;
 
+/// Finds the tokens with a known prefix or shape, as slices of `line`.
 pub(super) fn find(line: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut at = 0;
@@ -53,37 +54,47 @@ pub(super) fn find(line: &str) -> Vec<&str> {
             Some('%') => 2,
             _ => 0,
         };
-        let token = token_at(rest).or_else(|| bootstrap_token_at(rest));
-        let token = token.or_else(|| rest.get(escape..).filter(|_| escape > 0).and_then(token_at));
+        let mut token = leading_token(rest).or_else(|| leading_bootstrap_token(rest));
+        if token.is_none() && escape > 0 {
+            token = rest.get(escape..).and_then(leading_token);
+        }
         found.extend(token);
 
-        let passed = token.unwrap_or_else(|| leading(rest, |c| c.is_ascii_alphanumeric()));
+        let passed = token.unwrap_or_else(|| prefix_while(rest, |c| c.is_ascii_alphanumeric()));
         at = super::range_in(line, passed).end;
     }
     found
 }
 
-fn token_at(text: &str) -> Option<&str> {
+/// The token at the start of `text`, if it has a known prefix and a body that is long or random enough.
+fn leading_token(text: &str) -> Option<&str> {
     let first = *text.as_bytes().first()?;
     let starts = |prefix: &&&str| prefix.as_bytes()[0] == first && text.starts_with(**prefix);
-    let distinct = DISTINCT.iter().find(starts);
-    let prefix = distinct.or_else(|| SHORT.iter().find(starts))?;
+    let distinct = DISTINCT_PREFIXES.iter().find(starts);
+    let prefix = distinct.or_else(|| AMBIGUOUS_PREFIXES.iter().find(starts))?;
 
-    let body = leading(&text[prefix.len()..], |c| c.is_ascii_alphanumeric() || "_-.*+=".contains(c));
+    let body = prefix_while(&text[prefix.len()..], |c| c.is_ascii_alphanumeric() || "_-.*+=".contains(c));
     let body = if body.len() > MAX_EXAMINED { body } else { body.trim_end_matches('.') };
     let is_token = if distinct.is_some() { body.len() >= MIN_DISTINCT_BODY } else { is_random(body) };
     is_token.then(|| &text[..prefix.len() + body.len()])
 }
 
-/// Kubernetes's bootstrap token has no prefix, but a fixed shape: six characters, a dot and sixteen more.
-fn bootstrap_token_at(text: &str) -> Option<&str> {
+/// The Kubernetes bootstrap token at the start of `text`, if any. Such a token has no prefix, but a fixed shape: six
+/// characters, a dot and sixteen more.
+fn leading_bootstrap_token(text: &str) -> Option<&str> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let secret = text.get(6..)?.strip_prefix('.').filter(|_| text[..6].chars().all(is_allowed))?;
-    let secret = leading(secret, |c| c.is_ascii_alphanumeric());
-    (secret.len() == 16 && secret.chars().all(is_allowed)).then(|| &text[..7 + secret.len()])
+    let (id, rest) = text.split_at_checked(6)?;
+    let rest = rest.strip_prefix('.')?;
+    if !id.chars().all(is_allowed) {
+        return None;
+    }
+
+    let secret = prefix_while(rest, |c| c.is_ascii_alphanumeric());
+    let is_token = secret.len() == 16 && secret.chars().all(is_allowed);
+    is_token.then(|| &text[..7 + secret.len()])
 }
 
-/// Names are made of short words in lower case.
+/// Whether the text after a prefix looks random, unlike a name, which is made of short words in lower case.
 fn is_random(body: &str) -> bool {
     let has_long_word = body.split(['_', '-', '.', '=']).any(|word| word.len() >= MIN_RANDOM_BODY);
     let has_both_cases = body.contains(char::is_uppercase) && body.contains(char::is_lowercase);

@@ -8,15 +8,15 @@ const PG_CTL: &str = "Error: /usr/lib/postgresql/15/bin/pg_ctl start -D /var/lib
     /var/log/postgresql/postgresql-15-main.log -s -o  -c config_file=\"/etc/postgresql/15/main/postgresql.conf\" exited \
     with status 1: \n";
 
-fn quote(output: &str, always: Always) -> String {
-    errors(output, always, MAX_LINE).unwrap_or_default()
+fn quote(output: &str, always: AlwaysQuote) -> String {
+    error_excerpt(output, always, MAX_LINE).unwrap_or_default()
 }
 
 fn postgres(lines: &[&str]) -> String {
     let log = lines.iter().map(|line| format!("2027-01-01 03:10:15.081 UTC [4711] {line}\n")).collect::<Vec<_>>();
     quote(
         &format!("{PG_CTL}{}pg_ctl: could not start server\nExamine the log output.\n", log.concat()),
-        Always::LastLine,
+        AlwaysQuote::LastLine,
     )
 }
 
@@ -39,7 +39,7 @@ fn a_refused_configuration_is_quoted_with_the_line_that_names_the_option() {
              >>> 'maxmemroy 1gb' / Bad directive",
         ),
     ] {
-        assert_eq!(quote(log, Always::LastLine), expected);
+        assert_eq!(quote(log, AlwaysQuote::LastLine), expected);
     }
 
     let typo = postgres(&[
@@ -65,7 +65,7 @@ fn an_indented_cause_is_quoted_and_a_usage_text_is_not() {
             "flag provided but not defined: -old / Usage of app:",
         ),
     ] {
-        assert_eq!(quote(log, Always::LastLine), expected);
+        assert_eq!(quote(log, AlwaysQuote::LastLine), expected);
     }
 }
 
@@ -86,13 +86,13 @@ fn a_heading_and_a_banner_do_not_displace_the_fatal_line() {
 fn earlier_errors_do_not_hide_the_one_that_ended_the_run() {
     let calm = "error: client went away\n".to_owned() + &"served a request\n".repeat(20);
     assert_eq!(
-        quote(&format!("{calm}panic: bad page\n"), Always::LastLine),
+        quote(&format!("{calm}panic: bad page\n"), AlwaysQuote::LastLine),
         "error: client went away / panic: bad page"
     );
-    assert_eq!(quote(&format!("{calm}port in use\n"), Always::LastLine), "error: client went away / port in use");
+    assert_eq!(quote(&format!("{calm}port in use\n"), AlwaysQuote::LastLine), "error: client went away / port in use");
 
     let noisy = "error: a\nerror: b\nerror: c\nerror: d\npanic: bad page\n";
-    assert_eq!(quote(noisy, Always::Nothing), "error: a / error: b / error: d / panic: bad page");
+    assert_eq!(quote(noisy, AlwaysQuote::Nothing), "error: a / error: b / error: d / panic: bad page");
 }
 
 #[test]
@@ -103,36 +103,36 @@ fn a_commands_first_line_is_quoted_although_only_its_help_sounds_like_an_error()
                 curl failed to verify the legitimacy of the server and therefore could not\n\
                 establish a secure connection to it. To learn more about this situation and\n\
                 how to fix it, please visit the web page mentioned above.\n";
-    let quote = quote(curl, Always::FirstAndLastLine);
+    let quote = quote(curl, AlwaysQuote::FirstAndLastLine);
     assert!(quote.starts_with("curl: (60) SSL certificate problem: self-signed certificate / "), "{quote}");
 }
 
 #[test]
 fn a_repeated_line_is_quoted_once_and_hides_no_other_error() {
     let retries = String::from_iter((8..13).map(|second| format!("04:18:{second} error: db is locked\n")));
-    assert_eq!(quote(&retries, Always::FirstAndLastLine), "04:18:12 error: db is locked");
+    assert_eq!(quote(&retries, AlwaysQuote::FirstAndLastLine), "04:18:12 error: db is locked");
     assert_eq!(
-        quote(&format!("{retries}fatal: bad page\n{retries}bye\n"), Always::LastLine),
+        quote(&format!("{retries}fatal: bad page\n{retries}bye\n"), AlwaysQuote::LastLine),
         "fatal: bad page / 04:18:12 error: db is locked / bye"
     );
-    assert_eq!(quote("error: got 401\nerror: got 503\n", Always::LastLine), "error: got 401 / error: got 503");
+    assert_eq!(quote("error: got 401\nerror: got 503\n", AlwaysQuote::LastLine), "error: got 401 / error: got 503");
 }
 
 #[test]
 fn stack_frames_are_skipped() {
     let log = "starting\nError: Cannot find module 'x'\n    at onError (a.js:1)\n\nNode.js v22.1.0\n";
-    assert_eq!(quote(log, Always::Nothing), "Error: Cannot find module 'x'");
-    assert_eq!(quote("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n", Always::LastLine), "panic: bad page");
-    assert_eq!(quote("  only indented\n", Always::LastLine), "only indented");
-    assert_eq!(errors("starting\n", Always::Nothing, MAX_LINE), None);
-    assert_eq!(errors("\n", Always::LastLine, MAX_LINE), None);
+    assert_eq!(quote(log, AlwaysQuote::Nothing), "Error: Cannot find module 'x'");
+    assert_eq!(quote("panic: bad page\nlog.(*L).Panicf(0xc0, 1)\n", AlwaysQuote::LastLine), "panic: bad page");
+    assert_eq!(quote("  only indented\n", AlwaysQuote::LastLine), "only indented");
+    assert_eq!(error_excerpt("starting\n", AlwaysQuote::Nothing, MAX_LINE), None);
+    assert_eq!(error_excerpt("\n", AlwaysQuote::LastLine, MAX_LINE), None);
 }
 
 #[test]
 fn a_cut_exposes_no_part_of_a_secret() {
     for padding in 0..120 {
         let line = format!("error {} password=zqjzqjzqj {}", "x".repeat(padding), "y".repeat(120 - padding));
-        let quote = errors(&line, Always::LastLine, 80).unwrap();
+        let quote = error_excerpt(&line, AlwaysQuote::LastLine, 80).unwrap();
         assert!(!quote.contains(['z', 'q', 'j']), "{quote}");
     }
 }
@@ -144,7 +144,7 @@ proptest! {
         rest in "([a-z]{1,9} ){0,90}",
     ) {
         let output = format!("error one {rest}\n{}\nerror two {rest}\nbye", between.join("\n"));
-        let quote = quote(&output, Always::LastLine);
+        let quote = quote(&output, AlwaysQuote::LastLine);
         prop_assert!(quote.starts_with("error one") && quote.contains("error two"), "{}", quote);
         prop_assert!(quote.ends_with("bye") && quote.chars().count() <= MAX_LINE, "{}", quote);
     }

@@ -343,7 +343,7 @@ fn an_ineligible_gemini_account_is_not_told_to_log_in_again() {
     for ended in [Exited(1), Exited(55)] {
         let report = read(Gemini, ended, "", stderr);
         let advice = login_advice(report.login_fault.unwrap());
-        let line = zeta_bft_untrusted::line(&report.error_line.unwrap());
+        let line = zeta_bft_untrusted::safe_line(&report.error_line.unwrap());
         assert_eq!(report.reading.reason, Auth);
         assert!(line.contains("a new login will not help") && line.ends_with(advice), "{line}");
         assert!(line.ends_with("harness = \"agy\"."), "{line}");

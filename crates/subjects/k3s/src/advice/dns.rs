@@ -178,7 +178,7 @@ mod tests {
 
         let for_cilium = never_answered_notice(&blind, true).unwrap().next_step;
         assert!(for_cilium.contains("IPAddressAllow=") && for_cilium.contains("LAN"), "{for_cilium}");
-        assert_eq!(zeta_bft_untrusted::line(&for_cilium), for_cilium);
+        assert_eq!(zeta_bft_untrusted::safe_line(&for_cilium), for_cilium);
     }
 
     #[test]
@@ -194,7 +194,7 @@ mod tests {
             let advice = outage_warning(&reading(true), failure, path).next_step;
             assert!(advice.starts_with(start), "{advice}");
             assert_eq!(advice.contains("UDP"), start.contains("UDP"), "{advice}");
-            assert_eq!(zeta_bft_untrusted::line(&advice), advice);
+            assert_eq!(zeta_bft_untrusted::safe_line(&advice), advice);
         }
     }
 }

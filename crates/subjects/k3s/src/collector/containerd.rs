@@ -108,7 +108,7 @@ impl ContainerdWatch {
 
         let asking = Box::pin(pause_image::is_missing(self.channel.as_ref()?, name));
         let is_missing = tokio::time::timeout(limit, asking).await.ok()?;
-        is_missing.then(|| untrusted::line(name))
+        is_missing.then(|| untrusted::safe_line(name))
     }
 
     /// Describes the damage if containerd's snapshotter has lost the image layers. Once this check has passed, it has
@@ -125,7 +125,7 @@ impl ContainerdWatch {
             layers.clear();
             return None;
         };
-        Some(untrusted::line(&format!("the snapshotter's metadata.db has lost the image layers: {error}")))
+        Some(untrusted::safe_line(&format!("the snapshotter's metadata.db has lost the image layers: {error}")))
     }
 
     /// Asks containerd for its version, on the open connection if that still works, and otherwise on a new one.
@@ -154,7 +154,7 @@ impl ContainerdWatch {
             // A status with a `source()` is a transport error, so the connection broke. Errors sent by containerd have
             // no source.
             Err(status) if status.source().is_some() => ContainerdState::Absent,
-            Err(status) => ContainerdState::NotReady(untrusted::line(status.message())),
+            Err(status) => ContainerdState::NotReady(untrusted::safe_line(status.message())),
         }
     }
 }

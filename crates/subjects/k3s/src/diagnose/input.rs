@@ -320,7 +320,7 @@ impl SavedLogParser {
             self.log.recognised = true;
             // The first line has the reason.
             if !matches!(self.log.obstacle, Some(StartBlocker::Refusal(_))) {
-                self.log.obstacle = Some(StartBlocker::Refusal(untrusted::line(line)));
+                self.log.obstacle = Some(StartBlocker::Refusal(untrusted::safe_line(line)));
             }
             return;
         }
@@ -341,12 +341,12 @@ impl SavedLogParser {
 
         if ["Control process exited", "control process exited"].iter().any(|words| line.contains(words)) {
             self.log.obstacle = self.traced.take().map(StartBlocker::Command);
-            self.log.last_exit.get_or_insert_with(|| untrusted::line(line));
+            self.log.last_exit.get_or_insert_with(|| untrusted::safe_line(line));
         }
         if let Some((_, how)) = line.split_once("Main process exited") {
             self.traced = None;
             self.log.obstacle = None;
-            self.log.last_exit = Some(untrusted::line(how.trim_start_matches([',', ' '])));
+            self.log.last_exit = Some(untrusted::safe_line(how.trim_start_matches([',', ' '])));
             self.finish_run(true, line.contains("code=killed"));
             if let Some((run, _)) = self.finished.back_mut() {
                 run.code = how.split_once("status=").and_then(|(_, rest)| rest.split('/').next()?.parse().ok());
@@ -359,7 +359,7 @@ impl SavedLogParser {
         let Some(record) = LogRecord::parse(line) else { return self.tally.add_line(line, self.now, pid) };
         match line.strip_prefix("+ ") {
             Some(command) if command.starts_with("exit ") => {}
-            command => self.traced = command.map(untrusted::line),
+            command => self.traced = command.map(untrusted::safe_line),
         }
         self.log.recognised |= self.traced.is_some() && identifier == Some("sh");
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 use zeta_bft_untrusted::MAX_LINE;
-use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
 const MESSAGE: &str = "CreatePodSandbox for pod failed";
 /// A success is not logged, so the failures are over after this long without one.
@@ -84,7 +84,7 @@ impl SandboxLog {
         let failures = self.failures.clone().filter(|failures| now.saturating_sub(failures.last) < QUIET_PERIOD)?;
         let error = failures.error.as_deref().and_then(|error| {
             let unquoted = zeta_bft_untrusted::mask::mask(error).replace(['\\', '"'], "");
-            quote::errors(&PADDING.replace_all(&unquoted, ""), Always::LastLine, MAX_LINE)
+            quote::error_excerpt(&PADDING.replace_all(&unquoted, ""), AlwaysQuote::LastLine, MAX_LINE)
         });
         Some(SandboxFailures { error, ..failures })
     }

@@ -94,7 +94,7 @@ pub(crate) fn parse_status(object: &[u8]) -> Option<NodeStatus> {
         // `Ready` is good when true. The others, such as `DiskPressure`, are good when false.
         let is_good = status == Some(kind == "Ready");
         let message = match message.as_deref() {
-            Some(message) if !is_good => untrusted::line(message),
+            Some(message) if !is_good => untrusted::safe_line(message),
             _ => String::new(),
         };
         Some(NodeCondition { kind, status, message })

@@ -108,7 +108,7 @@ impl FileChange {
             Ok(rest) => Path::new("~").join(rest),
             Err(_) => self.path.clone(),
         };
-        let path = untrusted::quoted(&path.to_string_lossy());
+        let path = untrusted::safe_quote(&path.to_string_lossy());
         if self.details.is_empty() { path } else { format!("{path} ({})", join_first_few(self.details.clone())) }
     }
 }

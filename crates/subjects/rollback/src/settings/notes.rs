@@ -63,5 +63,5 @@ pub(super) fn loosening_note(state: &SettingsState) -> Option<SettingsNote> {
 
 fn join_paths<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> String {
     let paths: Vec<_> = paths.into_iter().map(|path| path.to_string_lossy()).collect();
-    zeta_bft_untrusted::line(&paths.join(", "))
+    zeta_bft_untrusted::safe_line(&paths.join(", "))
 }

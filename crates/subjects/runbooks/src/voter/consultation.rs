@@ -40,7 +40,7 @@ impl ModelConsultation {
 /// Sanitises and truncates a model's answer, so that the model cannot push its agent's ballot over the size limit.
 pub(super) fn sanitise_answer(question: String, answer: Answer) -> ModelAnswer {
     // Replace quotes and backslashes, because each would take four bytes in a signed ballot, which is JSON inside JSON.
-    let mut why = zeta_bft_untrusted::line(&answer.why).replace('"', "'").replace('\\', "/");
+    let mut why = zeta_bft_untrusted::safe_line(&answer.why).replace('"', "'").replace('\\', "/");
     why.truncate(why.floor_char_boundary(ModelAnswer::MAX_WHY));
     // Drop a malformed runbook name. `NodeId::new` can check it, because runbook names and node names have the same
     // syntax.

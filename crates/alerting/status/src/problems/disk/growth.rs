@@ -36,9 +36,8 @@ fn growth_file(paths: &Paths, persona: &PersonaId) -> PolledFile<DiskGrowth> {
 /// Replaces what a persona's wrapper has published.
 pub fn publish(paths: &Paths, persona: &PersonaId, growth: Option<DiskGrowth>) -> std::io::Result<()> {
     match growth {
-        Some(growth) => {
-            growth_file(paths, persona).write(&DiskGrowth { mostly_in: untrusted::line(&growth.mostly_in), ..growth })
-        }
+        Some(growth) => growth_file(paths, persona)
+            .write(&DiskGrowth { mostly_in: untrusted::safe_line(&growth.mostly_in), ..growth }),
         None => growth_file(paths, persona).remove(),
     }
 }
@@ -61,7 +60,7 @@ fn growth_problem(personas: &str, DiskGrowth { bytes, files, mostly_in }: &DiskG
         "the files of {personas} grew: {} in {files} file(s) written in the last {} h, most of it in {}",
         Figure::Bytes(*bytes),
         RECENT_WRITE_AGE.as_secs() / 3600,
-        untrusted::quoted(mostly_in)
+        untrusted::safe_quote(mostly_in)
     );
     Problem { key: Some(personas.to_owned()), ..Problem::new(ProblemKind::Disk, Severity::Notice, text, NEXT_STEP) }
 }

@@ -91,7 +91,7 @@ impl ModelClient {
 
         let reply = match self.ask(&question, limit, &stopped).await.answer {
             Ok(answer) => ModelReply::from_answer(&answer, evidence),
-            Err(why) => ModelReply::Failed { why: untrusted::line(&why) },
+            Err(why) => ModelReply::Failed { why: untrusted::safe_line(&why) },
         };
         Opinion { persona: self.name.to_string(), vendor: self.vendor.clone(), reply }
     }

@@ -204,7 +204,7 @@ fn on_nixos_the_advice_is_to_switch_to_the_earlier_generation() {
     let found = node.fails().unwrap();
     assert!(found.contains("the NixOS generation changed from 41 to 42; the kernel changed"), "{found}");
     assert!(found.contains("system -G 41 && ") && found.ends_with("switch` and reboot."), "{found}");
-    assert_eq!(zeta_bft_untrusted::line(found.split(" | ").last().unwrap()), found.split(" | ").last().unwrap());
+    assert_eq!(zeta_bft_untrusted::safe_line(found.split(" | ").last().unwrap()), found.split(" | ").last().unwrap());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_published::warnings::{Container, ContainerRun};
 use zeta_bft_untrusted::MAX_LINE;
-use zeta_bft_untrusted::quote::{self, Always};
+use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 
 /// The kubelet's default `podLogsDir`.
 pub const DIRECTORY: &str = "/var/log/pods";
@@ -61,9 +61,9 @@ fn open_run_log(directory: &Path, Container { namespace, pod, uid, name }: &Cont
 
 /// Quotes the errors at the end of a container's log. If the run has failed, its last line is quoted in any case.
 pub fn quote_errors(log: &[u8], has_failed: bool) -> Option<String> {
-    let lines = quote::lines(&decode_cri_log(&String::from_utf8_lossy(log)));
+    let lines = quote::message_lines(&decode_cri_log(&String::from_utf8_lossy(log)));
     let last = lines[lines.len().saturating_sub(SEARCHED_LINES)..].join("\n");
-    quote::errors(&last, if has_failed { Always::LastLine } else { Always::Nothing }, MAX_LINE)
+    quote::error_excerpt(&last, if has_failed { AlwaysQuote::LastLine } else { AlwaysQuote::Nothing }, MAX_LINE)
 }
 
 /// Extracts what the container printed. Each record is `TIME STREAM TAG TEXT`, and the tag `P` means that the line

@@ -259,7 +259,7 @@ impl PodObject {
             container: container.map(|container| sanitised_name(&container.name)),
             run: container.and_then(|container| self.run_to_quote(fault, container)),
             detail: detail.into(),
-            message: (!message.is_empty()).then(|| untrusted::line(message)),
+            message: (!message.is_empty()).then(|| untrusted::safe_line(message)),
         }
     }
 

@@ -129,7 +129,7 @@ impl ContainerdLogScanner {
 
     /// Scans the next line of the log. A new start of containerd clears the failure that was found before.
     pub(crate) fn scan_line(&mut self, line: &str) {
-        let failure = |fault| Some(ContainerdFailure { fault, line: untrusted::line(line) });
+        let failure = |fault| Some(ContainerdFailure { fault, line: untrusted::safe_line(line) });
 
         if is_start_line(line) {
             *self = Self::default();

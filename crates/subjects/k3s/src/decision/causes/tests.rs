@@ -131,7 +131,7 @@ fn no_advice_is_shortened_or_masked_in_a_page() {
 
     for says in all_advice() {
         let text = format!("{longest}. {says}");
-        assert_eq!(zeta_bft_untrusted::line(&text), text);
+        assert_eq!(zeta_bft_untrusted::safe_line(&text), text);
     }
 }
 

@@ -68,7 +68,7 @@ impl CreationEvents {
         }
 
         let last_at = event.last_at();
-        let failure = CreationFailure { since: last_at, last_at, message: untrusted::line(event.text()) };
+        let failure = CreationFailure { since: last_at, last_at, message: untrusted::safe_line(event.text()) };
         let (newest, first_times) = self.failures.entry(controller).or_insert_with(|| (failure.clone(), Vec::new()));
         if last_at > newest.last_at {
             *newest = failure;

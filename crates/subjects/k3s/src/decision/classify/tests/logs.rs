@@ -44,7 +44,7 @@ pub(super) fn ended(number: u8) -> Sample {
 fn assert_pages(finding: &Finding, rule: &str, quoted: &str) {
     assert_eq!((&*finding.row, finding.act, finding.page), (rule, RuleAction::None, true), "{finding}");
     // A page shows only the start of the detail, so the quoted text must be in that part.
-    assert!(zeta_bft_untrusted::line(&finding.detail).contains(quoted), "{finding}");
+    assert!(zeta_bft_untrusted::safe_line(&finding.detail).contains(quoted), "{finding}");
 }
 
 #[test]

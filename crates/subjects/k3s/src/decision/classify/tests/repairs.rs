@@ -40,7 +40,7 @@ fn a_key_that_does_not_load_is_named_and_is_moved_aside_only_if_it_is_empty() {
     for word in [UnitWord::Activating, UnitWord::Active] {
         let finding = Driver::new(judge()).samples(4, &damaged, &unit(word));
         assert!(finding.row == "key-unreadable" && finding.page && finding.is_vetoed, "{finding}");
-        assert!(zeta_bft_untrusted::line(&finding.detail).contains(KEY), "{finding}");
+        assert!(zeta_bft_untrusted::safe_line(&finding.detail).contains(KEY), "{finding}");
 
         assert_eq!(Driver::new(judge()).samples(4, &empty, &unit(word)).act, RuleAction::MoveAside);
     }
