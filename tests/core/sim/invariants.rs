@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::protocol::pager::Sent;
 use testkit::protocol::signatures::Scheme;
-use zeta_bft_alerter::Why;
+use zeta_bft_alerter::PageTrigger;
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, Remedy, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind};
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
@@ -460,7 +460,8 @@ impl Checker {
 
         let interval = u64::try_from(self.policy.timing.page_interval.as_nanos()).unwrap_or(u64::MAX);
         let do_all_lie = matches!(self.liars, Liars::Everybody);
-        if let Some(subject) = sent.subject.as_ref().filter(|_| sent.is_other_fault && sent.page.why == Why::Changed)
+        if let Some(subject) =
+            sent.subject.as_ref().filter(|_| sent.is_other_fault && sent.page.why == PageTrigger::Changed)
             && !self.early_pages.allow(&subject.name, world, interval, do_all_lie)
         {
             self.broken("page", format_args!("the fault has not changed, or has too often: {:?}", sent.page));

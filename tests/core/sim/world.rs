@@ -34,7 +34,7 @@ use testkit::protocol::pager::Pager;
 use testkit::protocol::signatures::{Scheme, mix};
 use testkit::rng::Rng;
 use warden::{CrashPoint, Waiting};
-use zeta_bft_alerter::Now;
+use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::evidence::Remedy;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::roster::Roster;
@@ -131,7 +131,7 @@ impl World {
         let mut network = Network::new();
         network.weather = plan.weather;
         let checker = Checker::new(roster.clone(), policy.clone(), &plan, codec);
-        let pager = Pager::new(policy.timing, Duration::ZERO, Now { boot: Timestamp::ZERO, unix_ms: 0 });
+        let pager = Pager::new(policy.timing, Duration::ZERO, ClockReading { boot: Timestamp::ZERO, unix_ms: 0 });
         let mut world = Self {
             now: START,
             booted_at: 0,

@@ -1,6 +1,6 @@
 //! The released `Warden`, which is the protocol core with an alerter. Production never uses it.
 
-use super::{Alerter, Facts, NodeFacts, Notice, Now, Settings};
+use super::{Alerter, AlerterFacts, AlerterSettings, ClockReading, NodeFacts, Notice};
 use std::hash::Hasher;
 use zeta_bft_core::compat::warden::{Page, WardenConfig, WardenEffect, WardenInput, current_config};
 use zeta_bft_core::protocol::codec::StatementCodec;
@@ -17,10 +17,11 @@ pub struct Warden<C: StatementCodec> {
 impl<C: StatementCodec> Warden<C> {
     pub fn new(config: WardenConfig<C>, now: Timestamp, wall_ms: u64) -> (Self, Vec<WardenEffect>) {
         let config = current_config(config);
-        let settings = Settings { timing: config.policy.timing, has_fixed_repeats: true, ..Settings::default() };
+        let settings =
+            AlerterSettings { timing: config.policy.timing, has_fixed_repeats: true, ..AlerterSettings::default() };
         let (core, effects) = current::Warden::new(config, now, wall_ms);
 
-        let now = Now { boot: now, unix_ms: wall_ms };
+        let now = ClockReading { boot: now, unix_ms: wall_ms };
         let mut warden = Self { core, alerter: Alerter::new(settings, now) };
         let effects = warden.with_pages(now, effects);
         (warden, effects)
@@ -28,7 +29,7 @@ impl<C: StatementCodec> Warden<C> {
 
     pub fn step(&mut self, now: Timestamp, wall_ms: u64, input: WardenInput) -> Vec<WardenEffect> {
         let effects = self.core.step(now, wall_ms, input.into());
-        self.with_pages(Now { boot: now, unix_ms: wall_ms }, effects)
+        self.with_pages(ClockReading { boot: now, unix_ms: wall_ms }, effects)
     }
 
     pub fn next_deadline(&self) -> Option<Timestamp> {
@@ -43,8 +44,8 @@ impl<C: StatementCodec> Warden<C> {
         self.core.journal_trouble()
     }
 
-    fn with_pages(&mut self, now: Now, effects: Vec<current::WardenEffect>) -> Vec<WardenEffect> {
-        let notices = self.alerter.step(now, Facts { warden: &self.core.facts(), node: &NodeFacts::default() });
+    fn with_pages(&mut self, now: ClockReading, effects: Vec<current::WardenEffect>) -> Vec<WardenEffect> {
+        let notices = self.alerter.step(now, AlerterFacts { warden: &self.core.facts(), node: &NodeFacts::default() });
         let pages = notices.into_iter().filter_map(|notice| {
             let Notice::Page(page) = notice else { return None };
             let cause = page.topic.known_cause()?;

@@ -3,34 +3,34 @@
 mod node;
 mod subject;
 
-pub(super) use node::{has_ended, of_node};
-pub(super) use subject::of_subject;
+pub(super) use node::{has_ended, node_conditions};
+pub(super) use subject::subject_conditions;
 
-use super::facts::{Facts, Settings};
+use super::facts::{AlerterFacts, AlerterSettings};
 use super::notice::Topic;
-use super::rules::Rule;
+use super::rules::PageRule;
 use super::time::Moment;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::facts::SubjectFacts;
 
-/// Everything that one step knows.
+/// The inputs of one step of the alerter.
 #[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
+pub(super) struct StepContext<'a> {
     pub(super) now: Moment,
     /// When the alerter started.
     pub(super) started: Moment,
-    pub(super) settings: &'a Settings,
-    pub(super) facts: Facts<'a>,
+    pub(super) settings: &'a AlerterSettings,
+    pub(super) facts: AlerterFacts<'a>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> StepContext<'a> {
     /// The subjects that are meant to run. The pages of any other are resolved.
     pub(super) fn subjects(self) -> impl Iterator<Item = &'a SubjectFacts> {
-        let Facts { warden, node } = self.facts;
+        let AlerterFacts { warden, node } = self.facts;
         warden.subjects.iter().filter(|subject| !node.turned_off.contains(subject.name.as_str()))
     }
 
-    pub(super) fn interval(self) -> Duration {
+    pub(super) fn page_interval(self) -> Duration {
         self.settings.timing.page_interval
     }
 
@@ -40,46 +40,46 @@ impl<'a> Context<'a> {
     }
 
     /// Limits a wait to `page_interval`, so that a first page never takes longer than a repeat.
-    pub(super) fn limit(self, wait: Duration) -> Duration {
-        wait.min(self.interval())
+    pub(super) fn cap_wait(self, wait: Duration) -> Duration {
+        wait.min(self.page_interval())
     }
 }
 
-/// Something that holds now, and that may page.
+/// A problem that is present now, and that may page.
 #[derive(Clone, Debug)]
 pub(super) struct Condition {
     pub(super) topic: Topic,
-    pub(super) rule: Rule,
+    pub(super) rule: PageRule,
     pub(super) readiness: Readiness,
     /// The subject that it is about, even if its topic has none.
-    pub(super) about: Option<String>,
+    pub(super) subject_name: Option<String>,
     /// When it began, if the facts say so.
     pub(super) since: Option<Moment>,
     /// Whether `since` is when the fault began, and not only when it was first seen.
     pub(super) is_start_known: bool,
-    /// Whether it seems to be over, and is listed only until that has held.
+    /// Whether it seems to be over, and stays listed only until that is confirmed.
     pub(super) is_ending: bool,
     /// The part of its wait that has passed by the time that it appears.
     pub(super) head_start: Duration,
     /// Whether it sends no page now. It still keeps an earlier one open.
     pub(super) is_silenced: bool,
     pub(super) needs_person: bool,
-    pub(super) repair: Repair,
+    pub(super) repair: RepairState,
     /// How often the operator has resumed or approved the subject's repairs.
     pub(super) round: u32,
-    /// Whether such an order answers it, so that a person is asked again in the next round.
+    /// Whether resuming or approving the repairs answers it. If so, a person is asked again in the next `round`.
     pub(super) is_answered_by_order: bool,
     /// Identifies what a person is asked for, if that is more than to fix the problem.
     pub(super) request: Option<String>,
     /// Whether it reports an event. It then pages only for its `request`.
     pub(super) is_event: bool,
-    /// The parts of the problem, of which a further one is a change.
+    /// The parts of the problem, such as files or nodes. An additional part counts as a change.
     pub(super) parts: Vec<String>,
 }
 
 /// What a page would say of the subject's repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repair {
+pub(super) enum RepairState {
     UnderWay,
     /// The steps are spent or held back, although a retry may follow.
     Halted,
@@ -101,9 +101,9 @@ impl Readiness {
 }
 
 impl Condition {
-    fn new(topic: Topic, rule: Rule) -> Self {
+    fn new(topic: Topic, rule: PageRule) -> Self {
         Self {
-            about: topic.subject.clone(),
+            subject_name: topic.subject.clone(),
             topic,
             rule,
             readiness: Readiness::AfterWait,
@@ -113,7 +113,7 @@ impl Condition {
             head_start: Duration::ZERO,
             is_silenced: false,
             needs_person: false,
-            repair: Repair::Undecided,
+            repair: RepairState::Undecided,
             round: 0,
             is_answered_by_order: false,
             request: None,

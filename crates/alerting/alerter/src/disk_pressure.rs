@@ -3,22 +3,22 @@
 //! k3s answers as soon as space is freed, but the kubelet admits no pod until it ends `DiskPressure`, 5 minutes later.
 //! Only then does it show whether it has deleted an image that it needs.
 
-use super::conditions::Context;
+use super::conditions::StepContext;
 use super::full_disks::is_kubelets_disk;
 use super::notice::Topic;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
 
-/// How long such a page stays open after `DiskPressure` has ended.
-pub(super) const SETTLING: Duration = Duration::from_mins(2);
+/// How long a page about a full disk stays open after `DiskPressure` has ended.
+pub(super) const SETTLING_TIME: Duration = Duration::from_mins(2);
 
-fn is_pressure(topic: &Topic) -> bool {
+fn is_disk_pressure(topic: &Topic) -> bool {
     topic.known_cause() == Some(PageCause::NodeCondition) && topic.reason.as_deref() == Some("DiskPressure")
 }
 
-/// Whether the Node has `DiskPressure`, and the alert `topic` stands for it.
-pub(super) fn holds_open(context: Context<'_>, topic: &Topic) -> bool {
-    let is_about_disk = is_kubelets_disk(context, topic) || is_pressure(topic);
+/// Whether the Node has `DiskPressure`, and the alert `topic` is about that or about the kubelet's full disk.
+pub(super) fn keeps_alert_open(context: StepContext<'_>, topic: &Topic) -> bool {
+    let is_about_disk = is_kubelets_disk(context, topic) || is_disk_pressure(topic);
 
-    is_about_disk && context.facts.node.listed.iter().any(|listed| is_pressure(&listed.topic))
+    is_about_disk && context.facts.node.listed.iter().any(|listed| is_disk_pressure(&listed.topic))
 }

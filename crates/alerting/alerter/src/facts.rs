@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::warden::facts as core;
 
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub struct AlerterSettings {
     pub timing: Timing,
     /// Whether the operator has written `page_interval`. Repeats then keep to it, and do not slow down.
     pub has_fixed_repeats: bool,
@@ -21,7 +21,7 @@ pub struct Settings {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct AlerterFacts<'a> {
     pub warden: &'a core::Facts,
     pub node: &'a NodeFacts,
 }
@@ -30,7 +30,7 @@ pub struct Facts<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
     /// The problems of the node's list that may page, most severe first. An undelivered page is one of them.
-    pub listed: Vec<Listed>,
+    pub listed: Vec<ListedProblem>,
     /// Whether the list may still lack problems, because the warden has just started.
     pub is_starting: bool,
     /// The value of `page_severities`, which can change while the warden runs.
@@ -43,7 +43,7 @@ pub struct NodeFacts {
     pub error_lines: BTreeMap<String, ErrorDigest>,
     /// A digest of the models' answers, for each open alert that has any.
     pub diagnoses: BTreeMap<Topic, u64>,
-    /// `None` until a new warden has looked.
+    /// `None` until a new warden has checked the disks.
     pub disks: Option<DiskUse>,
 }
 
@@ -51,35 +51,36 @@ pub struct NodeFacts {
 #[derive(Clone, Debug, Default)]
 pub struct DiskUse {
     pub journal: Option<String>,
-    /// Those on which the kubelet evicts pods.
+    /// The file systems whose lack of space makes the kubelet evict pods.
     pub kubelet: BTreeSet<String>,
-    /// By subject, those that can explain its block or stall: all of k3s's, and those that were full when a persona's last
-    /// tick ended. It is empty if one of them is full and has no page of its own.
+    /// By subject, the file systems that can explain its block or stall: all of k3s's, and those that were full when a
+    /// persona's last tick ended. The set is empty if one of them is full and has no page of its own.
     pub subjects: BTreeMap<String, BTreeSet<String>>,
 }
 
+/// An entry of the node's problem list that may page.
 #[derive(Clone, Debug)]
-pub struct Listed {
+pub struct ListedProblem {
     pub topic: Topic,
     /// The subject under which it is listed. A warning about a k3s node has one, although its topic has none.
     pub subject: Option<String>,
-    /// Tells it from other problems of its cause.
+    /// Distinguishes it from other problems with the same cause.
     pub key: Option<String>,
-    /// What it is about now, such as files or units. Another is a change.
+    /// What it is about now, such as files or units. An additional part counts as a change.
     pub parts: Vec<String>,
     pub is_error: bool,
-    /// In Unix milliseconds.
+    /// When it began, in Unix milliseconds.
     pub since_ms: Option<u64>,
     /// Whether that is when the fault began, and not only when it was first seen.
     pub is_start_known: bool,
-    /// Whether it seems to be over, and is listed only until that has held.
+    /// Whether it seems to be over, and stays listed only until that is confirmed.
     pub is_ending: bool,
     /// Whether only the operator's hold causes it. It then sends no page, but keeps an earlier one open.
     pub is_due_to_hold: bool,
     pub is_normal_at_start: bool,
 }
 
-/// Stands for an error line, which the warden may not read.
+/// The hash of an error line. The warden is not allowed to read the line itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorDigest {
     pub digest: u64,

@@ -1,8 +1,8 @@
-//! Says which pages are about the same full file system, so that the first can stand for the others.
+//! Says which pages are about the same full file system, so that the first can inhibit the others.
 //!
-//! A persona's page stands for no other, because it rests on the persona's own output.
+//! A persona's page inhibits no other, because it rests on the persona's own output.
 
-use super::conditions::Context;
+use super::conditions::StepContext;
 use super::notice::Topic;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
@@ -11,10 +11,11 @@ use zeta_bft_core::protocol::warden::PageCause;
 
 /// The kubelet keeps `DiskPressure` for 5 minutes after space is freed.
 pub(super) const PRESSURE_AFTERMATH: Duration = Duration::from_mins(10);
-/// How long k3s and the journal may need to work again once there is room.
-const RECOVERY: Duration = Duration::from_mins(2);
-/// A persona stays blocked while its next tick runs. The end of that tick also ends the inhibition, so this only bounds it.
-const NEXT_TICK: Duration = Duration::from_mins(10);
+/// How long k3s and the journal may need to work again once space is freed.
+const RECOVERY_AFTERMATH: Duration = Duration::from_mins(2);
+/// A persona stays blocked while its next tick runs. The end of that tick also ends the inhibition, so this is only an
+/// upper bound.
+const PERSONA_AFTERMATH: Duration = Duration::from_mins(10);
 
 /// How a page reports a full disk.
 #[derive(Clone, Copy)]
@@ -30,20 +31,22 @@ enum DiskReport<'a> {
     Persona(&'a str),
     /// The kubelet evicts pods.
     Pressure,
-    /// It is about to. The warning's key begins with the mount point.
+    /// The kubelet is about to evict pods. The warning's key begins with the mount point.
     EvictionNear(&'a str),
 }
 
 impl<'a> DiskReport<'a> {
-    fn from_topic(context: Context<'_>, topic: &'a Topic) -> Option<Self> {
+    fn from_topic(context: StepContext<'_>, topic: &'a Topic) -> Option<Self> {
         let subject = topic.subject.as_deref();
-        let is_k3s = |name| context.facts.warden.subject(name).is_some_and(|it| it.kind == SubjectKind::K3s);
+        let is_k3s = |name| context.facts.warden.subject(name).is_some_and(|facts| facts.kind == SubjectKind::K3s);
 
         Some(match (topic.known_cause()?, topic.reason.as_deref()) {
             (PageCause::DiskFull, mount_point) => Self::Full(mount_point?),
             (PageCause::Journal, _) => Self::Journal,
-            (PageCause::Environment, _) if is_block(topic) && is_k3s(subject?) => Self::K3sBlocked(subject?),
-            (PageCause::Environment, _) if is_block(topic) => Self::Persona(subject?),
+            (PageCause::Environment, _) if is_blocked_by_full_disk(topic) && is_k3s(subject?) => {
+                Self::K3sBlocked(subject?)
+            }
+            (PageCause::Environment, _) if is_blocked_by_full_disk(topic) => Self::Persona(subject?),
             (PageCause::Stalled, _) => Self::Persona(subject?),
             (PageCause::NodeCondition, Some("DiskPressure")) | (PageCause::Workload, Some("evictions")) => {
                 Self::Pressure
@@ -54,8 +57,8 @@ impl<'a> DiskReport<'a> {
         })
     }
 
-    /// Whether this can be due to the file system at `mount_point`. Nothing is ruled out before the warden has looked.
-    fn may_be_due_to(self, context: Context<'_>, mount_point: &str) -> bool {
+    /// Whether this can be due to the file system at `mount_point`. It is true until the warden has checked the disks.
+    fn may_be_due_to(self, context: StepContext<'_>, mount_point: &str) -> bool {
         let Some(disks) = &context.facts.node.disks else { return true };
         match self {
             Self::Full(own) | Self::Low(own) => own == mount_point,
@@ -69,7 +72,7 @@ impl<'a> DiskReport<'a> {
     }
 
     /// The mount point of the full file system that this page announces, if that is certain.
-    fn announced_disk<'b>(self, context: Context<'b>) -> Option<&'b str>
+    fn announced_disk<'b>(self, context: StepContext<'b>) -> Option<&'b str>
     where
         'a: 'b,
     {
@@ -81,7 +84,8 @@ impl<'a> DiskReport<'a> {
                 let is_full = |topic: &Topic| {
                     topic.known_cause() == Some(PageCause::DiskFull) && topic.reason.as_deref() == Some(mount_point)
                 };
-                node.listed.iter().any(|listed| is_full(&listed.topic)).then_some(mount_point)
+                let is_listed_as_full = node.listed.iter().any(|listed| is_full(&listed.topic));
+                is_listed_as_full.then_some(mount_point)
             }
             Self::K3sBlocked(name) => {
                 let own = node.disks.as_ref()?.subjects.get(name).filter(|own| own.len() == 1)?;
@@ -93,16 +97,16 @@ impl<'a> DiskReport<'a> {
 }
 
 /// Whether the page says that a subject is blocked by a full disk.
-pub(super) fn is_block(topic: &Topic) -> bool {
+pub(super) fn is_blocked_by_full_disk(topic: &Topic) -> bool {
     topic.known_cause() == Some(PageCause::Environment) && topic.reason.as_deref() == Some(Reason::DiskFull.as_str())
 }
 
 pub(super) fn is_full_disk(topic: &Topic) -> bool {
-    is_block(topic) || topic.known_cause() == Some(PageCause::DiskFull)
+    is_blocked_by_full_disk(topic) || topic.known_cause() == Some(PageCause::DiskFull)
 }
 
-/// For how long after its resolution the page `source` stands for `target`. `None` unless both are about one file system.
-pub(super) fn aftermath(context: Context<'_>, source: &Topic, target: &Topic) -> Option<Duration> {
+/// For how long after its resolution the page `source` inhibits `target`. `None` unless both are about one file system.
+pub(super) fn inhibition_time(context: StepContext<'_>, source: &Topic, target: &Topic) -> Option<Duration> {
     use DiskReport::{EvictionNear, Full, Journal, K3sBlocked, Low, Persona, Pressure};
 
     let source = DiskReport::from_topic(context, source)?;
@@ -112,17 +116,20 @@ pub(super) fn aftermath(context: Context<'_>, source: &Topic, target: &Topic) ->
         (K3sBlocked(_), Pressure | EvictionNear(_)) => true,
         _ => source.announced_disk(context).is_some_and(|mount_point| target.may_be_due_to(context, mount_point)),
     };
+    if !is_same_disk {
+        return None;
+    }
 
-    is_same_disk.then_some(match target {
+    Some(match target {
         Full(_) | Low(_) => Duration::ZERO,
-        Journal | K3sBlocked(_) => RECOVERY,
-        Persona(_) => NEXT_TICK,
+        Journal | K3sBlocked(_) => RECOVERY_AFTERMATH,
+        Persona(_) => PERSONA_AFTERMATH,
         Pressure | EvictionNear(_) => PRESSURE_AFTERMATH,
     })
 }
 
 /// Whether `topic` is the page of a full file system on which the kubelet evicts pods.
-pub(super) fn is_kubelets_disk(context: Context<'_>, topic: &Topic) -> bool {
+pub(super) fn is_kubelets_disk(context: StepContext<'_>, topic: &Topic) -> bool {
     match DiskReport::from_topic(context, topic) {
         Some(DiskReport::Full(mount_point)) => DiskReport::Pressure.may_be_due_to(context, mount_point),
         Some(DiskReport::K3sBlocked(_)) => true,

@@ -1,18 +1,18 @@
-//! Counts a job's good runs while its page is open. One is enough to resolve a first failure, but says little about a job
-//! that keeps failing.
+//! Counts a job's good runs while its page is open. One is enough to resolve a first failure, but says little about a
+//! job that keeps failing.
 
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
 
 /// How many runs in a row must succeed once a job has failed again.
-const AFTER_RELAPSE: u32 = 3;
+const RUNS_AFTER_RELAPSE: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct GoodRuns {
     has_relapsed: bool,
-    /// The good runs since the last failure, up to [`AFTER_RELAPSE`].
+    /// The good runs since the last failure, up to [`RUNS_AFTER_RELAPSE`].
     count: u32,
     /// The last run that was counted, so that the next warden does not count it again.
     last: Option<[u8; 16]>,
@@ -28,11 +28,12 @@ impl GoodRuns {
         *self == Self::default()
     }
 
-    pub(super) fn follow(&mut self, subject: &SubjectFacts) {
+    /// Counts the job's latest good run once, or starts over if the job is down.
+    pub(super) fn update(&mut self, subject: &SubjectFacts) {
         if subject.health == Health::Down {
             *self = Self::new(self.has_relapsed || self.count > 0);
         } else if let Some(InvocationId(run)) = subject.runs.good_run()
-            && self.count < AFTER_RELAPSE
+            && self.count < RUNS_AFTER_RELAPSE
             && self.last.replace(run) != Some(run)
         {
             self.count += 1;
@@ -40,6 +41,6 @@ impl GoodRuns {
     }
 
     pub(super) fn are_enough(self, subject: &SubjectFacts) -> bool {
-        !subject.runs.is_job() || !self.has_relapsed || self.count >= AFTER_RELAPSE
+        !subject.runs.is_job() || !self.has_relapsed || self.count >= RUNS_AFTER_RELAPSE
     }
 }

@@ -1,14 +1,14 @@
-//! Says when one problem's page already stands for another, as an inhibition rule does in Alertmanager.
+//! Says when one problem's page already covers another, as an inhibition rule does in Alertmanager.
 //!
 //! An inhibited condition sends no first page. It does once it outlasts the other problem. A cause that is
 //! noticed after its effect takes over the effect's wait, so that its page still comes first.
 
-use super::conditions::{Condition, Context};
+use super::conditions::{Condition, StepContext};
 use super::full_disks::{self, PRESSURE_AFTERMATH};
-use super::group::{Group, Key};
+use super::group::{AlertGroup, GroupKey};
+use super::group_input::GroupInput;
 use super::notice::Topic;
-use super::observation::Observation;
-use super::rules::{CALM, Case, DAMAGED, End};
+use super::rules::{DAMAGED, DEFAULT_CALM, EndEvidence, RuleSelector};
 use super::time::Moment;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,62 +26,73 @@ const K3S_AFTERMATH: Duration = Duration::from_mins(2);
 const PEER_LISTED_WITHIN: Duration = Duration::from_mins(15);
 
 /// The order in which groups are stepped. A cause comes before its effects, in case both are due at once.
-pub(super) fn rank(observation: &Observation<'_>) -> u8 {
-    match &observation.key {
-        Key::Problem(topic) => match topic.known_cause() {
+pub(super) fn step_order(input: &GroupInput<'_>) -> u8 {
+    match &input.key {
+        GroupKey::Problem(topic) => match topic.known_cause() {
             Some(PageCause::Journal | PageCause::JournalWaits | PageCause::DiskFull) => 0,
             Some(PageCause::NoQuorum) => 1,
             _ => 3,
         },
-        Key::Subject(_) => 2,
+        GroupKey::Subject(_) => 2,
     }
 }
 
 /// Gives each of the node's problems a head start: the time for which its effects have waited for their first pages.
-pub(super) fn share_waits(context: Context<'_>, observations: &mut [Observation<'_>], groups: &BTreeMap<Key, Group>) {
+pub(super) fn share_waits(
+    context: StepContext<'_>,
+    inputs: &mut [GroupInput<'_>],
+    groups: &BTreeMap<GroupKey, AlertGroup>,
+) {
     let mut waiting = Vec::new();
-    for Observation { key, conditions, .. } in observations.iter() {
+    for GroupInput { key, conditions, .. } in inputs.iter() {
         let Some(group) = groups.get(key).filter(|group| !group.is_open()) else { continue };
         let age = context.now.since(group.began());
-        waiting.extend(conditions.iter().filter(|it| !it.is_silenced).map(|effect| (effect.clone(), age)));
+        waiting.extend(conditions.iter().filter(|effect| !effect.is_silenced).map(|effect| (effect.clone(), age)));
     }
 
-    let unpaged = Group::new(context.now);
-    let problems = observations.iter_mut().filter(|observation| matches!(observation.key, Key::Problem(_)));
+    let unpaged = AlertGroup::new(context.now);
+    let problems = inputs.iter_mut().filter(|input| matches!(input.key, GroupKey::Problem(_)));
     for cause in problems.flat_map(|problem| &mut problem.conditions) {
-        let effects = waiting.iter().filter(|(effect, _)| aftermath(context, &unpaged, &cause.topic, effect).is_some());
+        let effects =
+            waiting.iter().filter(|(effect, _)| inhibition_time(context, &unpaged, &cause.topic, effect).is_some());
         let longest = effects.map(|(_, age)| *age).max().unwrap_or_default();
-        cause.head_start = longest.min(cause.rule.wait.saturating_sub(CALM));
+        cause.head_start = longest.min(cause.rule.wait.saturating_sub(DEFAULT_CALM));
     }
 }
 
-/// `began` is the start of the outage that `condition` belongs to.
+/// Whether an open or recently resolved page of another group covers `condition`. `began` is the start of the outage
+/// that `condition` belongs to.
 pub(super) fn is_inhibited<'a>(
-    context: Context<'_>,
+    context: StepContext<'_>,
     condition: &Condition,
     began: Moment,
-    mut others: impl Iterator<Item = &'a Group>,
+    mut others: impl Iterator<Item = &'a AlertGroup>,
 ) -> bool {
-    let is_block = full_disks::is_block(&condition.topic);
+    let is_disk_block = full_disks::is_blocked_by_full_disk(&condition.topic);
 
     others.any(|group| {
-        let aftermath = |source| aftermath(context, group, source, condition);
-        let by_open =
-            group.is_page_current(context) && group.alerts.iter().any(|alert| aftermath(&alert.topic).is_some());
+        let inhibits_for = |source| inhibition_time(context, group, source, condition);
+        if group.is_page_current(context) && group.alerts.iter().any(|alert| inhibits_for(&alert.topic).is_some()) {
+            return true;
+        }
 
-        let by_resolved = group.resolved.as_ref().is_some_and(|(at, topics)| {
-            // A later block has a cause of its own. A new warden may date an old block from its own start.
-            let is_new_block = is_block && context.started.is_before(*at) && at.is_before(began);
-            !is_new_block
-                && topics.iter().filter_map(aftermath).any(|time| context.now.since(*at) < context.limit(time))
-        });
-        by_open || by_resolved
+        let Some((resolved_at, topics)) = &group.resolved else { return false };
+        // A block that began after the resolution has a cause of its own. That is certain only if this warden saw the
+        // resolution, because a new warden may date an old block from its own start.
+        let is_new_block = is_disk_block && context.started.is_before(*resolved_at) && resolved_at.is_before(began);
+        let resolved_for = context.now.since(*resolved_at);
+        !is_new_block && topics.iter().filter_map(inhibits_for).any(|time| resolved_for < context.cap_wait(time))
     })
 }
 
 /// For how long after its resolution the alert `source` of `group` inhibits `target`. `None` if it never does.
-fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condition) -> Option<Duration> {
-    if let Some(usual) = full_disks::aftermath(context, source, &target.topic) {
+fn inhibition_time(
+    context: StepContext<'_>,
+    group: &AlertGroup,
+    source: &Topic,
+    target: &Condition,
+) -> Option<Duration> {
+    if let Some(usual) = full_disks::inhibition_time(context, source, &target.topic) {
         let resolved_at = group.resolved.as_ref().map(|(at, _)| *at);
         // After a reboot, old evictions are dated from when k3s lists them again.
         let may_be_older = |since: Moment| since.since(context.started) < PRESSURE_AFTERMATH;
@@ -93,9 +104,11 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
 
     let cause = source.known_cause()?;
     let effect = target.topic.known_cause()?;
-    let is_same_subject = source.subject.is_some() && source.subject == target.about;
-    let is_outage = is_same_subject && group.is_outage() && Case::of(cause, true).end() == End::SubjectWorks;
-    let is_node_warning = target.rule.end == End::Checked && target.topic.subject.is_none();
+    let is_same_subject = source.subject.is_some() && source.subject == target.subject_name;
+    let is_outage = is_same_subject
+        && group.is_outage()
+        && RuleSelector::new(cause, true).end_evidence() == EndEvidence::SubjectWorks;
+    let is_node_warning = target.rule.end == EndEvidence::Checked && target.topic.subject.is_none();
     let is_about_damage =
         source.reason.as_deref() == Some(Reason::Setup.as_str()) && target.topic.reason.as_deref() == Some(DAMAGED);
     let stops_pods = is_outage || cause == PageCause::NodeCondition || full_disks::is_kubelets_disk(context, source);
@@ -115,25 +128,31 @@ fn aftermath(context: Context<'_>, group: &Group, source: &Topic, target: &Condi
         (_, PageCause::ClusterDns) => return is_about_coredns(source).then_some(K3S_AFTERMATH),
         // The request quotes the warnings that were listed when it was sent.
         (PageCause::RunbookApproval, _) if is_same_subject && is_node_warning => {
-            target.since.zip(group.paged_at()).filter(|(since, paged_at)| since.since(*paged_at).is_zero())?;
+            let listed_at = target.since?;
+            let paged_at = group.paged_at()?;
+            if paged_at.is_before(listed_at) {
+                return None;
+            }
         }
         _ => return None,
     }
     Some(Duration::ZERO)
 }
 
-/// Whether the fleet's page may be about the server that `peer` names. The fleet knows no addresses, so this goes by time: a
-/// node that went missing much earlier is another one. Once all are back, only the aftermath is left.
-fn may_be_missing_node(context: Context<'_>, peer: &Condition) -> bool {
+/// Whether the fleet's page may be about the server that `peer` names.
+///
+/// The fleet knows no addresses, so this goes by time: a node that went missing much earlier is another one. It is true
+/// once no node is missing, so that the resolved page still inhibits `peer` for a while.
+fn may_be_missing_node(context: StepContext<'_>, peer: &Condition) -> bool {
     let alerts = context.facts.warden.fleet.iter().flat_map(|fleet| &fleet.alerts);
     let latest_ms = alerts.flat_map(|alert| &alert.absences).map(|absence| absence.since_ms).max();
 
-    latest_ms
-        .zip(peer.since)
-        .is_none_or(|(missing_ms, listed)| listed.since(context.now.at_unix_ms(missing_ms)) <= PEER_LISTED_WITHIN)
+    let Some(missing_ms) = latest_ms else { return true };
+    let Some(listed_at) = peer.since else { return true };
+    listed_at.since(context.now.at_unix_ms(missing_ms)) <= PEER_LISTED_WITHIN
 }
 
-/// The key of a workload's warning is `NAMESPACE/KIND/NAME`.
+/// Whether `topic` is a workload warning about CoreDNS. The key of such a warning is `NAMESPACE/KIND/NAME`.
 fn is_about_coredns(topic: &Topic) -> bool {
     let is_coredns = |key: &str| key.starts_with("kube-system/") && key.ends_with("/coredns");
     topic.known_cause() == Some(PageCause::Workload) && topic.reason.as_deref().is_some_and(is_coredns)

@@ -1,30 +1,30 @@
 //! Carries what the operator was told, and the waits that have begun, to the next warden.
 //!
-//! The open alerts are saved with their texts, as every release has done. [`Memory`] adds the rest, and may be missing.
+//! The open alerts are saved separately, with their texts. [`AlerterMemory`] adds the rest, and may be missing.
 
 use super::Alerter;
-use super::downtime::{PastSpell, Spell};
-use super::facts::Settings;
-use super::flapping::{Calm, Flapping, Resolution};
+use super::downtime::{CurrentSpell, PastSpell};
+use super::facts::AlerterSettings;
+use super::flapping::{CalmPeriod, RecentResolutions, Resolution};
 use super::full_disks::is_full_disk;
-use super::group::{Alert, Group, Key};
-use super::notice::{Severity, Topic};
-use super::spells::Tally;
-use super::time::{Moment, Now};
-use super::told::{Repairer, Trouble};
+use super::group::{Alert, AlertGroup, GroupKey};
+use super::notice::{PageSeverity, Topic};
+use super::page_history::{PageHistory, Repairer, SubjectTrouble};
+use super::spells::SpellTally;
+use super::time::{ClockReading, Moment};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::facts::Fault;
 
 /// A shorter wait is not saved, so that a fault which is repaired at once causes no write.
-const MIN_SAVED: Duration = Duration::from_secs(15);
+const MIN_SAVED_WAIT: Duration = Duration::from_secs(15);
 
 /// An alert that an earlier warden has sent.
 #[derive(Clone, Debug)]
 pub struct OpenAlert {
     pub topic: Topic,
-    pub severity: Severity,
+    pub severity: PageSeverity,
     /// When it last paged, in Unix milliseconds.
     pub paged_ms: u64,
     /// When its problem began, if its page said so.
@@ -34,14 +34,15 @@ pub struct OpenAlert {
     pub diagnosis: Option<u64>,
 }
 
-/// It changes only when there is something new to remember, and not as time passes.
+/// The alerter's state, as it is saved for the next warden. It changes only when there is something new to remember,
+/// and not as time passes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Memory(Vec<Saved>);
+pub struct AlerterMemory(Vec<SavedGroup>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Saved {
-    group: Key,
+struct SavedGroup {
+    group: GroupKey,
     since_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_only_noticed: bool,
@@ -53,18 +54,18 @@ struct Saved {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     spells: Vec<SavedSpell>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tally: Option<Tally>,
+    tally: Option<SpellTally>,
     /// `None` until the problem has paged.
     told: Option<SavedPages>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    full_disk: Option<FullDisk>,
+    full_disk: Option<SavedFullDisk>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     resolutions: Vec<SavedResolution>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     daily_page_ms: Option<u64>,
 }
 
-impl Saved {
+impl SavedGroup {
     /// Whether it holds more than a wait.
     fn has_paged(&self) -> bool {
         self.told.is_some() || self.full_disk.is_some() || !self.resolutions.is_empty() || self.daily_page_ms.is_some()
@@ -78,9 +79,9 @@ struct SavedResolution {
     calm: Duration,
 }
 
-/// The resolved alerts about a full disk, which still stand for its effects.
+/// The resolved alerts about a full disk, which still inhibit the pages about its effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FullDisk {
+struct SavedFullDisk {
     resolved_ms: u64,
     topics: Vec<Topic>,
 }
@@ -106,19 +107,41 @@ struct SavedPages {
     changes_in_outage: usize,
     quoted_lines: BTreeSet<u64>,
     line_pages: usize,
-    calm: Calm,
+    calm: CalmPeriod,
     reminders: u32,
     repeat_after: Duration,
 }
 
-impl Memory {
+impl SavedPages {
+    fn from_history(history: &PageHistory, calm: CalmPeriod) -> Self {
+        let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
+
+        Self {
+            is_outage: history.trouble.is_outage,
+            fault: history.trouble.fault.map(|fault| fault.to_string()),
+            needs_person: matches!(history.repairer, Repairer::Person { .. }),
+            was_repairing: history.repairer == Repairer::ZetaBft,
+            requests: history.requests.clone(),
+            parts: history.parts.clone(),
+            changes: history.changes.iter().map(save_change).collect(),
+            changes_in_outage: history.changes_in_outage,
+            quoted_lines: history.lines.quoted.clone(),
+            line_pages: history.lines.pages,
+            calm,
+            reminders: history.reminders,
+            repeat_after: history.repeat_after,
+        }
+    }
+}
+
+impl AlerterMemory {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Call this after a reboot, which gives each problem that has not paged its whole wait again.
+    /// Gives each problem that has not paged its whole wait again. Call it after a reboot.
     pub fn forget_waits(&mut self) {
-        self.0.retain(Saved::has_paged);
+        self.0.retain(SavedGroup::has_paged);
         for saved in &mut self.0 {
             saved.spells.clear();
             if saved.told.is_none() {
@@ -130,137 +153,136 @@ impl Memory {
 }
 
 impl Alerter {
-    pub fn memory(&self) -> Memory {
-        let has_waited =
-            |group: &Group| !group.downtime.past.is_empty() || group.age().is_some_and(|age| age >= MIN_SAVED);
-        let save_change = |(fault, at): &(Option<Fault>, Moment)| (fault.map(|fault| fault.to_string()), at.unix_ms);
-        let save_spell = |it: &PastSpell| SavedSpell {
-            began_ms: it.began.unix_ms,
-            ended_ms: it.ended.unix_ms,
-            has_paged: it.has_paged,
-        };
-        let save_resolution = |it: &Resolution| SavedResolution {
-            at_ms: it.at.unix_ms,
-            fault: it.fault.map(|fault| fault.to_string()),
-            calm: it.calm,
-        };
-        let save = |(key, group): (&Key, &Group)| {
-            let told = group.is_open().then(|| SavedPages {
-                is_outage: group.told.trouble.is_outage,
-                fault: group.told.trouble.fault.map(|fault| fault.to_string()),
-                needs_person: matches!(group.told.repairer, Repairer::Person { .. }),
-                was_repairing: group.told.repairer == Repairer::ZetaBft,
-                requests: group.told.requests.clone(),
-                parts: group.told.parts.clone(),
-                changes: group.told.changes.iter().map(save_change).collect(),
-                changes_in_outage: group.told.changes_in_outage,
-                quoted_lines: group.told.lines.quoted.clone(),
-                line_pages: group.told.lines.pages,
-                calm: group.calm,
-                reminders: group.told.reminders,
-                repeat_after: group.told.repeat_after,
-            });
-            let since_ms = group.since.map(|since| since.unix_ms);
-            let spell = group.downtime.present;
-            let saved = Saved {
-                group: key.clone(),
-                since_ms,
-                is_only_noticed: spell.is_some_and(|spell| spell.is_only_noticed),
-                was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
-                waiting_since_ms: spell.map(|spell| spell.began.unix_ms).filter(|began_ms| Some(*began_ms) < since_ms),
-                spells: group.downtime.past.iter().map(save_spell).collect(),
-                tally: group.downtime.tally,
-                told,
-                full_disk: group.full_disk(),
-                resolutions: group.flapping.0.iter().map(save_resolution).collect(),
-                daily_page_ms: group.daily_page.map(|at| at.unix_ms),
-            };
-            (saved.has_paged() || has_waited(group)).then_some(saved)
-        };
-        Memory(self.groups.iter().filter_map(save).collect())
+    pub fn memory(&self) -> AlerterMemory {
+        AlerterMemory(self.groups.iter().filter_map(|(key, group)| group.to_saved(key)).collect())
     }
 
     /// An alerter that continues where an earlier one stopped. `alerts` are sorted by their last page, oldest first.
-    pub fn resume(settings: Settings, now: Now, alerts: Vec<OpenAlert>, memory: Memory) -> Self {
+    pub fn resume(settings: AlerterSettings, now: ClockReading, alerts: Vec<OpenAlert>, memory: AlerterMemory) -> Self {
         let mut alerter = Self::new(settings, now);
         let now = Moment::from(now);
         for open in alerts {
-            alerter.groups.entry(Key::of(&open.topic)).or_insert_with(|| Group::new(now)).adopt(now, open);
+            alerter
+                .groups
+                .entry(GroupKey::for_topic(&open.topic))
+                .or_insert_with(|| AlertGroup::new(now))
+                .adopt_alert(now, open);
         }
         for saved in memory.0 {
-            alerter.groups.entry(saved.group.clone()).or_insert_with(|| Group::new(now)).recall(now, saved);
+            alerter.groups.entry(saved.group.clone()).or_insert_with(|| AlertGroup::new(now)).restore(now, saved);
         }
         alerter
     }
 }
 
-impl Group {
-    fn full_disk(&self) -> Option<FullDisk> {
+impl AlertGroup {
+    /// The group as it is saved. `None` if it has not paged, and has waited too briefly to be worth a write.
+    fn to_saved(&self, key: &GroupKey) -> Option<SavedGroup> {
+        let save_spell = |spell: &PastSpell| SavedSpell {
+            began_ms: spell.began.unix_ms,
+            ended_ms: spell.ended.unix_ms,
+            has_paged: spell.has_paged,
+        };
+        let save_resolution = |resolution: &Resolution| SavedResolution {
+            at_ms: resolution.at.unix_ms,
+            fault: resolution.fault.map(|fault| fault.to_string()),
+            calm: resolution.calm,
+        };
+
+        let since_ms = self.since.map(|since| since.unix_ms);
+        let spell = self.downtime.present;
+        let began_ms = spell.map(|spell| spell.began.unix_ms);
+        let saved = SavedGroup {
+            group: key.clone(),
+            since_ms,
+            is_only_noticed: spell.is_some_and(|spell| spell.is_only_noticed),
+            was_only_unseen: spell.is_some_and(|spell| spell.was_only_unseen),
+            waiting_since_ms: if began_ms < since_ms { began_ms } else { None },
+            spells: self.downtime.past.iter().map(save_spell).collect(),
+            tally: self.downtime.tally,
+            told: self.is_open().then(|| SavedPages::from_history(&self.history, self.calm)),
+            full_disk: self.resolved_full_disk(),
+            resolutions: self.flapping.0.iter().map(save_resolution).collect(),
+            daily_page_ms: self.daily_page.map(|at| at.unix_ms),
+        };
+
+        let has_waited = !self.downtime.past.is_empty() || self.age().is_some_and(|age| age >= MIN_SAVED_WAIT);
+        if saved.has_paged() || has_waited { Some(saved) } else { None }
+    }
+
+    fn resolved_full_disk(&self) -> Option<SavedFullDisk> {
         let (at, topics) = self.resolved.as_ref().filter(|(_, topics)| topics.iter().any(is_full_disk))?;
-        Some(FullDisk { resolved_ms: at.unix_ms, topics: topics.clone() })
+        Some(SavedFullDisk { resolved_ms: at.unix_ms, topics: topics.clone() })
     }
 
     fn inherit_start(&mut self, now: Moment, since_ms: Option<u64>) {
         self.since = since_ms.map(|since_ms| now.at_unix_ms(since_ms));
-        self.downtime.present = self.since.map(|since| Spell::new(since, since.unix_ms, false));
+        self.downtime.present = self.since.map(|since| CurrentSpell::new(since, since.unix_ms, false));
     }
 
-    fn adopt(&mut self, now: Moment, open: OpenAlert) {
+    fn adopt_alert(&mut self, now: Moment, open: OpenAlert) {
         // A page about an earlier outage may still be open.
         self.inherit_start(now, open.since_ms.max(self.since.map(|since| since.unix_ms)));
-        self.told.resume(now);
-        self.told.trouble.is_outage |= open.is_outage;
-        self.told.repairer = if open.needs_person { Repairer::Person { round: 0 } } else { Repairer::Undecided };
-        self.told.diagnosis = open.diagnosis.or(self.told.diagnosis);
+        self.history.resume(now);
+        self.history.trouble.is_outage |= open.is_outage;
+        self.history.repairer = if open.needs_person { Repairer::Person { round: 0 } } else { Repairer::Undecided };
+        self.history.diagnosis = open.diagnosis.or(self.history.diagnosis);
 
         let OpenAlert { topic, severity, paged_ms, .. } = open;
         self.alerts.push(Alert { topic, severity, paged_at: now.at_unix_ms(paged_ms), over_since: None });
     }
 
-    fn recall(&mut self, now: Moment, saved: Saved) {
+    fn restore(&mut self, now: Moment, saved: SavedGroup) {
         self.inherit_start(now, saved.since_ms);
         if let Some(spell) = &mut self.downtime.present {
             spell.is_only_noticed = saved.is_only_noticed;
             spell.was_only_unseen = saved.was_only_unseen;
             spell.began = saved.waiting_since_ms.map_or(spell.began, |began_ms| now.at_unix_ms(began_ms));
-            self.since = self.downtime.start();
+            self.since = self.downtime.spell_start();
         }
 
-        let spell = |SavedSpell { began_ms, ended_ms, has_paged }| PastSpell {
+        let restore_spell = |SavedSpell { began_ms, ended_ms, has_paged }| PastSpell {
             began: now.at_unix_ms(began_ms),
             ended: now.at_unix_ms(ended_ms),
             has_paged,
         };
-        self.downtime.past = saved.spells.into_iter().map(spell).collect();
+        self.downtime.past = saved.spells.into_iter().map(restore_spell).collect();
         self.downtime.tally = saved.tally;
         self.resolved = saved.full_disk.map(|disk| (now.at_unix_ms(disk.resolved_ms), disk.topics));
 
-        let resolution = |SavedResolution { at_ms, fault, calm }| Resolution {
+        let restore_resolution = |SavedResolution { at_ms, fault, calm }| Resolution {
             at: now.at_unix_ms(at_ms),
             fault: fault.as_deref().and_then(Fault::parse),
             calm,
         };
-        self.flapping = Flapping(saved.resolutions.into_iter().map(resolution).collect());
+        self.flapping = RecentResolutions(saved.resolutions.into_iter().map(restore_resolution).collect());
         self.daily_page = saved.daily_page_ms.map(|at_ms| now.at_unix_ms(at_ms));
 
-        let Some(told) = saved.told.filter(|_| self.is_open()) else { return };
+        if self.is_open()
+            && let Some(pages) = saved.told
+        {
+            self.restore_pages(now, pages);
+        }
+    }
 
-        self.calm = told.calm;
-        self.told.trouble = Trouble { is_outage: told.is_outage, fault: told.fault.as_deref().and_then(Fault::parse) };
-        self.told.repairer = match told {
+    fn restore_pages(&mut self, now: Moment, pages: SavedPages) {
+        self.calm = pages.calm;
+        self.history.trouble =
+            SubjectTrouble { is_outage: pages.is_outage, fault: pages.fault.as_deref().and_then(Fault::parse) };
+        self.history.repairer = match pages {
             SavedPages { needs_person: true, .. } => Repairer::Person { round: 0 },
             SavedPages { was_repairing: true, .. } => Repairer::ZetaBft,
             _ => Repairer::Undecided,
         };
-        self.told.lines.recall(told.quoted_lines, told.line_pages);
-        self.told.requests = told.requests;
-        self.told.parts = told.parts;
-        self.told.reminders = told.reminders;
-        self.told.repeat_after = told.repeat_after;
+        self.history.lines.restore(pages.quoted_lines, pages.line_pages);
+        self.history.requests = pages.requests;
+        self.history.parts = pages.parts;
+        self.history.reminders = pages.reminders;
+        self.history.repeat_after = pages.repeat_after;
 
-        let change =
+        let restore_change =
             |(fault, at_ms): (Option<String>, u64)| (fault.as_deref().and_then(Fault::parse), now.at_unix_ms(at_ms));
-        self.told.changes = told.changes.into_iter().map(change).collect();
-        self.told.changes_in_outage = told.changes_in_outage;
+        self.history.changes = pages.changes.into_iter().map(restore_change).collect();
+        self.history.changes_in_outage = pages.changes_in_outage;
     }
 }

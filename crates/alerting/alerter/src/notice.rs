@@ -1,6 +1,6 @@
 //! The alerter's output.
 
-use super::spells::Spells;
+use super::spells::BadSpells;
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -21,11 +21,11 @@ impl Topic {
         self.known_cause() == Some(PageCause::Workload) && self.reason.as_deref() == Some("sandboxes")
     }
 
-    pub fn of_node(cause: &str) -> Self {
+    pub fn for_node(cause: &str) -> Self {
         Self { cause: cause.to_owned(), subject: None, reason: None }
     }
 
-    /// `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
+    /// Parses the cause. `None` for a test page, a heartbeat, or a saved page whose cause only another version has.
     pub fn known_cause(&self) -> Option<PageCause> {
         PageCause::from_word(&self.cause)
     }
@@ -43,7 +43,7 @@ closed_set!(
     /// A page's severity, on a node that has `page_severities` on.
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
-    Severity {
+    PageSeverity {
         /// It can wait for working hours.
         Warning = "warning",
         Critical = "critical",
@@ -52,7 +52,7 @@ closed_set!(
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    Page(Page),
+    Page(DuePage),
     /// The models' answers about this open alert are new.
     Diagnosis(Topic),
     /// One problem is over. `topics` are its alerts, oldest first.
@@ -60,32 +60,34 @@ pub enum Notice {
         topics: Vec<Topic>,
         ended_ms: u64,
         /// Set if the subject was down more than once.
-        spells: Option<Spells>,
+        spells: Option<BadSpells>,
     },
 }
 
+/// A page that the alerter has decided to send. It has no text yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct DuePage {
     pub topic: Topic,
-    pub why: Why,
-    pub severity: Severity,
+    pub why: PageTrigger,
+    pub severity: PageSeverity,
     /// When the problem began, in Unix milliseconds.
     pub since_ms: u64,
     /// Whether that is only when it was first seen.
     pub is_only_noticed: bool,
     /// The subject's bad spells before that, if it comes and goes.
-    pub earlier: Option<Spells>,
+    pub earlier: Option<BadSpells>,
     pub needs_person: bool,
 }
 
 /// Why a page is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Why {
+pub enum PageTrigger {
     First,
     /// The fault has another cause, or a further node of the fleet is missing.
     Changed,
     /// A crashed unit or a failing persona has another error line.
     ErrorLine,
+    /// The severity has risen.
     Worse,
     /// A person must act, or is asked for something new.
     Request,

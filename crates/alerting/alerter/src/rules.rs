@@ -2,8 +2,8 @@
 //!
 //! docs/paging-reference.md has this table for operators.
 
-use super::facts::Settings;
-use super::notice::{Severity, Topic};
+use super::facts::AlerterSettings;
+use super::notice::{PageSeverity, Topic};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -12,15 +12,15 @@ use zeta_bft_core::protocol::warden::facts::Runs;
 /// No error waits longer than this for its page.
 pub const ERROR_WAIT: Duration = Duration::from_mins(5);
 /// How long a problem must be over before its page is resolved, unless the table says otherwise.
-pub const CALM: Duration = Duration::from_secs(10);
+pub const DEFAULT_CALM: Duration = Duration::from_secs(10);
 /// Long enough for a blocked persona to try again twice, at the default tick interval.
 const VENDOR_WAIT: Duration = Duration::from_mins(4);
 /// How long voters may disagree. One may probe later than the others, or may have just started.
 pub(crate) const MAX_DISAGREEMENT: Duration = Duration::from_secs(60);
 /// Longer than the default `pair_freeze`, which ends by itself.
 const FREEZE_WAIT: Duration = Duration::from_secs(70);
-/// How long an operator's stop explains a subject.
-const STOP_LIFE: Duration = Duration::from_hours(1);
+/// How long a subject may stay stopped by the operator before it pages.
+const STOP_WAIT: Duration = Duration::from_hours(1);
 pub const DAY: Duration = Duration::from_hours(24);
 
 /// The problem key of a configuration whose only error is that `zeta-bft apply` has not signed its roster yet.
@@ -31,12 +31,12 @@ pub const DAMAGED: &str = "damaged";
 
 /// The evidence that a problem is over. In each case, its condition must also be gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum EndEvidence {
     /// The subject works. All such causes of one subject are about one outage.
     SubjectWorks,
     /// The protocol core's facts show it.
     Warden,
-    /// Nothing else, except that a page about a subject waits until that works.
+    /// The problem is no longer listed. If it is about a subject, that subject must also work.
     Unlisted,
     /// As for `Unlisted`, and a quorum of agents has checked for the warning without finding it.
     Checked,
@@ -46,12 +46,12 @@ pub enum End {
 
 /// The times between a page and its reminders. Each is twice the one before, up to `longest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Repeat {
+pub struct RepeatSchedule {
     first: Duration,
     longest: Duration,
 }
 
-impl Repeat {
+impl RepeatSchedule {
     const SLOWING: Self = Self { first: Duration::from_hours(1), longest: Duration::from_hours(8) };
 
     const fn every(time: Duration) -> Self {
@@ -59,19 +59,19 @@ impl Repeat {
     }
 
     /// The time until the next reminder, once this many have been sent.
-    pub fn after(self, reminders: u32) -> Duration {
+    pub fn interval_after(self, reminders: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(reminders)).min(self.longest)
     }
 }
 
 /// When a cause pages, repeats and resolves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rule {
-    pub severity: Severity,
+pub struct PageRule {
+    pub severity: PageSeverity,
     /// How long the condition must last before it pages.
     pub wait: Duration,
-    pub repeat: Repeat,
-    pub end: End,
+    pub repeat: RepeatSchedule,
+    pub end: EndEvidence,
     /// How long the end must hold.
     pub calm: Duration,
     /// Set if each page lists all parts of the problem. A part that the last page lacked is news once that is this old.
@@ -80,7 +80,7 @@ pub struct Rule {
 
 /// A cause, and the circumstances that select its rule.
 #[derive(Clone, Copy, Debug)]
-pub struct Case<'a> {
+pub struct RuleSelector<'a> {
     pub cause: PageCause,
     pub has_subject: bool,
     pub is_persona: bool,
@@ -92,33 +92,36 @@ pub struct Case<'a> {
 
 /// How often a cause repeats if `page_interval` is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Pace {
+enum RepeatPace {
     /// Every `page_interval`.
     Hourly,
     Daily,
 }
 
-struct BaseRule(Severity, Duration, Pace, End);
+struct BaseRule(PageSeverity, Duration, RepeatPace, EndEvidence);
 
 impl Topic {
     /// The subject, if the alert is about its outage. All such alerts of one subject are one problem.
-    pub fn outage_of(&self) -> Option<&str> {
-        let ends_when_subject_works = |cause| Case::of(cause, true).end() == End::SubjectWorks;
-        self.subject.as_deref().filter(|_| self.known_cause().is_some_and(ends_when_subject_works))
+    pub fn outage_subject(&self) -> Option<&str> {
+        let cause = self.known_cause()?;
+        let is_outage = RuleSelector::new(cause, true).end_evidence() == EndEvidence::SubjectWorks;
+        if is_outage { self.subject.as_deref() } else { None }
     }
 }
 
-impl Case<'_> {
-    pub const fn of(cause: PageCause, has_subject: bool) -> Self {
+impl RuleSelector<'_> {
+    pub const fn new(cause: PageCause, has_subject: bool) -> Self {
         Self { cause, has_subject, is_persona: false, detail: None, is_error: false }
     }
 
-    /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and is repeated as such. A first page
-    /// about a fault never takes longer than a repeat.
-    pub fn rule(self, settings: &Settings) -> Rule {
+    /// Looks up the cause's rule, and applies the settings to it.
+    ///
+    /// Whatever its base rule says, an error is critical, waits at most [`ERROR_WAIT`], and repeats like any critical
+    /// page. A first page about a fault never takes longer than a repeat.
+    pub fn rule(self, settings: &AlerterSettings) -> PageRule {
         let BaseRule(severity, wait, pace, end) = match self.base_rule(settings.fleet_wait) {
             BaseRule(_, wait, _, end) if self.is_error => {
-                BaseRule(Severity::Critical, wait.min(ERROR_WAIT), Pace::Hourly, end)
+                BaseRule(PageSeverity::Critical, wait.min(ERROR_WAIT), RepeatPace::Hourly, end)
             }
             rule => rule,
         };
@@ -126,20 +129,23 @@ impl Case<'_> {
         let interval = settings.timing.page_interval;
         let wait = if self.cause == PageCause::StillStopped { wait } else { wait.min(interval) };
         let repeat = match (pace, severity) {
-            (Pace::Hourly, _) if settings.has_fixed_repeats => Repeat::every(interval),
-            (Pace::Hourly, Severity::Critical) => Repeat::SLOWING,
-            (Pace::Hourly, Severity::Warning) | (Pace::Daily, _) => Repeat::every(interval.max(DAY)),
+            (RepeatPace::Hourly, _) if settings.has_fixed_repeats => RepeatSchedule::every(interval),
+            (RepeatPace::Hourly, PageSeverity::Critical) => RepeatSchedule::SLOWING,
+            (RepeatPace::Hourly, PageSeverity::Warning) | (RepeatPace::Daily, _) => {
+                RepeatSchedule::every(interval.max(DAY))
+            }
         };
         let list_update = (self.cause == PageCause::UnitFailed).then_some(interval.min(Duration::from_hours(1)));
-        Rule { severity, wait, repeat, end, calm: self.calm(), list_update }
+        PageRule { severity, wait, repeat, end, calm: self.calm_time(), list_update }
     }
 
-    pub fn end(self) -> End {
-        self.base_rule(Duration::ZERO).3
+    pub fn end_evidence(self) -> EndEvidence {
+        let BaseRule(_, _, _, end) = self.base_rule(Duration::ZERO);
+        end
     }
 
-    /// Whether the cause pages only with `page_severities`. Without that, every page is critical, and an upgrade must not
-    /// wake anyone for a new kind of warning. Add each such cause here.
+    /// Whether the cause pages only with `page_severities`. Without that, every page is critical, and an upgrade must
+    /// not wake anyone for a new kind of warning. Add each such cause here.
     pub(crate) const fn needs_severities(self) -> bool {
         matches!(
             self.cause,
@@ -159,7 +165,7 @@ impl Case<'_> {
         matches!(self.cause, PageCause::UncleanBoot)
     }
 
-    const fn calm(self) -> Duration {
+    const fn calm_time(self) -> Duration {
         match self.cause {
             PageCause::TooSlow | PageCause::CostLimit => Duration::from_mins(3),
             PageCause::PostsUnstaffed => Duration::from_mins(1),
@@ -167,24 +173,25 @@ impl Case<'_> {
             PageCause::ExecutorDown => Duration::from_mins(1),
             // A new warden needs this long to count them again.
             PageCause::CrashesOften => Runs::WINDOW,
-            _ => CALM,
+            _ => DEFAULT_CALM,
         }
     }
 
     fn is_persona_blocked_by(self, reasons: &[Reason]) -> bool {
-        self.is_persona && self.detail.and_then(Reason::from_word).is_some_and(|it| reasons.contains(&it))
+        let Some(reason) = self.detail.and_then(Reason::from_word) else { return false };
+        self.is_persona && reasons.contains(&reason)
     }
 
     fn base_rule(self, fleet_wait: Duration) -> BaseRule {
-        use End::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
-        use Pace::{Daily, Hourly};
-        use Severity::{Critical, Warning};
+        use EndEvidence::{Checked, Staffed, SubjectWorks, Unlisted, Warden};
+        use PageSeverity::{Critical, Warning};
+        use RepeatPace::{Daily, Hourly};
 
         const AT_ONCE: Duration = Duration::ZERO;
         const PASSING: &[Reason] = &[Reason::VendorDown, Reason::VendorSilent, Reason::TickHollow, Reason::TickTimeout];
         let seconds = Duration::from_secs;
         let minutes = Duration::from_mins;
-        let of_subject = |severity, wait| BaseRule(severity, wait, Hourly, SubjectWorks);
+        let outage_rule = |severity, wait| BaseRule(severity, wait, Hourly, SubjectWorks);
 
         match self.cause {
             // The node.
@@ -231,27 +238,27 @@ impl Case<'_> {
             PageCause::PostsUnstaffed => BaseRule(Warning, VENDOR_WAIT, Hourly, Staffed),
             // After even a brief outage, a persona stays with the other vendor for `min_stay`.
             PageCause::FewVendors => BaseRule(Warning, minutes(15), Daily, Staffed),
-            PageCause::Environment if self.is_persona_blocked_by(PASSING) => of_subject(Warning, VENDOR_WAIT),
-            PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => of_subject(Warning, AT_ONCE),
+            PageCause::Environment if self.is_persona_blocked_by(PASSING) => outage_rule(Warning, VENDOR_WAIT),
+            PageCause::Environment if self.is_persona_blocked_by(&[Reason::Quota]) => outage_rule(Warning, AT_ONCE),
             // It has never worked, and an installer may be about to bring its CLI.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickNotStarted]) => {
                 BaseRule(Warning, minutes(2), Daily, SubjectWorks)
             }
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::NetworkDown]) => {
-                of_subject(Critical, VENDOR_WAIT)
+                outage_rule(Critical, VENDOR_WAIT)
             }
             // Its tool calls all fail, as they also do during a brief outage of something that they use.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::TickFailed]) => {
-                of_subject(Critical, minutes(2))
+                outage_rule(Critical, minutes(2))
             }
             // If the warden sees the full disk too, its one page comes first and names every persona.
             PageCause::Environment if self.is_persona_blocked_by(&[Reason::DiskFull]) => {
-                of_subject(Critical, seconds(15))
+                outage_rule(Critical, seconds(15))
             }
 
             // k3s is about to exit. The page for the copy of its datastore then says all of this.
             PageCause::Environment if self.detail == Some(Reason::Datastore.as_str()) => {
-                of_subject(Critical, seconds(30))
+                outage_rule(Critical, seconds(30))
             }
 
             // A subject is down.
@@ -268,25 +275,25 @@ impl Case<'_> {
             | PageCause::CopiedAside
             | PageCause::NotAsked
             | PageCause::KeptFromAnswering
-            | PageCause::Equivocation => of_subject(Critical, AT_ONCE),
-            PageCause::NoQuorum | PageCause::Unheard | PageCause::Aborted => of_subject(Critical, MAX_DISAGREEMENT),
+            | PageCause::Equivocation => outage_rule(Critical, AT_ONCE),
+            PageCause::NoQuorum | PageCause::Unheard | PageCause::Aborted => outage_rule(Critical, MAX_DISAGREEMENT),
             // A busy systemd reports a restart late. Until then, the old process is silent and has no statistics.
-            PageCause::CpuTimeUnknown => of_subject(Critical, minutes(1)),
-            PageCause::NoVote => of_subject(Critical, ERROR_WAIT),
+            PageCause::CpuTimeUnknown => outage_rule(Critical, minutes(1)),
+            PageCause::NoVote => outage_rule(Critical, ERROR_WAIT),
             // The agents cannot see any unit while systemd reloads.
-            PageCause::Unconfirmed => of_subject(Warning, minutes(1)),
+            PageCause::Unconfirmed => outage_rule(Warning, minutes(1)),
             PageCause::CrashesOften => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
-            PageCause::StillStopped => BaseRule(Warning, STOP_LIFE, Daily, Warden),
+            PageCause::StillStopped => BaseRule(Warning, STOP_WAIT, Daily, Warden),
 
             // Runbooks.
             PageCause::RunbookApproval | PageCause::RunbookFailed | PageCause::RunbookUndoFailed => {
-                of_subject(Critical, AT_ONCE)
+                outage_rule(Critical, AT_ONCE)
             }
             PageCause::K3sConfigRolledBack | PageCause::K3sRolledBack => BaseRule(Warning, AT_ONCE, Daily, Unlisted),
 
             // The fleet.
-            PageCause::FleetWait => of_subject(Critical, fleet_wait),
-            PageCause::FleetCertificate => of_subject(Warning, fleet_wait),
+            PageCause::FleetWait => outage_rule(Critical, fleet_wait),
+            PageCause::FleetCertificate => outage_rule(Warning, fleet_wait),
             PageCause::FleetBreaker
             | PageCause::FleetStale
             | PageCause::FleetSlotStuck

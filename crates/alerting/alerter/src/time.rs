@@ -3,12 +3,14 @@
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
+pub struct ClockReading {
     pub boot: Timestamp,
     pub unix_ms: u64,
 }
 
+/// A point in time on both clocks, which may be before this boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Moment {
     /// Negative for a time before this boot.
@@ -16,8 +18,8 @@ pub(super) struct Moment {
     pub(super) unix_ms: u64,
 }
 
-impl From<Now> for Moment {
-    fn from(now: Now) -> Self {
+impl From<ClockReading> for Moment {
+    fn from(now: ClockReading) -> Self {
         Self { boot_ns: now.boot.as_nanos().into(), unix_ms: now.unix_ms }
     }
 }
@@ -28,9 +30,9 @@ impl Moment {
         Duration::from_nanos(u64::try_from((self.boot_ns - earlier.boot_ns).max(0)).unwrap_or(u64::MAX))
     }
 
-    /// The same for a time of this boot.
+    /// The time from `earlier`, a reading of the boot clock, until this moment. Zero if `earlier` is later.
     pub(super) fn since_boot_time(self, earlier: Timestamp) -> Duration {
-        self.since(Now { boot: earlier, unix_ms: 0 }.into())
+        self.since(ClockReading { boot: earlier, unix_ms: 0 }.into())
     }
 
     /// The earlier moment that had this Unix time. A time in the future counts as this moment.
@@ -39,13 +41,14 @@ impl Moment {
         Self { boot_ns: self.boot_ns - i128::from(age_ms) * 1_000_000, unix_ms: self.unix_ms - age_ms }
     }
 
-    /// The earlier moment that had this time of the boot.
+    /// The earlier moment that had this reading of the boot clock.
     pub(super) fn at_boot_time(self, boot: Timestamp) -> Self {
-        Now { boot, unix_ms: self.unix_ms.saturating_sub(millis(self.since_boot_time(boot))) }.into()
+        ClockReading { boot, unix_ms: self.unix_ms.saturating_sub(saturating_millis(self.since_boot_time(boot))) }
+            .into()
     }
 
     pub(super) fn plus(self, time: Duration) -> Self {
-        let ms = millis(time);
+        let ms = saturating_millis(time);
         Self { boot_ns: self.boot_ns + i128::from(ms) * 1_000_000, unix_ms: self.unix_ms.saturating_add(ms) }
     }
 
@@ -63,6 +66,6 @@ impl Moment {
     }
 }
 
-pub(super) fn millis(time: Duration) -> u64 {
+pub(super) fn saturating_millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

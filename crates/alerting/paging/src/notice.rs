@@ -9,7 +9,7 @@ mod wording;
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_alerter::Severity;
+use zeta_bft_alerter::PageSeverity;
 use zeta_bft_backend::page::Page;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_status::outage::OutageHeadline;
@@ -59,7 +59,7 @@ pub struct Notice {
     /// The severity of each earlier page on this topic that a page with news has replaced, oldest first. Alertmanager
     /// and PagerDuty notify only of a new alert, so they get one alert per page. All stay open until the problem ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub replaced: Vec<Severity>,
+    pub replaced: Vec<PageSeverity>,
     /// Whether Alertmanager's alert has the labels `service` and `instance`. An alert that release 0.6.0 or earlier
     /// opened lacks them. Labels identify an alert, so they must stay the same until it is resolved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -87,12 +87,12 @@ pub struct Notice {
 impl Notice {
     /// Creates a one-off notice, which is not queued for retries and is never followed by a resolved notice.
     pub fn one_off(destination: Destination, cause: &str, text: &str, now_ms: u64) -> Self {
-        PageMessage::new(Topic::of_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
+        PageMessage::new(Topic::for_node(cause), text.into(), now_ms).into_notice(now_ms, destination)
     }
 
     /// The notice for a page in the form of an earlier release, which names no destination.
     pub fn from_legacy_page(destination: Destination, page: &Page, now_ms: u64) -> Self {
-        let topic = Topic { subject: Some(page.subject.clone()), ..Topic::of_node(&page.cause) };
+        let topic = Topic { subject: Some(page.subject.clone()), ..Topic::for_node(&page.cause) };
         Self { topic, ..Self::one_off(destination, &page.cause, &page.text, now_ms) }
     }
 
@@ -109,7 +109,7 @@ impl Notice {
         if self.is_digest() {
             return "info";
         }
-        let severity = if self.is_warning { Severity::Warning } else { Severity::Critical };
+        let severity = if self.is_warning { PageSeverity::Warning } else { PageSeverity::Critical };
         severity.as_str()
     }
 
@@ -155,7 +155,7 @@ pub(crate) struct PageMessage {
     pub(crate) is_warning: bool,
     /// This and the next two are as in [`Notice`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) replaced: Vec<Severity>,
+    pub(crate) replaced: Vec<PageSeverity>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_service_labels: bool,
     #[serde(skip)]
@@ -212,8 +212,8 @@ impl PageMessage {
         }
     }
 
-    pub(crate) fn severity(&self) -> Severity {
-        if self.is_warning { Severity::Warning } else { Severity::Critical }
+    pub(crate) fn severity(&self) -> PageSeverity {
+        if self.is_warning { PageSeverity::Warning } else { PageSeverity::Critical }
     }
 
     /// The acknowledgement, unless it has run out.

@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, info};
-use zeta_bft_alerter::{self as alerter, Alerter, Facts, Listed, Now};
+use zeta_bft_alerter::{self as alerter, Alerter, AlerterFacts, ClockReading, ListedProblem};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_net::v1::{PageResult, UndeliveredPages};
@@ -130,7 +130,7 @@ struct PagerTask<W> {
     /// The agents' warnings, by subject. `None` until they are first read.
     reports: Option<BTreeMap<String, WarningReports>>,
     /// The problems of the last survey.
-    listed: Vec<Listed>,
+    listed: Vec<ListedProblem>,
     sent: SentAlerts,
     queue: DeliveryQueue,
     heartbeat: HeartbeatSchedule,
@@ -214,8 +214,8 @@ fn log_page(topic: &Topic, text: &PageText) {
     error!(name: LOG_EVENT, cause = topic.cause, subject = topic.subject_or_node(), "page: {text}");
 }
 
-fn now() -> Now {
-    Now { boot: clock::now(), unix_ms: clock::unix_ms() }
+fn now() -> ClockReading {
+    ClockReading { boot: clock::now(), unix_ms: clock::unix_ms() }
 }
 
 impl<W: WardenLink> PagerTask<W> {
@@ -275,16 +275,16 @@ impl<W: WardenLink> PagerTask<W> {
 
         self.queue.retain_destinations(&self.routes.all);
         self.announce_open_pages();
-        self.warden.set_starts(self.alerter.starts());
+        self.warden.set_starts(self.alerter.problem_starts());
     }
 
     /// Steps the alerter with the node's present state, and queues the notices that it returns.
     async fn on_survey(&mut self, survey: &NodeSurvey) {
         let now = now();
         let node = survey.node_facts(&self.settings.paths, &self.sent, &self.routes, self.reports.as_ref());
-        let notices = self.alerter.step(now, Facts { warden: &survey.facts, node: &node });
+        let notices = self.alerter.step(now, AlerterFacts { warden: &survey.facts, node: &node });
         self.listed = node.listed;
-        self.warden.set_starts(self.alerter.starts());
+        self.warden.set_starts(self.alerter.problem_starts());
 
         if !notices.is_empty() {
             // If the configuration is unusable, keep the last known destinations.
@@ -296,7 +296,7 @@ impl<W: WardenLink> PagerTask<W> {
         self.dispatcher(now).refresh_alertmanagers();
     }
 
-    fn dispatch_notice(&mut self, now: Now, notice: alerter::Notice, survey: &NodeSurvey) {
+    fn dispatch_notice(&mut self, now: ClockReading, notice: alerter::Notice, survey: &NodeSurvey) {
         match notice {
             alerter::Notice::Page(page) => {
                 let text = PageText::from_due_page(&page, &survey.overview, &survey.facts, now.unix_ms);
@@ -318,7 +318,7 @@ impl<W: WardenLink> PagerTask<W> {
         }
     }
 
-    fn dispatcher(&mut self, now: Now) -> Dispatcher<'_> {
+    fn dispatcher(&mut self, now: ClockReading) -> Dispatcher<'_> {
         Dispatcher { now, routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 

@@ -6,7 +6,7 @@ use crate::problems::Problem;
 use crate::span::OutageSpan;
 use crate::{missing_votes, wording};
 use serde::{Deserialize, Serialize};
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -25,7 +25,7 @@ pub struct OutageHeadline {
     pub since_ms: Option<u64>,
     /// The bad spells that have ended, if the subject comes and goes. In a resolved notice, these are all of them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub spells: Option<Spells>,
+    pub spells: Option<BadSpells>,
     pub needs_person: bool,
     /// Whether the page is sent because the error line has changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -54,7 +54,7 @@ use crate::prospect::RepairProspect;
 use crate::span::OutageSpan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -213,7 +213,7 @@ pub struct Problem {
     /// Whether it seems to be over, and stays listed only until that is confirmed. Set only in the warden.
     pub is_ending: bool,
     /// The subject's bad spells before `since_ms`, if it comes and goes.
-    pub earlier: Option<Spells>,
+    pub earlier: Option<BadSpells>,
     /// An error message from the subject or from a page destination. It is untrusted text.
     pub error: Option<String>,
     /// Whether `error` is only the last line of the subject's run.

@@ -2,7 +2,7 @@
 
 use crate::wording;
 use std::time::Duration;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_settings::duration::span;
 
 /// A shorter outage is not given a length, because the page reports it as it begins.
@@ -13,7 +13,7 @@ pub struct OutageSpan {
     /// When the present bad spell began, in Unix milliseconds.
     pub since_ms: u64,
     /// The bad spells before it, if the subject comes and goes.
-    pub earlier: Option<Spells>,
+    pub earlier: Option<BadSpells>,
 }
 
 impl OutageSpan {

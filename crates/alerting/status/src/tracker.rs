@@ -12,7 +12,7 @@ use super::span::OutageSpan;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use zeta_bft_alerter::{DiskUse, Starts, Topic};
+use zeta_bft_alerter::{DiskUse, ProblemStarts, Topic};
 use zeta_bft_core::protocol::evidence::{DownCause, Part};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::Status;
@@ -48,7 +48,7 @@ struct TrackerState {
     acks: Vec<Problem>,
     /// When each problem was first seen, in Unix milliseconds, by its kind, subject and key.
     first_seen_ms: BTreeMap<(ProblemKind, Option<String>, Option<String>), u64>,
-    starts: Starts,
+    starts: ProblemStarts,
     results: RepairResults,
     have_results_changed: bool,
 }
@@ -95,7 +95,7 @@ impl ProblemTracker {
     }
 
     /// Stores when outages and problems began. The alerter knows that across restarts.
-    pub fn set_starts(&self, starts: Starts) {
+    pub fn set_starts(&self, starts: ProblemStarts) {
         self.lock_state().starts = starts;
     }
 

@@ -76,7 +76,7 @@ impl OutageKeeper {
     /// Records a page that is about a subject's outage. Ignores warnings, and other pages that do not end when their
     /// subject works.
     pub(super) fn on_page(&mut self, topic: &Topic) {
-        if let Some(name) = topic.outage_of() {
+        if let Some(name) = topic.outage_subject() {
             self.recorder.add_page(name);
         }
     }

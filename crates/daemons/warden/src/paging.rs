@@ -6,7 +6,7 @@ use crate::settings::WardenSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use zeta_bft_alerter::Starts;
+use zeta_bft_alerter::ProblemStarts;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_diagnosis::coordinator::CoordinatorInput;
@@ -36,7 +36,7 @@ impl WardenLink for PagerLink {
         self.mailbox.note_page(topic.clone(), headline.to_owned());
     }
 
-    fn set_starts(&self, starts: Starts) {
+    fn set_starts(&self, starts: ProblemStarts) {
         self.mailbox.tracker.set_starts(starts);
     }
 
@@ -60,7 +60,7 @@ pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::PagerSettings {
         routes: warden.routes.clone(),
         read_routes: warden.sources.routes,
         courier: warden.courier.clone(),
-        alerter: zeta_bft_alerter::Settings {
+        alerter: zeta_bft_alerter::AlerterSettings {
             timing: warden.policy.timing,
             has_fixed_repeats: warden.has_fixed_repeats,
             boot_time: if Manager::of(&warden.paths) == Manager::Systemd { BOOT_TIME } else { Duration::ZERO },

@@ -250,7 +250,7 @@ async fn await_finding(
 
     loop {
         let overview = client::with_timeout(limit, client::fetch_overview(paths)).await.unwrap_or_default();
-        let is_paged = |subject: &&SubjectView| notice.topic.outage_of() == Some(&subject.name);
+        let is_paged = |subject: &&SubjectView| notice.topic.outage_subject() == Some(&subject.name);
         let Some(subject) = overview.view.subjects.iter().find(is_paged) else { return (overview, None) };
 
         let listed = ListedSubject { view: &overview.view, problems: &overview.problems, subject };
@@ -278,7 +278,7 @@ async fn await_finding(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zeta_bft_alerter::Spells;
+    use zeta_bft_alerter::BadSpells;
     use zeta_bft_paging::destination::Destination;
     use zeta_bft_status::outage::OutageHeadline;
 
@@ -326,7 +326,7 @@ mod tests {
         notice.outage = Some(OutageHeadline { since_ms: Some(1000), ..OutageHeadline::default() });
         assert_eq!(resolved_text(&notice, 181_000, None).headline, "k3s works again after 3 min");
 
-        let spells = Some(Spells { since_ms: 1000, down_ms: 540_000 });
+        let spells = Some(BadSpells { since_ms: 1000, down_ms: 540_000 });
         notice.outage = Some(OutageHeadline { since_ms: Some(601_000), spells, ..OutageHeadline::default() });
         assert_eq!(
             resolved_text(&notice, 1_021_000, None).headline,

@@ -1,7 +1,7 @@
 //! Writes a page as the warden does, and reads it as an operator does.
 
 use std::time::Duration;
-use zeta_bft_alerter::{Page, Severity, Topic, Why};
+use zeta_bft_alerter::{DuePage, PageSeverity, PageTrigger, Topic};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::roster::Roster;
@@ -40,11 +40,11 @@ impl Node<'_> {
         };
         let overview = tracker.overview(view_without_status(view, at, |_| None), view, at, self.unix_ms);
 
-        let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(PageCause::StillDown.as_str()) };
-        let page = Page {
+        let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(PageCause::StillDown.as_str()) };
+        let page = DuePage {
             topic,
-            why: Why::First,
-            severity: Severity::Critical,
+            why: PageTrigger::First,
+            severity: PageSeverity::Critical,
             since_ms,
             is_only_noticed: false,
             earlier: None,

@@ -11,7 +11,7 @@
 use super::phones::{Message, Phones};
 use crate::systemd::Cause;
 use crate::world::World;
-use zeta_bft_alerter::{Notice, Topic, Why};
+use zeta_bft_alerter::{Notice, PageTrigger, Topic};
 use zeta_bft_core::protocol::types::SubjectName;
 
 const WINDOW: usize = 20 * 60;
@@ -134,7 +134,7 @@ impl Judge {
         self.served[from..].chunk_by(bool::eq).map(|spell| (spell[0], spell.len())).collect()
     }
 
-    fn paged(&mut self, why: Why, needs_person: bool) -> Result<(), String> {
+    fn paged(&mut self, why: PageTrigger, needs_person: bool) -> Result<(), String> {
         if self.told == Message::Works {
             // A spell counts if the agents could see it, and if the subject was down for longer just before.
             let spells = self.spells(self.resolved_at.max(self.excused_at));
@@ -149,8 +149,8 @@ impl Judge {
         self.told = Message::Down { needs_person };
         self.pages += 1;
         let has_changed = std::mem::replace(&mut self.was_running, self.pid.is_some()) != self.was_running;
-        let is_other_fault = why == Why::Changed && has_changed && self.crashes == 0;
-        self.pages_of_outage += usize::from(why != Why::Repeat && !is_other_fault);
+        let is_other_fault = why == PageTrigger::Changed && has_changed && self.crashes == 0;
+        self.pages_of_outage += usize::from(why != PageTrigger::Repeat && !is_other_fault);
         if self.pages_of_outage > MAX_PAGES {
             Err(format!("it has had {} pages", self.pages_of_outage))
         } else {

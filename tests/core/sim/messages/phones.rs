@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use testkit::rng::Rng;
-use zeta_bft_alerter::{self as alerter, Now, Page};
+use zeta_bft_alerter::{self as alerter, ClockReading, DuePage};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_paging::courier::PageRoutes;
 use zeta_bft_paging::destination::Destination;
@@ -57,8 +57,8 @@ impl Phones {
         }
     }
 
-    fn now(&self) -> Now {
-        Now { boot: Timestamp::ZERO + Duration::from_secs(self.second), unix_ms: self.second * 1000 }
+    fn now(&self) -> ClockReading {
+        ClockReading { boot: Timestamp::ZERO + Duration::from_secs(self.second), unix_ms: self.second * 1000 }
     }
 
     pub fn cut_one_off(&mut self, rng: &mut Rng) {
@@ -129,7 +129,7 @@ impl Phones {
     }
 }
 
-fn text(page: &Page) -> PageText {
+fn text(page: &DuePage) -> PageText {
     let outage =
         OutageHeadline { since_ms: Some(page.since_ms), needs_person: page.needs_person, ..OutageHeadline::default() };
     PageText { outage: Some(outage), ..PageText::default() }

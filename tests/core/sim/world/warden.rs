@@ -9,7 +9,7 @@ use crate::systemd::Responsiveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
-use zeta_bft_alerter::Now;
+use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::policy::DefaultLimits;
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -49,7 +49,7 @@ impl World {
         let facts = warden.facts();
         self.polled.0 = self.now;
 
-        let now = Now { boot: self.boottime(), unix_ms: self.wall_ms() };
+        let now = ClockReading { boot: self.boottime(), unix_ms: self.wall_ms() };
         for sent in self.pager.poll(now, Duration::from_nanos(self.now), &facts) {
             self.note(|| format!("page: {:?}", sent.page));
             self.checker.paged(&sent, self.journal.damaged, self.now);
@@ -92,7 +92,7 @@ impl World {
         let (warden, effects) = Warden::new(config, now, wall);
 
         let is_reboot = std::mem::replace(&mut self.polled.1, self.booted_at) != self.booted_at;
-        self.pager.restart(Now { boot: now, unix_ms: wall }, is_reboot);
+        self.pager.restart(ClockReading { boot: now, unix_ms: wall }, is_reboot);
 
         self.note(|| "the warden starts".into());
         self.warden = Some(WardenProcess {

@@ -8,8 +8,11 @@
 //! The receiver's state outlasts a restart of the warden, so the rules hold across restarts too.
 
 use std::time::Duration;
-use zeta_bft_alerter::rules::{Case, End};
-use zeta_bft_alerter::{Alerter, Facts, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Severity, Topic, Why};
+use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
+use zeta_bft_alerter::{
+    Alerter, AlerterFacts, AlerterSettings, ClockReading, DuePage, NodeFacts, Notice, OpenAlert, PageSeverity,
+    PageTrigger, Topic,
+};
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -31,7 +34,7 @@ const REQUESTS: [PageCause; 8] = [
 /// A page, with the facts from which the daemon would write its text.
 #[derive(Clone, Debug)]
 pub struct Sent {
-    pub page: Page,
+    pub page: DuePage,
     pub cause: PageCause,
     pub subject: Option<SubjectFacts>,
     /// Whether an alert about another fault of the subject was open.
@@ -48,7 +51,7 @@ pub struct Sent {
 
 impl Sent {
     fn is_of_outage(&self) -> bool {
-        self.subject.is_some() && Case::of(self.cause, true).end() == End::SubjectWorks
+        self.subject.is_some() && RuleSelector::new(self.cause, true).end_evidence() == EndEvidence::SubjectWorks
     }
 
     fn is_in_group_of(&self, topic: &Topic, is_of_outage: bool) -> bool {
@@ -58,7 +61,7 @@ impl Sent {
 
 #[derive(Clone)]
 pub struct Pager {
-    settings: Settings,
+    settings: AlerterSettings,
     alerter: Alerter,
     /// The newest page of each open alert, oldest first.
     open: Vec<Sent>,
@@ -71,9 +74,9 @@ pub struct Pager {
 }
 
 impl Pager {
-    pub fn new(timing: Timing, fleet_wait: Duration, now: Now) -> Self {
+    pub fn new(timing: Timing, fleet_wait: Duration, now: ClockReading) -> Self {
         let has_fixed_repeats = timing.page_interval != Timing::default().page_interval;
-        let settings = Settings { timing, has_fixed_repeats, fleet_wait, ..Settings::default() };
+        let settings = AlerterSettings { timing, has_fixed_repeats, fleet_wait, ..AlerterSettings::default() };
         let alerter = Alerter::new(settings.clone(), now);
         Self {
             settings,
@@ -87,7 +90,7 @@ impl Pager {
     }
 
     /// Starts a new alerter from what the daemon would have saved.
-    pub fn restart(&mut self, now: Now, is_reboot: bool) {
+    pub fn restart(&mut self, now: ClockReading, is_reboot: bool) {
         let saved = |sent: &Sent| OpenAlert {
             topic: sent.page.topic.clone(),
             severity: sent.page.severity,
@@ -110,7 +113,7 @@ impl Pager {
     }
 
     pub fn is_open_for_node(&self, cause: PageCause) -> bool {
-        self.open.iter().any(|sent| sent.page.topic == Topic::of_node(cause.as_str()))
+        self.open.iter().any(|sent| sent.page.topic == Topic::for_node(cause.as_str()))
     }
 
     /// Whether the subject's last page says that zeta-bft will do nothing more for it.
@@ -119,9 +122,9 @@ impl Pager {
     }
 
     /// Steps the alerter, and returns its pages.
-    pub fn poll(&mut self, now: Now, elapsed: Duration, warden: &facts::Facts) -> Vec<Sent> {
+    pub fn poll(&mut self, now: ClockReading, elapsed: Duration, warden: &facts::Facts) -> Vec<Sent> {
         let mut pages = Vec::new();
-        for notice in self.alerter.step(now, Facts { warden, node: &NodeFacts::default() }) {
+        for notice in self.alerter.step(now, AlerterFacts { warden, node: &NodeFacts::default() }) {
             self.notices.iter_mut().for_each(|all| all.push(notice.clone()));
             let checked = match notice {
                 Notice::Page(page) => self.receive(page, now, elapsed, warden).map(|sent| pages.push(sent)),
@@ -133,7 +136,13 @@ impl Pager {
         pages
     }
 
-    fn receive(&mut self, page: Page, now: Now, elapsed: Duration, warden: &facts::Facts) -> Result<Sent, String> {
+    fn receive(
+        &mut self,
+        page: DuePage,
+        now: ClockReading,
+        elapsed: Duration,
+        warden: &facts::Facts,
+    ) -> Result<Sent, String> {
         let mut new = Sent {
             cause: page.topic.known_cause().expect("the alerter has paged with it"),
             subject: page.topic.subject.as_ref().and_then(|name| warden.subject(name)).cloned(),
@@ -157,7 +166,7 @@ impl Pager {
             let fault = |sent: &Sent| sent.subject.as_ref()?.fault;
             new.is_other_fault = fault(&last).zip(fault(&new)).is_some_and(|(old, new)| old.differs_from(new));
             new.calm = last.calm;
-            new.reminders = if new.page.why == Why::Repeat { last.reminders + 1 } else { 0 };
+            new.reminders = if new.page.why == PageTrigger::Repeat { last.reminders + 1 } else { 0 };
         }
 
         self.open.retain(|sent| sent.page.topic != new.page.topic);
@@ -169,8 +178,8 @@ impl Pager {
     fn repeat(&self, last: &Sent, new: &Sent) -> Duration {
         match new.page.severity {
             _ if self.settings.has_fixed_repeats => self.settings.timing.page_interval,
-            Severity::Warning => Duration::from_hours(24),
-            Severity::Critical => Duration::from_hours([1, 2, 4].get(last.reminders).copied().unwrap_or(8)),
+            PageSeverity::Warning => Duration::from_hours(24),
+            PageSeverity::Critical => Duration::from_hours([1, 2, 4].get(last.reminders).copied().unwrap_or(8)),
         }
     }
 
@@ -205,7 +214,7 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
     // The next warden dates the last page by the wall clock, which the simulation may set.
     let is_due = new.elapsed - last.elapsed >= interval
         || (new.instance != last.instance && Duration::from_millis(new.at_ms.saturating_sub(last.at_ms)) >= interval);
-    if new.page.why == Why::Repeat && !is_due {
+    if new.page.why == PageTrigger::Repeat && !is_due {
         return Err(format!("P1: {:?} repeats {:?} within {interval:?}", new.page, last.page));
     }
 

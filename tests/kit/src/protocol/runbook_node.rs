@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_alerter::Now;
+use zeta_bft_alerter::ClockReading;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Action, Consent, DefaultLimits, Policy, RungPolicy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
@@ -474,8 +474,8 @@ impl Node {
     }
 }
 
-fn both_clocks(now: Timestamp) -> Now {
-    Now { boot: now, unix_ms: now.as_nanos() / 1_000_000 }
+fn both_clocks(now: Timestamp) -> ClockReading {
+    ClockReading { boot: now, unix_ms: now.as_nanos() / 1_000_000 }
 }
 
 fn config(setup: &Setup, roster: &Arc<Roster>, records: &[Arc<StoredRecord>], boots: u8) -> WardenConfig<Scheme> {

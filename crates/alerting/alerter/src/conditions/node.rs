@@ -1,10 +1,10 @@
-//! The conditions that are no subject's outage, and the evidence that each has ended.
+//! Finds the conditions other than a subject's outage, and the evidence that a problem has ended.
 
-use super::super::facts::Listed;
+use super::super::facts::ListedProblem;
 use super::super::notice::Topic;
-use super::super::rules::{Case, End};
-use super::super::time::millis;
-use super::{Condition, Context, Readiness};
+use super::super::rules::{EndEvidence, RuleSelector};
+use super::super::time::saturating_millis;
+use super::{Condition, Readiness, StepContext};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -18,50 +18,53 @@ const FREQUENT_ABSENCES: u32 = 3;
 /// How long a warning waits for a request to approve its runbook, so that one page reports both.
 const APPROVAL_WAIT: Duration = Duration::from_secs(45);
 
-/// If two have the same topic, the first counts.
-pub(in super::super) fn of_node(context: Context<'_>) -> Vec<Condition> {
+/// Finds all conditions other than subjects' outages. If two have the same topic, the caller uses the first.
+pub(in super::super) fn node_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
-    let mut all = of_warden(context);
-    all.extend(context.subjects().filter_map(|subject| of_stop(context, subject)));
+    let mut all = warden_conditions(context);
+    all.extend(context.subjects().filter_map(|subject| stop_condition(context, subject)));
     all.extend(
-        warden.dissents.iter().map(|(persona, _)| about(context, PageCause::Dissent, &SubjectName::agent(persona))),
+        warden
+            .dissents
+            .iter()
+            .map(|(persona, _)| condition_about_subject(context, PageCause::Dissent, &SubjectName::agent(persona))),
     );
-    all.extend(warden.fleet.iter().flat_map(|fleet| of_fleet(context, fleet)));
-    all.extend(context.facts.node.listed.iter().map(|listed| of_listed(context, listed)));
+    all.extend(warden.fleet.iter().flat_map(|fleet| fleet_conditions(context, fleet)));
+    all.extend(context.facts.node.listed.iter().map(|listed| listed_condition(context, listed)));
     all
 }
 
-fn plain(context: Context<'_>, cause: PageCause) -> Condition {
-    Condition::new(Topic::of_node(cause.as_str()), Case::of(cause, false).rule(context.settings))
+fn node_condition(context: StepContext<'_>, cause: PageCause) -> Condition {
+    Condition::new(Topic::for_node(cause.as_str()), RuleSelector::new(cause, false).rule(context.settings))
 }
 
-fn about(context: Context<'_>, cause: PageCause, subject: &SubjectName) -> Condition {
-    let topic = Topic { subject: Some(subject.to_string()), ..Topic::of_node(cause.as_str()) };
-    let is_silenced = subject_of(context, &topic).is_some_and(|subject| subject.is_held);
-    Condition { is_silenced, ..Condition::new(topic, Case::of(cause, true).rule(context.settings)) }
+fn condition_about_subject(context: StepContext<'_>, cause: PageCause, subject: &SubjectName) -> Condition {
+    let topic = Topic { subject: Some(subject.to_string()), ..Topic::for_node(cause.as_str()) };
+    let is_silenced = find_subject(context, &topic).is_some_and(|subject| subject.is_held);
+    Condition { is_silenced, ..Condition::new(topic, RuleSelector::new(cause, true).rule(context.settings)) }
 }
 
-fn is_booting(context: Context<'_>) -> bool {
-    context.now.since(context.started) < context.limit(context.settings.boot_time)
+fn is_booting(context: StepContext<'_>) -> bool {
+    context.now.since(context.started) < context.cap_wait(context.settings.boot_time)
 }
 
-fn of_warden(context: Context<'_>) -> Vec<Condition> {
+fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
     let warden = context.facts.warden;
     let journal = warden.journal.as_ref().map(|fault| match fault {
-        JournalFault::Damaged(_) => plain(context, PageCause::Journal),
+        JournalFault::Damaged(_) => node_condition(context, PageCause::Journal),
         JournalFault::Stalled(pending_for) => {
-            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(millis(*pending_for)));
-            Condition { since: Some(since), is_start_known: true, ..plain(context, PageCause::JournalWaits) }
+            let since = context.now.at_unix_ms(context.now.unix_ms.saturating_sub(saturating_millis(*pending_for)));
+            Condition { since: Some(since), is_start_known: true, ..node_condition(context, PageCause::JournalWaits) }
         }
     });
 
     let blindness = warden.blindness.map(|blindness| {
         let cause = if blindness == Blindness::NoUnitStates { PageCause::Other } else { PageCause::NoQuorum };
         let readiness = if is_booting(context) { Readiness::NotYet } else { Readiness::AfterWait };
-        Condition { readiness, ..plain(context, cause) }
+        Condition { readiness, ..node_condition(context, cause) }
     });
 
-    let mass = warden.is_mass_accused.then(|| plain(context, PageCause::MassAccusation));
+    let mass = warden.is_mass_accused.then(|| node_condition(context, PageCause::MassAccusation));
     [journal, blindness, mass].into_iter().flatten().collect()
 }
 
@@ -70,31 +73,34 @@ fn is_left_stopped(subject: &SubjectFacts) -> bool {
     subject.health == Health::Stopped { is_own_stop: true } && !subject.is_held && !is_by_repair
 }
 
-fn of_stop(context: Context<'_>, subject: &SubjectFacts) -> Option<Condition> {
-    is_left_stopped(subject).then(|| about(context, PageCause::StillStopped, &subject.name))
+fn stop_condition(context: StepContext<'_>, subject: &SubjectFacts) -> Option<Condition> {
+    if !is_left_stopped(subject) {
+        return None;
+    }
+    Some(condition_about_subject(context, PageCause::StillStopped, &subject.name))
 }
 
-fn is_silent(context: Context<'_>, fleet: &Fleet) -> bool {
+fn is_fleet_silent(context: StepContext<'_>, fleet: &Fleet) -> bool {
     context.now.since_boot_time(fleet.reported_at) >= FLEET_SILENCE
 }
 
-fn of_fleet(context: Context<'_>, fleet: &Fleet) -> Vec<Condition> {
-    if !is_silent(context, fleet) {
-        return fleet.alerts.iter().filter_map(|alert| of_fleet_alert(context, alert)).collect();
+fn fleet_conditions(context: StepContext<'_>, fleet: &Fleet) -> Vec<Condition> {
+    if !is_fleet_silent(context, fleet) {
+        return fleet.alerts.iter().filter_map(|alert| fleet_alert_condition(context, alert)).collect();
     }
 
     let since = Some(context.now.at_boot_time(fleet.reported_at));
     let is_silenced = context.facts.warden.is_all_held;
-    vec![Condition { since, is_start_known: true, is_silenced, ..plain(context, PageCause::FleetProcess) }]
+    vec![Condition { since, is_start_known: true, is_silenced, ..node_condition(context, PageCause::FleetProcess) }]
 }
 
-/// `None` if the alert is only about nodes that may be back soon.
-fn of_fleet_alert(context: Context<'_>, alert: &FleetAlert) -> Option<Condition> {
+/// The condition for an alert of the fleet process. `None` if the alert is only about nodes that may be back soon.
+fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option<Condition> {
     let moment = |unix_ms| context.now.at_unix_ms(unix_ms);
-    let counts = |absence: &&Absence| {
+    let is_worth_paging = |absence: &&Absence| {
         absence.count >= FREQUENT_ABSENCES || context.now.since(moment(absence.since_ms)) >= context.settings.fleet_wait
     };
-    let missing: Vec<_> = alert.absences.iter().filter(counts).collect();
+    let missing: Vec<_> = alert.absences.iter().filter(is_worth_paging).collect();
     if missing.is_empty() && !alert.absences.is_empty() {
         return None;
     }
@@ -105,30 +111,31 @@ fn of_fleet_alert(context: Context<'_>, alert: &FleetAlert) -> Option<Condition>
         since: since_ms.map(moment),
         is_start_known: since_ms.is_some(),
         parts,
-        ..plain(context, alert.cause)
+        ..node_condition(context, alert.cause)
     })
 }
 
-fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
-    let Listed { topic, subject, key, is_error, .. } = listed;
+fn listed_condition(context: StepContext<'_>, listed: &ListedProblem) -> Condition {
+    let ListedProblem { topic, subject, key, is_error, .. } = listed;
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
-    let case = Case { detail: key.as_deref(), is_error: *is_error, ..Case::of(cause, topic.subject.is_some()) };
+    let case = RuleSelector {
+        detail: key.as_deref(),
+        is_error: *is_error,
+        ..RuleSelector::new(cause, topic.subject.is_some())
+    };
 
     let mut rule = case.rule(context.settings);
-    let is_node_warning = rule.end == End::Checked && topic.subject.is_none();
+    let is_node_warning = rule.end == EndEvidence::Checked && topic.subject.is_none();
     if is_node_warning && subject.as_ref().is_some_and(|name| context.settings.may_need_approval.contains(name)) {
-        rule.wait = context.limit(APPROVAL_WAIT);
+        rule.wait = context.cap_wait(APPROVAL_WAIT);
     }
 
-    let is_held = subject_of(context, topic).is_some_and(|subject| subject.is_held);
+    let is_held = find_subject(context, topic).is_some_and(|subject| subject.is_held);
     let is_unwanted = case.needs_severities() && !context.facts.node.has_severities;
+    let is_excused_by_boot = listed.is_normal_at_start && is_booting(context);
     Condition {
-        readiness: if listed.is_normal_at_start && is_booting(context) {
-            Readiness::NotYet
-        } else {
-            Readiness::AfterWait
-        },
-        about: subject.clone(),
+        readiness: if is_excused_by_boot { Readiness::NotYet } else { Readiness::AfterWait },
+        subject_name: subject.clone(),
         parts: listed.parts.clone(),
         since: listed.since_ms.map(|unix_ms| context.now.at_unix_ms(unix_ms)),
         is_start_known: listed.is_start_known,
@@ -138,44 +145,51 @@ fn of_listed(context: Context<'_>, listed: &Listed) -> Condition {
     }
 }
 
-fn subject_of<'a>(context: Context<'a>, topic: &Topic) -> Option<&'a SubjectFacts> {
+fn find_subject<'a>(context: StepContext<'a>, topic: &Topic) -> Option<&'a SubjectFacts> {
     let name = topic.subject.as_deref()?;
     context.subjects().find(|subject| subject.name.as_str() == name)
 }
 
 /// Whether there is evidence that the problem is over, given that it has no condition now.
-pub(in super::super) fn has_ended(context: Context<'_>, topic: &Topic) -> bool {
+pub(in super::super) fn has_ended(context: StepContext<'_>, topic: &Topic) -> bool {
     let node = context.facts.node;
-    let subject = subject_of(context, topic);
+    let subject = find_subject(context, topic);
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
     let would_be_listed = !node.is_starting && subject.is_none_or(|subject| subject.health == Health::Works);
 
-    match Case::of(cause, topic.subject.is_some()).end() {
-        End::SubjectWorks => subject.is_none_or(|subject| works_again(subject, cause)),
-        End::Warden => is_ruled_out(context, cause, subject),
-        End::Unlisted => would_be_listed && !subject.is_some_and(|subject| is_in_doubt(topic, subject)),
-        End::Checked => would_be_listed && !node.unchecked.contains(topic),
-        End::Staffed => {
-            would_be_listed && node.listed.iter().all(|it| it.topic.known_cause() != Some(PageCause::PostsUnstaffed))
+    match RuleSelector::new(cause, topic.subject.is_some()).end_evidence() {
+        EndEvidence::SubjectWorks => subject.is_none_or(|subject| works_again(subject, cause)),
+        EndEvidence::Warden => is_ruled_out_by_warden(context, cause, subject),
+        EndEvidence::Unlisted => {
+            would_be_listed && !subject.is_some_and(|subject| may_still_be_stalled(topic, subject))
+        }
+        EndEvidence::Checked => would_be_listed && !node.unchecked.contains(topic),
+        EndEvidence::Staffed => {
+            would_be_listed
+                && node.listed.iter().all(|listed| listed.topic.known_cause() != Some(PageCause::PostsUnstaffed))
         }
     }
 }
 
-/// A job's trouble does not show in the first hour of a run, or for a minute after a run or a boot.
-fn is_in_doubt(topic: &Topic, subject: &SubjectFacts) -> bool {
+/// Whether `topic` is about a stalled job, and it is too early to tell that the stall is over.
+///
+/// A stall does not show in the first hour of a run, or for a minute after a run or a boot.
+fn may_still_be_stalled(topic: &Topic, subject: &SubjectFacts) -> bool {
     topic.known_cause() == Some(PageCause::Stalled) && topic.reason.is_none() && subject.runs.is_job_in_doubt()
 }
 
 fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
-    let lasts = match cause {
+    let is_runbook_unresolved = match cause {
         PageCause::RunbookUndoFailed => subject.is_held,
         PageCause::RunbookApproval | PageCause::RunbookFailed => subject.needs_runbook,
         _ => false,
     };
-    !lasts && !subject.runs.awaits_good_run() && matches!(subject.health, Health::Works | Health::Recovering)
+    !is_runbook_unresolved
+        && !subject.runs.awaits_good_run()
+        && matches!(subject.health, Health::Works | Health::Recovering)
 }
 
-fn is_ruled_out(context: Context<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
+fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
     let warden = context.facts.warden;
     match cause {
         PageCause::Journal | PageCause::JournalWaits => {
@@ -183,15 +197,17 @@ fn is_ruled_out(context: Context<'_>, cause: PageCause, subject: Option<&Subject
         }
         PageCause::MassAccusation | PageCause::MutualAccusation => warden.blindness.is_none() && !warden.is_in_grace,
         PageCause::Dissent => {
-            warden.blindness.is_none() && !warden.is_in_grace && subject.is_none_or(|it| it.vote == Some(Vote::Counts))
+            warden.blindness.is_none()
+                && !warden.is_in_grace
+                && subject.is_none_or(|agent| agent.vote == Some(Vote::Counts))
         }
         // A unit's state is unknown for a moment whenever systemd reloads.
-        PageCause::StillStopped => {
-            subject.is_none_or(|it| it.is_held || !matches!(it.health, Health::Unseen | Health::Unproven))
+        PageCause::StillStopped => subject
+            .is_none_or(|subject| subject.is_held || !matches!(subject.health, Health::Unseen | Health::Unproven)),
+        _ => {
+            let Some(fleet) = &warden.fleet else { return true };
+            let Some(cleared) = &fleet.cleared else { return false };
+            !is_fleet_silent(context, fleet) && (cause == PageCause::FleetProcess || cleared.contains(&cause))
         }
-        _ => warden.fleet.as_ref().is_none_or(|fleet| {
-            let is_cleared = |cleared: &Vec<PageCause>| cause == PageCause::FleetProcess || cleared.contains(&cause);
-            !is_silent(context, fleet) && fleet.cleared.as_ref().is_some_and(is_cleared)
-        }),
     }
 }

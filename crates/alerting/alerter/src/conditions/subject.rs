@@ -1,9 +1,9 @@
 //! The conditions of one subject. Their causes say why it is still down, and all belong to one group.
 
 use super::super::notice::Topic;
-use super::super::rules::{Case, MAX_DISAGREEMENT};
+use super::super::rules::{MAX_DISAGREEMENT, RuleSelector};
 use super::super::time::Moment;
-use super::{Condition, Context, Readiness, Repair};
+use super::{Condition, Readiness, RepairState, StepContext};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, Reason};
 use zeta_bft_core::protocol::meaning::Meaning;
@@ -18,56 +18,66 @@ use zeta_bft_core::protocol::warden::facts::{
 
 /// How long systemd's own restarts may try to fix a unit.
 const AUTO_RESTART_WAIT: Duration = Duration::from_secs(60);
-/// The same, and the time to confirm that the last of them has helped.
+/// [`AUTO_RESTART_WAIT`], plus the time to confirm that the last restart has helped.
 const AUTO_RESTART_CONFIRMED: Duration = Duration::from_secs(80);
-/// An agent is silent while it exits to load a new configuration, and systemd's watchdog ends one that hangs after 30 s.
+/// The shortest wait before an obstacle to an agent's repair pages. An agent is silent while it exits to load a new
+/// configuration, and systemd's watchdog ends one that hangs after 30 s.
 const AGENT_RESTART_WAIT: Duration = Duration::from_secs(60);
 /// A warning about k3s takes a few seconds to be listed, and belongs in the request to approve its runbook.
 const WARNING_LAG: Duration = Duration::from_secs(10);
-/// The warden reads a wrapper's notes at least every 4 s. They give a page the command that restores a CLI or its settings.
+/// How long a page waits for a wrapper's notes, which the warden reads at least every 4 s. They contain the command
+/// that restores a CLI or its settings.
 const NOTES_LAG: Duration = Duration::from_secs(5);
 
-/// `start` is that of the subject's outage. `is_overdue` says that it has lasted too long, so a condition is due.
-pub(in super::super) fn of_subject(
-    context: Context<'_>,
+/// Finds the conditions of one subject, in order of preference.
+///
+/// `start` is when its outage began. `is_overdue` says that the outage has lasted too long, so one condition is due.
+pub(in super::super) fn subject_conditions(
+    context: StepContext<'_>,
     subject: &SubjectFacts,
     start: Option<Moment>,
     is_overdue: bool,
 ) -> Vec<Condition> {
     let outage_age = start.map_or(Duration::ZERO, |start| context.now.since(start));
-    let reader = Reader { context, subject, outage_age };
-    let mut states: Vec<_> = reader.of_vote().into_iter().chain(reader.of_next()).chain(reader.of_fault()).collect();
-    // That repair is likely to end the outage before a person could.
+    let finder = ConditionFinder { context, subject, outage_age };
+    let mut states: Vec<_> = finder
+        .vote_condition()
+        .into_iter()
+        .chain(finder.next_action_condition())
+        .chain(finder.fault_condition())
+        .collect();
+
+    // A known fix is likely to end the outage before a person could.
     if subject.plan.as_ref().is_some_and(Plan::is_known_fix) {
         states.iter_mut().for_each(|state| state.readiness = Readiness::NotYet);
     }
     if is_overdue {
         if states.is_empty() {
-            states.push(reader.still_down());
+            states.push(finder.still_down_condition());
         }
         states[0].readiness = Readiness::Due;
     }
     states.iter_mut().for_each(|state| state.is_silenced |= subject.is_held);
 
-    subject.setbacks.iter().rev().filter_map(|setback| reader.of_setback(setback)).chain(states).collect()
+    subject.setbacks.iter().rev().filter_map(|setback| finder.setback_condition(setback)).chain(states).collect()
 }
 
-struct Reader<'a> {
-    context: Context<'a>,
+struct ConditionFinder<'a> {
+    context: StepContext<'a>,
     subject: &'a SubjectFacts,
     outage_age: Duration,
 }
 
-impl Reader<'_> {
+impl ConditionFinder<'_> {
     fn condition(&self, cause: PageCause, reason: Option<Reason>) -> Condition {
         let is_persona = matches!(self.subject.kind, SubjectKind::Wrapper(_));
         // A new persona's login is as urgent as its CLI.
         let is_first_login = reason == Some(Reason::Auth) && self.subject.fault.is_some_and(Fault::is_first_login);
         let ranked_as = if is_first_login { Some(Reason::TickNotStarted) } else { reason };
-        let case = Case { is_persona, detail: ranked_as.map(Reason::as_str), ..Case::of(cause, true) };
+        let case = RuleSelector { is_persona, detail: ranked_as.map(Reason::as_str), ..RuleSelector::new(cause, true) };
         let mut rule = case.rule(self.context.settings);
-        if is_persona && self.needs_notes(cause, reason) {
-            rule.wait = self.context.limit(NOTES_LAG);
+        if is_persona && self.needs_wrapper_notes(cause, reason) {
+            rule.wait = self.context.cap_wait(NOTES_LAG);
         }
 
         let subject = Some(self.subject.name.to_string());
@@ -75,17 +85,17 @@ impl Reader<'_> {
         Condition {
             needs_person: self.subject.needs_person(),
             repair: match &self.subject.next {
-                next if next.is_repair() => Repair::UnderWay,
-                Next::Paused { .. } | Next::NoRepair(_) => Repair::Halted,
-                _ => Repair::Undecided,
+                next if next.is_repair() => RepairState::UnderWay,
+                Next::Paused { .. } | Next::NoRepair(_) => RepairState::Halted,
+                _ => RepairState::Undecided,
             },
             round: self.subject.orders,
             ..Condition::new(topic, rule)
         }
     }
 
-    /// Whether a persona's page would go out at once, although its next step comes from the wrapper's notes.
-    fn needs_notes(&self, cause: PageCause, reason: Option<Reason>) -> bool {
+    /// Whether a persona's page takes its next step from the wrapper's notes, and so must not go out at once.
+    fn needs_wrapper_notes(&self, cause: PageCause, reason: Option<Reason>) -> bool {
         match cause {
             PageCause::Failing => self.subject.fault.is_some_and(|fault| fault.class == Some(FaultClass::Broken)),
             PageCause::Environment => reason == Some(Reason::Setup),
@@ -93,11 +103,11 @@ impl Reader<'_> {
         }
     }
 
-    fn plain(&self, cause: PageCause) -> Condition {
+    fn plain_condition(&self, cause: PageCause) -> Condition {
         self.condition(cause, None)
     }
 
-    fn of_setback(&self, setback: &Setback) -> Option<Condition> {
+    fn setback_condition(&self, setback: &Setback) -> Option<Condition> {
         let cause = match &setback.kind {
             SetbackKind::PageStep => PageCause::LadderPage,
             SetbackKind::Stopped => PageCause::LeftStopped,
@@ -107,89 +117,98 @@ impl Reader<'_> {
             SetbackKind::RunbookFailed { .. } if self.subject.next.is_repair() => return None,
             SetbackKind::RunbookFailed { .. } => PageCause::RunbookFailed,
         };
-        Some(Condition { request: Some(format!("{cause} {}", setback.serial)), is_event: true, ..self.plain(cause) })
+        Some(Condition {
+            request: Some(format!("{cause} {}", setback.serial)),
+            is_event: true,
+            ..self.plain_condition(cause)
+        })
     }
 
-    fn of_vote(&self) -> Option<Condition> {
+    /// The condition of an agent whose vote does not count.
+    fn vote_condition(&self) -> Option<Condition> {
         let (cause, request) = match self.subject.vote? {
             Vote::Quarantined => (PageCause::Equivocation, Some(PageCause::Equivocation.to_string())),
             Vote::Missing if !matches!(self.subject.health, Health::Stopped { .. }) => (PageCause::NoVote, None),
             Vote::Missing | Vote::Counts => return None,
         };
         let readiness = if self.keeps_failing_to_start() { Readiness::Due } else { Readiness::AfterWait };
-        Some(Condition { request, readiness, needs_person: true, ..self.plain(cause) })
+        Some(Condition { request, readiness, needs_person: true, ..self.plain_condition(cause) })
     }
 
-    /// Whether an agent has failed for as long as any unit's crash loop waits. A lost quorum has one page for all agents.
+    /// Whether an agent still fails after [`AUTO_RESTART_WAIT`], like a unit in a crash loop. It is false while no
+    /// subject can be judged, because a lost quorum has one page for all agents.
     fn keeps_failing_to_start(&self) -> bool {
         let latest = self.subject.failing_agent_restarts().and_then(|restarts| restarts.latest);
         self.context.facts.warden.blindness.is_none()
             && latest.is_some_and(|latest| self.has_outlasted_restarts(latest))
     }
 
-    /// Whether systemd's `latest` restart came after its restarts had had their time.
+    /// Whether systemd's `latest` restart came at least [`AUTO_RESTART_WAIT`] after the outage began.
     fn has_outlasted_restarts(&self, latest: Timestamp) -> bool {
         self.outage_age >= self.context.now.since_boot_time(latest) + AUTO_RESTART_WAIT
     }
 
-    fn of_next(&self) -> Option<Condition> {
+    /// The condition that follows from what will happen to the subject next, such as a wait for votes or approval.
+    fn next_action_condition(&self) -> Option<Condition> {
         let subject = self.subject;
         match &subject.next {
             Next::Nothing | Next::Step | Next::Runbook => None,
-            // That is a warning about the agent.
+            // Dissent pages as a warning about the dissenting agent instead.
             Next::Votes { .. } if subject.has_dissent() => None,
             Next::Votes { delay, .. } => {
-                let mut condition = self.plain(PageCause::NoQuorum);
+                let mut condition = self.plain_condition(PageCause::NoQuorum);
                 condition.rule.wait += *delay;
                 Some(condition)
             }
-            // A subject that is not up is paged for that.
-            Next::Unconfirmed => subject.health.is_up().then(|| self.plain(PageCause::Unconfirmed)),
+            Next::Unconfirmed if subject.health.is_up() => Some(self.plain_condition(PageCause::Unconfirmed)),
+            // A subject that is not up pages for being down instead.
+            Next::Unconfirmed => None,
             Next::Slot { .. } => {
                 let renews = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
-                Some(self.plain(if renews { PageCause::FleetCertificate } else { PageCause::FleetWait }))
+                Some(self.plain_condition(if renews { PageCause::FleetCertificate } else { PageCause::FleetWait }))
             }
             // A restart of the warden changes the episode that the operator must name.
             Next::Approval(step) => {
                 let request = format!("approve {} {} {}", self.context.facts.warden.instance.0, subject.orders, step.0);
-                Some(Condition { request: Some(request), ..self.plain(PageCause::ApprovalWanted) })
+                Some(Condition { request: Some(request), ..self.plain_condition(PageCause::ApprovalWanted) })
             }
             Next::RunbookApproval { names, .. } => {
-                let mut condition = self.plain(PageCause::RunbookApproval);
+                let mut condition = self.plain_condition(PageCause::RunbookApproval);
                 condition.request = Some(format!("approve {}", names.join(" ")));
                 if subject.kind == SubjectKind::K3s {
-                    condition.rule.wait = self.context.limit(WARNING_LAG);
+                    condition.rule.wait = self.context.cap_wait(WARNING_LAG);
                 }
                 Some(condition)
             }
-            Next::Paused { by, .. } => self.of_pause(*by),
-            Next::NoRepair(obstacle) => self.of_obstacle(obstacle),
+            Next::Paused { by, .. } => self.pause_condition(*by),
+            Next::NoRepair(obstacle) => self.obstacle_condition(obstacle),
         }
     }
 
-    fn of_pause(&self, by: HeldBy) -> Option<Condition> {
+    fn pause_condition(&self, by: HeldBy) -> Option<Condition> {
         let subject = self.subject;
         let has_fault = subject.health == Health::Down || (subject.health == Health::Works && subject.fault.is_some());
-        let awaits_systemd = subject.restarts.is_some() && self.outage_age < self.context.limit(AUTO_RESTART_CONFIRMED);
+        if !has_fault && subject.health.is_up() {
+            return None;
+        }
 
+        let awaits_systemd =
+            subject.restarts.is_some() && self.outage_age < self.context.cap_wait(AUTO_RESTART_CONFIRMED);
         let cause = if by == HeldBy::Budget { PageCause::BudgetSpent } else { PageCause::LadderSpent };
         let readiness = Readiness::due_if(has_fault && !awaits_systemd);
-        (has_fault || !subject.health.is_up()).then(|| Condition {
-            readiness,
-            is_answered_by_order: true,
-            ..self.plain(cause)
-        })
+        Some(Condition { readiness, is_answered_by_order: true, ..self.plain_condition(cause) })
     }
 
-    /// `None` for an obstacle that may well pass, or that only the operator has caused.
-    fn of_obstacle(&self, obstacle: &Obstacle) -> Option<Condition> {
+    /// The condition of a subject that gets no repair. `None` if the obstacle is likely to pass, or if only the
+    /// operator has caused it.
+    fn obstacle_condition(&self, obstacle: &Obstacle) -> Option<Condition> {
         let cause = match obstacle {
             // While the cause appears or changes, the agents disagree for a moment.
             Obstacle::Environment { reason, .. } => {
-                let reason = reason.or(self.blocked_by());
+                let reason = reason.or(self.blocking_reason());
                 let mut condition = self.condition(PageCause::Environment, reason);
                 if reason.is_none() {
-                    condition.rule.wait = self.context.limit(MAX_DISAGREEMENT);
+                    condition.rule.wait = self.context.cap_wait(MAX_DISAGREEMENT);
                 }
                 return Some(condition);
             }
@@ -224,15 +243,15 @@ impl Reader<'_> {
             | Obstacle::StepHangs { .. } => return None,
         };
 
-        let mut condition = self.plain(cause);
+        let mut condition = self.plain_condition(cause);
         if matches!(self.subject.kind, SubjectKind::Agent(_)) {
-            condition.rule.wait = condition.rule.wait.max(self.context.limit(AGENT_RESTART_WAIT));
+            condition.rule.wait = condition.rule.wait.max(self.context.cap_wait(AGENT_RESTART_WAIT));
         }
         Some(condition)
     }
 
-    /// The faults that page although a repair may be under way.
-    fn of_fault(&self) -> Option<Condition> {
+    /// The condition for an unexplained fault or a crash loop. These page although a repair may be under way.
+    fn fault_condition(&self) -> Option<Condition> {
         let subject = self.subject;
         if subject.health != Health::Down || matches!(subject.next, Next::Runbook | Next::Paused { .. }) {
             return None;
@@ -249,16 +268,17 @@ impl Reader<'_> {
         // The result of a running step is seconds away, and would need a second page.
         Some(Condition {
             readiness: Readiness::due_if(has_lasted && !subject.next.is_repair()),
-            ..self.plain(PageCause::CrashLoop)
+            ..self.plain_condition(PageCause::CrashLoop)
         })
     }
 
-    /// A blocked subject keeps its cause and severity while no quorum reports on it.
-    fn still_down(&self) -> Condition {
-        let reason = self.blocked_by();
+    /// The condition of an overdue outage that has no other. A blocked subject keeps its cause and severity while no
+    /// quorum reports on it.
+    fn still_down_condition(&self) -> Condition {
+        let reason = self.blocking_reason();
         let cause = if reason.is_some() { PageCause::Environment } else { PageCause::StillDown };
 
-        // An exit with 0 is not among the faults, so a page that is open for an earlier one would hide it.
+        // An exit with status 0 is not a fault. Without a request, the open page of an earlier fault would hide it.
         let needs_start = self.subject.kind == SubjectKind::K3s
             && matches!(
                 self.subject.next,
@@ -267,7 +287,7 @@ impl Reader<'_> {
         Condition { request: needs_start.then(|| "start".to_owned()), ..self.condition(cause, reason) }
     }
 
-    fn blocked_by(&self) -> Option<Reason> {
+    fn blocking_reason(&self) -> Option<Reason> {
         self.subject.fault.filter(|fault| fault.class == Some(FaultClass::Environment)).map(|fault| fault.reason)
     }
 }

@@ -15,7 +15,8 @@ fn an_outage_of_k3s_stands_for_its_warnings_unless_they_outlast_it() {
 fn a_request_to_approve_a_runbook_stands_only_for_the_warnings_before_it() {
     let offer =
         |k3s: &mut SubjectFacts| k3s.next = Next::RunbookApproval { names: vec!["prune".into()], because: None };
-    let disk = |since_ms| [Listed { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];
+    let disk =
+        |since_ms| [ListedProblem { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];
     assert_eq!(Bench::new().list(disk(0)).run(20).with("k3s", offer).run(600).sent, ["30 runbook_approval"]);
 
     let late = ["10 runbook_approval", "65 eviction_near"];
@@ -128,7 +129,7 @@ fn a_block_that_begins_after_a_full_disks_resolution_pages() {
 
 /// The disk is full until second 100, and the Node has `DiskPressure` until second 400.
 fn after_disk_pressure() -> Bench {
-    let evictions = Listed { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };
+    let evictions = ListedProblem { since_ms: Some(10_000), ..listed("workload", Some("k3s"), Some("evictions")) };
     let mut bench = Bench::new();
 
     bench.is_blocked("k3s", Reason::DiskFull).run(10);
@@ -153,7 +154,7 @@ fn a_restart_of_the_warden_does_not_shorten_the_wait_after_disk_pressure() {
 
 fn list_evictions(bench: &mut Bench) -> &mut Bench {
     let since_ms = Some(bench.second * 1000);
-    bench.list([Listed { since_ms, ..listed("workload", Some("k3s"), Some("evictions")) }])
+    bench.list([ListedProblem { since_ms, ..listed("workload", Some("k3s"), Some("evictions")) }])
 }
 
 #[test]
@@ -323,7 +324,7 @@ fn the_newer_warnings_page_only_with_severities() {
 #[test]
 fn the_fleets_page_stands_for_a_server_that_went_missing_at_the_same_time() {
     for (listed_at, pages) in [(660, 0), (HOUR, 1)] {
-        let peer = Listed { since_ms: Some(listed_at * 1000), ..listed("k3s_peer", Some("k3s"), Some("key")) };
+        let peer = ListedProblem { since_ms: Some(listed_at * 1000), ..listed("k3s_peer", Some("k3s"), Some("key")) };
         let mut bench = Bench::new();
         bench.misses(&[("node-3", 0, 1)]).run(listed_at).list([peer]).run(3 * HOUR);
         bench.misses(&[]).run(90).list([]).run(600);

@@ -12,8 +12,8 @@ mod timing;
 use std::time::Duration;
 use zeta_bft_alerter::rules::AWAITS_APPLY;
 use zeta_bft_alerter::{
-    Alerter, DiskUse, ErrorDigest, Facts, Listed, Memory, NodeFacts, Notice, Now, OpenAlert, Page, Settings, Spells,
-    Topic,
+    Alerter, AlerterFacts, AlerterMemory, AlerterSettings, BadSpells, ClockReading, DiskUse, DuePage, ErrorDigest,
+    ListedProblem, NodeFacts, Notice, OpenAlert, Topic,
 };
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
@@ -37,24 +37,28 @@ const NOTHING: [&str; 0] = [];
 
 /// An alerter with default timings, which gets the facts once a second.
 struct Bench {
-    settings: Settings,
+    settings: AlerterSettings,
     alerter: Alerter,
     warden: core::Facts,
     node: NodeFacts,
     second: u64,
     /// Each notice as `SECOND CAUSE`, `SECOND diagnosis` or `SECOND end of CAUSES`.
     sent: Vec<String>,
-    open: Vec<(Page, u64)>,
-    resolved_spells: Option<Spells>,
+    open: Vec<(DuePage, u64)>,
+    resolved_spells: Option<BadSpells>,
     ended_ms: u64,
 }
 
-fn settings() -> Settings {
-    Settings { fleet_wait: Duration::from_mins(5), may_need_approval: ["k3s".to_owned()].into(), ..Settings::default() }
+fn settings() -> AlerterSettings {
+    AlerterSettings {
+        fleet_wait: Duration::from_mins(5),
+        may_need_approval: ["k3s".to_owned()].into(),
+        ..AlerterSettings::default()
+    }
 }
 
-fn at(second: u64) -> Now {
-    Now { boot: Timestamp::ZERO + Duration::from_secs(second), unix_ms: second * 1000 }
+fn at(second: u64) -> ClockReading {
+    ClockReading { boot: Timestamp::ZERO + Duration::from_secs(second), unix_ms: second * 1000 }
 }
 
 fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
@@ -87,12 +91,12 @@ fn blocked(reason: Reason) -> (String, Next) {
     (format!("ENVIRONMENT {reason}"), Next::NoRepair(obstacle))
 }
 
-fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> Listed {
+fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem {
     let is_node_warning =
         ["workload", "node_condition", "eviction_near", "cluster_dns", "k3s_tunnel", "k3s_peer"].contains(&cause);
     let subject = about.map(str::to_owned);
     let key = key.map(str::to_owned);
-    Listed {
+    ListedProblem {
         topic: Topic {
             cause: cause.into(),
             subject: subject.clone().filter(|_| !is_node_warning),
@@ -142,7 +146,7 @@ impl Bench {
     fn run(&mut self, seconds: u64) -> &mut Self {
         for second in self.second..self.second + seconds {
             self.warden.fleet.iter_mut().for_each(|fleet| fleet.reported_at = at(second).boot);
-            for notice in self.alerter.step(at(second), Facts { warden: &self.warden, node: &self.node }) {
+            for notice in self.alerter.step(at(second), AlerterFacts { warden: &self.warden, node: &self.node }) {
                 let text = self.receive(notice, second);
                 self.sent.push(format!("{second} {text}"));
             }
@@ -174,7 +178,7 @@ impl Bench {
     }
 
     fn fails(&mut self, name: &str, fault: &str, next: Next) -> &mut Self {
-        let Now { boot: since, unix_ms: since_ms } = at(self.second);
+        let ClockReading { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
             subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
             subject.health = Health::Down;
@@ -192,7 +196,7 @@ impl Bench {
         self.with(name, |it| *it = SubjectFacts { recoveries: it.recoveries + 1, ..working(name, it.kind.clone()) })
     }
 
-    fn list(&mut self, problems: impl IntoIterator<Item = Listed>) -> &mut Self {
+    fn list(&mut self, problems: impl IntoIterator<Item = ListedProblem>) -> &mut Self {
         self.node.listed = problems.into_iter().collect();
         self
     }
@@ -214,10 +218,10 @@ impl Bench {
     }
 
     /// The new warden gets the memory through JSON, and dates every outage from its own start.
-    fn resume(&mut self, memory: &Memory) -> &mut Self {
+    fn resume(&mut self, memory: &AlerterMemory) -> &mut Self {
         let now = at(self.second);
         let memory = serde_json::from_value(serde_json::json!(memory)).unwrap();
-        let saved = |(page, second): &(Page, u64)| OpenAlert {
+        let saved = |(page, second): &(DuePage, u64)| OpenAlert {
             topic: page.topic.clone(),
             severity: page.severity,
             paged_ms: second * 1000,

@@ -84,7 +84,7 @@ fn a_diagnosis_is_one_update_even_with_two_alerts_and_a_restart() {
 
 #[test]
 fn a_warning_that_becomes_an_error_pages_again_once_and_ends_only_when_the_agents_have_checked() {
-    let credential = |is_error| [Listed { is_error, ..listed("credential", Some("k3s"), Some("token")) }];
+    let credential = |is_error| [ListedProblem { is_error, ..listed("credential", Some("k3s"), Some("token")) }];
     let mut bench = Bench::new();
     for _ in 0..3 {
         bench.list(credential(false)).run(100).list(credential(true)).run(100);
@@ -117,14 +117,14 @@ fn a_personas_other_error_line_is_news_after_a_recovery_or_about_its_settings() 
 #[test]
 fn another_damaged_file_is_news_while_the_first_page_waits_to_resolve() {
     let damaged =
-        |file: &str| [Listed { parts: vec![file.into()], ..listed("settings", Some("otto"), Some("damaged")) }];
+        |file: &str| [ListedProblem { parts: vec![file.into()], ..listed("settings", Some("otto"), Some("damaged")) }];
     let mut bench = Bench::new();
     bench.list(damaged("a")).run(100).list([]).run(5).list(damaged("b")).run(100);
     assert_eq!(bench.sent, ["10 settings", "109 settings"]);
 }
 
-fn failed(units: &[&str]) -> [Listed; 1] {
-    [Listed { parts: units.iter().map(|&unit| unit.into()).collect(), ..listed("unit_failed", None, None) }]
+fn failed(units: &[&str]) -> [ListedProblem; 1] {
+    [ListedProblem { parts: units.iter().map(|&unit| unit.into()).collect(), ..listed("unit_failed", None, None) }]
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts
     bench.with("db", unseen).run(100).restart_warden().run(100).restart_warden().run(70);
 
     bench.fails("db", EXIT_1, lacks_voters.clone()).with("db", |db| db.outage.as_mut().unwrap().since_ms = 270_000);
-    assert_eq!(bench.run(1).alerter.starts().outages["db"], 270_000);
+    assert_eq!(bench.run(1).alerter.problem_starts().outages["db"], 270_000);
 
     bench.restart_warden().with("db", unseen).run(1).fails("db", EXIT_1, lacks_voters).run(29);
     let (page, second) = bench.open.iter().find(|(page, _)| page.topic.subject.is_some()).unwrap();
@@ -75,25 +75,25 @@ fn a_crash_that_has_not_paged_keeps_its_start_while_the_next_warden_waits_for_it
     bench.run(50).fails("db", EXIT_1, Next::Step).run(100).restart_warden();
     bench.warden.blindness = Some(Blindness::Starting);
     bench.with("db", |db| db.health = Health::Unseen).run(2).fails("db", EXIT_1, Next::Step).run(2);
-    assert_eq!(bench.alerter.starts().outages["db"], 50_000);
+    assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
 }
 
 #[test]
 fn a_problem_of_the_node_keeps_its_start_across_a_restart_until_it_is_over() {
-    let stopped = [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let stopped = [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
     let mut bench = Bench::new();
     bench.run(50).list(stopped).run(200).restart_warden().run(5);
-    assert_eq!(bench.alerter.starts().problems, [(Topic::of_node("executor_down"), 50_000)].into());
+    assert_eq!(bench.alerter.problem_starts().problems, [(Topic::for_node("executor_down"), 50_000)].into());
 
     bench.list([]).run(1);
-    assert_eq!((bench.open.len(), bench.alerter.starts().problems.len()), (1, 0));
+    assert_eq!((bench.open.len(), bench.alerter.problem_starts().problems.len()), (1, 0));
 }
 
 #[test]
 fn a_stop_keeps_its_start_across_a_restart() {
     let mut bench = Bench::new();
     bench.run(50).with("db", |db| db.health = Health::Stopped { is_own_stop: true }).run(100).restart_warden().run(5);
-    assert_eq!(bench.alerter.starts().outages["db"], 50_000);
+    assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn the_wait_runs_backwards_in_a_good_spell_and_the_end_must_outlast_it_although_
 
 #[test]
 fn a_failing_executor_is_not_resolved_while_the_next_warden_takes_its_samples() {
-    let failing = || [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let failing = || [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
     let mut bench = Bench::new();
     bench.list(failing()).run(200).restart_warden().list([]).run(40).list(failing()).run(600);
     assert_eq!(bench.sent, ["120 executor_down"]);

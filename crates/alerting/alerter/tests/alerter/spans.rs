@@ -7,20 +7,20 @@ const UNAVAILABLE: Next = Next::NoRepair(Obstacle::Restrained { restraint: core:
 impl Bench {
     /// Its probe has begun to fail, and no quorum reports a fault yet.
     fn is_unproven(&mut self, name: &str) -> &mut Self {
-        let Now { boot: since, unix_ms: since_ms } = at(self.second);
+        let ClockReading { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
             subject.outage = Some(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
             subject.health = Health::Unproven;
         })
     }
 
-    fn earlier(&self) -> Option<Spells> {
+    fn earlier(&self) -> Option<BadSpells> {
         self.open.last().unwrap().0.earlier
     }
 }
 
-fn seconds(since: u64, down: u64) -> Option<Spells> {
-    Some(Spells { since_ms: since * 1000, down_ms: down * 1000 })
+fn seconds(since: u64, down: u64) -> Option<BadSpells> {
+    Some(BadSpells { since_ms: since * 1000, down_ms: down * 1000 })
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_runni
 #[test]
 fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
     let mut bench = Bench::new();
-    let open_page = |bench: &mut Bench| bench.alerter.starts().open_pages.remove("db");
+    let open_page = |bench: &mut Bench| bench.alerter.problem_starts().open_pages.remove("db");
     assert_eq!(open_page(bench.fails("db", EXIT_1, Next::Step).run(5).recovers("db").run(700)), None, "not paged");
 
     assert_eq!(open_page(bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5)), Some(seconds(705, 100)));
@@ -114,8 +114,8 @@ fn an_outage_from_before_the_warden_is_only_noticed_unless_systemd_dates_it() {
 
 #[test]
 fn a_listed_problem_has_the_start_and_the_end_that_its_source_knows() {
-    let failed = Listed { since_ms: Some(0), is_start_known: true, ..listed("unit_failed", None, None) };
-    let runs_again = Listed { is_ending: true, ..failed.clone() };
+    let failed = ListedProblem { since_ms: Some(0), is_start_known: true, ..listed("unit_failed", None, None) };
+    let runs_again = ListedProblem { is_ending: true, ..failed.clone() };
 
     let mut bench = Bench::new();
     bench.run(600).list([failed.clone()]).run(100);

@@ -74,7 +74,7 @@ fn ticks_that_keep_being_cut_short_are_a_warning() {
         bench.is_blocked("otto", reason).run(300);
 
         assert_eq!(bench.sent, ["240 environment"]);
-        assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Warning);
+        assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Warning);
     }
 }
 
@@ -85,7 +85,7 @@ fn a_new_persona_that_waits_for_its_cli_is_a_daily_warning_that_asks_for_no_one(
     assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
 
     let (page, _) = &bench.open[0];
-    assert_eq!((page.severity, page.needs_person), (zeta_bft_alerter::Severity::Warning, false));
+    assert_eq!((page.severity, page.needs_person), (zeta_bft_alerter::PageSeverity::Warning, false));
 }
 
 #[test]
@@ -93,10 +93,10 @@ fn a_missing_login_is_the_same_warning_until_the_persona_has_worked_once() {
     let mut bench = Bench::new();
     bench.fails("otto", "ENVIRONMENT auth first", blocked(Reason::Auth).1).run(25 * HOUR);
     assert_eq!(bench.sent, ["120 environment", "86520 environment"]);
-    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Warning);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Warning);
 
     bench.recovers("otto").run(HOUR).is_blocked("otto", Reason::Auth).run(1);
-    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::Severity::Critical);
+    assert_eq!(bench.open[0].0.severity, zeta_bft_alerter::PageSeverity::Critical);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_stop_explains_a_subject_for_an_hour_and_is_then_a_daily_warning_until_the_u
 
 #[test]
 fn a_listed_problem_is_repeated_with_its_first_start_and_a_recurrence_gets_its_whole_wait() {
-    let stopped = || [Listed { is_error: true, ..listed("executor_down", None, None) }];
+    let stopped = || [ListedProblem { is_error: true, ..listed("executor_down", None, None) }];
     let mut bench = Bench::new();
     bench.list(stopped()).run(200).restart_warden().run(HOUR);
     assert_eq!(bench.last_since(), 0);
@@ -233,7 +233,7 @@ fn a_failed_job_works_again_only_after_a_good_run() {
     // A reboot, and then a failure that is reset.
     bench.restart_warden().with("db", run(0, Activity::Active, false)).run(100);
     bench.with("db", run(1, Activity::Failed, false)).with("db", run(1, Activity::Active, false)).run(100);
-    assert_eq!(Vec::from_iter(bench.alerter.starts().problems.into_values()), [0]);
+    assert_eq!(Vec::from_iter(bench.alerter.problem_starts().problems.into_values()), [0]);
 
     bench.with("db", run(2, Activity::Active, true)).run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "310 end of ladder_spent"]);

@@ -7,7 +7,7 @@
 use super::sent::SentAlerts;
 use crate::notice::{Ack, PageMessage, Topic, short_name};
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft_alerter::Listed;
+use zeta_bft_alerter::ListedProblem;
 use zeta_bft_core::protocol::markers::Holder;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
@@ -27,7 +27,12 @@ pub struct AckOrder {
 impl AckOrder {
     /// Sets or removes the acknowledgement of the named pages, and returns their headlines. It is an error if no page
     /// matches. `listed` are the present problems.
-    pub(super) fn apply(&self, sent: &mut SentAlerts, listed: &[Listed], now_ms: u64) -> Result<Vec<String>, String> {
+    pub(super) fn apply(
+        &self,
+        sent: &mut SentAlerts,
+        listed: &[ListedProblem],
+        now_ms: u64,
+    ) -> Result<Vec<String>, String> {
         let can_change = |page: &PageMessage| self.ack.is_some() || page.active_ack(now_ms).is_some();
         let is_named = |page: &PageMessage| {
             self.names.is_empty() || page_names(&page.topic, listed).any(|name| self.names.iter().any(|it| it == name))
@@ -37,7 +42,7 @@ impl AckOrder {
         let mut headlines = BTreeMap::new();
         for page in sent.open_pages_mut().filter(|page| can_change(page) && is_named(page)) {
             page.ack.clone_from(&self.ack);
-            let outage_or_topic = page.topic.outage_of().map(str::to_owned).ok_or_else(|| page.topic.clone());
+            let outage_or_topic = page.topic.outage_subject().map(str::to_owned).ok_or_else(|| page.topic.clone());
             headlines.insert(outage_or_topic, untrusted::safe_line(&page.text.headline));
         }
         if !headlines.is_empty() {
@@ -57,7 +62,7 @@ impl AckOrder {
 }
 
 /// The names by which `zeta-bft ack` can select a page: its subject, disk or workload, failed units, and cause.
-fn page_names<'a>(topic: &'a Topic, listed: &'a [Listed]) -> impl Iterator<Item = &'a str> {
+fn page_names<'a>(topic: &'a Topic, listed: &'a [ListedProblem]) -> impl Iterator<Item = &'a str> {
     let problems = listed.iter().filter(move |problem| problem.topic == *topic);
     let problem_names = problems.flat_map(|problem| problem.subject.iter().chain(&problem.parts));
     // The reason of `eviction_near` begins with a mount point.

@@ -10,7 +10,7 @@ use super::sent::SentAlerts;
 use crate::courier::PageRoutes;
 use crate::destination::Destination;
 use crate::notice::{PageMessage, Topic};
-use zeta_bft_alerter::{Now, Page, Severity, Spells, Why};
+use zeta_bft_alerter::{BadSpells, ClockReading, DuePage, PageSeverity, PageTrigger};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_status::page_text::PageText;
 
@@ -18,7 +18,7 @@ use zeta_bft_status::page_text::PageText;
 const MAX_REPLACED: usize = 16;
 
 pub struct Dispatcher<'a> {
-    pub now: Now,
+    pub now: ClockReading,
     pub routes: &'a PageRoutes,
     pub sent: &'a mut SentAlerts,
     pub queue: &'a mut DeliveryQueue,
@@ -26,12 +26,14 @@ pub struct Dispatcher<'a> {
 
 impl Dispatcher<'_> {
     /// Records `page` as open, and queues it for its destinations. A reminder keeps the open page's acknowledgement.
-    pub fn queue_page(&mut self, page: &Page, text: PageText) {
+    pub fn queue_page(&mut self, page: &DuePage, text: PageText) {
         let now_ms = self.now.unix_ms;
-        let is_warning = self.routes.severities && page.severity == Severity::Warning;
+        let is_warning = self.routes.severities && page.severity == PageSeverity::Warning;
         let replaced = self.replaced_severities(page, &text, is_warning);
-        let repeated =
-            self.sent.find_open(&page.topic).filter(|open| page.why == Why::Repeat && open.replaced == replaced);
+        let repeated = self
+            .sent
+            .find_open(&page.topic)
+            .filter(|open| page.why == PageTrigger::Repeat && open.replaced == replaced);
         let is_reminder = repeated.is_some();
 
         // If a new outage begins before the previous one's page is resolved, its first page comes as a repeat. The
@@ -40,7 +42,9 @@ impl Dispatcher<'_> {
         // A change of `needs_person` ends no acknowledgement, because it flaps after a boot until the agents vote.
         let is_known = |open: &&PageMessage| {
             let is_worse = open.is_warning && !is_warning;
-            page.why == Why::Repeat && !is_worse && open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms)
+            page.why == PageTrigger::Repeat
+                && !is_worse
+                && open.outage_since_ms().is_none_or(|since_ms| start_ms <= since_ms)
         };
         let known = self.sent.find_open(&page.topic).filter(is_known);
         let ack = known.and_then(|open| open.active_ack(now_ms)).cloned();
@@ -49,9 +53,9 @@ impl Dispatcher<'_> {
         let destinations: Vec<_> = self.routes.all.iter().copied().filter(is_due).collect();
 
         if ack.is_none()
-            && let Some(subject) = page.topic.outage_of()
+            && let Some(subject) = page.topic.outage_subject()
         {
-            for open in self.sent.open_pages_mut().filter(|open| open.topic.outage_of() == Some(subject)) {
+            for open in self.sent.open_pages_mut().filter(|open| open.topic.outage_subject() == Some(subject)) {
                 open.ack = None;
             }
         }
@@ -59,7 +63,7 @@ impl Dispatcher<'_> {
         let new = PageMessage::new(page.topic.clone(), text.shortened(), now_ms);
         let new = PageMessage { is_warning, replaced, reminders, ack, raised_ms: Some(now_ms), ..new };
         let mut message = self.sent.raise(self.now.boot, new);
-        if page.why != Why::Repeat {
+        if page.why != PageTrigger::Repeat {
             // The diagnosis predates the news in this page.
             message.diagnosis = None;
         }
@@ -69,12 +73,12 @@ impl Dispatcher<'_> {
 
     /// The severities of the earlier pages on this topic that have been replaced, oldest first. The open page is added
     /// to them only if `page` has news or a higher severity.
-    fn replaced_severities(&self, page: &Page, text: &PageText, is_warning: bool) -> Vec<Severity> {
+    fn replaced_severities(&self, page: &DuePage, text: &PageText, is_warning: bool) -> Vec<PageSeverity> {
         let Some(open) = self.sent.find_open(&page.topic) else { return Vec::new() };
         let needs_person = |text: &PageText| text.outage.as_ref().map(|outage| outage.needs_person);
         let has_other_need = needs_person(text).zip(needs_person(&open.text)).is_some_and(|(new, old)| new != old);
 
-        let has_news = (page.why != Why::Repeat || has_other_need) && open.replaced.len() < MAX_REPLACED;
+        let has_news = (page.why != PageTrigger::Repeat || has_other_need) && open.replaced.len() < MAX_REPLACED;
         // The severity is one of Alertmanager's labels, so a higher severity is always a new alert.
         let is_worse = open.is_warning && !is_warning;
 
@@ -93,7 +97,7 @@ impl Dispatcher<'_> {
 
     /// Resolves the alerts on `topics`, and queues their notices. People get one notice, for the newest alert. A
     /// destination that tracks alerts gets one for each.
-    pub fn queue_resolved(&mut self, topics: &[Topic], ended_ms: u64, spells: Option<Spells>) {
+    pub fn queue_resolved(&mut self, topics: &[Topic], ended_ms: u64, spells: Option<BadSpells>) {
         let trackers: Vec<_> = self.routes.resolving.iter().copied().filter(|to| to.tracks_alerts()).collect();
         for topic in topics {
             let Some(message) = self.sent.resolve(self.now.boot, topic, ended_ms, spells) else { continue };

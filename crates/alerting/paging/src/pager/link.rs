@@ -3,7 +3,7 @@
 use crate::courier::{Courier, PageRoutes};
 use crate::notice::Topic;
 use std::collections::BTreeSet;
-use zeta_bft_alerter::Starts;
+use zeta_bft_alerter::ProblemStarts;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::problems::Problem;
 
@@ -14,7 +14,7 @@ pub struct PagerSettings {
     /// Reads the current destinations, and so may block. Returns `None` if the configuration cannot be loaded.
     pub read_routes: fn(&Paths) -> Option<PageRoutes>,
     pub courier: Courier,
-    pub alerter: zeta_bft_alerter::Settings,
+    pub alerter: zeta_bft_alerter::AlerterSettings,
 }
 
 pub enum PageChange {
@@ -33,7 +33,7 @@ pub trait WardenLink: Clone + Send + Sync + 'static {
     fn paged(&self, topic: &Topic, headline: &str);
 
     /// Tells the problem list when outages and problems began.
-    fn set_starts(&self, starts: Starts);
+    fn set_starts(&self, starts: ProblemStarts);
 
     /// Tells the problem list which pages are acknowledged.
     fn set_acks(&self, acks: Vec<Problem>);

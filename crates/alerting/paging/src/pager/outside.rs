@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use zeta_bft_alerter::Settings;
-use zeta_bft_alerter::rules::{CALM, Case, Rule};
+use zeta_bft_alerter::AlerterSettings;
+use zeta_bft_alerter::rules::{DEFAULT_CALM, PageRule, RuleSelector};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
@@ -65,7 +65,7 @@ struct WardenWatchState {
 pub struct WardenWatch {
     paths: Paths,
     policy: Arc<Policy>,
-    rule: Rule,
+    rule: PageRule,
     routes: PageRoutes,
     state: WardenWatchState,
     saved: WardenWatchState,
@@ -89,8 +89,8 @@ impl WardenWatch {
 
         let mut queue = DeliveryQueue::default();
         queue.restore(state.queue.clone());
-        let settings = Settings { timing: policy.timing, has_fixed_repeats, ..Settings::default() };
-        let rule = Case::of(PageCause::WardenDown, false).rule(&settings);
+        let settings = AlerterSettings { timing: policy.timing, has_fixed_repeats, ..AlerterSettings::default() };
+        let rule = RuleSelector::new(PageCause::WardenDown, false).rule(&settings);
         Self { paths: paths.clone(), policy, rule, routes, saved: state.clone(), state, files, queue }
     }
 
@@ -111,7 +111,7 @@ impl WardenWatch {
     /// How long the warden must be down before a page. It is at most half of `page_interval`, which leaves the other
     /// half for the checks, but always long enough for a restart to finish.
     fn grace_period(&self) -> Duration {
-        self.rule.wait.min(self.policy.timing.page_interval / 2).max(CALM)
+        self.rule.wait.min(self.policy.timing.page_interval / 2).max(DEFAULT_CALM)
     }
 
     /// Records a check, and makes one attempt at each notice that is due.
@@ -153,7 +153,7 @@ impl WardenWatch {
         // After a reboot, only the wall clock dates the last page.
         let by_wall_clock = || wall_ms.checked_sub(self.state.page.as_ref()?.raised_ms?).map(Duration::from_millis);
         let page_age = self.state.paged_at.map(age).or_else(by_wall_clock);
-        let is_recent = page_age.is_some_and(|age| age < self.rule.repeat.after(self.state.reminders));
+        let is_recent = page_age.is_some_and(|age| age < self.rule.repeat.interval_after(self.state.reminders));
         if lasted < self.grace_period() || is_recent {
             return;
         }
@@ -241,7 +241,7 @@ impl WardenWatch {
 }
 
 fn warden_down_topic() -> Topic {
-    Topic::of_node(PageCause::WardenDown.as_str())
+    Topic::for_node(PageCause::WardenDown.as_str())
 }
 
 #[cfg(test)]

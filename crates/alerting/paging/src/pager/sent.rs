@@ -3,7 +3,7 @@
 use crate::notice::{PageMessage, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_alerter::{OpenAlert, Spells};
+use zeta_bft_alerter::{BadSpells, OpenAlert};
 use zeta_bft_core::protocol::types::Timestamp;
 
 /// Alertmanager keeps alerts in memory only, so open ones are sent again this often.
@@ -73,7 +73,7 @@ impl SentAlerts {
         now: Timestamp,
         topic: &Topic,
         ended_ms: u64,
-        spells: Option<Spells>,
+        spells: Option<BadSpells>,
     ) -> Option<PageMessage> {
         let alert = self.0.iter_mut().find(|alert| alert.message.topic == *topic && alert.resolved_at.is_none())?;
         alert.resolved_at = Some(now);

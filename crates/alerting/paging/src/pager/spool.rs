@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{error, info};
-use zeta_bft_alerter::Memory;
+use zeta_bft_alerter::AlerterMemory;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
@@ -30,8 +30,8 @@ pub struct Spool {
     version: u32,
     pub(super) alerts: Vec<PageMessage>,
     pub(super) queue: Vec<Delivery>,
-    #[serde(default, skip_serializing_if = "Memory::is_empty")]
-    memory: Memory,
+    #[serde(default, skip_serializing_if = "AlerterMemory::is_empty")]
+    memory: AlerterMemory,
     /// The boot in which `memory` was saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     boot: Option<String>,
@@ -44,7 +44,7 @@ fn current_boot_id() -> Option<String> {
 
 impl Spool {
     pub(super) fn new(alerts: Vec<PageMessage>, queue: Vec<Delivery>) -> Self {
-        Self { version: VERSION, alerts, queue, memory: Memory::default(), boot: None }
+        Self { version: VERSION, alerts, queue, memory: AlerterMemory::default(), boot: None }
     }
 
     pub fn snapshot(sent: &SentAlerts, queue: &DeliveryQueue) -> Self {
@@ -56,13 +56,13 @@ impl Spool {
         queue.restore(self.queue);
     }
 
-    pub(super) fn with_memory(self, memory: Memory) -> Self {
+    pub(super) fn with_memory(self, memory: AlerterMemory) -> Self {
         let boot = if memory.is_empty() { None } else { current_boot_id() };
         Self { boot, memory, ..self }
     }
 
     /// The alerter's saved memory. If it is from an earlier boot, the waits in it are dropped.
-    pub(super) fn memory_to_resume(&self) -> Memory {
+    pub(super) fn memory_to_resume(&self) -> AlerterMemory {
         let mut memory = self.memory.clone();
         if self.boot != current_boot_id() {
             memory.forget_waits();

@@ -26,7 +26,7 @@ fn blocked(reason: Reason) -> Topic {
 }
 
 fn page(cause: &str) -> PageMessage {
-    PageMessage::new(Topic::of_node(cause), cause.into(), 0)
+    PageMessage::new(Topic::for_node(cause), cause.into(), 0)
 }
 
 fn resolved(cause: &str) -> PageMessage {

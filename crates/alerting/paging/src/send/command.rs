@@ -62,7 +62,7 @@ fn retry_advice(output: &str) -> RetryAdvice {
 /// The key that all pages about one problem, and its resolved notice, share. An outage keeps it when its cause changes.
 pub(super) fn problem_key(origin: PageOrigin<'_>, topic: &Topic) -> String {
     let mut parts = vec![origin.cluster, origin.node, topic.subject_or_node()];
-    if topic.outage_of().is_none() {
+    if topic.outage_subject().is_none() {
         parts.push(&topic.cause);
         parts.extend(topic.reason.as_deref());
     }

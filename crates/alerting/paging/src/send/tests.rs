@@ -66,7 +66,7 @@ fn shown(notice: Notice, text: PageText) -> String {
 }
 
 fn about_shop(destination: Destination) -> Notice {
-    let topic = Topic { subject: Some("shop".into()), ..Topic::of_node("still_down") };
+    let topic = Topic { subject: Some("shop".into()), ..Topic::for_node("still_down") };
     Notice { topic, ..Notice::one_off(destination, "", "", 5) }
 }
 

@@ -5,13 +5,13 @@ use crate::outage::OutageHeadline;
 use crate::overview::NodeOverview;
 use crate::problems::Problem;
 use crate::response::node::{self, PageConcern};
-use zeta_bft_alerter::{Page, Why};
+use zeta_bft_alerter::{DuePage, PageTrigger};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
 
 impl PageText {
     /// Writes the text with which `page` is queued.
-    pub fn from_due_page(page: &Page, overview: &NodeOverview, facts: &Facts, now_ms: u64) -> Self {
+    pub fn from_due_page(page: &DuePage, overview: &NodeOverview, facts: &Facts, now_ms: u64) -> Self {
         let cause = page.topic.known_cause().unwrap_or(PageCause::Other);
         let dated =
             |problem| Problem { since_ms: Some(page.since_ms), is_start_known: !page.is_only_noticed, ..problem };
@@ -24,7 +24,7 @@ impl PageText {
         }
     }
 
-    fn from_subject_problem(problem: Problem, cause: PageCause, page: &Page, overview: &NodeOverview) -> Self {
+    fn from_subject_problem(problem: Problem, cause: PageCause, page: &DuePage, overview: &NodeOverview) -> Self {
         let Some(outage) = OutageHeadline::for_problem(&overview.view, &problem, cause) else {
             let name = page.topic.subject_or_node();
             let text = match &problem.repair {
@@ -34,7 +34,7 @@ impl PageText {
             return Self::from_problem(&Problem { text, ..problem });
         };
 
-        let outage = OutageHeadline { has_new_error: page.why == Why::ErrorLine, ..outage };
+        let outage = OutageHeadline { has_new_error: page.why == PageTrigger::ErrorLine, ..outage };
         let repair = problem.repair.iter().map(|repair| PageField::new(PageField::REPAIR, repair));
         let fields =
             repair.chain(Self::from_problem(&problem).fields).chain(PageField::for_new_error(&outage)).collect();

@@ -28,7 +28,7 @@ pub(crate) fn frequent_crash_problems(facts: &Facts, site: &LocalSetup) -> Vec<P
 /// failure.
 pub(crate) fn failed_job_problems(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &LocalSetup) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
-        let name = topic.outage_of()?;
+        let name = topic.outage_subject()?;
         let job = facts.subject(name)?;
         if !job.health.is_up() || !job.runs.awaits_good_run() {
             return None;

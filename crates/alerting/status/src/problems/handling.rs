@@ -2,12 +2,12 @@
 
 use super::{Problem, ProblemKind, Severity};
 use crate::attention::Attention;
-use zeta_bft_alerter::{Listed, Topic};
+use zeta_bft_alerter::{ListedProblem, Topic};
 use zeta_bft_core::protocol::warden::PageCause;
 
 impl Problem {
     /// The problem as a fact for the alerter. `None` if it does not page from the list.
-    pub fn to_listed(&self) -> Option<Listed> {
+    pub fn to_listed(&self) -> Option<ListedProblem> {
         // The pages of these kinds were released without a reason.
         let omits_reason = matches!(self.kind, ProblemKind::Configuration | ProblemKind::Post | ProblemKind::Fleet);
         let topic = Topic {
@@ -16,7 +16,7 @@ impl Problem {
             subject: if self.kind.is_node_warning() { None } else { self.subject.clone() },
             reason: if omits_reason { None } else { self.key.clone() },
         };
-        Some(Listed {
+        Some(ListedProblem {
             topic,
             subject: self.subject.clone(),
             key: self.key.clone(),

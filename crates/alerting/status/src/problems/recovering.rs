@@ -7,14 +7,14 @@ use crate::health::{self, Health};
 use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 
 /// One warning for each subject that works while its page is open, unless its health is already `listed` as a problem.
 pub(crate) fn problems(
     view: &QuorumView,
-    open_pages: &BTreeMap<String, Option<Spells>>,
+    open_pages: &BTreeMap<String, Option<BadSpells>>,
     listed: &[Problem],
     site: &LocalSetup,
     now_ms: u64,
@@ -35,9 +35,9 @@ pub(crate) fn problems(
     problems
 }
 
-fn recovering_problem(name: &str, spells: Option<Spells>, site: &LocalSetup, now_ms: u64) -> Problem {
+fn recovering_problem(name: &str, spells: Option<BadSpells>, site: &LocalSetup, now_ms: u64) -> Problem {
     let length = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
-    let downtime = spells.map(|Spells { since_ms, down_ms }| {
+    let downtime = spells.map(|BadSpells { since_ms, down_ms }| {
         format!(": it was down for {} of the last {}", length(down_ms), length(now_ms.saturating_sub(since_ms)))
     });
 

@@ -3,7 +3,7 @@
 use super::{Problem, ProblemKind, Severity};
 use crate::attention::Attention;
 use crate::prospect::{FaultExplanation, RepairProspect};
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::wire::v1::{self, ProblemView};
 
 impl From<Problem> for ProblemView {
@@ -28,7 +28,7 @@ impl From<Problem> for ProblemView {
             key: problem.key,
             is_crash_loop: problem.is_crash_loop,
             prospect: problem.prospect.map(Into::into),
-            earlier: problem.earlier.map(|Spells { since_ms, down_ms }| v1::Spells { since_ms, down_ms }),
+            earlier: problem.earlier.map(|BadSpells { since_ms, down_ms }| v1::Spells { since_ms, down_ms }),
         }
     }
 }
@@ -55,7 +55,7 @@ impl From<ProblemView> for Problem {
             key: view.key,
             is_crash_loop: view.is_crash_loop,
             prospect: view.prospect.map(Into::into),
-            earlier: view.earlier.map(|v1::Spells { since_ms, down_ms }| Spells { since_ms, down_ms }),
+            earlier: view.earlier.map(|v1::Spells { since_ms, down_ms }| BadSpells { since_ms, down_ms }),
             ..Self::new(kind, severity, view.text, "")
         }
     }

@@ -7,7 +7,7 @@ use crate::attention::Attention;
 use crate::overview::NodeOverview;
 use crate::problems::{Problem, ProblemKind, Severity, fleet};
 use std::time::Duration;
-use zeta_bft_alerter::Page;
+use zeta_bft_alerter::DuePage;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::Facts;
@@ -21,7 +21,7 @@ pub(crate) enum PageConcern {
 
 /// Finds or builds the problem that `page` is about.
 pub(crate) fn page_concern(
-    page: &Page,
+    page: &DuePage,
     cause: PageCause,
     overview: &NodeOverview,
     facts: &Facts,

@@ -15,7 +15,7 @@ use crate::problems::{Problem, ProblemKind, Severity};
 use crate::response::details::{RunDetails, SubjectDetails, TickDetails};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use zeta_bft_alerter::rules::{Case, End};
+use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::markers::Holder;
@@ -129,7 +129,9 @@ fn the_gallery_has_a_page_for_every_cause_of_an_outage() {
         insta::assert_snapshot!("gallery", gallery);
     });
 
-    let of_outages = PageCause::ALL.iter().filter(|cause| Case::of(**cause, true).end() == End::SubjectWorks);
+    let of_outages = PageCause::ALL
+        .iter()
+        .filter(|cause| RuleSelector::new(**cause, true).end_evidence() == EndEvidence::SubjectWorks);
     assert_eq!(Vec::from_iter(of_outages.filter(|cause| !causes.contains(cause))), [&PageCause::Other; 0]);
 }
 

@@ -41,7 +41,7 @@ fn only_the_agents_own_warnings_wait_for_their_check() {
     for &cause in PageCause::ALL {
         let is_warning = PageCause::WARNINGS.contains(&cause) || PageCause::NODE_WARNINGS.contains(&cause);
 
-        assert_eq!(Case::of(cause, true).end() == End::Checked, is_warning, "{cause}");
+        assert_eq!(RuleSelector::new(cause, true).end_evidence() == EndEvidence::Checked, is_warning, "{cause}");
         assert_eq!(warnings::problem_kind(cause) != problems::ProblemKind::Other, is_warning, "{cause}");
     }
 }

@@ -24,9 +24,9 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 
     let tracker = tracker();
     tracker.set_facts(Facts { subjects, ..Facts::default() });
-    tracker.set_starts(zeta_bft_alerter::Starts {
+    tracker.set_starts(zeta_bft_alerter::ProblemStarts {
         outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
-        problems: [(Topic::of_node("no_quorum"), 2000)].into(),
+        problems: [(Topic::for_node("no_quorum"), 2000)].into(),
         ..Default::default()
     });
 
@@ -51,11 +51,11 @@ fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_on
     let otto = overview.state_problem("otto").unwrap();
     assert_eq!((otto.text.as_str(), otto.since_ms), ("otto: failing: it is down", Some(5000)));
 
-    let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("no_quorum") };
-    let severity = zeta_bft_alerter::Severity::Critical;
-    let page = Page {
+    let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("no_quorum") };
+    let severity = zeta_bft_alerter::PageSeverity::Critical;
+    let page = DuePage {
         topic,
-        why: Why::First,
+        why: PageTrigger::First,
         severity,
         since_ms: 5000,
         is_only_noticed: false,

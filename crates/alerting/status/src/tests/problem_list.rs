@@ -97,8 +97,11 @@ fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
 #[test]
 fn a_subject_that_works_while_its_page_is_open_is_recovering() {
     let tracker = tracker();
-    let spells = Some(zeta_bft_alerter::Spells { since_ms: 60_000, down_ms: 540_000 });
-    tracker.set_starts(zeta_bft_alerter::Starts { open_pages: [("otto".into(), spells)].into(), ..Default::default() });
+    let spells = Some(zeta_bft_alerter::BadSpells { since_ms: 60_000, down_ms: 540_000 });
+    tracker.set_starts(zeta_bft_alerter::ProblemStarts {
+        open_pages: [("otto".into(), spells)].into(),
+        ..Default::default()
+    });
 
     let overview = tracked(&tracker, &all_well(), now(), 1_080_000);
     let text = "otto works now, but its page is still open: it was down for 9 min of the last 17 min";

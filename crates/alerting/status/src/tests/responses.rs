@@ -132,11 +132,11 @@ fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
         let problem = overview.state_problem("otto").unwrap();
         assert_eq!((problem.since_ms, problem.attention().text()), (Some(5000), action));
 
-        let topic = Topic { subject: Some("otto".into()), ..Topic::of_node("still_down") };
-        let severity = zeta_bft_alerter::Severity::Critical;
-        let page = Page {
+        let topic = Topic { subject: Some("otto".into()), ..Topic::for_node("still_down") };
+        let severity = zeta_bft_alerter::PageSeverity::Critical;
+        let page = DuePage {
             topic,
-            why: Why::First,
+            why: PageTrigger::First,
             severity,
             since_ms: 5000,
             is_only_noticed: false,

@@ -1,7 +1,7 @@
 //! All records here are constructed.
 
 use super::*;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::send::digest_fits;
 use zeta_bft_published::outages::{
@@ -160,7 +160,7 @@ fn a_long_digest_fits_each_destination_and_counts_what_it_leaves_out() {
 fn an_open_problem_has_only_a_date_that_outlasts_the_warden() {
     let problem =
         |kind, text: &str| Problem::new(kind, Severity::Warning, text, "").with_subject("otto").with_start(Some(NOW));
-    let earlier = Some(Spells { since_ms: FROM, down_ms: MINUTE });
+    let earlier = Some(BadSpells { since_ms: FROM, down_ms: MINUTE });
     let open = vec![
         Problem { earlier, ..problem(ProblemKind::Failing, "otto is failing") },
         problem(ProblemKind::Recovering, "otto was down for 5 min of the last 12"),

@@ -5,8 +5,8 @@ use super::*;
 use crate::destination::Destination::{self, Ntfy, PagerDuty};
 use crate::notice::Ack;
 use crate::pager::ack::{self, AckOrder};
-use zeta_bft_alerter::Severity::{Critical, Warning};
-use zeta_bft_alerter::{Page, Spells, Why};
+use zeta_bft_alerter::PageSeverity::{Critical, Warning};
+use zeta_bft_alerter::{BadSpells, DuePage, PageTrigger};
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
@@ -22,7 +22,7 @@ fn order(names: &[&str]) -> AckOrder {
 
 fn acknowledged() -> Bench {
     let mut bench = Bench::new();
-    bench.page(1, "still_down", Why::First, Warning, 0);
+    bench.page(1, "still_down", PageTrigger::First, Warning, 0);
     bench.deliver();
     assert_eq!(order(&["db"]).apply(&mut bench.sent, &[], 1000).unwrap(), ["db is down"]);
     bench
@@ -33,7 +33,7 @@ fn reached(bench: &mut Bench) -> Vec<Destination> {
 }
 
 fn remind(bench: &mut Bench, second: u64) -> Vec<Destination> {
-    bench.page(second, "still_down", Why::Repeat, Warning, 0);
+    bench.page(second, "still_down", PageTrigger::Repeat, Warning, 0);
     reached(bench)
 }
 
@@ -62,11 +62,11 @@ fn an_undo_brings_the_reminders_back() {
 #[test]
 fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
     for (case, cause, why, severity, since_ms) in [
-        ("another fault", "still_down", Why::Changed, Warning, 0),
-        ("another error", "still_down", Why::ErrorLine, Warning, 0),
-        ("another cause", "ladder_spent", Why::Request, Warning, 0),
-        ("a higher severity", "still_down", Why::Repeat, Critical, 0),
-        ("a new outage under the open page", "still_down", Why::Repeat, Warning, 40_000),
+        ("another fault", "still_down", PageTrigger::Changed, Warning, 0),
+        ("another error", "still_down", PageTrigger::ErrorLine, Warning, 0),
+        ("another cause", "ladder_spent", PageTrigger::Request, Warning, 0),
+        ("a higher severity", "still_down", PageTrigger::Repeat, Critical, 0),
+        ("a new outage under the open page", "still_down", PageTrigger::Repeat, Warning, 40_000),
     ] {
         let mut bench = acknowledged();
         bench.page(50, cause, why, severity, since_ms);
@@ -77,20 +77,20 @@ fn all_but_a_reminder_is_sent_and_ends_the_acknowledgement() {
     let mut bench = acknowledged();
     bench.at(50).queue_resolved(&[of_db("still_down")], 50_000, None);
     assert_eq!(reached(&mut bench), ALL);
-    bench.page(60, "still_down", Why::First, Warning, 0);
+    bench.page(60, "still_down", PageTrigger::First, Warning, 0);
     bench.deliver();
     assert_eq!(remind(&mut bench, 70), ALL);
 }
 
-fn page_on(topic: Topic, why: Why) -> Page {
-    Page { topic, why, severity: Warning, since_ms: 0, is_only_noticed: false, earlier: None, needs_person: false }
+fn page_on(topic: Topic, why: PageTrigger) -> DuePage {
+    DuePage { topic, why, severity: Warning, since_ms: 0, is_only_noticed: false, earlier: None, needs_person: false }
 }
 
 #[test]
 fn a_fault_that_comes_and_goes_stays_acknowledged() {
     let mut bench = acknowledged();
-    let earlier = Some(Spells { since_ms: 0, down_ms: 20_000 });
-    let page = Page { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), Why::Repeat) };
+    let earlier = Some(BadSpells { since_ms: 0, down_ms: 20_000 });
+    let page = DuePage { since_ms: 40_000, earlier, ..page_on(of_db("still_down"), PageTrigger::Repeat) };
     bench.at(50).queue_page(&page, "db is down".into());
     assert_eq!(reached(&mut bench), WITH_OWN_ACK);
 }
@@ -102,7 +102,7 @@ fn a_repeat_before_the_agents_have_voted_stays_acknowledged() {
     for (second, needs_person) in [(50, true), (60, false)] {
         let outage = OutageHeadline { since_ms: Some(0), needs_person, ..OutageHeadline::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is not shown to work") };
-        bench.at(second).queue_page(&page_on(of_db("still_down"), Why::Repeat), text);
+        bench.at(second).queue_page(&page_on(of_db("still_down"), PageTrigger::Repeat), text);
         assert_eq!(reached(&mut bench), WITH_OWN_ACK);
     }
 }
@@ -117,7 +117,7 @@ fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
 
     let mut bench = Bench::new();
     for topic in listed.iter().map(|it| &it.topic) {
-        bench.at(1).queue_page(&page_on(topic.clone(), Why::First), topic.cause.as_str().into());
+        bench.at(1).queue_page(&page_on(topic.clone(), PageTrigger::First), topic.cause.as_str().into());
     }
 
     let mut take = |names: &[&str]| order(names).apply(&mut bench.sent, &listed, 0);
@@ -131,9 +131,12 @@ fn a_page_is_found_by_its_disk_its_unit_or_its_cause() {
 #[test]
 fn only_the_first_reminder_after_news_is_marked() {
     let mut bench = Bench::new();
-    let marks = [Why::First, Why::Repeat, Why::Repeat, Why::Changed, Why::Repeat].map(|why| {
-        bench.page(1, "still_down", why, Critical, 0);
-        bench.deliver()[0].is_first_reminder
-    });
+    let marks =
+        [PageTrigger::First, PageTrigger::Repeat, PageTrigger::Repeat, PageTrigger::Changed, PageTrigger::Repeat].map(
+            |why| {
+                bench.page(1, "still_down", why, Critical, 0);
+                bench.deliver()[0].is_first_reminder
+            },
+        );
     assert_eq!(marks, [false, true, false, false, true]);
 }

@@ -4,18 +4,20 @@ use super::*;
 use crate::courier::PageRoutes;
 use crate::destination::Destination::{Ntfy, PagerDuty};
 use crate::pager::dispatch::Dispatcher;
-use zeta_bft_alerter::{self as alerter, Alerter, Facts, NodeFacts, Now, Page, Settings, Why};
+use zeta_bft_alerter::{
+    self as alerter, Alerter, AlerterFacts, AlerterSettings, ClockReading, DuePage, NodeFacts, PageTrigger,
+};
 use zeta_bft_published::staffing::StaffingSummary;
 use zeta_bft_status::outage::OutageHeadline;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 
-pub(super) fn now(second: u64) -> Now {
-    Now { boot: at(second), unix_ms: second * 1000 }
+pub(super) fn now(second: u64) -> ClockReading {
+    ClockReading { boot: at(second), unix_ms: second * 1000 }
 }
 
 pub(super) fn of_db(cause: &str) -> Topic {
-    Topic { subject: Some("db".into()), ..Topic::of_node(cause) }
+    Topic { subject: Some("db".into()), ..Topic::for_node(cause) }
 }
 
 pub(super) struct Bench {
@@ -35,12 +37,19 @@ impl Bench {
         Dispatcher { now: now(second), routes: &self.routes, sent: &mut self.sent, queue: &mut self.queue }
     }
 
-    pub(super) fn page(&mut self, second: u64, cause: &str, why: Why, severity: alerter::Severity, since_ms: u64) {
+    pub(super) fn page(
+        &mut self,
+        second: u64,
+        cause: &str,
+        why: PageTrigger,
+        severity: alerter::PageSeverity,
+        since_ms: u64,
+    ) {
         let outage =
             OutageHeadline { what: "db is down".into(), since_ms: Some(since_ms), ..OutageHeadline::default() };
         let text = PageText { outage: Some(outage), ..PageText::from("db is down") };
         self.at(second).queue_page(
-            &Page {
+            &DuePage {
                 topic: of_db(cause),
                 why,
                 severity,
@@ -66,21 +75,21 @@ impl Bench {
 #[test]
 fn a_repeat_is_a_reminder_only_where_its_page_has_arrived() {
     let mut bench = Bench::new();
-    let mut send = |pages: &[Why]| {
-        pages.iter().for_each(|why| bench.page(1, "still_down", *why, alerter::Severity::Critical, 0));
+    let mut send = |pages: &[PageTrigger]| {
+        pages.iter().for_each(|why| bench.page(1, "still_down", *why, alerter::PageSeverity::Critical, 0));
         bench.deliver().into_iter().find(|notice| notice.destination == Ntfy).unwrap().is_reminder
     };
 
-    assert!(!send(&[Why::First, Why::Repeat]));
-    assert!(send(&[Why::Repeat, Why::Repeat]));
-    assert!(!send(&[Why::Repeat, Why::Changed]));
+    assert!(!send(&[PageTrigger::First, PageTrigger::Repeat]));
+    assert!(send(&[PageTrigger::Repeat, PageTrigger::Repeat]));
+    assert!(!send(&[PageTrigger::Repeat, PageTrigger::Changed]));
 }
 
 #[test]
 fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
     let mut bench = Bench::new();
-    bench.page(1, "still_down", Why::First, alerter::Severity::Critical, 0);
-    bench.page(2, "ladder_spent", Why::Request, alerter::Severity::Critical, 0);
+    bench.page(1, "still_down", PageTrigger::First, alerter::PageSeverity::Critical, 0);
+    bench.page(2, "ladder_spent", PageTrigger::Request, alerter::PageSeverity::Critical, 0);
     bench.at(9).queue_resolved(&["still_down", "ladder_spent"].map(of_db), 5000, None);
 
     let notices = bench.deliver();
@@ -95,24 +104,24 @@ fn people_get_one_resolved_notice_and_each_alert_of_a_tracker_gets_its_own() {
 fn an_alert_keeps_its_start_within_an_outage_and_only_its_repeat_has_the_diagnosis() {
     let mut bench = Bench::new();
     let mut page = |second, why, since_ms| {
-        bench.page(second, "ladder_spent", why, alerter::Severity::Critical, since_ms);
+        bench.page(second, "ladder_spent", why, alerter::PageSeverity::Critical, since_ms);
         bench.sent.set_diagnosis(&[of_db("ladder_spent")].into(), Some("d"));
         bench.deliver().pop().map(|notice| (notice.started_ms, notice.diagnosis.is_some())).unwrap()
     };
 
-    assert_eq!(page(1, Why::First, 5), (1000, false));
-    assert_eq!(page(60, Why::Changed, 5), (1000, false));
-    assert_eq!(page(3660, Why::Repeat, 5), (1000, true));
-    assert_eq!(page(4000, Why::Changed, 3_900_000), (4_000_000, false));
+    assert_eq!(page(1, PageTrigger::First, 5), (1000, false));
+    assert_eq!(page(60, PageTrigger::Changed, 5), (1000, false));
+    assert_eq!(page(3660, PageTrigger::Repeat, 5), (1000, true));
+    assert_eq!(page(4000, PageTrigger::Changed, 3_900_000), (4_000_000, false));
 }
 
 /// The notices of an outage that gets worse, is repeated, asks for a person and ends.
 pub(crate) fn outage_with_news() -> Vec<Notice> {
     let mut bench = Bench::new();
-    bench.page(1, "environment", Why::First, alerter::Severity::Warning, 0);
+    bench.page(1, "environment", PageTrigger::First, alerter::PageSeverity::Warning, 0);
     let mut notices = bench.deliver();
-    for why in [Why::Worse, Why::Repeat, Why::Request] {
-        bench.page(2, "environment", why, alerter::Severity::Critical, 0);
+    for why in [PageTrigger::Worse, PageTrigger::Repeat, PageTrigger::Request] {
+        bench.page(2, "environment", why, alerter::PageSeverity::Critical, 0);
         notices.extend(bench.deliver());
     }
     assert!(notices.iter().all(|notice| notice.ended_ms.is_none()));
@@ -126,14 +135,14 @@ pub(crate) fn outage_with_news() -> Vec<Notice> {
 fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_down() {
     for failure in [Err("down".into()), rejected()] {
         let mut bench = Bench::new();
-        bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
+        bench.page(1, "ladder_spent", PageTrigger::First, alerter::PageSeverity::Critical, 0);
         bench.deliver();
         bench.at(2).queue_resolved(&[of_db("ladder_spent")], 2000, None);
         while let Some(notice) = bench.queue.take_due(at(0)) {
             bench.queue.record_attempt(at(0), 0, &notice, failure.clone());
         }
 
-        bench.page(3, "budget_spent", Why::First, alerter::Severity::Critical, 3000);
+        bench.page(3, "budget_spent", PageTrigger::First, alerter::PageSeverity::Critical, 3000);
         let last = bench.deliver().into_iter().rfind(|notice| notice.destination == Ntfy).unwrap();
         assert_eq!((last.topic, last.over_ms, bench.queue.next_attempt()), (of_db("budget_spent"), None, None));
     }
@@ -142,8 +151,8 @@ fn the_last_message_about_a_subject_is_the_newest_although_its_destination_was_d
 #[test]
 fn a_resolved_notice_tells_a_person_of_the_subjects_page_that_stays_open() {
     let mut bench = Bench::new();
-    bench.page(1, "ladder_spent", Why::First, alerter::Severity::Critical, 0);
-    bench.page(2, "still_stopped", Why::First, alerter::Severity::Warning, 0);
+    bench.page(1, "ladder_spent", PageTrigger::First, alerter::PageSeverity::Critical, 0);
+    bench.page(2, "still_stopped", PageTrigger::First, alerter::PageSeverity::Warning, 0);
 
     for (cause, expected) in [("still_stopped", Some("db is down")), ("ladder_spent", None)] {
         bench.at(3).queue_resolved(&[of_db(cause)], 3000, None);
@@ -166,14 +175,15 @@ fn a_page_that_waits_behind_its_resolution_knows_when_its_cause_ended() {
 
 /// Lists each problem for its number of seconds. Returns each page as `SECOND CAUSE`, and each resolution as `SECOND end`.
 fn notices_for(list: &[(u64, Option<Problem>)]) -> Vec<String> {
-    let mut alerter = Alerter::new(Settings { boot_time: Duration::from_secs(120), ..Settings::default() }, now(0));
+    let mut alerter =
+        Alerter::new(AlerterSettings { boot_time: Duration::from_secs(120), ..AlerterSettings::default() }, now(0));
     let each_second = list.iter().flat_map(|(seconds, problem)| (0..*seconds).map(move |_| problem));
 
     let mut sent = Vec::new();
     for (second, problem) in (0..).zip(each_second) {
         let node =
             NodeFacts { listed: problem.iter().filter_map(Problem::to_listed).collect(), ..NodeFacts::default() };
-        for notice in alerter.step(now(second), Facts { warden: &Default::default(), node: &node }) {
+        for notice in alerter.step(now(second), AlerterFacts { warden: &Default::default(), node: &node }) {
             let what = if let alerter::Notice::Page(page) = notice { page.topic.cause } else { "end".to_owned() };
             sent.push(format!("{second} {what}"));
         }

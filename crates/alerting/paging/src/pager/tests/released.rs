@@ -8,7 +8,7 @@ use crate::pager::spool::Spool;
 use std::collections::BTreeSet;
 use std::fs;
 use testkit::whole::assert_whole;
-use zeta_bft_alerter::{Alerter, Facts, Notice, Settings};
+use zeta_bft_alerter::{Alerter, AlerterFacts, AlerterSettings, Notice};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 
@@ -39,11 +39,13 @@ fn the_open_alerts_of_that_spool_keep_their_start_and_are_all_resolved() {
     let mut sent = SentAlerts::default();
     let memory = spool.memory_to_resume();
     sent.restore(Timestamp::ZERO, spool.alerts);
-    let mut alerter = Alerter::resume(Settings::default(), now(start), sent.to_open_alerts(start * 1000), memory);
-    assert!(alerter.starts().outages["crasher"] < start * 1000);
+    let mut alerter =
+        Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), memory);
+    assert!(alerter.problem_starts().outages["crasher"] < start * 1000);
 
     for second in start..start + 200 {
-        for notice in alerter.step(now(second), Facts { warden: &Default::default(), node: &Default::default() }) {
+        for notice in alerter.step(now(second), AlerterFacts { warden: &Default::default(), node: &Default::default() })
+        {
             let Notice::Resolved { topics, .. } = notice else { panic!("{notice:?}") };
             assert!(topics.iter().all(|topic| open.remove(topic)), "{topics:?}");
         }
@@ -72,7 +74,7 @@ fn an_alerter_resumes_with_all_that_the_operator_was_told_and_every_wait() {
         let mut sent = SentAlerts::default();
         sent.restore(Timestamp::ZERO, spool.alerts);
         let saved = serde_json::from_value(memory.clone()).unwrap();
-        let alerter = Alerter::resume(Settings::default(), now(start), sent.to_open_alerts(start * 1000), saved);
+        let alerter = Alerter::resume(AlerterSettings::default(), now(start), sent.to_open_alerts(start * 1000), saved);
 
         assert_whole(&alerter.memory(), &memory.to_string());
     }

@@ -4,7 +4,7 @@ use super::example::{Example, START_MS};
 use crate::problems::{Problem, ProblemKind, Severity};
 use crate::response::details::{K3sChange, QuorumFinding, RunDetails, SubjectDetails, TickDetails};
 use std::time::Duration;
-use zeta_bft_alerter::Spells;
+use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::FaultClass::{Broken, Crash, Environment, Hang, Operator, Unknown};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason, RunResult, StopStage, UnitContext, UnitNote};
@@ -126,7 +126,7 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
             crashed()
                 .next(Held, paused(HeldBy::Budget, Outlook::Refill(in_minutes(50))))
                 .after(&["restart"; 5])
-                .with(|it| it.earlier = Some(Spells { since_ms: START_MS - 480_000, down_ms: 150_000 })),
+                .with(|it| it.earlier = Some(BadSpells { since_ms: START_MS - 480_000, down_ms: 150_000 })),
         ),
         (
             "The node's daily limit is reached",
@@ -238,7 +238,7 @@ fn of_probes() -> Vec<(&'static str, Example)> {
         ("The probe gets 503", unavailable()),
         (
             "The probe gets 503 for 45 s of every minute",
-            unavailable().with(|it| it.earlier = Some(Spells { since_ms: START_MS - 540_000, down_ms: 405_000 })),
+            unavailable().with(|it| it.earlier = Some(BadSpells { since_ms: START_MS - 540_000, down_ms: 405_000 })),
         ),
         ("The probe has not passed since the start", unanswered("Connection refused").next(Healthy, slow_start)),
         ("The host is too busy", unanswered("timed out").next(Frozen, Next::NoRepair(Obstacle::Starved))),

@@ -10,7 +10,7 @@ use crate::site::LocalSetup;
 use crate::tracker::ProblemTracker;
 use crate::{ViewContext, view_without_status};
 use std::time::Duration;
-use zeta_bft_alerter::{self as alerter, Alerter, NodeFacts, Notice, Now, Page, Spells};
+use zeta_bft_alerter::{self as alerter, Alerter, BadSpells, ClockReading, DuePage, NodeFacts, Notice};
 use zeta_bft_core::fixture::{all_well, healthy, now, policy, said};
 use zeta_bft_core::protocol::evidence::{Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind, SubjectPolicy};
@@ -33,7 +33,7 @@ pub(super) struct Example {
     pub(super) status: SubjectStatus,
     pub(super) facts: SubjectFacts,
     pub(super) others: Vec<Problem>,
-    pub(super) earlier: Option<Spells>,
+    pub(super) earlier: Option<BadSpells>,
     pub(super) details: SubjectDetails,
 }
 
@@ -128,7 +128,7 @@ impl Example {
     pub(super) fn page(&self) -> (PageCause, PageText) {
         let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
         let (page, now_ms) = first_page(&facts);
-        let page = Page { earlier: self.earlier, ..page };
+        let page = DuePage { earlier: self.earlier, ..page };
         let cause = page.topic.known_cause().expect("the alerter has paged with it");
 
         let site = LocalSetup::from_policy(Some(&self.policy), true);
@@ -181,15 +181,19 @@ impl Example {
 }
 
 /// The first page about these facts, and its Unix time in milliseconds.
-pub(super) fn first_page(facts: &Facts) -> (Page, u64) {
-    let at = |second: u64| Now { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
-    let settings = alerter::Settings { fleet_wait: Duration::from_mins(5), ..alerter::Settings::default() };
+pub(super) fn first_page(facts: &Facts) -> (DuePage, u64) {
+    let at =
+        |second: u64| ClockReading { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
+    let settings =
+        alerter::AlerterSettings { fleet_wait: Duration::from_mins(5), ..alerter::AlerterSettings::default() };
     let mut alerter = Alerter::new(settings, at(0));
 
-    let page_at =
-        |second| match alerter.step(at(second), alerter::Facts { warden: facts, node: &NodeFacts::default() }).pop()? {
-            Notice::Page(page) => Some((page, at(second).unix_ms)),
-            _ => None,
-        };
+    let page_at = |second| match alerter
+        .step(at(second), alerter::AlerterFacts { warden: facts, node: &NodeFacts::default() })
+        .pop()?
+    {
+        Notice::Page(page) => Some((page, at(second).unix_ms)),
+        _ => None,
+    };
     (0..7200).find_map(page_at).unwrap_or_else(|| panic!("no page about {facts:?}"))
 }

@@ -3,9 +3,9 @@
 //! A change in zeta-bft's own state is no news, unless a person must now act. Pages about a changed cause are bounded,
 //! so that a subject which alternates between faults cannot flood the operator.
 
-use super::conditions::{Condition, Context, Repair};
+use super::conditions::{Condition, RepairState, StepContext};
 use super::facts::ErrorDigest;
-use super::notice::Why;
+use super::notice::PageTrigger;
 use super::time::Moment;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,36 +13,36 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::Fault;
 
 /// A fault must last this long to be news. A subject passes through other symptoms whenever it stops or starts.
-pub(super) const MIN_FAULT: Duration = Duration::from_secs(3);
-/// The same for the need of a person, which can come and go with the runs of a crash loop.
-const MIN_NEED: Duration = Duration::from_secs(10);
+pub(super) const MIN_FAULT_AGE: Duration = Duration::from_secs(3);
+/// A person must be needed for this long before that is news. The need can come and go with the runs of a crash loop.
+const MIN_NEED_AGE: Duration = Duration::from_secs(10);
 /// The most pages about changes: in one outage, and within `page_interval` for one fault and for all.
-const MAX_PER_OUTAGE: usize = 5;
-const MAX_PER_FAULT: usize = 2;
-const MAX_PER_INTERVAL: usize = 24;
+const MAX_CHANGES_PER_OUTAGE: usize = 5;
+const MAX_CHANGES_PER_FAULT: usize = 2;
+const MAX_CHANGES_PER_INTERVAL: usize = 24;
 /// Beyond those bounds, a change still pages this often per `page_interval`.
 const PAGES_BEYOND_BOUNDS: u32 = 4;
 /// The most pages about a changed error line in one outage.
-const MAX_LINES: usize = 3;
+const MAX_ERROR_LINE_PAGES: usize = 3;
 /// Beyond this many, the requests and parts that no longer hold are forgotten.
 const MAX_REMEMBERED: usize = 256;
 
 /// What is wrong with a subject.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Trouble {
+pub(super) struct SubjectTrouble {
     /// False if it works, and only needs attention.
     pub(super) is_outage: bool,
     pub(super) fault: Option<Fault>,
 }
 
-impl Trouble {
+impl SubjectTrouble {
     fn is_news_after(self, earlier: Self) -> bool {
         let is_other_fault = self.fault.zip(earlier.fault).is_some_and(|(one, other)| one.differs_from(other));
         is_other_fault || (self.is_outage && !earlier.is_outage)
     }
 }
 
-/// On whom the last page said that the repair depends.
+/// Who must repair the subject, according to the last page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Repairer {
     #[default]
@@ -54,14 +54,14 @@ pub(super) enum Repairer {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Told {
+pub(super) struct PageHistory {
     /// What the last page was about.
-    pub(super) trouble: Trouble,
+    pub(super) trouble: SubjectTrouble,
     pub(super) repairer: Repairer,
     pub(super) requests: BTreeSet<String>,
     pub(super) parts: BTreeSet<String>,
     pub(super) diagnosis: Option<u64>,
-    pub(super) lines: Lines,
+    pub(super) lines: ErrorLines,
     /// The recent first pages and pages about a change, oldest first.
     pub(super) changes: Vec<(Option<Fault>, Moment)>,
     pub(super) changes_in_outage: usize,
@@ -70,13 +70,14 @@ pub(super) struct Told {
     /// The time from the last page to its repeat. Zero if an earlier release sent that page.
     pub(super) repeat_after: Duration,
     /// The present trouble, and since when it has been the same.
-    seen: Option<(Trouble, Moment)>,
+    seen: Option<(SubjectTrouble, Moment)>,
     needs_person_since: Option<Moment>,
 }
 
-/// The error lines of one open page. Most programs exit with 1 whatever the cause, so only these tell their faults apart.
+/// The error lines of one open page. Most programs exit with 1 whatever the cause, so only these lines tell their
+/// faults apart.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct ErrorLines {
     /// When a page went out whose line is not known yet. The first line that is read after it is the one it quoted.
     awaited_since: Option<Moment>,
     pub(super) quoted: BTreeSet<u64>,
@@ -86,16 +87,22 @@ pub(super) struct Lines {
     pub(super) pages: usize,
 }
 
-impl Lines {
-    pub(super) fn recall(&mut self, quoted: BTreeSet<u64>, pages: usize) {
-        self.awaited_since = self.awaited_since.filter(|_| quoted.is_empty());
+impl ErrorLines {
+    pub(super) fn restore(&mut self, quoted: BTreeSet<u64>, pages: usize) {
+        if !quoted.is_empty() {
+            self.awaited_since = None;
+        }
         self.quoted = quoted;
         self.pages = pages;
     }
 
+    /// Records a read of the error line, as the one that the last page quoted or as a new one that may page. Unless
+    /// `may_be_news`, the line counts as quoted.
     pub(super) fn observe(&mut self, read: ErrorDigest, may_be_news: bool) {
-        let is_after_page = |at: Moment| at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero();
-        let follows_page = self.awaited_since.map_or(!self.quoted.is_empty(), is_after_page);
+        let follows_page = match self.awaited_since {
+            Some(paged_at) => paged_at.since_boot_time(Timestamp::from_nanos(read.read_ns)).is_zero(),
+            None => !self.quoted.is_empty(),
+        };
         if self.latest == Some(read) || !follows_page {
             return;
         }
@@ -104,22 +111,28 @@ impl Lines {
         if self.awaited_since.take().is_some() || (!may_be_news && self.quoted.len() < MAX_REMEMBERED) {
             self.quoted.insert(read.digest);
         }
-        self.unquoted = Some(read.digest).filter(|digest| may_be_news && is_steady && !self.quoted.contains(digest));
+
+        let is_news = may_be_news && is_steady && !self.quoted.contains(&read.digest);
+        self.unquoted = is_news.then_some(read.digest);
     }
 }
 
-impl Told {
+impl PageHistory {
     /// Continues after a page of an earlier warden.
     pub(super) fn resume(&mut self, now: Moment) {
         self.lines.awaited_since = Some(now);
     }
 
-    pub(super) fn observe(&mut self, now: Moment, trouble: Trouble, needs_person: bool) {
-        let same = self
-            .seen
-            .filter(|(seen, _)| !trouble.is_news_after(*seen) && seen.fault.is_some() == trouble.fault.is_some());
-        self.seen = Some((trouble, same.map_or(now, |(_, since)| since)));
-        self.needs_person_since = needs_person.then(|| self.needs_person_since.unwrap_or(now));
+    /// Tracks how long the present trouble, and the need for a person, have lasted.
+    pub(super) fn observe(&mut self, now: Moment, trouble: SubjectTrouble, needs_person: bool) {
+        let is_same =
+            |seen: SubjectTrouble| !trouble.is_news_after(seen) && seen.fault.is_some() == trouble.fault.is_some();
+        let since = match self.seen {
+            Some((seen, since)) if is_same(seen) => since,
+            _ => now,
+        };
+        self.seen = Some((trouble, since));
+        self.needs_person_since = if needs_person { Some(self.needs_person_since.unwrap_or(now)) } else { None };
 
         // A fault, or its detail, may be learned after its page.
         if trouble.is_outage && !self.has_changed(trouble) {
@@ -127,22 +140,26 @@ impl Told {
         }
     }
 
-    /// The quoted lines stay, because the next fault may come while the page is still open.
+    /// Resets what is counted per outage. The quoted lines stay, because the next fault may come while the page is
+    /// still open.
     pub(super) fn end_outage(&mut self) {
         self.changes_in_outage = 0;
         self.lines.unquoted = None;
     }
 
-    /// Forgets what matters only while an alert is open. An event stays told, because the facts may still have it.
+    /// Forgets what matters only while an alert is open. The request of an event that is still `present` is kept, so
+    /// that it does not page again.
     pub(super) fn close(&mut self, present: &[Condition]) {
         self.end_outage();
-        self.lines = Lines::default();
-        self.requests.retain(|request| present.iter().any(|it| it.is_event && it.request.as_ref() == Some(request)));
+        self.lines = ErrorLines::default();
+        self.requests.retain(|request| {
+            present.iter().any(|condition| condition.is_event && condition.request.as_ref() == Some(request))
+        });
         self.parts.clear();
         self.diagnosis = None;
     }
 
-    fn has_changed(&self, trouble: Trouble) -> bool {
+    fn has_changed(&self, trouble: SubjectTrouble) -> bool {
         trouble.is_news_after(self.trouble)
     }
 
@@ -155,71 +172,80 @@ impl Told {
     }
 
     /// Whether a page for this condition would ask for a person, or take back that zeta-bft is repairing the subject.
-    pub(super) fn would_ask(&self, condition: &Condition) -> bool {
-        condition.needs_person || (self.repairer == Repairer::ZetaBft && condition.repair == Repair::Halted)
+    pub(super) fn would_ask_for_person(&self, condition: &Condition) -> bool {
+        condition.needs_person || (self.repairer == Repairer::ZetaBft && condition.repair == RepairState::Halted)
     }
 
-    /// Why a condition that is due is worth a page although an alert is open, if it is. Severity is not judged here.
-    pub(super) fn news(&self, context: Context<'_>, condition: &Condition) -> Option<Why> {
+    /// The news for which a due condition pages although an alert is open, if it has any. The caller checks severity.
+    pub(super) fn news_trigger(&self, context: StepContext<'_>, condition: &Condition) -> Option<PageTrigger> {
         if self.is_new_request(condition) {
-            return Some(Why::Request);
+            return Some(PageTrigger::Request);
         }
 
-        let has_lasted = |since, time| context.now.since(since) >= context.limit(time);
+        let has_lasted = |since, time| context.now.since(since) >= context.cap_wait(time);
         let (trouble, since) = self.seen?;
-        let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT);
+        let is_other_fault = self.has_changed(trouble) && has_lasted(since, MIN_FAULT_AGE);
         let has_new_part = !self.parts.is_empty() && condition.parts.iter().any(|part| !self.parts.contains(part));
         let is_asked = match self.repairer {
             Repairer::Person { round } => !condition.is_answered_by_order || round >= condition.round,
             Repairer::Undecided | Repairer::ZetaBft => false,
         };
         // While no subject can be judged, the node's own page asks for a person.
-        let is_new_need = self.would_ask(condition)
+        let is_new_need = self.would_ask_for_person(condition)
             && context.facts.warden.blindness.is_none()
             && !is_asked
-            && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED));
+            && self.needs_person_since.is_some_and(|since| has_lasted(since, MIN_NEED_AGE));
 
         let is_allowed = || match condition.rule.list_update {
             Some(gap) => self.changes.last().is_none_or(|(_, at)| context.now.since(*at) >= gap),
-            None => self.is_within_bounds(context, trouble.fault),
+            None => self.may_page_change(context, trouble.fault),
         };
 
         if (is_other_fault || has_new_part) && is_allowed() {
-            Some(Why::Changed)
+            Some(PageTrigger::Changed)
         } else if is_new_need {
-            Some(Why::Request)
+            Some(PageTrigger::Request)
+        } else if self.lines.unquoted.is_some() && self.lines.pages < MAX_ERROR_LINE_PAGES {
+            Some(PageTrigger::ErrorLine)
         } else {
-            (self.lines.unquoted.is_some() && self.lines.pages < MAX_LINES).then_some(Why::ErrorLine)
+            None
         }
     }
 
-    fn is_within_bounds(&self, context: Context<'_>, fault: Option<Fault>) -> bool {
+    /// Whether the limits on pages about changes allow another one for `fault`.
+    fn may_page_change(&self, context: StepContext<'_>, fault: Option<Fault>) -> bool {
         let age = |at: &Moment| context.now.since(*at);
-        let recent = || self.changes.iter().filter(|(_, at)| age(at) < context.interval());
+        let recent = || self.changes.iter().filter(|(_, at)| age(at) < context.page_interval());
         let is_same = |paged: &Option<Fault>| paged.zip(fault).is_some_and(|(one, other)| !one.differs_from(other));
 
-        let is_within = self.changes_in_outage < MAX_PER_OUTAGE
-            && recent().filter(|(paged, _)| is_same(paged)).count() < MAX_PER_FAULT
-            && recent().count() < MAX_PER_INTERVAL;
-        is_within || self.changes.last().is_none_or(|(_, at)| age(at) >= context.interval() / PAGES_BEYOND_BOUNDS)
+        let is_within = self.changes_in_outage < MAX_CHANGES_PER_OUTAGE
+            && recent().filter(|(paged, _)| is_same(paged)).count() < MAX_CHANGES_PER_FAULT
+            && recent().count() < MAX_CHANGES_PER_INTERVAL;
+        is_within || self.changes.last().is_none_or(|(_, at)| age(at) >= context.page_interval() / PAGES_BEYOND_BOUNDS)
     }
 
     /// Records a page for `paged`. Its text covers all conditions that are `present`.
-    pub(super) fn note(&mut self, context: Context<'_>, why: Why, paged: &Condition, present: &[Condition]) {
+    pub(super) fn record_page(
+        &mut self,
+        context: StepContext<'_>,
+        trigger: PageTrigger,
+        paged: &Condition,
+        present: &[Condition],
+    ) {
         let now = context.now;
         let trouble = self.seen.map(|(trouble, _)| trouble).unwrap_or_default();
-        if why == Why::First || why == Why::Changed || self.has_changed(trouble) {
-            self.changes.retain(|(_, at)| now.since(*at) < context.interval());
+        if trigger == PageTrigger::First || trigger == PageTrigger::Changed || self.has_changed(trouble) {
+            self.changes.retain(|(_, at)| now.since(*at) < context.page_interval());
             self.changes.push((trouble.fault, now));
             self.changes_in_outage = self.changes_in_outage.saturating_add(1);
             self.trouble = trouble;
         }
-        self.reminders = if why == Why::Repeat { self.reminders.saturating_add(1) } else { 0 };
-        self.repeat_after = paged.rule.repeat.after(self.reminders);
+        self.reminders = if trigger == PageTrigger::Repeat { self.reminders.saturating_add(1) } else { 0 };
+        self.repeat_after = paged.rule.repeat.interval_after(self.reminders);
         self.repairer = match paged.repair {
             _ if paged.needs_person => Repairer::Person { round: paged.round },
-            Repair::UnderWay => Repairer::ZetaBft,
-            Repair::Halted | Repair::Undecided => Repairer::Undecided,
+            RepairState::UnderWay => Repairer::ZetaBft,
+            RepairState::Halted | RepairState::Undecided => Repairer::Undecided,
         };
 
         for remembered in [&mut self.requests, &mut self.parts] {
@@ -234,8 +260,8 @@ impl Told {
         self.parts.extend(paged.parts.iter().cloned());
 
         self.lines.quoted.extend(self.lines.unquoted.take());
-        self.lines.pages += usize::from(why == Why::ErrorLine);
-        if !matches!(why, Why::Repeat | Why::ErrorLine) {
+        self.lines.pages += usize::from(trigger == PageTrigger::ErrorLine);
+        if !matches!(trigger, PageTrigger::Repeat | PageTrigger::ErrorLine) {
             self.lines.awaited_since = Some(now);
         }
     }
