@@ -25,7 +25,7 @@ pub use crate::commands::error;
 
 released! {
     keys = zeta_bft_net::keys::{KeyFileError, generate, load, daemon_key_path as place, save};
-    ownership = zeta_bft_host::ownership::{FileInfo as Look, Kind, Node, Unread, Weakness, Writer, weaknesses};
+    ownership = zeta_bft_host::ownership::{FileInfo as Look, FileKind as Kind, FileSystemView as Node, FileReadError as Unread, Weakness, NonRootWriter as Writer, weaknesses};
     page = zeta_bft_backend::page::{Page};
     suspend = zeta_bft_backend::suspend::{SuspendWatch};
 }
@@ -37,8 +37,8 @@ pub mod observe {
     pub mod ticks {
         pub use zeta_bft_harness::{
             FinishedRun as Outcome, HOLLOW, ProcessEnd as Ended, StreamTail as Tail, TickClassification as Reading,
-            VersionProbeResult as Probe, apply_probe_result as probed, classify, parse_resume_time as resume_at, plain,
-            wants_probe,
+            VersionProbeResult as Probe, apply_probe_result as probed, classify, parse_resume_time as resume_at,
+            strip_controls as plain, wants_probe,
         };
     }
 }
@@ -48,5 +48,5 @@ pub use simulated_node::SimulatedNode;
 
 pub mod service_manager {
     pub use zeta_bft_backend::watchdog::Watchdog;
-    pub use zeta_bft_host::service_manager::{awaits_us, feed_watchdog, notify};
+    pub use zeta_bft_host::service_manager::{feed_watchdog, is_awaiting_readiness as awaits_us, notify};
 }

@@ -12,17 +12,17 @@ pub mod protocol;
 pub mod wire;
 
 pub mod clock {
-    pub use zeta_bft_host::clock::{boot_id, monotonic, now, unix, unix_ms};
+    pub use zeta_bft_host::clock::{boot_id, monotonic, now, since_unix_epoch as unix, unix_ms};
     #[cfg(feature = "node")]
     pub use zeta_bft_host::clock::{deadline, is_past};
 }
 
 released! {
-    files = zeta_bft_host::files::{create, make_anew, open_plain, open_plain_for, remove, replace,
+    files = zeta_bft_host::files::{create, create_fresh as make_anew, open_plain, open_plain_with as open_plain_for, remove, replace,
         sync_parent as sync_folder};
 }
 
 pub mod rate {
     pub use zeta_bft_core::rate::{Admission, STATEMENTS_AT_ONCE, STATEMENTS_PER_SECOND};
-    pub use zeta_bft_host::rate::Sparing;
+    pub use zeta_bft_host::rate::LogThrottle as Sparing;
 }

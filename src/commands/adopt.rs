@@ -9,7 +9,7 @@ use zeta_bft_adopt::plan::{self, AdoptRequest, AdoptionPlan, INSTALLED_PROGRAM, 
 use zeta_bft_adopt::{AdoptError, root_access};
 use zeta_bft_config::default_node_toml;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, PersonaId};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::{self as setup, systemctl};
 use zeta_bft_untrusted as untrusted;
@@ -64,7 +64,7 @@ pub(crate) fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     for (user, units) in &plan.kept_users {
         let lines = super::ask::block_on(async { Ok(root_access::warning_lines(user, units).await) })?;
         for line in &lines {
-            say!("{}", untrusted::plain(line).replace(['\n', '\r'], " "));
+            say!("{}", untrusted::strip_controls(line).replace(['\n', '\r'], " "));
         }
         if !lines.is_empty() {
             say!("");
@@ -121,7 +121,7 @@ fn resolve_personas(paths: &Paths, args: &Args) -> Result<Vec<PersonaId>, Failur
 }
 
 fn check_preconditions(paths: &Paths, args: &Args) -> Result<(), Failure> {
-    let (problem, hint) = if Manager::of(paths) == Manager::Up {
+    let (problem, hint) = if ServiceManager::for_paths(paths) == ServiceManager::Up {
         ("`adopt` works on this node's systemd units", "run it without `--dir` and ZETA_BFT_DIR")
     } else if !args.command.is_empty() && args.personas.len() != 1 {
         ("a command applies to exactly one persona", "zeta-bft adopt PERSONA -- PROGRAM ARGUMENTS")
@@ -150,14 +150,14 @@ fn print_plan(paths: &Paths, plan: &AdoptionPlan) {
             UnitDecision::Adopted => say!("{persona}: {unit} is already adopted"),
             UnitDecision::Skip(reason) => say!("{persona}: skipping {unit}: {reason}"),
             UnitDecision::Refuse(reason) => {
-                say!("{persona}: cannot adopt {unit}: {}", untrusted::plain(&reason.to_string()))
+                say!("{persona}: cannot adopt {unit}: {}", untrusted::strip_controls(&reason.to_string()))
             }
             UnitDecision::Adopt(adoption) => {
                 adopts = true;
                 say!("{persona}: adopt {unit}");
                 let files = adoption.files.iter().map(|file| ("new file", file.path.display().to_string()));
                 for (label, text) in adoption.details.iter().cloned().chain(files) {
-                    say!("  {label:12} {}", untrusted::plain(&text).replace(['\n', '\r'], " "));
+                    say!("  {label:12} {}", untrusted::strip_controls(&text).replace(['\n', '\r'], " "));
                 }
             }
         }

@@ -10,7 +10,7 @@ use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::grpc::error::ServeError;
 
 const RESTORE_KEY_HINT: &str = "restore its key, or replace it with `zeta-bft rotate-key NAME`";
@@ -45,7 +45,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     let code_after_run = &mut code;
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = Arc::clone(&settings.policy);
-        let ended = if Manager::of(paths) == Manager::Up {
+        let ended = if ServiceManager::for_paths(paths) == ServiceManager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned());
             agent::run(AgentStartup { persona, key, settings, roster, backend }, shutdown).await
         } else {

@@ -62,7 +62,7 @@ where
             Level::WARN => format!("{process}: warning: {message}{fields}"),
             _ => message + &fields,
         };
-        let seconds = clock::unix().as_secs();
+        let seconds = clock::since_unix_epoch().as_secs();
         writeln!(writer, "{:02}:{:02}:{:02}Z {}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60, plain(&line))
     }
 }

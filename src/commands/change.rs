@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use zeta_bft_change::{self as change, ChangeOptions, ChangeRequest, KeyOwner, NewMember};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// Show the mode, or switch between observing and repairing.
 ///
@@ -124,7 +124,9 @@ pub(super) fn run_apply(paths: &Paths, args: ApplyArgs) -> Result<ExitCode, Fail
 
 pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Failure> {
     match args.command {
-        MemberCommand::Add { member, .. } if member.no_start && Manager::of(paths) == Manager::Up => {
+        MemberCommand::Add { member, .. }
+            if member.no_start && ServiceManager::for_paths(paths) == ServiceManager::Up =>
+        {
             Err(Failure::new("--no-start needs systemd; `up` starts every persona").code(2))
         }
         MemberCommand::Add { member, options } => run_request(paths, &ChangeRequest::Add(member), &options),

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_doctor::clis;
 use zeta_bft_doctor::finding::FindingLevel;
 use zeta_bft_doctor::set_up;
-use zeta_bft_host::ownership::Node;
+use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::toml_source::one_line;
@@ -47,7 +47,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
                 }
                 _ => Failure::new(error),
             })?;
-            findings = set_up::check(&Node::this(), &settings).findings;
+            findings = set_up::check(&FileSystemView::this(), &settings).findings;
             (settings, config::read_sources(paths).unwrap_or_default())
         }
     };

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::paths::{Paths, ServiceManager};
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
 use zeta_bft_runbooks::collector::{self, LogReader};
 use zeta_bft_runbooks::node::RunbookContext;
@@ -27,7 +27,7 @@ pub struct Args {
 
 pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("the evidence service cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents run every check themselves"));
     }
@@ -70,7 +70,7 @@ fn answer_crash_request(settings: &Settings) -> Result<ExitCode, Failure> {
 
 /// Tells the warden at regular intervals that the evidence service works.
 async fn publish_alive(paths: &Paths) -> Infallible {
-    let mut errors = Sparing::default();
+    let mut errors = LogThrottle::default();
     loop {
         if let Err(error) = collectors::publish_checks_alive(paths)
             && errors.say(clock::now()).is_some()

@@ -33,10 +33,10 @@ pub(super) enum LogFormat {
 
 impl LogFormat {
     pub(super) fn select(self) {
-        log::select(match self {
-            Self::Auto => log::Format::Auto,
-            Self::Text => log::Format::Text,
-            Self::Json => log::Format::Json,
+        log::select_format(match self {
+            Self::Auto => log::LogStyle::Auto,
+            Self::Text => log::LogStyle::Text,
+            Self::Json => log::LogStyle::Json,
         });
     }
 }
@@ -44,7 +44,7 @@ impl LogFormat {
 /// Starts logging to standard error. `RUST_LOG` sets the filter (default `info`), except in the short format that
 /// `zeta-bft up` uses.
 pub fn start_log() {
-    start_log_to(|| log::Stderr, Terminal::stderr().has_colour());
+    start_log_to(|| log::StderrWriter, Terminal::stderr().has_colour());
 }
 
 /// Starts logging in the selected format, unless logging has already started. Text and JSON output go to `writer`,
@@ -89,7 +89,7 @@ where
     F: Future<Output = Result<(), Failure>>,
 {
     runtime::block_on(async {
-        let signalled = runtime::signalled()?;
+        let signalled = runtime::wait_for_stop_signal()?;
         let shutdown = async move {
             tokio::select! {
                 () = signalled => {}
@@ -107,7 +107,7 @@ where
 /// otherwise keep the boot from finishing. Any other result is returned unchanged.
 pub fn patiently(ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
     let failure = match ended {
-        Err(failure) if service_manager::awaits_us() => failure,
+        Err(failure) if service_manager::is_awaiting_readiness() => failure,
         ended => return ended,
     };
     Ok(runtime::wait_before_retry(failure.report())?)

@@ -5,7 +5,7 @@ mod service;
 
 use crate::commands::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 const USAGE: &str = "zeta-bft guard [OPTIONS] <UNIT> [--http <URL> | --tcp <ADDRESS> | -- <COMMAND>...]
        zeta-bft guard k3s [OPTIONS]";
@@ -30,7 +30,7 @@ enum BuiltInService {
 }
 
 pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("`guard` needs a node that was set up with `zeta-bft init`, without --dir"));
     }
 

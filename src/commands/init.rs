@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::v1::QuorumRequest;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
@@ -163,7 +163,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 }
 
 fn check_personas_can_stay_stopped(paths: &Paths) -> Result<(), Failure> {
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("--no-personas needs systemd; `up` starts every persona").code(2));
     }
     if platform().is_nixos() {
@@ -326,7 +326,7 @@ fn run_systemctl(verb: &[&str], units: &[String]) -> bool {
 
 fn with_hint(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
-        SetupError::Finished { .. } if Manager::of(paths) == Manager::Systemd => &format!(
+        SetupError::Finished { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => &format!(
             "check it with `zeta-bft check-config`; after changing {}, {}",
             platform().configuration(),
             platform().apply()
@@ -337,7 +337,9 @@ fn with_hint(paths: &Paths, error: SetupError) -> Failure {
             "restore the journal and the roster, or move the journal away to start over"
         }
         SetupError::NoUser { .. } => &platform().create_users(),
-        SetupError::Io { .. } if Manager::of(paths) == Manager::Systemd => "run it as root, or with `--dir DIR`",
+        SetupError::Io { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => {
+            "run it as root, or with `--dir DIR`"
+        }
         _ => return Failure::new(error),
     };
     Failure::new(error).hint(hint)

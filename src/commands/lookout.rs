@@ -4,7 +4,7 @@ use super::daemon;
 use crate::commands::error::Failure;
 use sd_notify::NotifyState;
 use std::process::ExitCode;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::{feed_watchdog, notify};
 use zeta_bft_k3s::collector;
 
@@ -17,7 +17,7 @@ pub struct Args {}
 
 pub fn run(paths: &Paths, _: Args) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("the collector cannot run with --dir or under `zeta-bft up`")
             .hint("there the agents read the k3s files themselves"));
     }

@@ -9,7 +9,7 @@ use zeta_bft_backend::process::ProcessBackend;
 use zeta_bft_backend::systemd::SystemdBackend;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_harness::relay::OutputRelay;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_posts::daemon::{self as post, PostConfig};
 
 /// Run one guard post. `zeta-guard-post-N.service` and `zeta-bft up` start this command.
@@ -40,7 +40,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     daemon::block_on(args.parent, |shutdown| async move {
         let policy = settings.policy;
-        let result = if Manager::of(paths) == Manager::Up {
+        let result = if ServiceManager::for_paths(paths) == ServiceManager::Up {
             post::run(config, ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned()), shutdown).await
         } else {
             post::run(config, SystemdBackend::new(policy, paths.clone()), shutdown).await

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::ExitCode;
 use zeta_bft_config as config;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_rollback::{self as rollback, RestoreRequester, RollbackTarget};
 
 /// Restore the last-known-good copy of a persona's CLI. A `rollback` step runs this as the persona's user.
@@ -30,7 +30,11 @@ pub(super) fn run(paths: &Paths, Args { persona, only_settings, step }: &Args) -
     // Pass an empty PATH: the saved copy's manifest supplies the real one.
     let target = RollbackTarget::new(super::wrap::rollback_members(&settings), persona, OsStr::new(""))?;
     // With `--dir`, the personas run as the owner of the state directory.
-    let uid = if Manager::of(paths) == Manager::Up { rustix::fs::stat(paths.state())?.st_uid } else { target.uid };
+    let uid = if ServiceManager::for_paths(paths) == ServiceManager::Up {
+        rustix::fs::stat(paths.state())?.st_uid
+    } else {
+        target.uid
+    };
     if uid != rustix::process::geteuid().as_raw() {
         return Err(Failure::new(format!("only the user of {persona} (uid {uid}) may restore its CLI"))
             .hint(format!("run this command with `sudo -u '#{uid}'`")));

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use zeta_bft_config::ports::read_metrics_address;
 use zeta_bft_config::status_page::canonical_host;
-use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
+use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};
 use zeta_bft_settings::manual;
 
 /// Print this node's metrics addresses as Prometheus targets, in file_sd JSON.
@@ -31,7 +31,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 
     // Under systemd the warden's address comes from its socket unit, not from the configuration.
     let warden = match read_metrics_address(paths, "warden") {
-        Some(address) if Manager::of(paths) == Manager::Systemd => address,
+        Some(address) if ServiceManager::for_paths(paths) == ServiceManager::Systemd => address,
         _ => settings.warden_metrics,
     };
     let mut daemons = vec![("warden".to_owned(), warden, json!({ "daemon": "warden" }))];
@@ -39,7 +39,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         let labels = |daemon| json!({ "daemon": daemon, "member": name.as_str() });
         daemons.push((format!("agent-{name}"), persona.agent_metrics, labels("agent")));
         let wrapper = format!("wrap-{name}");
-        if !stopped_persona(paths, name.as_str()).exists() || read_metrics_address(paths, &wrapper).is_some() {
+        if !stopped_persona_marker(paths, name.as_str()).exists() || read_metrics_address(paths, &wrapper).is_some() {
             daemons.push((wrapper, persona.wrapper_metrics, labels("wrapper")));
         }
     }

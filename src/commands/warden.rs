@@ -16,8 +16,8 @@ use zeta_bft_config::{self as config, Settings, fallback};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_host::config_watch::Changes;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::config_watch::ConfigChanges;
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_journal::JournalError;
 use zeta_bft_net::keys::KeyFileError;
 use zeta_bft_paging::courier::Courier;
@@ -63,7 +63,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
         };
 
         let policy = Arc::clone(&settings.policy);
-        let ended = if Manager::of(paths) == Manager::Up {
+        let ended = if ServiceManager::for_paths(paths) == ServiceManager::Up {
             let backend = ProcessBackend::new(paths.pid1_socket(), policy.subjects.keys().cloned())
                 .with_runbooks(zeta_bft_up::runbook::commands(&settings))
                 .with_veto(paths, fallback::forbids_repairs);
@@ -99,7 +99,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 /// Loads the configuration and the roster. Under systemd, the warden starts even if their personas conflict, because only
 /// it can page about that. No agent starts then, so no repair gets a vote.
 fn load_settings_and_roster(paths: &Paths) -> Result<(Settings, Arc<Roster>), Failure> {
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return daemon::load_committee(paths);
     }
 
@@ -132,7 +132,7 @@ fn follow_written_mode(settings: &mut Settings) -> impl Future<Output = ()> + us
             return std::future::pending().await;
         }
 
-        let mut changes = Changes::watch(paths.clone());
+        let mut changes = ConfigChanges::watch(paths.clone());
         loop {
             changes.next().await;
             let paths = paths.clone();
@@ -156,7 +156,7 @@ fn publish_failure(paths: &Paths, error: WardenError) -> Failure {
     let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
     WardenExitError { fault, line: format!("{error}{source}") }.publish(paths);
 
-    if fault == WardenFault::JournalMissing && Manager::of(paths) == Manager::Systemd {
+    if fault == WardenFault::JournalMissing && ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         return Failure::new(error).hint(journal::missing_journal_advice(paths));
     }
     with_hint(error)

@@ -4,7 +4,7 @@ pub use zeta_bft_harness::{
     BLOCKED_RETRY_MAX, FaultPattern, FinishedRun as Outcome, HOLLOW, Harness, LineRegex, Permissions,
     PresetOptions as Invocation, ProcessEnd as Ended, StreamTail as Tail, TickClassification as Reading,
     TokenUsage as Usage, UnsupportedPermissions as Unsupported, VersionProbeResult as Probe,
-    apply_probe_result as probed, classify, parse_resume_time as resume_at, plain, wants_probe,
+    apply_probe_result as probed, classify, parse_resume_time as resume_at, strip_controls as plain, wants_probe,
 };
 
 use std::time::Duration;

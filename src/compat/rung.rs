@@ -1,6 +1,6 @@
 //! Keeps the public API `zeta_bft::rung` of earlier releases working.
 
-pub use zeta_bft_host::output_tail::{OUTPUT_MAX, Output};
+pub use zeta_bft_host::output_tail::{OUTPUT_MAX, OutputTail as Output};
 pub use zeta_bft_root::step::{
     AsideTarget as Place, MoveOrCopy as Put, RungError, copy_file, describe_exit as how, move_file,
 };

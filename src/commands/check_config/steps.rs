@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Action, SubjectPolicy, steps_with_units};
-use zeta_bft_host::ownership::Node;
+use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_rollback::{self as rollback, RollbackTarget};
@@ -108,7 +108,7 @@ fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hin
                 return check_executable(&argv[0], None).map_err(StepProblem::Warning);
             }
 
-            check_argv(&Node::this(), argv).map_err(|error| {
+            check_argv(&FileSystemView::this(), argv).map_err(|error| {
                 let hint = if subject.vendor.is_some() { hint } else { "" };
                 StepProblem::Error(format!("{error}{hint}"))
             })?;

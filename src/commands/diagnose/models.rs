@@ -122,7 +122,7 @@ fn models_on_path() -> Result<Vec<ModelClient>, Failure> {
 /// Runs `work`, and drops it on Ctrl-C. The models run in their own process groups, which that signal does not reach.
 pub(super) fn until_interrupted<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on(async {
-        let interrupted = runtime::signalled()?;
+        let interrupted = runtime::wait_for_stop_signal()?;
         tokio::select! {
             result = work => result,
             () = interrupted => Err(Failure::new("interrupted")),

@@ -5,7 +5,7 @@ use crate::commands::error::Failure;
 use crate::commands::names::NameResolver;
 use std::process::ExitCode;
 use zeta_bft_core::protocol::types::EpisodeId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// The exit code of `explain` for a name that it does not know.
 const UNKNOWN_NAME: u8 = 3;
@@ -32,7 +32,7 @@ pub(super) fn run(paths: &Paths, about: &str, workload: Option<&str>) -> Result<
         let failure = Failure::new(format!("{subject} has no watched workloads"));
         return Err(failure.hint("--workload needs a k3s subject with `pod_namespaces`").code(UNKNOWN_NAME));
     }
-    if Manager::of(paths) == Manager::Systemd && !rustix::process::geteuid().is_root() {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd && !rustix::process::geteuid().is_root() {
         return Err(Failure::new("only root may read the evidence, because it holds logs and configuration")
             .hint("run this command with sudo"));
     }

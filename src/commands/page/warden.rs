@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_doctor::units::UnitPropertyMap;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::feed_watchdog;
 use zeta_bft_host::systemd::BackendError;
 use zeta_bft_host::tools::systemctl;
@@ -35,7 +35,7 @@ const PROPERTIES: &str = "Id,LoadState,UnitFileState,ActiveState,FreezerState,Jo
 
 pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
     daemon::start_log();
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Err(Failure::new("`page warden` cannot run with --dir").hint("`zeta-bft up` checks its warden itself"));
     }
 
@@ -56,7 +56,7 @@ pub(super) fn run(paths: &Paths) -> Result<ExitCode, Failure> {
 
 /// A value that changes whenever a configuration file does.
 fn configuration_stamp(paths: &Paths) -> u64 {
-    files::stamp(config_watch::inputs(paths))
+    files::metadata_hash(config_watch::input_files(paths))
 }
 
 async fn watch_warden(settings: Arc<Settings>, secret: Option<SecretVersion>, stamp: u64) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{Runbook, to_json};
 use zeta_bft_core::protocol::statement::Outcome;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
@@ -109,7 +109,7 @@ async fn dry_run(paths: &Paths, configured: &RunbookSettings, request: OrderRequ
 /// Runs the runbook's precondition in this process, for a dry run. The agents may have no result to reuse, because they
 /// check a non-preventive runbook's precondition only during a fault.
 async fn check_precondition(paths: &Paths, configured: &RunbookSettings) -> Result<command::CommandExit, String> {
-    let on_node = Manager::of(paths) == Manager::Systemd;
+    let on_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     if on_node && !rustix::process::geteuid().is_root() {
         return Err("run this command as root".to_owned());
     }

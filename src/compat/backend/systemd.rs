@@ -50,7 +50,7 @@ impl SystemdBackend {
 /// The protocol between the warden and the executor.
 pub mod request {
     pub use ActionRequest as Deed;
-    pub use zeta_bft_host::systemd::request::{answer, begin, tell};
+    pub use zeta_bft_host::systemd::request::{announce_start as begin, read_result as answer, send_result as tell};
 
     use super::{ActReport, BackendError};
     use std::path::Path;
@@ -100,10 +100,10 @@ pub mod request {
 
     /// Sends a request to the executor and waits for the result.
     pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, BackendError> {
-        current::ask(socket, &request.current()).await
+        current::ask_executor(socket, &request.current()).await
     }
 
     pub async fn take(stream: &mut (impl AsyncBufRead + Unpin)) -> std::io::Result<ActionRequest> {
-        current::take(stream).await.map(ActionRequest::of)
+        current::read_request(stream).await.map(ActionRequest::of)
     }
 }

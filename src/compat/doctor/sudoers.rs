@@ -8,7 +8,7 @@ pub use zeta_bft_doctor::sudoers::{SudoRight, SudoRights, of_sudo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use zeta_bft_doctor::sudoers::{push_commands, split_unescaped};
-use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 
 const MAIN: &str = "/etc/sudoers";
 /// The maximum number of files to read, in case includes form a cycle.
@@ -17,17 +17,17 @@ const MAX_FILES: usize = 200;
 /// Reads a user's rights from the sudoers files.
 ///
 /// # Errors
-/// [`Unread`] if `/etc/sudoers` exists and cannot be read.
+/// [`FileReadError`] if `/etc/sudoers` exists and cannot be read.
 pub fn of_files(
-    node: &Node,
+    node: &FileSystemView,
     user: &str,
     uid: u32,
     groups: &BTreeSet<String>,
     gids: &BTreeSet<u32>,
-) -> Result<SudoRights, Unread> {
+) -> Result<SudoRights, FileReadError> {
     let mut found = SudoRights::default();
     let lines = match read_all(node, &mut found) {
-        Err(Unread::Absent) => return Ok(found),
+        Err(FileReadError::Absent) => return Ok(found),
         lines => lines?,
     };
 
@@ -72,7 +72,7 @@ fn join_tags(mut specs: Vec<String>, part: &&str) -> Vec<String> {
 /// The name of a sudoers file, and one line from it with any continuation lines joined.
 type Line = (String, String);
 
-fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
+fn read_all(node: &FileSystemView, found: &mut SudoRights) -> Result<Vec<Line>, FileReadError> {
     let mut lines = Vec::new();
     let mut open = vec![PathBuf::from(MAIN)];
     let mut seen = BTreeSet::new();
@@ -84,7 +84,7 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
         let text = match node.read(&path) {
             Ok(text) => text,
             Err(error) if path == Path::new(MAIN) => return Err(error),
-            Err(Unread::Absent) => continue,
+            Err(FileReadError::Absent) => continue,
             Err(error) => {
                 found.unread.push(format!("{}: {error}", path.display()));
                 continue;
@@ -104,7 +104,7 @@ fn read_all(node: &Node, found: &mut SudoRights) -> Result<Vec<Line>, Unread> {
                         Ok(names) => open.extend(
                             names.iter().filter(|n| !n.contains('.') && !n.ends_with('~')).map(|n| target.join(n)),
                         ),
-                        Err(Unread::Absent) => {}
+                        Err(FileReadError::Absent) => {}
                         Err(error) => found.unread.push(format!("{}: {error}", target.display())),
                     }
                 }

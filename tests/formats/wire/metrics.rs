@@ -244,7 +244,7 @@ fn warden_events_and_status_views_update_the_metrics() {
     assert_eq!(scrape.value(r#"zeta_bft_held{subject="vera"}"#), 0.0);
     assert_eq!(scrape.value(r#"zeta_bft_repair_budget_remaining{subject="otto"}"#), 4.0);
     let beat = scrape.value(r#"zeta_bft_peer_last_heartbeat_timestamp_seconds{persona="vera"}"#);
-    let now = zeta_bft_host::clock::unix().as_secs_f64();
+    let now = zeta_bft_host::clock::since_unix_epoch().as_secs_f64();
     assert!((0.5..60.0).contains(&(now - beat)), "{now} {beat}");
 }
 

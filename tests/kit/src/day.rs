@@ -9,7 +9,7 @@ const NEEDED: Duration = Duration::from_mins(3);
 
 /// Returns at once, or waits for the next day if midnight is near. Call it before anything is counted.
 pub fn avoid_midnight() {
-    while clock::unix().as_secs() % DAY.as_secs() >= (DAY - NEEDED).as_secs() {
+    while clock::since_unix_epoch().as_secs() % DAY.as_secs() >= (DAY - NEEDED).as_secs() {
         std::thread::sleep(Duration::from_secs(1));
     }
 }

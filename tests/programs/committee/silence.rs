@@ -51,7 +51,7 @@ fn the_metrics_time_a_silence_until_a_byte_on_stderr_ends_it() {
     let node = start("10m", "");
     node.wait_until(PATIENCE, "3 s of silence", || gauge(&node, "silence_seconds") >= 3.0);
     let deadline = gauge(&node, "deadline_timestamp_seconds");
-    let left = deadline - zeta_bft_host::clock::unix().as_secs_f64();
+    let left = deadline - zeta_bft_host::clock::since_unix_epoch().as_secs_f64();
     assert!((500.0..598.0).contains(&left), "{left}");
 
     fs::write(node.file("warn"), "").unwrap();

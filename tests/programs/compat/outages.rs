@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use testkit::whole::{assert_whole, contains, read_whole};
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::systemd::Ending;
+use zeta_bft_host::systemd::RunEnding;
 use zeta_bft_k3s::collector::report::fingerprint::Fingerprint;
 use zeta_bft_k3s::settings::discovery::K3sSetup;
 use zeta_bft_paging::notice::Notice;
@@ -109,7 +109,7 @@ fn an_upgraded_node_still_knows_which_repairs_helped() {
 
 #[test]
 fn the_endings_of_units_are_read_whole() {
-    let endings: BTreeMap<String, Ending> = read_whole(&field("unit-endings", "subjects"));
+    let endings: BTreeMap<String, RunEnding> = read_whole(&field("unit-endings", "subjects"));
     let read: Vec<_> = endings.values().map(|ending| format!("{} {:?}", ending.origin, ending.event)).collect();
     assert_eq!(read, ["db.service Failed", "new.service Started", "quitter.service Ended", "worker.service Stopped"]);
 }

@@ -14,7 +14,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_host::files;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_policy::steps::UNIT_PATTERNS;
@@ -48,7 +48,7 @@ pub struct Adopter<'a> {
     paths: &'a Paths,
     /// Prints a progress message.
     say: &'a dyn Fn(&str),
-    _lock: Lock,
+    _lock: FileLock,
 }
 
 impl<'a> Adopter<'a> {
@@ -57,7 +57,7 @@ impl<'a> Adopter<'a> {
         fs::create_dir_all(paths.run()).map_err(AdoptError::io(paths.run()))?;
         let path = paths.run().join("adopt.lock");
         let file = File::options().create(true).append(true).mode(0o600).open(&path).map_err(AdoptError::io(&path))?;
-        let lock = Lock::try_take(file).map_err(|_| AdoptError::Locked)?;
+        let lock = FileLock::try_acquire(file).map_err(|_| AdoptError::Locked)?;
 
         // Refuse while a repair step runs, because restarting the executor would leave the repair half done.
         let list_activating = ["list-units", "--no-legend", "--state=activating"];

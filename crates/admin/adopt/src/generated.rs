@@ -4,7 +4,7 @@ use super::tick::{AdoptedTick, TickProgram};
 use std::path::PathBuf;
 use zeta_bft_harness::Harness;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_setup::activation::adoption_drop_in;
 
 /// The path at which the Debian package installs `zeta-bft`.
@@ -48,7 +48,7 @@ pub(super) fn adoption_files(
     paths: &Paths,
     persona: &str,
     unit: &str,
-    login: &Login,
+    login: &PasswdEntry,
     shares_user: bool,
     tick: &AdoptedTick,
 ) -> Vec<NewFile> {
@@ -65,7 +65,7 @@ pub(super) fn adoption_files(
 }
 
 /// The TOML for an adopted persona's file in `conf.d`.
-fn fragment_text(paths: &Paths, persona: &str, login: &Login, shares_user: bool, tick: &AdoptedTick) -> String {
+fn fragment_text(paths: &Paths, persona: &str, login: &PasswdEntry, shares_user: bool, tick: &AdoptedTick) -> String {
     let command = tick_command(paths, persona, tick);
     let duration_value = |duration| toml::Value::from(humantime::format_duration(duration).to_string());
     // Name the harness only if the command does not reveal it.

@@ -16,7 +16,7 @@ use zeta_bft_harness::checks::TICK_LIMIT;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::users::{Login, Users};
+use zeta_bft_host::users::{PasswdEntry, Users};
 use zeta_bft_posts::command_line::CommandLine;
 use zeta_bft_setup::activation::adoption_drop_in;
 use zeta_bft_setup::systemctl::UnitStatus;
@@ -250,7 +250,7 @@ impl CandidateUnit<'_> {
     }
 
     /// The unit's `Group=`, or else the primary group of its user.
-    fn group_name(&self, login: &Login) -> String {
+    fn group_name(&self, login: &PasswdEntry) -> String {
         let configured = self.service.text_property("Group");
         if !configured.is_empty() {
             return configured.to_owned();
@@ -263,7 +263,7 @@ impl CandidateUnit<'_> {
 
     /// The directory in which ticks will run. The loop's `cd` overrides the persona's setting, and that overrides the
     /// unit's `WorkingDirectory=`.
-    fn working_directory(&self, tick: &AdoptedTick, persona: &PersonaSettings, login: &Login) -> String {
+    fn working_directory(&self, tick: &AdoptedTick, persona: &PersonaSettings, login: &PasswdEntry) -> String {
         if let Some(directory) = &tick.directory {
             return directory.clone();
         }

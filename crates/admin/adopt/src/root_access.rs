@@ -8,8 +8,8 @@ use zeta_bft_doctor::accounts::{Account, Accounts, DaemonRole, DaemonUsers};
 use zeta_bft_doctor::finding::{CheckGroup, Finding, FindingLevel, ReportSection};
 use zeta_bft_doctor::sudoers::SudoRights;
 use zeta_bft_doctor::{query_sudo_rights, rights};
-use zeta_bft_host::ownership::Node;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::ownership::FileSystemView;
+use zeta_bft_host::users::PasswdEntry;
 
 /// The end of the sentences "This voids ..." and "That would void ...".
 const VOIDS: &str = "the quorum's guarantee: one persona can then forge votes or stop k3s by itself.";
@@ -23,7 +23,7 @@ pub struct UnitPrivileges {
 }
 
 impl UnitPrivileges {
-    pub(super) fn new(persona: &PersonaId, name: &str, service: &ServiceProperties, login: &Login) -> Self {
+    pub(super) fn new(persona: &PersonaId, name: &str, service: &ServiceProperties, login: &PasswdEntry) -> Self {
         let groups = service.list_property("SupplementaryGroups").into_iter().chain([service.text_property("Group")]);
         let kubeconfig = service.environment(login).values.remove("KUBECONFIG").unwrap_or_default();
         Self {
@@ -42,7 +42,7 @@ impl UnitPrivileges {
 
 /// The lines that `adopt` prints about the root access of `user`, which runs `units`. Empty if every check passed.
 pub async fn warning_lines(user: &str, units: &[UnitPrivileges]) -> Vec<String> {
-    let node = Node::this();
+    let node = FileSystemView::this();
     let mut accounts = Accounts::of(&node).unwrap_or_default();
     accounts.ask_for(user);
     let Some(account) = accounts.user(user) else {
@@ -76,7 +76,7 @@ fn format_warning(account: &Account, findings: Vec<Finding>) -> Vec<String> {
 
 /// Checks the user's own rights, then the extra rights that each unit grants through its groups or `KUBECONFIG`.
 fn check_rights(
-    node: &Node,
+    node: &FileSystemView,
     account: &Account,
     accounts: &Accounts,
     sudo: &BTreeMap<String, SudoRights>,

@@ -6,7 +6,7 @@ use super::{AdoptError, Refusal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_setup::systemctl;
 
 /// The D-Bus properties of a service. They include the values of `Environment=`, so this type is not `Debug`.
@@ -55,7 +55,7 @@ impl ServiceProperties {
     }
 
     /// The user that the service runs as.
-    pub(super) fn login(&self) -> Result<Login, Refusal> {
+    pub(super) fn login(&self) -> Result<PasswdEntry, Refusal> {
         let user = match self.text_property("User") {
             "" => "0",
             user => user,
@@ -64,7 +64,7 @@ impl ServiceProperties {
             Ok(uid) => Some(uid),
             Err(_) => uzers::get_user_by_name(user).map(|account| account.uid()),
         };
-        uid.and_then(Login::of).ok_or_else(|| Refusal(format!("its user {user} does not exist")))
+        uid.and_then(PasswdEntry::for_uid).ok_or_else(|| Refusal(format!("its user {user} does not exist")))
     }
 
     /// Refuses a unit whose settings would keep the wrapper from running, or the agents from reaching the wrapper.
@@ -98,7 +98,7 @@ impl ServiceProperties {
     }
 
     /// Collects the variables that systemd gives the service: the login's, `Environment=` and the environment files.
-    pub(super) fn environment(&self, login: &Login) -> ServiceEnvironment {
+    pub(super) fn environment(&self, login: &PasswdEntry) -> ServiceEnvironment {
         let mut values = BTreeMap::new();
         // systemd sets the login variables, such as `HOME`, only if the unit has `User=`.
         if !self.text_property("User").is_empty() {

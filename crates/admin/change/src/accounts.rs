@@ -8,7 +8,7 @@ use zeta_bft_config::users;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::{Account, PAGE, Users, WARDEN};
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
@@ -36,7 +36,7 @@ pub(super) fn persona_names(sources: &[Source]) -> BTreeSet<String> {
 
 /// Whether this node runs NixOS, which creates users and units itself.
 pub(super) fn is_nixos(paths: &Paths) -> bool {
-    Manager::of(paths) == Manager::Systemd && platform().is_nixos()
+    ServiceManager::for_paths(paths) == ServiceManager::Systemd && platform().is_nixos()
 }
 
 fn home_directory(name: &str) -> PathBuf {
@@ -48,7 +48,7 @@ impl MissingAccounts {
     /// name that is reserved or too long.
     pub(super) fn find(paths: &Paths, sources: &[Source], roster: &Roster) -> Result<Self, Failure> {
         let mut missing = Self::default();
-        if Manager::of(paths) == Manager::Up || is_nixos(paths) || !systemctl::is_booted() {
+        if ServiceManager::for_paths(paths) == ServiceManager::Up || is_nixos(paths) || !systemctl::is_booted() {
             return Ok(missing);
         }
 

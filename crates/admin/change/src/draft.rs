@@ -22,7 +22,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_harness::{Harness, brief, preset};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::keys;
 use zeta_bft_settings::platform::Platform;
 use zeta_bft_settings::toml_source::Source;
@@ -157,7 +157,9 @@ impl ChangeDraft {
         let mut writes = Vec::new();
         for (old, new) in before.iter().zip(&sources).filter(|(old, new)| old.text != new.text) {
             let path = Path::new(&old.name);
-            if Manager::of(paths) == Manager::Up && path.ends_with(zeta_bft_up::directory::RUN_OVERRIDE) {
+            if ServiceManager::for_paths(paths) == ServiceManager::Up
+                && path.ends_with(zeta_bft_up::directory::RUN_OVERRIDE)
+            {
                 return Err(refusal(
                     "this setting comes from `up --config`, so the next start would undo the change. Nothing was changed",
                     "edit that file and restart `up`, or start `up` without --config",
@@ -234,9 +236,12 @@ impl ChangeDraft {
 fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
     let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
     for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
-        if Manager::of(paths) == Manager::Systemd && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed) {
+        if ServiceManager::for_paths(paths) == ServiceManager::Systemd
+            && path.metadata().is_ok_and(|meta| meta.mode() & needed != needed)
+        {
             let problem = format!("{} is not world-readable, so the daemons could not load it", path.display());
-            let hint = zeta_bft_host::permissions::advice(&path, "it holds no secret", &[&format!("chmod {mode}")]);
+            let hint =
+                zeta_bft_host::permissions::change_advice(&path, "it holds no secret", &[&format!("chmod {mode}")]);
             return Err(refusal(problem, hint));
         }
     }
@@ -295,7 +300,7 @@ fn add_member(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Resu
     if member.harness.is_none() && member.command.is_empty() {
         // Under `zeta-bft up`, default to a demo command, so that the caller's vendor credentials are used only if the
         // caller asks for a real CLI.
-        if Manager::of(paths) == Manager::Up && member.model.is_none() {
+        if ServiceManager::for_paths(paths) == ServiceManager::Up && member.model.is_none() {
             keys.push(("command", vec!["/bin/sh", "-c", "date; cat /proc/loadavg"].into()));
         } else if let Some(harness) = preset::harness_for_vendor(&member.vendor) {
             keys.push(("harness", harness.name().into()));
@@ -346,7 +351,9 @@ fn remove_member(
     check_removal(persona, q, sources, roster)?;
     let shipped = format!("zeta-{name}.service");
     let unit = configured_value(sources, &["personas", name, "unit"]).and_then(|unit| unit.as_str().map(str::to_owned));
-    if Manager::of(paths) == Manager::Systemd && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists() {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd
+        && adoption_drop_in(unit.as_deref().unwrap_or(&shipped)).exists()
+    {
         return Err(refusal(
             format!("{name} runs in a unit of yours that was adopted"),
             format!("give the unit back with `zeta-bft adopt --undo {name}`, then run this command again"),
@@ -355,7 +362,7 @@ fn remove_member(
 
     if let Some(unit) = unit
         && unit != shipped
-        && Manager::of(paths) == Manager::Systemd
+        && ServiceManager::for_paths(paths) == ServiceManager::Systemd
     {
         notes.push(format!("{unit} is your own unit and is left as it is. To stop it: systemctl disable --now {unit}"));
     }

@@ -36,7 +36,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use transaction::Transaction;
 use zeta_bft_cli::error::Failure;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_setup::agent_sandbox;
 
 // The flags shared by these commands. Not a doc comment, because clap would show that in `--help`.
@@ -96,7 +96,7 @@ pub fn run(paths: &Paths, request: &ChangeRequest, options: &ChangeOptions, say:
 
     // The executor normally saves the last valid configuration as a fallback. Save it here too, because the executor
     // may be stopped.
-    if Manager::of(paths) == Manager::Systemd
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd
         && !options.dry_run
         && let Err(error) = zeta_bft_config::fallback::save(paths)
     {

@@ -19,8 +19,8 @@ use std::fmt;
 use zeta_bft_config::loaded::{self, Daemon};
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_host::paths::stopped_persona;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::paths::stopped_persona_marker;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts::layout;
 use zeta_bft_setup::systemctl::UnitStatus;
@@ -198,8 +198,7 @@ impl RolloutPlan {
             let has_old_version = matches!(committee.request, ChangeRequest::Apply { .. })
                 && loaded::read(committee.paths, &daemon).is_some_and(|loaded| loaded.is_old_version(committee.paths));
             let must_restart = restart_all || has_old_sandbox || has_old_version;
-            let stays_stopped =
-                matches!(&daemon, Daemon::Wrapper(name) if stopped_persona(committee.paths, name.as_str()).exists());
+            let stays_stopped = matches!(&daemon, Daemon::Wrapper(name) if stopped_persona_marker(committee.paths, name.as_str()).exists());
 
             match committee.services.read_state(&daemon)? {
                 DaemonState::Running { pid } if must_restart || committee.is_outdated(&daemon, pid, draft)? => {
@@ -287,7 +286,7 @@ fn reason_to_leave_stopped(draft: &ChangeDraft, persona: &PersonaId, request: &C
 
     let program = draft.settings.personas.get(persona)?.command.first()?;
     let uid = draft.settings.policy.subject(&SubjectName::wrapper(persona))?.uid;
-    let path = match uid.and_then(Login::of) {
+    let path = match uid.and_then(PasswdEntry::for_uid) {
         Some(login) => login.search_path(),
         None => "/usr/local/bin:/usr/bin:/bin".into(),
     };

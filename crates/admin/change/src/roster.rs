@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{NameError, PersonaId, PublicKey};
 use zeta_bft_core::wire::{Proto, encode_envelope};
-use zeta_bft_host::paths::{Paths, tracked_persona};
+use zeta_bft_host::paths::{Paths, tracked_persona_marker};
 use zeta_bft_net::grpc::tls::TlsMaterial;
 use zeta_bft_net::grpc::tls::issue::{CertificateAuthority, LEAF_LIFE, Validity};
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -109,7 +109,7 @@ pub(super) fn prepare_next(
         let listed = current.member(persona).map(|member| member.key);
         if listed.is_none() && !paths.persona_key(persona).exists() {
             let description = format!("record that {persona} is new");
-            next.writes.push(FileWrite::new(&tracked_persona(paths, persona), b"", 0o644, description)?);
+            next.writes.push(FileWrite::new(&tracked_persona_marker(paths, persona), b"", 0o644, description)?);
         }
         personas
             .insert(persona.clone(), next.load_or_generate_key(&owner, &paths.persona_key(persona), listed, rotated)?);

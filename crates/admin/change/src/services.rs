@@ -138,7 +138,7 @@ impl DaemonControl {
     /// Whether a configuration file changed after the executor started.
     pub(super) fn executor_is_older_than_files(&self) -> Result<bool, Failure> {
         let started = UnitStatus::read(&self.unit_name(&Daemon::Executor))?.started_at();
-        let started = clock::unix().saturating_sub(clock::monotonic().saturating_since(started));
+        let started = clock::since_unix_epoch().saturating_sub(clock::monotonic().saturating_since(started));
 
         let files = config::read_sources(&self.paths)?.into_iter().map(|source| source.name.into());
         let changed = files.chain([self.paths.conf_d()]).filter_map(|path| {

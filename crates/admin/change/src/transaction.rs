@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_config::roster;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_host::files;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::stored::StoredFile;
 
@@ -80,12 +80,12 @@ pub(super) fn previous_warden_key_path(paths: &Paths) -> PathBuf {
 
 /// Takes the lock that allows only one change at a time, until the result is dropped. The lock is on the keys
 /// directory, because other users cannot open it and so cannot block a change.
-pub fn lock(paths: &Paths) -> Result<Lock, Failure> {
+pub fn lock(paths: &Paths) -> Result<FileLock, Failure> {
     let path = paths.keys();
     let flags = rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let opened = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
     let directory = File::from(opened.map_err(|error| io_failure("open", &path)(error.into()))?);
-    match Lock::try_take(directory) {
+    match FileLock::try_acquire(directory) {
         Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(refusal(
             "another zeta-bft command is changing this node",

@@ -10,7 +10,7 @@ use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::ownership::{FileInfo, Kind, Node, Unread};
+use zeta_bft_host::ownership::{FileInfo, FileKind, FileReadError, FileSystemView};
 use zeta_bft_host::users::{PAGE, WARDEN};
 
 /// An entry of `/etc/passwd`.
@@ -44,7 +44,7 @@ impl Accounts {
     }
 
     /// Reads `/etc/passwd` and `/etc/group`. Malformed lines are skipped, as in the C library.
-    pub fn of(node: &Node) -> Result<Self, Unread> {
+    pub fn of(node: &FileSystemView) -> Result<Self, FileReadError> {
         Ok(Self::parse(&node.read("/etc/passwd")?, &node.read("/etc/group")?))
     }
 
@@ -162,8 +162,10 @@ impl Accounts {
     /// directory. `steps` describes the path's components in order.
     pub fn reaches(&self, account: &Account, steps: &[FileInfo], rights: u32) -> bool {
         let Some((target, parents)) = steps.split_last() else { return false };
-        let may_enter_parents =
-            parents.iter().filter(|step| step.kind == Kind::Folder).all(|directory| self.may(account, directory, 1));
+        let may_enter_parents = parents
+            .iter()
+            .filter(|step| step.kind == FileKind::Folder)
+            .all(|directory| self.may(account, directory, 1));
         may_enter_parents && self.may(account, target, rights)
     }
 }
@@ -249,10 +251,15 @@ impl DaemonUsers {
 }
 
 /// Whether a file exists and the user may read it. Fails if the path cannot be inspected.
-pub fn may_read(node: &Node, accounts: &Accounts, account: &Account, path: &Path) -> Result<bool, Unread> {
+pub fn may_read(
+    node: &FileSystemView,
+    accounts: &Accounts,
+    account: &Account,
+    path: &Path,
+) -> Result<bool, FileReadError> {
     match node.steps(path) {
         Ok(steps) => Ok(accounts.reaches(account, &steps, 4)),
-        Err(Unread::Absent) => Ok(false),
+        Err(FileReadError::Absent) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -284,7 +291,7 @@ mod tests {
     fn the_owner_bits_apply_to_the_owner_even_if_others_have_more_rights() {
         let accounts = Accounts::parse(PASSWD, GROUP);
         let otto = accounts.user("zeta-otto").unwrap();
-        let info = |uid, gid, mode| FileInfo { path: "/f".into(), kind: Kind::File, uid, gid, mode, size: 0 };
+        let info = |uid, gid, mode| FileInfo { path: "/f".into(), kind: FileKind::File, uid, gid, mode, size: 0 };
         assert!(!accounts.may(otto, &info(901, 0, 0o077), 4));
         assert!(accounts.may(otto, &info(0, 998, 0o060), 2));
         assert!(!accounts.may(otto, &info(0, 998, 0o006), 2));

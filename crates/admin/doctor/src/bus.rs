@@ -4,7 +4,7 @@ use super::finding::{CheckGroup, ReportSection};
 use super::rights::OUR_RULE;
 use super::units::{UnitPropertyMap, property};
 use std::path::Path;
-use zeta_bft_host::ownership::{Kind, Node, Unread};
+use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView};
 use zeta_bft_settings::platform::platform;
 
 pub const SOCKET: &str = "/run/dbus/system_bus_socket";
@@ -20,15 +20,15 @@ const RULE_DIRECTORIES: &[&str] =
 #[derive(Clone, Debug)]
 pub struct BusProbeResults {
     /// The output of `systemctl --version`.
-    pub systemd: Result<String, Unread>,
+    pub systemd: Result<String, FileReadError>,
     /// The output of `pkaction --version`.
-    pub polkit: Result<String, Unread>,
+    pub polkit: Result<String, FileReadError>,
     pub polkit_unit: Option<UnitPropertyMap>,
-    pub connected: Result<(), Unread>,
+    pub connected: Result<(), FileReadError>,
 }
 
 /// Checks systemd, D-Bus and polkit. `rule` is the expected text of the polkit rule, if known.
-pub fn check(node: &Node, answers: &BusProbeResults, rule: Option<&str>) -> ReportSection {
+pub fn check(node: &FileSystemView, answers: &BusProbeResults, rule: Option<&str>) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Bus);
     if !is_systemd_running(node) {
         section.error(
@@ -51,8 +51,8 @@ pub fn check(node: &Node, answers: &BusProbeResults, rule: Option<&str>) -> Repo
 }
 
 /// Whether systemd is the node's init system. This is the test of sd_booted(3).
-pub fn is_systemd_running(node: &Node) -> bool {
-    node.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == Kind::Folder)
+pub fn is_systemd_running(node: &FileSystemView) -> bool {
+    node.look(Path::new("/run/systemd/system")).is_ok_and(|info| info.kind == FileKind::Folder)
 }
 
 /// The major version in the output of `systemctl --version`, which starts like `systemd 258~rc1`.
@@ -62,7 +62,7 @@ fn parse_systemd_version(output: &str) -> Option<u32> {
     digits.parse().ok()
 }
 
-fn check_systemd_version(output: &Result<String, Unread>, section: &mut ReportSection) {
+fn check_systemd_version(output: &Result<String, FileReadError>, section: &mut ReportSection) {
     let version = output.as_deref().ok().and_then(parse_systemd_version);
     match (version, output) {
         (Some(version), _) if version < MIN_SYSTEMD => section.error(
@@ -77,16 +77,18 @@ fn check_systemd_version(output: &Result<String, Unread>, section: &mut ReportSe
     }
 }
 
-fn check_system_bus(node: &Node, connected: &Result<(), Unread>, section: &mut ReportSection) {
+fn check_system_bus(node: &FileSystemView, connected: &Result<(), FileReadError>, section: &mut ReportSection) {
     let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus());
     match (node.look(Path::new(SOCKET)), connected) {
-        (Err(Unread::Absent), _) => {
+        (Err(FileReadError::Absent), _) => {
             let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
             section.error("bus-absent", "system bus", text, start);
         }
         (Err(error), _) => section.skipped("bus-absent", "system bus", error.to_string()),
         (Ok(_), Ok(())) => {}
-        (Ok(_), Err(Unread::Denied)) => section.skipped("bus-silent", "system bus", Unread::Denied.to_string()),
+        (Ok(_), Err(FileReadError::Denied)) => {
+            section.skipped("bus-silent", "system bus", FileReadError::Denied.to_string())
+        }
         (Ok(_), Err(error)) => {
             let text =
                 format!("cannot connect to {SOCKET} ({error}), so agents cannot see units and no repair is possible");
@@ -126,7 +128,7 @@ fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
 }
 
 /// Checks that zeta-bft's polkit rule is installed and has the text `rule`. Only the first copy found is compared.
-fn check_polkit_rule(node: &Node, rule: &str, section: &mut ReportSection) {
+fn check_polkit_rule(node: &FileSystemView, rule: &str, section: &mut ReportSection) {
     let fix = platform().write_polkit_rule();
     for directory in RULE_DIRECTORIES {
         let path = format!("{directory}/{OUR_RULE}");
@@ -136,7 +138,7 @@ fn check_polkit_rule(node: &Node, rule: &str, section: &mut ReportSection) {
                 let text = "differs from the output of `zeta-bft polkit`: it may block pages or grant too much";
                 return section.error("polkit-rule-differs", &path, text, fix);
             }
-            Err(Unread::Absent) => {}
+            Err(FileReadError::Absent) => {}
             Err(error) => return section.skipped("polkit-rule-differs", &path, error.to_string()),
         }
     }
@@ -190,7 +192,7 @@ mod tests {
             found(&tree, &answers()),
             [("systemd-absent", FindingLevel::Error), ("bus-absent", FindingLevel::Error)]
         );
-        let refused = BusProbeResults { connected: Err(Unread::Other("refused".into())), ..answers() };
+        let refused = BusProbeResults { connected: Err(FileReadError::Other("refused".into())), ..answers() };
         assert_eq!(found(&node(), &refused), [("bus-silent", FindingLevel::Error)]);
     }
 

@@ -2,8 +2,8 @@
 
 use super::finding::ReportSection;
 use super::tools;
-use zeta_bft_host::ownership::Unread;
-use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_host::ownership::FileReadError;
+use zeta_bft_host::tools::systemctl::ShownProperties;
 use zeta_bft_settings::platform::platform;
 
 const ID: &str = "cpu-weight";
@@ -12,12 +12,12 @@ const SYSTEM_SLICE: &str = "system.slice";
 /// The weight of a unit that sets none (systemd.resource-control(5)).
 const DEFAULT_WEIGHT: u16 = 100;
 
-pub(super) async fn query_slice_weights() -> Result<Properties, Unread> {
+pub(super) async fn query_slice_weights() -> Result<ShownProperties, FileReadError> {
     tools::systemctl_show(&[OUR_SLICE, SYSTEM_SLICE], "Id,CPUWeight").await
 }
 
 /// Warns if zeta-bft's slice has a lower CPU weight than `system.slice`. `answer` is from [`query_slice_weights`].
-pub(super) fn check(answer: Result<Properties, Unread>, section: &mut ReportSection) {
+pub(super) fn check(answer: Result<ShownProperties, FileReadError>, section: &mut ReportSection) {
     let Some(answer) = section.ok_or_record_skip(ID, OUR_SLICE, answer) else { return };
     let slices = answer.by_unit();
     let weight = |slice| Some(slices.get(slice)?.get("CPUWeight")?.parse().unwrap_or(DEFAULT_WEIGHT));

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use std::fmt::{self, Write as _};
-use zeta_bft_host::ownership::Unread;
+use zeta_bft_host::ownership::FileReadError;
 
 /// This and [`IF_ONLY_OURS`] are what the operator should confirm before changing a file's owner or mode.
 pub(super) const IF_UNALTERED: &str = "its contents are as you expect";
@@ -163,7 +163,7 @@ impl ReportSection {
         &mut self,
         id: &'static str,
         subject: &str,
-        read: Result<T, Unread>,
+        read: Result<T, FileReadError>,
     ) -> Option<T> {
         match read {
             Ok(value) => Some(value),
@@ -179,9 +179,9 @@ impl ReportSection {
         &mut self,
         id: &'static str,
         subject: &str,
-        read: Result<T, Unread>,
+        read: Result<T, FileReadError>,
     ) -> Option<T> {
-        if matches!(read, Err(Unread::Absent)) { None } else { self.ok_or_record_skip(id, subject, read) }
+        if matches!(read, Err(FileReadError::Absent)) { None } else { self.ok_or_record_skip(id, subject, read) }
     }
 
     /// Records information that does not affect the exit code.

@@ -12,7 +12,7 @@ use zeta_bft_fleet::own_member;
 use zeta_bft_fleet::paths::FleetPaths;
 use zeta_bft_fleet::settings::{FleetSettings, UNIT};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_settings::platform::platform;
 
 const SUBJECT: &str = "fleet";
@@ -31,8 +31,8 @@ pub(super) async fn check(paths: &FleetPaths, settings: &FleetSettings, section:
     }
 
     let mut expiries = expiry::read(paths, settings);
-    let now = clock::unix().as_secs();
-    if Manager::of(&paths.0) == Manager::Systemd && !rustix::process::geteuid().is_root() {
+    let now = clock::since_unix_epoch().as_secs();
+    if ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd && !rustix::process::geteuid().is_root() {
         // Skip the client certificate, because only root can see whether it was renewed.
         expiries.retain(|expiry| !expiry.file.ends_with(identity::CLIENT_CERTIFICATE));
         check_certificates(&expiries, now, section);

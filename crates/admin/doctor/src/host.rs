@@ -4,7 +4,7 @@ use super::finding::{CheckGroup, ReportSection};
 use procfs_core::{FromBufRead as _, MountEntry};
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 use zeta_bft_journal::{MAX_FILE, RESERVE};
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
@@ -32,7 +32,7 @@ pub struct HostClocks {
 }
 
 /// Checks that the boot ID is readable, and that the clocks are consistent, not in the past, and synchronised.
-pub fn check_clocks(node: &Node, clocks: &HostClocks) -> ReportSection {
+pub fn check_clocks(node: &FileSystemView, clocks: &HostClocks) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Clock);
     let file = "/proc/sys/kernel/random/boot_id";
     let problem = match node.read(file).as_deref().map(str::trim) {
@@ -106,7 +106,7 @@ pub struct FreeSpace {
 
 impl FreeSpace {
     /// Measures the file system that holds `path`.
-    pub fn of(path: &Path) -> Result<Self, Unread> {
+    pub fn of(path: &Path) -> Result<Self, FileReadError> {
         let stat = rustix::fs::statvfs(path).map_err(std::io::Error::from)?;
         Ok(Self {
             bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
@@ -118,8 +118,8 @@ impl FreeSpace {
 
 /// Checks the free space of each directory, and the journal's size in bytes.
 pub fn check_disk_space(
-    spaces: &[(String, Result<FreeSpace, Unread>)],
-    journal: &Result<u64, Unread>,
+    spaces: &[(String, Result<FreeSpace, FileReadError>)],
+    journal: &Result<u64, FileReadError>,
 ) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Disk);
     let mut free = Vec::new();
@@ -182,7 +182,7 @@ fn format_mebibytes(bytes: u64) -> String {
 }
 
 /// Checks the kernel's version, its scheduler statistics, and how cgroups and `/proc` are mounted.
-pub fn check_kernel(node: &Node) -> ReportSection {
+pub fn check_kernel(node: &FileSystemView) -> ReportSection {
     let mut section = check_kernel_for_up(node);
     match node.read("/proc/self/mounts") {
         Ok(mounts) => check_mounts(&mounts, &mut section),
@@ -194,7 +194,7 @@ pub fn check_kernel(node: &Node) -> ReportSection {
 
 /// Checks only the kernel features that `zeta-bft up` needs. The cgroup and `hidepid` checks are left out, because `up`
 /// uses no cgroups and runs everything as one user.
-pub(super) fn check_kernel_for_up(node: &Node) -> ReportSection {
+pub(super) fn check_kernel_for_up(node: &FileSystemView) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Kernel);
     if let Err(error) = node.read("/proc/self/schedstat") {
         let text = format!(
@@ -327,7 +327,7 @@ mod tests {
         );
     }
 
-    fn of_disk(space: FreeSpace, journal: Result<u64, Unread>) -> Vec<(&'static str, FindingLevel)> {
+    fn of_disk(space: FreeSpace, journal: Result<u64, FileReadError>) -> Vec<(&'static str, FindingLevel)> {
         ids(check_disk_space(&[("/var".into(), Ok(space))], &journal))
     }
 
@@ -341,9 +341,9 @@ mod tests {
         assert_eq!(of_disk(FreeSpace { read_only: true, ..ample }, Ok(0)), [("disk-read-only", FindingLevel::Error)]);
         assert_eq!(of_disk(ample, Ok(MAX_FILE)), [("journal-size", FindingLevel::Warning)]);
         assert_eq!(of_disk(ample, Ok(MAX_FILE + 1)), [("journal-size", FindingLevel::Error)]);
-        assert_eq!(of_disk(ample, Err(Unread::Denied)), [("journal-size", FindingLevel::Skipped)]);
+        assert_eq!(of_disk(ample, Err(FileReadError::Denied)), [("journal-size", FindingLevel::Skipped)]);
         assert_eq!(
-            ids(check_disk_space(&[("/var".into(), Err(Unread::Denied))], &Ok(0))),
+            ids(check_disk_space(&[("/var".into(), Err(FileReadError::Denied))], &Ok(0))),
             [("disk", FindingLevel::Skipped)]
         );
     }

@@ -14,7 +14,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::ownership::{FileInfo, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_host::ownership::{FileInfo, FileReadError, FileSystemView, NonRootWriter, weaknesses_to_report};
 use zeta_bft_k3s::advice::pods;
 use zeta_bft_k3s::inspect::ApiInspector;
 use zeta_bft_k3s::settings::config::K3sConfig;
@@ -59,7 +59,7 @@ pub fn agent_unit<'a>(
 /// The inputs of the checks, apart from the configuration.
 #[derive(Debug)]
 pub struct K3sCheckInputs<'a> {
-    pub node: &'a Node,
+    pub node: &'a FileSystemView,
     /// The user of each daemon.
     pub cast: &'a DaemonUsers,
     pub accounts: &'a Accounts,
@@ -141,7 +141,7 @@ fn check_personas_kubeconfig(facts: &K3sCheckInputs<'_>, section: &mut ReportSec
     const ID: &str = "k3s-kubeconfig-ends";
     let pem = match facts.node.read(PERSONAS_CERTIFICATE) {
         Ok(pem) => pem,
-        Err(Unread::Absent) => return,
+        Err(FileReadError::Absent) => return,
         Err(error) => return section.skipped(ID, PERSONAS_CERTIFICATE, error.to_string()),
     };
     let text = match certificate_expiries(pem.as_bytes()).first().copied() {
@@ -189,7 +189,7 @@ impl K3sChecker<'_> {
     /// missing if k3s has never started.
     fn check_data_dir(&mut self, config: &K3sConfig) {
         if let Some(data) = &config.data_dir
-            && let Err(Unread::Absent) = self.facts.node.steps(data)
+            && let Err(FileReadError::Absent) = self.facts.node.steps(data)
         {
             let text = "`data_dir` does not exist, so k3s's disk, keys and datastore are not checked";
             let fix = "set `data_dir` to k3s's --data-dir, or remove it if k3s uses the default";
@@ -293,7 +293,7 @@ impl K3sChecker<'_> {
     fn check_file_access(&mut self, path: &Path, file: FileFindingIds) -> Option<Vec<FileInfo>> {
         let place = path.display().to_string();
         let steps = self.facts.node.steps(path);
-        if matches!(steps, Err(Unread::Absent)) {
+        if matches!(steps, Err(FileReadError::Absent)) {
             let task = if file == CA_IDS { "verify" } else { "authenticate to" };
             let fix = format!("run {} on a k3s server (add `--for NODE` for a worker)", platform().mint_program());
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
@@ -348,9 +348,9 @@ impl K3sChecker<'_> {
         let accounts = self.facts.accounts;
         for weak in weaknesses_to_report(steps) {
             let who = match weak.writer {
-                Writer::User(uid) => accounts.name_of(uid),
-                Writer::Group(gid) => format!("group {}", accounts.group_name(gid)),
-                Writer::Everybody => "every user".to_owned(),
+                NonRootWriter::User(uid) => accounts.name_of(uid),
+                NonRootWriter::Group(gid) => format!("group {}", accounts.group_name(gid)),
+                NonRootWriter::Everybody => "every user".to_owned(),
             };
             let at = weak.path.display();
             let text = format!("{who} can modify {at}, and so impersonate the API server or break the agents' probes");
@@ -385,7 +385,7 @@ impl K3sChecker<'_> {
         let mut unread = None;
         let servers = read_server_addresses_with(data, |path| match node.read(path) {
             Ok(text) => Some(text.into_bytes()),
-            Err(Unread::Absent) => None,
+            Err(FileReadError::Absent) => None,
             Err(error) => {
                 unread = Some(error);
                 None
@@ -440,7 +440,11 @@ fn matches_key(certificate: &str, key: &str) -> bool {
 
 /// The fix that lets the agents, and no other user, read a key.
 fn restrict_key_advice(key: &Path) -> String {
-    zeta_bft_host::permissions::advice(key, "only the agents use it", &[&format!("chgrp {AGENTS_GROUP}"), "chmod 640"])
+    zeta_bft_host::permissions::change_advice(
+        key,
+        "only the agents use it",
+        &[&format!("chgrp {AGENTS_GROUP}"), "chmod 640"],
+    )
 }
 
 #[cfg(test)]

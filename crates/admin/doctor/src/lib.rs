@@ -1,7 +1,7 @@
 //! `zeta-bft doctor`: checks a node and reports each problem with its fix.
 //!
 //! * It changes nothing and never runs a persona's program.
-//! * Each check is a function of its inputs: files are read through [`Node`], and the output of programs and daemons is
+//! * Each check is a function of its inputs: files are read through [`FileSystemView`], and the output of programs and daemons is
 //!   passed in. This module and [`tools`] collect those inputs.
 //! * A check that cannot run is [`finding::Level::Skipped`] with the reason. It never counts as passed.
 //! * Each finding has a stable `id`.
@@ -44,8 +44,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use units::UnitPropertyMap;
 use zeta_bft_config::{self as config, Settings, polkit};
 use zeta_bft_host::clock;
-use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::paths::{Manager, Paths, with_fallback};
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
+use zeta_bft_host::paths::{Paths, ServiceManager, with_fallback};
 use zeta_bft_net::v1::{HistoryEntry, QuorumView};
 use zeta_bft_published::warnings::PublishedWarnings;
 use zeta_bft_settings::platform::platform;
@@ -82,8 +82,8 @@ pub async fn examine(paths: &Paths, asked: &WardenAnswers) -> Vec<ReportSection>
 
 /// Like [`examine`], but reports the `problems` that the warden has listed.
 pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problems: &[Problem]) -> Vec<ReportSection> {
-    let node = Node::this();
-    let on_node = Manager::of(paths) == Manager::Systemd;
+    let node = FileSystemView::this();
+    let on_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let loaded = config::load(paths);
     let mut accounts = Accounts::of(&node);
     let settings = loaded.as_ref().ok();
@@ -195,12 +195,12 @@ pub async fn examine_with_problems(paths: &Paths, asked: &WardenAnswers, problem
 
 /// Asks systemd for the properties of the configured units and of polkit.
 async fn query_unit_properties(
-    node: &Node,
+    node: &FileSystemView,
     settings: Option<&Settings>,
     on_node: bool,
-) -> Result<BTreeMap<String, UnitPropertyMap>, Unread> {
+) -> Result<BTreeMap<String, UnitPropertyMap>, FileReadError> {
     if !on_node || !bus::is_systemd_running(node) {
-        return Err(Unread::Other("systemd is not PID 1".into()));
+        return Err(FileReadError::Other("systemd is not PID 1".into()));
     }
     let wanted = settings.map(units::required_units).unwrap_or_default();
     units::query_properties(wanted.keys().chain([&POLKIT_UNIT.to_owned()])).await
@@ -208,10 +208,10 @@ async fn query_unit_properties(
 
 /// The checks that apply only to an installed node: users, their rights, units, k3s and D-Bus.
 async fn check_installed_node(
-    node: &Node,
+    node: &FileSystemView,
     settings: Option<&Settings>,
     (cast, accounts): (&DaemonUsers, &Accounts),
-    reported: &Result<BTreeMap<String, UnitPropertyMap>, Unread>,
+    reported: &Result<BTreeMap<String, UnitPropertyMap>, FileReadError>,
 ) -> Vec<ReportSection> {
     let wanted = settings.map(units::required_units).unwrap_or_default();
     let files = reported.as_ref().map(units::unit_files).unwrap_or_default();
@@ -258,7 +258,8 @@ async fn check_installed_node(
         let agents: Vec<_> = subjects
             .filter_map(|subject| k3s::agent_unit(&subject.kind, &subject.unit, cast, accounts, properties))
             .collect();
-        let facts = k3s::K3sCheckInputs { node, cast, accounts, agents: &agents, now: clock::unix().as_secs() };
+        let facts =
+            k3s::K3sCheckInputs { node, cast, accounts, agents: &agents, now: clock::since_unix_epoch().as_secs() };
         sections.push(k3s::check(&facts, &settings.k3s));
         sections.extend(k3s::note_unwatched_pods(settings));
         sections.extend(k3s::note_unreadable_events(settings).await);
@@ -269,7 +270,11 @@ async fn check_installed_node(
     sections
 }
 
-async fn check_bus(node: &Node, settings: Option<&Settings>, polkit_unit: Option<UnitPropertyMap>) -> ReportSection {
+async fn check_bus(
+    node: &FileSystemView,
+    settings: Option<&Settings>,
+    polkit_unit: Option<UnitPropertyMap>,
+) -> ReportSection {
     let answers = bus::BusProbeResults {
         systemd: tools::read_output(&["systemctl", "--version"]).await,
         polkit: tools::read_output(&["pkaction", "--version"]).await,
@@ -303,7 +308,7 @@ async fn read_clocks() -> host::HostClocks {
     host::HostClocks {
         monotonic,
         boottime: Duration::from_nanos(clock::now().as_nanos()),
-        unix: clock::unix(),
+        unix: clock::since_unix_epoch(),
         program_made: std::env::current_exe().ok().and_then(since_1970),
         synchronised: tools::find_value(&answer, "NTPSynchronized").map(|reported| reported == "yes"),
     }
@@ -314,7 +319,7 @@ async fn read_clocks() -> host::HostClocks {
 fn check_disks(paths: &Paths, settings: Option<&Settings>, problems: &[Problem]) -> ReportSection {
     let space = |path: &Path| (path.display().to_string(), host::FreeSpace::of(path));
     let spaces = [space(paths.state()), space(paths.run().parent().unwrap_or(paths.run()))];
-    let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(Unread::from);
+    let journal = std::fs::metadata(paths.journal()).map(|meta| meta.len()).map_err(FileReadError::from);
     let mut section = host::check_disk_space(&spaces, &journal);
     health::check_disks(problems, &mut section);
 

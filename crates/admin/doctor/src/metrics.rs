@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::read_listener_uids;
 use zeta_bft_net::http_client::{HttpConnection, MAX_HEAD, read_body};
 use zeta_bft_settings::platform::platform;
@@ -105,7 +105,7 @@ fn is_served_by(role: &DaemonRole, page: &MetricsPage, is_bound: bool) -> bool {
 /// Checks that a stopped daemon's metrics port is free, or in the warden's case held by systemd. Reads `/proc` instead
 /// of connecting, because a connection would socket-activate the warden.
 pub(super) fn check_port_free(role: &DaemonRole, address: SocketAddr, paths: &Paths) -> Result<(), ScrapeError> {
-    let systemd_holds_it = *role == DaemonRole::Warden && Manager::of(paths) == Manager::Systemd;
+    let systemd_holds_it = *role == DaemonRole::Warden && ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let uids = read_listener_uids(Path::new("/proc/self/net"), address).unwrap_or_default();
     let is_taken = uids.iter().any(|uid| !systemd_holds_it || *uid != 0);
     if is_taken { Err(ScrapeError::PortTaken) } else { Ok(()) }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::statement::ReceiptKind;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
@@ -41,7 +41,8 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
 
     // Warn about a missing page destination only on an installed node, because `zeta-bft up` is just for trials in a
     // terminal.
-    if settings.page.destinations().is_empty() && Manager::of(&settings.paths) == Manager::Systemd {
+    if settings.page.destinations().is_empty() && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd
+    {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
         let fix =
@@ -49,7 +50,9 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
         section.warning("no-page", "page", text, fix);
     }
 
-    if settings.page.heartbeat_interval.is_none() && Manager::of(&settings.paths) == Manager::Systemd {
+    if settings.page.heartbeat_interval.is_none()
+        && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd
+    {
         let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
         let setting = platform().setting("`heartbeat` under [page] in node.toml", "page.heartbeat");
         let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page("paging.md"));

@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use tokio::net::unix::UCred;
-use zeta_bft_host::ownership::Unread;
+use zeta_bft_host::ownership::FileReadError;
 use zeta_bft_k3s::read_listener_uids;
 
 /// An agent's TCP port, and the users that listen on it.
@@ -15,7 +15,7 @@ pub struct AgentPort {
     /// The configured listen address.
     pub address: SocketAddr,
     /// The uids that own a socket listening on `address`, in the agent's network namespace.
-    pub holders: Result<Vec<u32>, Unread>,
+    pub holders: Result<Vec<u32>, FileReadError>,
     /// The uid of the process that listens on the agent's Unix socket, if any.
     pub served_by: Option<u32>,
 }
@@ -31,7 +31,7 @@ impl AgentPort {
         let holders =
             read_listener_uids(&Path::new("/proc").join(pid).join("net"), address).map_err(|error| {
                 match error.kind() {
-                    io::ErrorKind::FileTooLarge => Unread::Other("too many listening sockets to search".into()),
+                    io::ErrorKind::FileTooLarge => FileReadError::Other("too many listening sockets to search".into()),
                     _ => error.into(),
                 }
             });
@@ -89,7 +89,7 @@ mod tests {
         let otto = DaemonRole::Agent(PersonaId::new("otto").unwrap());
         let cast = DaemonUsers { names: [(otto.clone(), "zeta-bft-otto".to_owned())].into() };
         let accounts = Accounts::parse("root:x:0:0\nzeta-bft-otto:x:901:901\n", "");
-        let with = |holders: Result<Vec<u32>, Unread>, served_by| {
+        let with = |holders: Result<Vec<u32>, FileReadError>, served_by| {
             let mut section = ReportSection::new(CheckGroup::Runtime);
             let port = AgentPort { address: SocketAddr::from(([10, 0, 0, 1], 9484)), holders, served_by };
             port.check(&otto, (&cast, &accounts), &mut section);
@@ -110,7 +110,7 @@ mod tests {
             [("tcp-port-taken", FindingLevel::Error)],
             "also while the agent is stopped"
         );
-        assert_eq!(with(Err(Unread::Denied), Some(901)), [("tcp-port-unread", FindingLevel::Skipped)]);
+        assert_eq!(with(Err(FileReadError::Denied), Some(901)), [("tcp-port-unread", FindingLevel::Skipped)]);
     }
 
     #[tokio::test]

@@ -15,8 +15,8 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_host::ownership::{Kind, Node, Unread};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView};
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_settings::manual;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_setup::activation::stop_personas_instruction;
@@ -27,7 +27,7 @@ const SYSTEMD_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 
 /// The environment in which a persona's ticks run.
 struct TickEnvironment<'a> {
-    node: &'a Node,
+    node: &'a FileSystemView,
     search_path: String,
     dir: PathBuf,
     /// The persona's user; `None` under `up`, where ticks run as the caller.
@@ -41,13 +41,13 @@ enum ExecProblem {
     NotExecutable(PathBuf),
     /// The permission bits deny access, although an ACL may still allow it.
     Forbidden(PathBuf),
-    Unknown(Unread),
+    Unknown(FileReadError),
 }
 
 /// Checks that each persona's program, script interpreter and working directory exist. `units` has each unit's
 /// properties from systemd, and is empty under `zeta-bft up`. Returns the personas whose CLI is missing.
 pub(super) async fn check(
-    node: &Node,
+    node: &FileSystemView,
     settings: &Settings,
     units: &BTreeMap<String, UnitPropertyMap>,
     (cast, accounts): (&DaemonUsers, &Accounts),
@@ -67,10 +67,10 @@ pub(super) async fn check(
                 continue;
             }
             (None, Some(unit)) => read_unit_environment(node, unit),
-            (None, None) if Manager::of(&settings.paths) == Manager::Up => {
+            (None, None) if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up => {
                 Ok((std::env::var("PATH").unwrap_or_default(), std::env::current_dir().unwrap_or_default()))
             }
-            (None, None) => Err(Unread::Other("systemd did not report its unit".into())),
+            (None, None) => Err(FileReadError::Other("systemd did not report its unit".into())),
         };
 
         match environment {
@@ -94,7 +94,7 @@ pub(super) async fn check(
         section.findings.iter().any(|finding| is_missing_cli(finding) && finding.subject == id.as_str())
     };
     let without_cli: Vec<_> = settings.personas.keys().filter(lacks_cli).cloned().collect();
-    if Manager::of(&settings.paths) == Manager::Systemd {
+    if ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
         offer_to_stop(settings, &without_cli, section);
     }
     without_cli
@@ -118,7 +118,7 @@ fn offer_to_stop(settings: &Settings, personas: &[PersonaId], section: &mut Repo
 }
 
 /// `PATH` and working directory of the wrapper that listens on `socket`.
-async fn read_process_environment(node: &Node, socket: &Path) -> Option<(String, PathBuf)> {
+async fn read_process_environment(node: &FileSystemView, socket: &Path) -> Option<(String, PathBuf)> {
     let process = Path::new("/proc").join(runtime::peer_credentials(socket).await.ok()?.pid()?.to_string());
     let environment = node.read(process.join("environ")).ok()?;
     let search_path = environment.split('\0').find_map(|entry| entry.strip_prefix("PATH="))?;
@@ -126,14 +126,14 @@ async fn read_process_environment(node: &Node, socket: &Path) -> Option<(String,
 }
 
 /// `PATH` and working directory that a unit would start with. `EnvironmentFile=` overrides `Environment=`.
-fn read_unit_environment(node: &Node, unit: &UnitPropertyMap) -> Result<(String, PathBuf), Unread> {
+fn read_unit_environment(node: &FileSystemView, unit: &UnitPropertyMap) -> Result<(String, PathBuf), FileReadError> {
     // Look for `PATH=` both unquoted and quoted, because systemctl quotes an assignment that contains a space.
     let variables = format!(" {}", property(unit, "Environment"));
     let value = |start: &str, end: char| variables.split_once(start)?.1.split(end).next();
     let mut search_path = value(" PATH=", ' ').or_else(|| value(" \"PATH=", '"')).unwrap_or(SYSTEMD_PATH).to_owned();
     for file in property(unit, "EnvironmentFiles").lines().filter_map(|line| line.split(" (ignore_errors=").next()) {
         let text = match node.read(file) {
-            Err(Unread::Absent) => continue,
+            Err(FileReadError::Absent) => continue,
             text => text?,
         };
         if let Some(value) = text.lines().rev().find_map(|line| line.trim().strip_prefix("PATH=")) {
@@ -176,8 +176,8 @@ impl TickEnvironment<'_> {
     /// Whether `path` is absent or is not a directory. False if it cannot be inspected.
     fn is_missing_directory(&self, path: &Path) -> bool {
         match self.node.look(path) {
-            Ok(info) => info.kind != Kind::Folder,
-            Err(error) => error == Unread::Absent,
+            Ok(info) => info.kind != FileKind::Folder,
+            Err(error) => error == FileReadError::Absent,
         }
     }
 
@@ -215,14 +215,14 @@ impl TickEnvironment<'_> {
         for file in dirs.split(':').map(|dir| self.dir.join(dir).join(program)) {
             let steps = match self.node.steps(&file) {
                 Ok(steps) => steps,
-                Err(Unread::Absent) => continue,
+                Err(FileReadError::Absent) => continue,
                 Err(error) => {
                     problem = ExecProblem::Unknown(error);
                     continue;
                 }
             };
 
-            let is_executable = steps.last().is_some_and(|end| end.kind == Kind::File && end.mode & 0o111 != 0);
+            let is_executable = steps.last().is_some_and(|end| end.kind == FileKind::File && end.mode & 0o111 != 0);
             if !is_executable {
                 problem = ExecProblem::NotExecutable(file);
             } else if self.user.as_ref().is_some_and(|(user, accounts)| !accounts.reaches(user, &steps, 1)) {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::Action;
-use zeta_bft_host::ownership::{Kind, Node, Unread, Writer, weaknesses_to_report};
+use zeta_bft_host::ownership::{FileKind, FileReadError, FileSystemView, NonRootWriter, weaknesses_to_report};
 use zeta_bft_host::permissions;
 use zeta_bft_host::trusted_command::trusted_part;
 use zeta_bft_settings::platform::platform;
@@ -79,7 +79,7 @@ const UNIT_DIRECTORIES: &[&str] = &["/etc/systemd/system", "/run/systemd/system"
 
 /// Checks the privileges of each daemon's user. `sudo_rights` has the rights that `sudo -l` listed, by user name.
 pub fn check_users(
-    node: &Node,
+    node: &FileSystemView,
     cast: &DaemonUsers,
     accounts: &Accounts,
     sudo_rights: &BTreeMap<String, SudoRights>,
@@ -112,7 +112,7 @@ pub fn check_users(
 
     if !kubeconfig_readers.is_empty() {
         let text = format!("{} {READS_KUBECONFIG}", kubeconfig_readers.join(", "));
-        let close = permissions::advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
+        let close = permissions::change_advice(Path::new(KUBECONFIG), "only root needs it", &["chmod 600"]);
         let fix =
             format!("{close}, and remove `write-kubeconfig-mode` from k3s's configuration; {READ_ONLY_KUBECONFIG}");
         section.warning("kubeconfig-readable", KUBECONFIG, text, fix);
@@ -153,7 +153,7 @@ fn check_groups(account: &Account, role: &DaemonRole, accounts: &Accounts, secti
 
 /// Reports each command that `account` may run through sudo. `listed` is `None` if `sudo -l` gave no answer.
 fn check_sudo(
-    node: &Node,
+    node: &FileSystemView,
     account: &Account,
     role: &DaemonRole,
     listed: Option<&SudoRights>,
@@ -163,7 +163,7 @@ fn check_sudo(
     let Some(found) = listed else {
         let why = match node.look(Path::new("/etc/sudoers")) {
             Ok(_) => format!("sudo rights not checked: run `sudo -l -U {user}` as root"),
-            Err(Unread::Absent) => return,
+            Err(FileReadError::Absent) => return,
             Err(error) => format!("/etc/sudoers: {error}"),
         };
         return section.skipped("sudo", user, why);
@@ -198,7 +198,7 @@ fn check_sudo(
 }
 
 /// Reports each container or virtual machine manager whose socket `account` can connect to.
-fn check_root_sockets(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+fn check_root_sockets(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     for socket in ROOT_SOCKETS {
         match node.steps(Path::new(socket)) {
             Ok(steps) if accounts.reaches(account, &steps, 2) => section.error(
@@ -207,11 +207,11 @@ fn check_root_sockets(node: &Node, account: &Account, accounts: &Accounts, secti
                 format!("can connect to {socket} and start privileged containers: {GIVES_ROOT}"),
                 format!(
                     "{}, and remove {} from the socket's group; or disable the socket",
-                    permissions::advice(Path::new(socket), "only its owner and group need it", &["chmod 660"]),
+                    permissions::change_advice(Path::new(socket), "only its owner and group need it", &["chmod 660"]),
                     account.name
                 ),
             ),
-            Ok(_) | Err(Unread::Absent) => {}
+            Ok(_) | Err(FileReadError::Absent) => {}
             // The user running `doctor` cannot inspect this socket, but the daemon's user might still reach it. So
             // report the check as skipped, not as passed.
             Err(error) => section.skipped("root-socket", &account.name, format!("{socket}: {error}")),
@@ -220,7 +220,7 @@ fn check_root_sockets(node: &Node, account: &Account, accounts: &Accounts, secti
 }
 
 /// Warns of each polkit rule, other than zeta-bft's own, that names `account` or one of its supplementary groups.
-fn check_polkit_rules(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+fn check_polkit_rules(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     let groups = accounts.groups_of(account).filter(|group| group.gid != account.gid).map(|group| group.name.as_str());
     let names: Vec<_> = std::iter::once(account.name.as_str()).chain(groups).collect();
     for directory in POLKIT_RULE_DIRECTORIES {
@@ -243,7 +243,7 @@ fn check_polkit_rules(node: &Node, account: &Account, accounts: &Accounts, secti
 /// Checks that only root can change the zeta-bft binaries (`program` and `zeta-bft-root`), the unit files, and the
 /// commands of repair steps, runbooks and pages.
 pub fn check_files(
-    node: &Node,
+    node: &FileSystemView,
     settings: Option<&Settings>,
     program: &Path,
     unit_files: &[String],
@@ -252,7 +252,7 @@ pub fn check_files(
 ) {
     let mut check_path = |what: &str, path: &str, id: &'static str, must_exist: bool| {
         let steps = node.steps(Path::new(path));
-        if must_exist && matches!(steps, Err(Unread::Absent)) {
+        if must_exist && matches!(steps, Err(FileReadError::Absent)) {
             let fix = format!("install it, or correct the path in {}", platform().configuration());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
@@ -262,18 +262,18 @@ pub fn check_files(
         steps.retain(|step| step.path != Path::new("/dev/null"));
         for weak in weaknesses_to_report(&steps) {
             let who = match weak.writer {
-                Writer::User(uid) => accounts.name_of(uid),
-                Writer::Group(gid) => {
+                NonRootWriter::User(uid) => accounts.name_of(uid),
+                NonRootWriter::Group(gid) => {
                     let members: Vec<_> = accounts.members_of(gid).map(|user| user.name.as_str()).collect();
                     let of = if members.is_empty() { "no members".to_owned() } else { members.join(", ") };
                     format!("group {} ({of})", accounts.group_name(gid))
                 }
-                Writer::Everybody => "every user".to_owned(),
+                NonRootWriter::Everybody => "every user".to_owned(),
             };
 
             let place = weak.path.display();
             let text = format!("{who} can replace {what} through {place}, and so run code with its privileges");
-            let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_users_own(&weak) {
+            let as_persona = if id == "rung-writable" && zeta_bft_host::ownership::is_legitimately_owned(&weak) {
                 "; or, in a persona's ladder, add user = \"persona\" to the step"
             } else {
                 ""
@@ -326,7 +326,7 @@ pub fn check_files(
         for (at, word) in argv.iter().enumerate().filter(|(_, word)| word.starts_with('/')) {
             // Besides the program, check each argument that names an existing file, such as a script or a package to
             // install.
-            let is_file = || node.look(Path::new(word)).is_ok_and(|info| info.kind == Kind::File);
+            let is_file = || node.look(Path::new(word)).is_ok_and(|info| info.kind == FileKind::File);
             if at == 0 || is_file() {
                 let what = if at == 0 { "the command" } else { "a file" };
                 check_path(&format!("{what} of {step}"), word, "rung-writable", at == 0);

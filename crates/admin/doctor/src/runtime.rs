@@ -14,8 +14,8 @@ use tokio::net::UnixStream;
 use tokio::net::unix::UCred;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::{files, permissions};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::health::is_absent_voter;
@@ -35,7 +35,7 @@ pub struct ProbedDaemon {
     /// The daemon's runtime directory.
     pub directory: PathBuf,
     pub socket: PathBuf,
-    pub connected: Result<(), Unread>,
+    pub connected: Result<(), FileReadError>,
     /// The daemon's metrics address and the result of checking it. A running daemon is scraped; for a stopped one, the
     /// port must be free.
     pub scrape: (SocketAddr, Result<(), metrics::ScrapeError>),
@@ -74,7 +74,7 @@ pub async fn probe_daemons(settings: &Settings) -> Vec<ProbedDaemon> {
         let connected = peer.map(drop);
         let scrape = match &connected {
             Ok(()) => metrics::scrape(&role, address, announced.is_some()).await,
-            Err(Unread::Absent) => metrics::check_port_free(&role, address, paths),
+            Err(FileReadError::Absent) => metrics::check_port_free(&role, address, paths),
             Err(_) => Ok(()),
         };
 
@@ -95,24 +95,24 @@ fn read_metrics_address(file: &Path, configured: SocketAddr) -> Option<SocketAdd
     is_safe.then_some(address)
 }
 
-/// Connects to a socket. Fails with [`Unread::Absent`] if nothing listens, and [`Unread::Denied`] without permission.
-pub async fn connect(socket: &Path) -> Result<(), Unread> {
+/// Connects to a socket. Fails with [`FileReadError::Absent`] if nothing listens, and [`FileReadError::Denied`] without permission.
+pub async fn connect(socket: &Path) -> Result<(), FileReadError> {
     peer_credentials(socket).await.map(drop)
 }
 
 /// The credentials of the process that listens on `socket` (`SO_PEERCRED`).
-pub(super) async fn peer_credentials(socket: &Path) -> Result<UCred, Unread> {
+pub(super) async fn peer_credentials(socket: &Path) -> Result<UCred, FileReadError> {
     match tokio::time::timeout(ANSWER_LIMIT, UnixStream::connect(socket)).await {
         Ok(Ok(stream)) => Ok(stream.peer_cred()?),
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(Unread::Absent),
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Err(FileReadError::Absent),
         Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(Unread::Other(format!("connection timed out after {} s", ANSWER_LIMIT.as_secs()))),
+        Err(_) => Err(FileReadError::Other(format!("connection timed out after {} s", ANSWER_LIMIT.as_secs()))),
     }
 }
 
 /// Checks the daemons. `view` is the warden's view of the committee, or why it could not be read.
 pub fn check(
-    node: &Node,
+    node: &FileSystemView,
     paths: &Paths,
     daemons: &[ProbedDaemon],
     view: &Result<QuorumView, String>,
@@ -120,7 +120,7 @@ pub fn check(
     start: &StartAdvice,
 ) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Runtime);
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         check_directories(node, paths, daemons, known, &mut section);
         check_separate_mounts(node, daemons, &mut section);
     }
@@ -128,7 +128,7 @@ pub fn check(
         .iter()
         .for_each(|daemon| metrics::report_scrape_failure(&daemon.role, &daemon.unit, &daemon.scrape, &mut section));
 
-    if daemons.iter().all(|daemon| daemon.connected == Err(Unread::Absent)) {
+    if daemons.iter().all(|daemon| daemon.connected == Err(FileReadError::Absent)) {
         let text = "no daemon is running, so nothing is watched or repaired";
         match paths.dir() {
             Some(dir) => {
@@ -177,7 +177,7 @@ pub(super) fn status_page_note(settings: &Settings) -> Option<ReportSection> {
 
 /// Checks that each runtime directory has the right owner, and that no other user can write to it.
 fn check_directories(
-    node: &Node,
+    node: &FileSystemView,
     paths: &Paths,
     daemons: &[ProbedDaemon],
     (cast, accounts): (&DaemonUsers, &Accounts),
@@ -187,7 +187,7 @@ fn check_directories(
         let fix = format!("run `systemctl try-restart {}` to recreate the directory", daemon.unit);
         (daemon.directory.clone(), cast.account(&daemon.role, accounts), fix)
     });
-    let parent_fix = permissions::advice(paths.run(), IF_ONLY_OURS, &["chown root", "chmod go-w"]);
+    let parent_fix = permissions::change_advice(paths.run(), IF_ONLY_OURS, &["chown root", "chmod go-w"]);
     let parent_directory = (paths.run().to_owned(), accounts.user_of(0), parent_fix);
 
     for (path, owner, fix) in [parent_directory].into_iter().chain(daemon_directories) {
@@ -210,7 +210,7 @@ fn check_directories(
 }
 
 /// Checks that each agent and wrapper has its own tmpfs, so that it cannot fill the node's `/run`.
-fn check_separate_mounts(node: &Node, daemons: &[ProbedDaemon], section: &mut ReportSection) {
+fn check_separate_mounts(node: &FileSystemView, daemons: &[ProbedDaemon], section: &mut ReportSection) {
     let place = "/proc/self/mountinfo";
     let Some(mounts) = section.ok_or_record_skip("run-shared", place, node.read(place)) else { return };
     let mounts: Vec<_> = mounts.lines().filter_map(|line| MountInfo::from_line(line).ok()).collect();
@@ -237,8 +237,10 @@ fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvic
     let socket = daemon.socket.display();
     let why = match &daemon.connected {
         Ok(()) => return,
-        Err(Unread::Denied) => return section.skipped("socket-silent", &who, format!("{socket}: {}", Unread::Denied)),
-        Err(Unread::Absent) => "not listening".to_owned(),
+        Err(FileReadError::Denied) => {
+            return section.skipped("socket-silent", &who, format!("{socket}: {}", FileReadError::Denied));
+        }
+        Err(FileReadError::Absent) => "not listening".to_owned(),
         Err(error) => error.to_string(),
     };
     let (level, effect) = match daemon.role {
@@ -257,7 +259,11 @@ fn report_silent_socket(daemon: &ProbedDaemon, paths: &Paths, start: &StartAdvic
 
 /// Returns `fix` under systemd, and a generic hint under `up`, which has no units.
 fn fix_for_manager(paths: &Paths, fix: String) -> String {
-    if Manager::of(paths) == Manager::Systemd { fix } else { "check the output of `zeta-bft up`".to_owned() }
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
+        fix
+    } else {
+        "check the output of `zeta-bft up`".to_owned()
+    }
 }
 
 /// Reports each agent that cannot vote: it is disconnected, silent or quarantined, or it uses another policy.
@@ -380,7 +386,7 @@ mod tests {
             format!("{:?}", section.findings).contains("too slow")
         };
         assert!(blames_slowness(Ok(())));
-        assert!(!blames_slowness(Err(Unread::Absent)));
+        assert!(!blames_slowness(Err(FileReadError::Absent)));
     }
 
     #[test]
@@ -437,21 +443,21 @@ mod tests {
     #[test]
     fn a_stopped_committee_is_reported_once() {
         let mut all = daemons();
-        all.iter_mut().for_each(|daemon| daemon.connected = Err(Unread::Absent));
+        all.iter_mut().for_each(|daemon| daemon.connected = Err(FileReadError::Absent));
         assert_eq!(found(&tree(), &all, &Err("nothing serves it".into())), [("not-running", FindingLevel::Error)]);
     }
 
     #[test]
     fn the_severity_of_an_unreachable_daemon_depends_on_its_role() {
-        let silent = |at: usize, why: Unread| {
+        let silent = |at: usize, why: FileReadError| {
             let mut all = daemons();
             all[at].connected = Err(why);
             found(&tree(), &all, &Ok(view()))
         };
-        assert_eq!(silent(0, Unread::Absent), [("socket-silent", FindingLevel::Error)]);
-        assert_eq!(silent(1, Unread::Absent), [("socket-silent", FindingLevel::Error)]);
-        assert_eq!(silent(2, Unread::Absent), [("socket-silent", FindingLevel::Warning)]);
-        assert_eq!(silent(0, Unread::Denied), [("socket-silent", FindingLevel::Skipped)]);
+        assert_eq!(silent(0, FileReadError::Absent), [("socket-silent", FindingLevel::Error)]);
+        assert_eq!(silent(1, FileReadError::Absent), [("socket-silent", FindingLevel::Error)]);
+        assert_eq!(silent(2, FileReadError::Absent), [("socket-silent", FindingLevel::Warning)]);
+        assert_eq!(silent(0, FileReadError::Denied), [("socket-silent", FindingLevel::Skipped)]);
     }
 
     #[test]
@@ -486,10 +492,10 @@ mod tests {
     async fn a_socket_without_a_listener_is_reported_as_absent() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("s");
-        assert_eq!(connect(&path).await, Err(Unread::Absent));
+        assert_eq!(connect(&path).await, Err(FileReadError::Absent));
         let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
         assert_eq!(connect(&path).await, Ok(()));
         drop(listener);
-        assert_eq!(connect(&path).await, Err(Unread::Absent));
+        assert_eq!(connect(&path).await, Err(FileReadError::Absent));
     }
 }

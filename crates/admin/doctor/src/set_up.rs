@@ -11,8 +11,8 @@ use zeta_bft_config::{self as config, ConfigError, Settings, roster};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_core::wire::Proto;
-use zeta_bft_host::ownership::{Kind, Node};
-use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
+use zeta_bft_host::ownership::{FileKind, FileSystemView};
+use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config};
 use zeta_bft_host::{clock, files, permissions};
 use zeta_bft_journal as journal;
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -42,7 +42,7 @@ pub fn report_load_error(error: &ConfigError) -> ReportSection {
                 "config-insecure",
                 &path.display().to_string(),
                 format!("{text}; this file controls what runs as root"),
-                permissions::advice(path, IF_UNALTERED, &["chown root", "chmod go-w"]),
+                permissions::change_advice(path, IF_UNALTERED, &["chown root", "chmod go-w"]),
             );
         }
         _ => section.error("config-bad", "node.toml", text, "correct the file and run `zeta-bft check-config`"),
@@ -52,15 +52,15 @@ pub fn report_load_error(error: &ConfigError) -> ReportSection {
 
 /// Checks the permissions of the configuration files. Also checks the roster, the keys and the journal. Both `doctor`
 /// and `check-config` report these findings.
-pub fn check(node: &Node, settings: &Settings) -> ReportSection {
+pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
     let paths = &settings.paths;
     let mut section = ReportSection::new(CheckGroup::Configuration);
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         check_readable(node, paths, &mut section);
         if paths.roster().exists()
             && let Err(error) = config::owned_by_root(&paths.roster())
         {
-            let fix = permissions::advice(&paths.roster(), IF_UNALTERED, &["chown root", "chmod 644"]);
+            let fix = permissions::change_advice(&paths.roster(), IF_UNALTERED, &["chown root", "chmod 644"]);
             section.error("roster-insecure", "roster", error.to_string(), fix);
         }
     }
@@ -78,7 +78,7 @@ pub fn check(node: &Node, settings: &Settings) -> ReportSection {
     check_keys(settings, roster.as_deref(), &mut section);
     let power = "it can sign a roster with different voters";
     offline_key::check("operator-key", "operator", &paths.operator_key(), power, &mut section);
-    tcp::check(settings, roster.as_deref(), clock::unix().as_secs(), &mut section);
+    tcp::check(settings, roster.as_deref(), clock::since_unix_epoch().as_secs(), &mut section);
     check_journal(&paths.journal(), &mut section);
 
     let epoch = roster.map_or_else(String::new, |roster| format!("roster {}, ", roster.epoch()));
@@ -92,7 +92,7 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSectio
         let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
         let is_in_force =
             roster::absent_voters(roster, settings).is_ok() && config::fallback::find_fault(&settings.paths).is_none();
-        if is_in_force && Manager::of(&settings.paths) == Manager::Systemd {
+        if is_in_force && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
             section.warning("roster-absent", "roster", format!("{error}. Until then it is an absent voter"), fix);
         } else {
             section.error("roster-misfit", "roster", error.to_string(), fix);
@@ -132,7 +132,7 @@ pub(super) fn check_unfinished_change(paths: &Paths, section: &mut ReportSection
 
 /// Checks that the configuration and roster are world-readable, as the unprivileged daemons require. They may not be if
 /// root wrote them under a strict umask.
-fn check_readable(node: &Node, paths: &Paths, section: &mut ReportSection) {
+fn check_readable(node: &FileSystemView, paths: &Paths, section: &mut ReportSection) {
     let conf_d = paths.conf_d();
     let fragments = node.names(&conf_d).unwrap_or_default().into_iter().map(|name| conf_d.join(name));
     let mut places = vec![paths.config().to_owned(), paths.node_toml(), conf_d.clone(), paths.roster()];
@@ -141,14 +141,14 @@ fn check_readable(node: &Node, paths: &Paths, section: &mut ReportSection) {
     for path in places {
         // Skip a missing or inaccessible file, because other checks report it.
         let Ok(info) = node.look(&path) else { continue };
-        let (needed_bits, grant) = if info.kind == Kind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
+        let (needed_bits, grant) = if info.kind == FileKind::Folder { (0o005, "o+rx") } else { (0o004, "o+r") };
         if info.mode & needed_bits != needed_bits {
             let place = path.display().to_string();
             let text = format!(
                 "{place} has mode {:04o}: the daemons do not run as root, so they cannot read it and will not start",
                 info.mode
             );
-            let fix = permissions::advice(&path, "it holds no secret", &[&format!("chmod {grant}")]);
+            let fix = permissions::change_advice(&path, "it holds no secret", &[&format!("chmod {grant}")]);
             section.error("unreadable", &place, text, fix);
         }
     }
@@ -176,7 +176,7 @@ fn check_keys(settings: &Settings, roster: Option<&Roster>, section: &mut Report
             Err(error) => {
                 let fix = match &error {
                     KeyFileError::Exposed { path, .. } => {
-                        let close = permissions::advice(path, IF_ONLY_OURS, &["chmod 600"]);
+                        let close = permissions::change_advice(path, IF_ONLY_OURS, &["chmod 600"]);
                         format!("{close}; if it may have been read, replace it with `zeta-bft rotate-key`")
                     }
                     _ if roster.is_some() && listed.is_none() => {
@@ -240,7 +240,13 @@ fn check_journal(path: &Path, section: &mut ReportSection) {
 
 /// Checks the owners and modes of an installed node's directories and keys. This does not apply with `--dir`, where one
 /// user owns every file.
-pub fn check_owners(node: &Node, paths: &Paths, cast: &DaemonUsers, accounts: &Accounts, section: &mut ReportSection) {
+pub fn check_owners(
+    node: &FileSystemView,
+    paths: &Paths,
+    cast: &DaemonUsers,
+    accounts: &Accounts,
+    section: &mut ReportSection,
+) {
     let warden = cast.account(&DaemonRole::Warden, accounts).map(|account| account.uid);
     let journal = paths.journal();
     // Each entry is a path, the uid that must own it, and the mode bits that must not be set.
@@ -265,7 +271,7 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &DaemonUsers, accounts: &A
             let is = accounts.name_of(info.uid);
             let should = accounts.name_of(owner);
             let text = format!("owned by {is} instead of {should}: {}", exposure_risk(&path, paths));
-            let fix = permissions::advice(&path, IF_UNALTERED, &[&format!("chown {should}")]);
+            let fix = permissions::change_advice(&path, IF_UNALTERED, &[&format!("chown {should}")]);
             section.error("owner", &place, text, fix);
         }
 
@@ -274,10 +280,10 @@ pub fn check_owners(node: &Node, paths: &Paths, cast: &DaemonUsers, accounts: &A
             let text = format!("mode {:04o} lets other users {may} it: {}", info.mode, exposure_risk(&path, paths));
             let mode = match (forbidden_bits, info.kind) {
                 (0o022, _) => "755",
-                (_, Kind::Folder) => "700",
+                (_, FileKind::Folder) => "700",
                 _ => "600",
             };
-            let fix = permissions::advice(&path, IF_ONLY_OURS, &[&format!("chmod {mode}")]);
+            let fix = permissions::change_advice(&path, IF_ONLY_OURS, &[&format!("chmod {mode}")]);
             section.error("mode", &place, text, fix);
         }
     }
@@ -315,7 +321,7 @@ mod tests {
         let paths = Paths::below(dir.path());
         let made = setup::initialise(&paths, &default_up_toml(false)).unwrap();
         spoil(&paths);
-        let section = check(&Node::this(), &made.settings);
+        let section = check(&FileSystemView::this(), &made.settings);
         let place = dir.path().display().to_string();
         let texts = |error: bool| {
             let wanted = section.findings.iter().filter(|finding| (finding.level == FindingLevel::Error) == error);

@@ -11,7 +11,7 @@ use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::permissions;
 use zeta_bft_net::grpc::tls::issue::RENEW_BEFORE;
 use zeta_bft_net::grpc::tls::{TlsMaterial, TlsMaterialError, TlsPaths};
@@ -27,7 +27,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
     if settings.tcp.is_empty() {
         return;
     }
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         for path in [paths.tls(), paths.tls_ca(), paths.tls_inspectors()].iter().filter(|path| path.exists()) {
             if let Err(error) = config::owned_by_root(path) {
                 let place = path.display();
@@ -36,7 +36,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
                     "tls-insecure",
                     &place.to_string(),
                     text,
-                    permissions::advice(path, super::finding::IF_UNALTERED, &["chown root", "chmod go-w"]),
+                    permissions::change_advice(path, super::finding::IF_UNALTERED, &["chown root", "chmod go-w"]),
                 );
             }
         }
@@ -200,7 +200,7 @@ mod tests {
 
     fn found(settings: &Settings, roster: &Roster, later: Duration) -> Vec<(&'static str, FindingLevel, String)> {
         let mut section = ReportSection::new(CheckGroup::Configuration);
-        check(settings, Some(roster), (zeta_bft_host::clock::unix() + later).as_secs(), &mut section);
+        check(settings, Some(roster), (zeta_bft_host::clock::since_unix_epoch() + later).as_secs(), &mut section);
         let name = |subject: &str| subject.rsplit('/').next().unwrap_or_default().to_owned();
         section.findings.iter().map(|finding| (finding.id, finding.level, name(&finding.subject))).collect()
     }

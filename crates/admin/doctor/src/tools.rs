@@ -2,8 +2,8 @@
 
 use std::io::ErrorKind;
 use std::time::Duration;
-use zeta_bft_host::ownership::Unread;
-use zeta_bft_host::tools::systemctl::{self, Properties};
+use zeta_bft_host::ownership::FileReadError;
+use zeta_bft_host::tools::systemctl::{self, ShownProperties};
 use zeta_bft_host::tools::{self, ToolError};
 
 /// The time after which a tool is killed.
@@ -12,28 +12,28 @@ const TOOL_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Runs a tool and returns its standard output, even if it exits with an error.
 ///
 /// # Errors
-/// [`Unread::Absent`] if the tool is not installed; [`Unread::Other`] if it times out, or fails without any output.
-pub async fn read_output(argv: &[&str]) -> Result<String, Unread> {
-    let Some((program, arguments)) = argv.split_first() else { return Err(Unread::Absent) };
-    tools::text(tools::command(program).args(arguments), TOOL_TIME_LIMIT)
+/// [`FileReadError::Absent`] if the tool is not installed; [`FileReadError::Other`] if it times out, or fails without any output.
+pub async fn read_output(argv: &[&str]) -> Result<String, FileReadError> {
+    let Some((program, arguments)) = argv.split_first() else { return Err(FileReadError::Absent) };
+    tools::capture_text(tools::command(program).args(arguments), TOOL_TIME_LIMIT)
         .await
         .map_err(|error| describe_tool_error(program, arguments, error))
 }
 
-pub(crate) async fn systemctl_show(units: &[&str], properties: &str) -> Result<Properties, Unread> {
+pub(crate) async fn systemctl_show(units: &[&str], properties: &str) -> Result<ShownProperties, FileReadError> {
     systemctl::show(units, properties, TOOL_TIME_LIMIT)
         .await
         .map_err(|error| describe_tool_error("systemctl", &["show"], error))
 }
 
-fn describe_tool_error(program: &str, arguments: &[&str], error: ToolError) -> Unread {
+fn describe_tool_error(program: &str, arguments: &[&str], error: ToolError) -> FileReadError {
     match error {
-        ToolError::NotRun(error) if error.kind() == ErrorKind::NotFound => Unread::Absent,
-        ToolError::NotRun(error) => Unread::Other(format!("{program}: {error}")),
-        ToolError::TimedOut(limit) => Unread::Other(format!("{program}: timed out after {} s", limit.as_secs())),
+        ToolError::NotRun(error) if error.kind() == ErrorKind::NotFound => FileReadError::Absent,
+        ToolError::NotRun(error) => FileReadError::Other(format!("{program}: {error}")),
+        ToolError::TimedOut(limit) => FileReadError::Other(format!("{program}: timed out after {} s", limit.as_secs())),
         ToolError::Failed { stderr, .. } => {
             let stderr = zeta_bft_untrusted::safe_line(stderr.lines().next().unwrap_or_default());
-            Unread::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" ")))
+            FileReadError::Other(format!("`{program} {}` failed: {stderr}", arguments.join(" ")))
         }
     }
 }
@@ -49,9 +49,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_tool_or_one_that_fails_without_output_is_an_error() {
-        assert_eq!(read_output(&["no-such-program-as-this"]).await, Err(Unread::Absent));
+        assert_eq!(read_output(&["no-such-program-as-this"]).await, Err(FileReadError::Absent));
         assert!(
-            matches!(read_output(&["sh", "-c", "echo no >&2; exit 3"]).await, Err(Unread::Other(why)) if why.ends_with("failed: no"))
+            matches!(read_output(&["sh", "-c", "echo no >&2; exit 3"]).await, Err(FileReadError::Other(why)) if why.ends_with("failed: no"))
         );
         assert_eq!(read_output(&["sh", "-c", "echo a=b; exit 3"]).await, Ok("a=b\n".to_owned()));
     }

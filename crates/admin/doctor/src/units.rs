@@ -5,14 +5,14 @@ use super::finding::{CheckGroup, ReportSection};
 use super::tools;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_backend::systemd::wrapper::Definition;
+use zeta_bft_backend::systemd::wrapper::ServiceDefinition;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
+use zeta_bft_host::tools::systemctl::ShownProperties;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::site::is_declared_stop;
 
@@ -122,24 +122,24 @@ pub fn required_units(settings: &Settings) -> BTreeMap<String, UnitRole> {
 /// Reads the properties of these units with one `systemctl show`.
 pub async fn query_properties(
     units: impl Iterator<Item = &String>,
-) -> Result<BTreeMap<String, UnitPropertyMap>, Unread> {
+) -> Result<BTreeMap<String, UnitPropertyMap>, FileReadError> {
     let units: Vec<_> = units.map(String::as_str).collect();
     Ok(tools::systemctl_show(&units, PROPERTIES).await?.by_unit())
 }
 
 /// Parses the output of `systemctl show` (blocks of `KEY=VALUE`, separated by empty lines), keyed by `Id`.
 pub fn parse_properties(output: &str) -> BTreeMap<String, UnitPropertyMap> {
-    Properties::from(output).by_unit()
+    ShownProperties::from(output).by_unit()
 }
 
 /// Returns the path in the executor unit's `ExecStart=` if no file exists at that path.
 pub(super) fn missing_executor_program<'a>(
-    node: &Node,
+    node: &FileSystemView,
     units: &'a BTreeMap<String, UnitPropertyMap>,
 ) -> Option<&'a str> {
     let command = units.get("zeta-bft-hand.service")?.get("ExecStart")?;
     let program = command.split(' ').find_map(|word| word.strip_prefix("path="))?;
-    let is_missing = matches!(node.look(program.as_ref()), Err(Unread::Absent));
+    let is_missing = matches!(node.look(program.as_ref()), Err(FileReadError::Absent));
     is_missing.then_some(program)
 }
 
@@ -176,7 +176,7 @@ pub(super) fn stopped_personas(settings: &Settings, reported: &BTreeMap<String, 
 fn is_unadopted(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
     let UnitRole::Of(DaemonRole::Wrapper(persona)) = part else { return false };
     let command = property(facts, "ExecStart");
-    !command.is_empty() && !Definition::of(command).names_wrapper(persona.as_str())
+    !command.is_empty() && !ServiceDefinition::from_exec_start(command).names_wrapper(persona.as_str())
 }
 
 /// Whether a persona's unit is running a process other than the wrapper. An earlier definition of the unit must have
@@ -185,7 +185,8 @@ fn runs_earlier_program(part: &UnitRole, facts: &UnitPropertyMap) -> bool {
     let UnitRole::Of(DaemonRole::Wrapper(_)) = part else { return false };
     let Ok(pid) = property(facts, "MainPID").parse() else { return false };
     let is_running = property(facts, "ActiveState") == "active";
-    is_running && Definition::of(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
+    is_running
+        && ServiceDefinition::from_exec_start(property(facts, "ExecStart")).is_wrapper_process(pid) == Some(false)
 }
 
 /// Whether the configuration keeps a persona's unit stopped.

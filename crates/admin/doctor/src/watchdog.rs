@@ -5,21 +5,21 @@
 use super::finding::{CheckGroup, ReportSection};
 use super::tools;
 use std::path::Path;
-use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
+use zeta_bft_host::tools::systemctl::ShownProperties;
 use zeta_bft_settings::platform::platform;
 
 const ID: &str = "hardware-watchdog";
 const SUBJECT: &str = "hardware watchdog";
 const LOAD_DRIVER: &str = "load the board's watchdog driver, or give the virtual machine a watchdog device";
 
-pub(super) async fn query_settings() -> Result<Properties, Unread> {
+pub(super) async fn query_settings() -> Result<ShownProperties, FileReadError> {
     tools::systemctl_show(&[], "RuntimeWatchdogUSec,WatchdogDevice").await
 }
 
 /// Reports the hardware watchdog's state, using sysfs and systemd's settings in `answer` (from [`query_settings`]). The
 /// device is never opened, because that would start its timer.
-pub(super) fn check(node: &Node, answer: Result<Properties, Unread>) -> ReportSection {
+pub(super) fn check(node: &FileSystemView, answer: Result<ShownProperties, FileReadError>) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Kernel);
     let Some(answer) = section.ok_or_record_skip(ID, SUBJECT, answer) else { return section };
     let Some(timeout) = answer.get("RuntimeWatchdogUSec") else {
@@ -80,7 +80,7 @@ mod tests {
                 "{section:?}"
             );
         }
-        for answer in [Err(Unread::Absent), Ok(Properties::default())] {
+        for answer in [Err(FileReadError::Absent), Ok(ShownProperties::default())] {
             assert_eq!(check(&device().node(), answer).level(), FindingLevel::Skipped);
         }
     }

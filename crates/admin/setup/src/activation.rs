@@ -15,8 +15,8 @@ use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Paths, stopped_persona};
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::paths::{Paths, stopped_persona_marker};
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_settings::platform::platform;
 
 const TARGET: &str = "zeta-bft.target";
@@ -55,7 +55,7 @@ pub fn save_known_units(paths: &Paths, known: &BTreeSet<String>) -> io::Result<(
 /// Marks every persona as stopped, so that its unit is not enabled, and the node is healthy without it.
 pub fn keep_personas_stopped(settings: &Settings) -> io::Result<()> {
     for persona in settings.personas.keys() {
-        let marker = stopped_persona(&settings.paths, persona.as_str());
+        let marker = stopped_persona_marker(&settings.paths, persona.as_str());
         if let Some(directory) = marker.parent() {
             std::fs::create_dir_all(directory)?;
         }
@@ -72,19 +72,19 @@ pub fn stop_personas_instruction(settings: &Settings, personas: &[PersonaId]) ->
         return format!("set {}", options.join(", "));
     }
 
-    let directory = shell_word(&stopped_persona(&settings.paths, ""));
+    let directory = shell_quote_path(&stopped_persona_marker(&settings.paths, ""));
     let names: Vec<_> = personas.iter().map(PersonaId::as_str).collect();
     let subjects = personas.iter().filter_map(|name| settings.policy.subject(&SubjectName::wrapper(name)));
-    let units: Vec<_> = subjects.map(|subject| shell_word(subject.unit.as_ref())).collect();
+    let units: Vec<_> = subjects.map(|subject| shell_quote_path(subject.unit.as_ref())).collect();
 
     let mark = format!("install -d {directory} && cd {directory} && touch {}", names.join(" "));
     let script = format!("{mark} && systemctl disable --now {}", units.join(" "));
-    format!("run `sh -c {}`", shell_word(script.as_ref()))
+    format!("run `sh -c {}`", shell_quote_path(script.as_ref()))
 }
 
 /// The units that only the operator may enable: those that were enabled before, and those of stopped personas.
 pub fn load_known_units(paths: &Paths, policy: &Policy, links: &[String]) -> io::Result<BTreeSet<String>> {
-    let stopped = policy.subjects.iter().filter(|(name, _)| stopped_persona(paths, name.as_str()).exists());
+    let stopped = policy.subjects.iter().filter(|(name, _)| stopped_persona_marker(paths, name.as_str()).exists());
     let mut known = read_enabled_before(paths, policy, links)?;
     known.extend(stopped.map(|(_, subject)| subject.unit.clone()));
     Ok(known)

@@ -11,7 +11,7 @@ use zeta_bft_config::Settings;
 use zeta_bft_config::probe::ProbeTarget;
 use zeta_bft_harness::script_interpreter;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_settings::platform::platform;
 
 const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/zeta-bft-agent@.service.d";
@@ -36,7 +36,7 @@ pub fn update(settings: &Settings) -> Result<(), Failure> {
 pub fn is_outdated(settings: &Settings) -> bool {
     // The drop-in applies only under systemd. NixOS does not need it, because there the agents may already execute
     // everything in the Nix store.
-    if Manager::of(&settings.paths) != Manager::Systemd || platform().is_nixos() {
+    if ServiceManager::for_paths(&settings.paths) != ServiceManager::Systemd || platform().is_nixos() {
         return false;
     }
 

@@ -67,8 +67,8 @@ impl Ca {
             return Err(CertifyError::NotTheCa { key: key_file.to_owned(), certificate });
         }
 
-        let needs_certificate =
-            !exists || TlsMaterial::end_in(&certificate)? < (zeta_bft_host::clock::unix() + RENEW_BEFORE).as_secs();
+        let needs_certificate = !exists
+            || TlsMaterial::end_in(&certificate)? < (zeta_bft_host::clock::since_unix_epoch() + RENEW_BEFORE).as_secs();
         if needs_certificate {
             let pem = ca.authority(roster).certificate(Validity::lasting(CA_LIFE))?;
             write_and_record(certificate, pem.as_bytes(), &mut written)?;

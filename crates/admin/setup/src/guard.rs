@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::settings::config::DEFAULT_GRACE;
 use zeta_bft_k3s::settings::discovery::{DiscoveryError, K3sSetup, discover, read_server_addresses};
 use zeta_bft_k3s::{K3sSettings, read_listener_uids};
@@ -44,7 +44,7 @@ pub fn find_k3s(unit: Option<&str>) -> Option<Result<K3sInstallation, DiscoveryE
 
 /// The hint that `init` prints if k3s is installed but not yet a subject.
 pub fn unguarded_k3s_hint(settings: &Settings) -> Option<String> {
-    if !settings.k3s.is_empty() || Manager::of(&settings.paths) == Manager::Up {
+    if !settings.k3s.is_empty() || ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return None;
     }
     Some(match find_k3s(None)? {
@@ -92,7 +92,7 @@ impl K3sInstallation {
         }
 
         let unit = UnitStatus::read(&self.unit).ok()?;
-        let is_fully_started = listens(self.setup.kubelet) && has_joined(&unit, clock::unix());
+        let is_fully_started = listens(self.setup.kubelet) && has_joined(&unit, clock::since_unix_epoch());
         if is_fully_started { Some(true) } else { None }
     }
 

@@ -9,7 +9,7 @@ use zeta_bft_cli::tools::{block_on, unit_properties};
 use zeta_bft_config::full_unit_name;
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_host::systemd::bus;
-use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_host::tools::systemctl::ShownProperties;
 use zeta_bft_settings::platform::platform;
 
 const PROPERTIES: &str = "Id,LoadState,ActiveState,UnitFileState,Type,RemainAfterExit,MainPID,ConsistsOf,TriggeredBy,\
@@ -49,7 +49,7 @@ pub fn find_service(typed: &str) -> Result<GuardableUnit, Failure> {
 }
 
 /// Whether the unit is a job that a timer or a path unit starts, and not a daemon.
-fn is_job(shown: &Properties, timer_repeats: impl Fn(&str) -> bool) -> bool {
+fn is_job(shown: &ShownProperties, timer_repeats: impl Fn(&str) -> bool) -> bool {
     let get = |name| shown.get(name).unwrap_or_default();
     let mut schedules = get("TriggeredBy").split_whitespace().filter(|trigger| !trigger.ends_with(".socket"));
     if get("Type") == "oneshot" {
@@ -66,13 +66,13 @@ fn is_repeating_timer(timer: &str) -> bool {
 }
 
 /// Whether the unit is an active forking daemon whose main process systemd does not know.
-fn hides_its_exit(shown: &Properties) -> bool {
+fn hides_its_exit(shown: &ShownProperties) -> bool {
     let signs = [("Type", "forking"), ("ActiveState", "active"), ("MainPID", "0")];
     signs.into_iter().all(|(name, value)| shown.get(name) == Some(value))
 }
 
 /// Why `unit` should not be guarded, and what to do instead.
-fn reason_not_to_guard(unit: &str, shown: &Properties) -> Option<(&'static str, String)> {
+fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static str, String)> {
     let get = |name| shown.get(name).unwrap_or_default();
     let hint_to_guard = |property| {
         let services = get(property).split_whitespace().filter(|other| other.ends_with(".service"));

@@ -29,7 +29,7 @@ use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths, tracked_persona};
+use zeta_bft_host::paths::{Paths, ServiceManager, tracked_persona_marker};
 use zeta_bft_host::users::{Account, Users, WARDEN};
 use zeta_bft_journal::{Journal, JournalDamage, JournalError, Salt};
 use zeta_bft_net::keys::{self, KeyFileError};
@@ -112,7 +112,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, Set
 
     create_directory(&paths.keys(), 0o700)?;
     for persona in settings.personas.keys().filter(|persona| !paths.persona_key(persona).exists()) {
-        let marker = tracked_persona(paths, persona);
+        let marker = tracked_persona_marker(paths, persona);
         files::replace(&marker, b"", 0o644).map_err(SetupError::io(&marker))?;
     }
 
@@ -151,7 +151,7 @@ pub fn initialise(paths: &Paths, node_toml: &str) -> Result<InitialisedNode, Set
     let roster = roster::verify_envelope(&envelope, &Proto)?;
     roster::write(&paths.roster(), &envelope)?;
     written.push(paths.roster());
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         // Save a fallback copy of this valid configuration before any daemon runs. An error can be ignored here,
         // because the executor tries again and reports it.
         let _ = config::fallback::save(paths);

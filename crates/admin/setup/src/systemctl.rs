@@ -3,11 +3,11 @@
 pub use zeta_bft_cli::tools::{CommandError, run_tool_blocking};
 
 use std::time::Duration;
-use zeta_bft_backend::systemd::wrapper::Definition;
+use zeta_bft_backend::systemd::wrapper::ServiceDefinition;
 use zeta_bft_cli::tools::{block_on, unit_properties};
 use zeta_bft_core::protocol::evidence::ActiveState;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_host::tools::systemctl::Properties;
+use zeta_bft_host::tools::systemctl::ShownProperties;
 
 const PROPERTIES: &str = "LoadState,ActiveState,UnitFileState,FreezerState,MainPID,ExecStart,PartOf,\
                           DropInPaths,Job,ExecMainStatus,ExecMainStartTimestampMonotonic,ActiveEnterTimestamp";
@@ -24,7 +24,7 @@ pub fn run(args: &[&str]) -> Result<String, CommandError> {
 
 /// What `systemctl show` reports about one unit.
 #[derive(Clone, Debug, Default)]
-pub struct UnitStatus(Properties);
+pub struct UnitStatus(ShownProperties);
 
 impl UnitStatus {
     pub fn read(unit: &str) -> Result<Self, CommandError> {
@@ -87,7 +87,7 @@ impl UnitStatus {
 
     /// Whether `ExecStart=` names the wrapper of `persona`.
     pub fn starts_wrapper(&self, persona: &str) -> bool {
-        Definition::of(self.property("ExecStart")).names_wrapper(persona)
+        ServiceDefinition::from_exec_start(self.property("ExecStart")).names_wrapper(persona)
     }
 
     /// How long the unit has been active at the Unix time `now`; `None` if it is not active.
@@ -101,7 +101,7 @@ impl UnitStatus {
 
     /// Whether the main process is the wrapper; `None` if there is no main process.
     pub fn runs_wrapper(&self) -> Option<bool> {
-        Definition::of(self.property("ExecStart")).is_wrapper_process(self.main_pid()?)
+        ServiceDefinition::from_exec_start(self.property("ExecStart")).is_wrapper_process(self.main_pid()?)
     }
 
     /// Whether `word` is an item of the list property `name`.

@@ -33,7 +33,7 @@ fn setup_creates_the_keys_the_roster_and_an_empty_journal() {
 fn a_persona_that_already_has_a_key_is_not_taken_for_a_new_one() {
     let (_dir, paths) = place();
     let settings = initialise(&paths, &default_up_toml(false)).unwrap().settings;
-    let markers: Vec<_> = settings.personas.keys().map(|persona| tracked_persona(&paths, persona)).collect();
+    let markers: Vec<_> = settings.personas.keys().map(|persona| tracked_persona_marker(&paths, persona)).collect();
 
     // This is what an earlier release has left, if its operator starts over.
     for file in markers.iter().chain([&paths.roster()]) {

@@ -13,7 +13,7 @@ use zeta_bft_backend::process::protocol::{self, LineError, SerialisedAction, Ser
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::statement::ActionKind;
-use zeta_bft_host::output_tail::Output;
+use zeta_bft_host::output_tail::OutputTail;
 use zeta_bft_policy::encoding::EncodedAction;
 use zeta_bft_policy::steps::PersonaStep;
 use zeta_bft_root::step::{self as rung, AsideTarget, RungError};
@@ -112,7 +112,7 @@ pub(super) async fn run_command(
     let (reader, writer) = std::io::pipe().map_err(SupervisorError::kernel("cannot create the output pipe"))?;
     let stderr = writer.try_clone().map_err(SupervisorError::kernel("cannot create the output pipe"))?;
     let started = supervisor.start_command(command, [writer.into(), stderr.into()])?;
-    let output = Output::collect(reader).map_err(SupervisorError::kernel("cannot read the output pipe"))?;
+    let output = OutputTail::collect(reader).map_err(SupervisorError::kernel("cannot read the output pipe"))?;
 
     let ended = started.wait(limit).await;
     supervisor.kill_orphans().await?;

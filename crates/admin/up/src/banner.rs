@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_status::Status;
 
@@ -111,6 +111,6 @@ fn suggested_commands(zeta_bft: &str, view: Option<&QuorumView>, observing: bool
 /// The command prefix for examples: the program as it was called, plus `--dir` if that is needed.
 fn command_prefix(dir: &Path) -> String {
     let program = std::env::args_os().next().unwrap_or_else(|| "zeta-bft".into());
-    let program = shell_word(Path::new(&program));
-    if Paths::found().dir() == Some(dir) { program } else { format!("{program} --dir {}", shell_word(dir)) }
+    let program = shell_quote_path(Path::new(&program));
+    if Paths::found().dir() == Some(dir) { program } else { format!("{program} --dir {}", shell_quote_path(dir)) }
 }

@@ -13,7 +13,7 @@ use tokio::net::UnixListener;
 use zeta_bft_config::ConfigError;
 use zeta_bft_core::protocol::evidence::Activity;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::socket::{LineError, read_line, send_to, write_line};
+use zeta_bft_host::socket::{LineError, connect_and_send, read_line, write_line};
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
@@ -49,7 +49,7 @@ pub fn socket_path(paths: &Paths) -> PathBuf {
 /// Sends one request. `None` if `up` is not running.
 pub async fn send_request(paths: &Paths, request: &Request) -> Result<Option<Reply>, LineError> {
     use std::io::ErrorKind::{ConnectionRefused, NotFound};
-    let mut stream = match send_to(&socket_path(paths), request).await {
+    let mut stream = match connect_and_send(&socket_path(paths), request).await {
         Err(LineError::Io(error)) if matches!(error.kind(), NotFound | ConnectionRefused) => return Ok(None),
         sent => sent?,
     };

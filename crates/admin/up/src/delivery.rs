@@ -5,7 +5,7 @@ use super::pid1::{CommandOutcome, UnitSupervisor};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use zeta_bft_host::output_tail::Output;
+use zeta_bft_host::output_tail::OutputTail;
 use zeta_bft_paging::notice::Notice;
 
 /// A fallback timeout for `zeta-bft page`, like that of the systemd page unit. Normally `zeta-bft page` enforces the
@@ -18,7 +18,7 @@ pub(super) async fn deliver(supervisor: &UnitSupervisor, dir: &Path, notice: &No
     let mut command = Command::new(supervisor.program());
     command.arg("--dir").arg(dir).args(["page", "0", "--notice", &notice.to_json()]);
     let (reader, writer) = std::io::pipe().map_err(|error| format!("cannot create a pipe: {error}"))?;
-    let output = Output::collect(reader).map_err(|error| format!("cannot read a pipe: {error}"))?;
+    let output = OutputTail::collect(reader).map_err(|error| format!("cannot read a pipe: {error}"))?;
 
     let started = supervisor.start_command(&command, [writer.into(), Stdio::inherit()]);
     let ended = started.map_err(|error| error.to_string())?.wait(DELIVERY_LIMIT).await;

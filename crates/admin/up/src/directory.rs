@@ -14,7 +14,7 @@ use std::time::Duration;
 use zeta_bft_config::{self as config, Settings};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files::is_installed;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::{clock, files};
 use zeta_bft_journal::JournalError;
@@ -40,7 +40,7 @@ pub struct LockedDirectory {
     pub settings: Settings,
     pub first_run: bool,
     pub vendor_clis: bool,
-    _lock: Lock,
+    _lock: FileLock,
 }
 
 /// The file in `conf.d` that holds this run's `--config` or `--vendor-clis` settings. Each run rewrites or removes it.
@@ -127,10 +127,10 @@ impl LockedDirectory {
     }
 }
 
-fn take_lock(path: &Path) -> Result<Lock, UpError> {
+fn take_lock(path: &Path) -> Result<FileLock, UpError> {
     let mut open = OpenOptions::new();
     let file = open.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(UpError::io(path))?;
-    match Lock::try_take(file) {
+    match FileLock::try_acquire(file) {
         Ok(lock) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(UpError::InUse { lock: path.to_owned() }),
         Err(TryLockError::Error(error)) => Err(UpError::io(path)(error)),

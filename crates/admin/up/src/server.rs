@@ -15,7 +15,7 @@ use zeta_bft_backend::process::protocol::{self, LineError, OwnerReport, UnitRepo
 use zeta_bft_backend::process::runbook::{RunbookFailure, RunbookRequest};
 use zeta_bft_config::settings::CommandSettings;
 use zeta_bft_host::paths::{Paths, with_fallback};
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, socket};
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::notice::Notice;
@@ -44,8 +44,8 @@ pub fn bind(path: &Path) -> std::io::Result<UnixListener> {
 /// Accepts and serves connections until the future is dropped.
 pub async fn serve(listener: UnixListener, served: ServerState) {
     let served = Arc::new(served);
-    let mut accept_warnings = Sparing::default();
-    let refusal_warnings = Arc::new(Mutex::new(Sparing::default()));
+    let mut accept_warnings = LogThrottle::default();
+    let refusal_warnings = Arc::new(Mutex::new(LogThrottle::default()));
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -89,7 +89,7 @@ async fn read_request(from: &mut (impl tokio::io::AsyncBufRead + Unpin)) -> Resu
 async fn handle_connection(
     stream: UnixStream,
     served: &Arc<ServerState>,
-    refusal_warnings: &Mutex<Sparing>,
+    refusal_warnings: &Mutex<LogThrottle>,
 ) -> Result<(), LineError> {
     let peer = stream.peer_cred()?.pid().and_then(|pid| u32::try_from(pid).ok());
     let is_from_warden = || peer.is_some_and(|pid| served.pid1.is_the_warden(pid));

@@ -19,7 +19,7 @@ use tracing::{error, info};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_paging::pager::{PageChange, Pager};
 use zeta_bft_status::overview::NodeOverview;
 
@@ -56,7 +56,7 @@ impl DiagnosisCoordinator {
         tokio::spawn(save_on_change(self.paths.clone(), to_save));
 
         let mut is_published = false;
-        let mut errors = Sparing::default();
+        let mut errors = LogThrottle::default();
         loop {
             let is_busy = !is_published || !ledger.inquiries().iter().all(Inquiry::is_finished);
             let input = tokio::select! {
@@ -139,7 +139,7 @@ fn log_stage_changes(before: &InquiryLedger, after: &InquiryLedger) {
 
 /// Writes the ledger to disk whenever it changes. This is a task of its own, so that a slow disk delays nothing else.
 async fn save_on_change(paths: Paths, mut ledgers: watch::Receiver<InquiryLedger>) {
-    let mut errors = Sparing::default();
+    let mut errors = LogThrottle::default();
     while ledgers.changed().await.is_ok() {
         let paths = paths.clone();
         let ledger = ledgers.borrow_and_update().clone();

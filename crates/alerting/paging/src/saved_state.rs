@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::stored::StoredFile;
 
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -20,7 +20,8 @@ impl<T: Serialize + DeserializeOwned> SavedState<T> {
     pub(crate) fn new(paths: &Paths, name: &str) -> Self {
         let file = |directory: &Path| StoredFile::new(directory.join(name)).max_bytes(MAX_BYTES);
         Self {
-            runtime: (Manager::of(paths) == Manager::Systemd).then(|| file(&paths.run().join("page"))),
+            runtime: (ServiceManager::for_paths(paths) == ServiceManager::Systemd)
+                .then(|| file(&paths.run().join("page"))),
             durable: file(paths.dir().unwrap_or("/var/lib/zeta-bft-page".as_ref())),
         }
     }

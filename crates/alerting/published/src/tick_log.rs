@@ -8,9 +8,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_untrusted as untrusted;
 
 /// How many ticks are kept and shown.
@@ -48,9 +48,11 @@ pub struct TickLog {
 impl TickLog {
     /// The log of `persona` on the wrapper of `member`, which runs as `uid`. `None` if that user has no home.
     pub fn locate(paths: &Paths, member: &PersonaId, uid: Option<u32>, persona: &PersonaId) -> Option<Self> {
-        let dir = match Manager::of(paths) {
-            Manager::Up => paths.state().join(format!("wrap-{member}/last-ticks")),
-            Manager::Systemd => Login::of(uid?)?.home.join(format!(".local/state/zeta-bft-last-ticks/{member}")),
+        let dir = match ServiceManager::for_paths(paths) {
+            ServiceManager::Up => paths.state().join(format!("wrap-{member}/last-ticks")),
+            ServiceManager::Systemd => {
+                PasswdEntry::for_uid(uid?)?.home.join(format!(".local/state/zeta-bft-last-ticks/{member}"))
+            }
         };
 
         let mut file = PolledFile::new(dir.join(format!("{persona}.json")), MAX_FILE_BYTES).private();

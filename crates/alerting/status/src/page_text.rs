@@ -105,7 +105,7 @@ impl PageText {
 
             let kept = length.saturating_sub(surplus + 1).max(MIN_PART_CHARS - 1);
             let end = longest.char_indices().nth(kept).map_or(0, |(at, _)| at);
-            *longest = format!("{}…", untrusted::cut(longest, end));
+            *longest = format!("{}…", untrusted::truncate_at_word(longest, end));
         }
         self
     }

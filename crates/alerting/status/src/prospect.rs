@@ -81,7 +81,7 @@ impl SubjectContext<'_> {
         let Some(last) = &self.subject.last_action else { return false };
         let Some(span) = self.span else { return false };
 
-        let is_in_span = zeta_bft_host::dates::unix_ms(&last.at).is_some_and(|at| at >= span.start_ms());
+        let is_in_span = zeta_bft_host::dates::parse_unix_ms(&last.at).is_some_and(|at| at >= span.start_ms());
         let is_judged = matches!(self.subject.state, Known(StateName::Settling | StateName::Unconfirmed));
         let is_first = self.subject.rung == 0 && span.earlier.is_none();
 

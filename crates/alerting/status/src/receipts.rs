@@ -11,8 +11,8 @@ use zeta_bft_core::protocol::statement::{Codec, Envelope, Receipt, ReceiptKind, 
 use zeta_bft_core::protocol::types::{EpisodeId, SubjectName};
 use zeta_bft_core::wire::v1;
 use zeta_bft_core::wire::{Known, Proto, encode_envelope};
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_host::dates::rfc3339_ms;
-use zeta_bft_host::dates::unix_ms;
 
 /// Maximum bytes that protobuf needs for one entry's tag and length.
 const ENTRY_OVERHEAD_BYTES: usize = 8;
@@ -122,7 +122,7 @@ pub fn newest_ended_entries(
 ///
 /// A restarted warden may know only when the last step ran, so the first episode is taken whole.
 pub fn incident_steps(steps: &[v1::HistoryEntry], incident_ms: Range<u64>) -> &[v1::HistoryEntry] {
-    let is_inside = |step: &v1::HistoryEntry| unix_ms(&step.at).is_some_and(|at| incident_ms.contains(&at));
+    let is_inside = |step: &v1::HistoryEntry| parse_unix_ms(&step.at).is_some_and(|at| incident_ms.contains(&at));
     let Some(first) = steps.iter().position(is_inside) else { return &[] };
     let Some(last) = steps.iter().rposition(is_inside) else { return &[] };
 

@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::wire::v1::SubjectView;
-use zeta_bft_host::paths::{Manager, Paths, stopped_persona};
+use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};
 use zeta_bft_settings::platform::platform;
 
 impl HealthAssessment {
@@ -26,7 +26,7 @@ impl HealthAssessment {
 pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
     match reason {
         Reason::Masked => platform().is_nixos(),
-        Reason::Disabled => stopped_persona(&Paths::system(), persona).exists(),
+        Reason::Disabled => stopped_persona_marker(&Paths::system(), persona).exists(),
         _ => false,
     }
 }
@@ -51,7 +51,7 @@ impl LocalSetup {
     /// configuration cannot be loaded. May block, because it looks up user names.
     pub fn read(paths: &Paths, policy: Option<&Policy>) -> Self {
         let runbooks = zeta_bft_published::runbooks::read(paths).unwrap_or_default();
-        Self { runbooks, ..Self::from_policy(policy, Manager::of(paths) == Manager::Systemd) }
+        Self { runbooks, ..Self::from_policy(policy, ServiceManager::for_paths(paths) == ServiceManager::Systemd) }
     }
 
     pub(crate) fn from_policy(policy: Option<&Policy>, on_systemd: bool) -> Self {
@@ -100,7 +100,7 @@ pub(crate) fn unmask_command(unit: &str) -> String {
 pub(crate) fn executor_down_advice(paths: &Paths) -> Option<String> {
     const UNITS: [&str; 2] = ["zeta-bft-hand.service", "zeta-bft-hand.socket"];
     const START: &str = "systemctl start zeta-bft-hand.socket";
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return None;
     }
     if let Some(unmask) = unmask_step(&UNITS) {

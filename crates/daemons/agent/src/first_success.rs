@@ -7,7 +7,7 @@ use std::sync::{Arc, Once};
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::types::{Digest, PersonaId, SubjectName};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Paths, tracked_persona};
+use zeta_bft_host::paths::{Paths, tracked_persona_marker};
 
 #[derive(Clone, Debug)]
 pub(crate) struct FirstSuccess {
@@ -22,7 +22,7 @@ impl FirstSuccess {
     /// The record of the first good tick of `persona`. `None` unless it is known to have had none yet.
     pub(crate) fn for_new_persona(paths: &Paths, agent: &PersonaId, persona: &PersonaId) -> Option<Self> {
         let file = paths.state().join(format!("agent-{agent}/worked-{persona}"));
-        let is_awaited = tracked_persona(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
+        let is_awaited = tracked_persona_marker(paths, persona).exists() && matches!(file.try_exists(), Ok(false));
         is_awaited.then(|| Self::new(file, String::new(), "the persona has worked"))
     }
 

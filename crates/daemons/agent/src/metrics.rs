@@ -155,7 +155,9 @@ impl AgentMetrics {
 
     /// Records a heartbeat received just now from a persona's agent.
     pub fn record_peer_heartbeat(&self, persona: &PersonaId) {
-        self.committee.peer_heartbeat.set_float([persona.as_str()], zeta_bft_host::clock::unix().as_secs_f64());
+        self.committee
+            .peer_heartbeat
+            .set_float([persona.as_str()], zeta_bft_host::clock::since_unix_epoch().as_secs_f64());
     }
 
     /// Records when a persona's last successful tick ended.

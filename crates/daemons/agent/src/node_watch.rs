@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_evidence::local_disks;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_host::systemd::others;
 use zeta_bft_published::warnings::WarningBoard;
@@ -31,7 +31,7 @@ const DISK_POLL: Duration = Duration::from_secs(30);
 const MIN_POLL: Duration = Duration::from_secs(1);
 
 pub(super) fn start(settings: &Settings, persona: &PersonaId, tasks: &mut JoinSet<()>) {
-    if Manager::of(&settings.paths) != Manager::Systemd {
+    if ServiceManager::for_paths(&settings.paths) != ServiceManager::Systemd {
         return;
     }
 
@@ -68,7 +68,8 @@ async fn watch_units(settings: Arc<Settings>, board: WarningBoard) {
     let mut alarm = Alarm::new();
     loop {
         // Log only at debug level, because the task that watches the subjects already logs a lost connection.
-        let sample = others::sample(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
+        let sample =
+            others::sample_units(&is_left_out).await.inspect_err(|error| debug!(%error, "cannot list the units"));
         if let Ok(sample) = sample {
             let checked = failures.check(clock::monotonic(), clock::unix_ms(), sample, &subjects);
             board.set_checked(PageCause::UnitFailed, Some(checked));
@@ -77,7 +78,7 @@ async fn watch_units(settings: Arc<Settings>, board: WarningBoard) {
 
         let restarting = failures.restarting_units();
         let next_sample = alarm.sleep_until_multiple(MIN_POLL.max(wait / UNIT_SAMPLES_PER_WAIT));
-        let ends = others::await_ends(&restarting, next_sample).await;
+        let ends = others::collect_run_ends(&restarting, next_sample).await;
         failures.record_run_ends(ends);
     }
 }

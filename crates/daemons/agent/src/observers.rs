@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::policy::page_after;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_k3s::SettingsError;
 use zeta_bft_k3s::advice::changes::record::StabilityRecord;
 use zeta_bft_k3s::collector::report::CollectedFile;
@@ -66,7 +66,7 @@ impl Observers {
         for (subject, config) in &settings.k3s {
             let Some(configured) = settings.policy.subject(subject) else { continue };
 
-            let is_under_systemd = Manager::of(paths) == Manager::Systemd;
+            let is_under_systemd = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
             let collector = is_under_systemd.then(|| CollectedFile::new(paths.lookout(subject), subject.clone()));
             let boot = if is_under_systemd { clock::boot_id().ok() } else { None };
             let record =
@@ -128,7 +128,7 @@ impl Observers {
                 subject,
                 probe,
                 timing: settings.policy.timing.broken_k3s,
-                root_owned: Manager::of(&settings.paths) == Manager::Systemd,
+                root_owned: ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd,
                 unit: policy.unit.clone(),
                 patience: probes::RestartTolerance::new(policy.written, &settings.policy.timing),
                 results: self.probe_results.clone(),

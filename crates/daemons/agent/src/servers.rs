@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::info;
 use zeta_bft_config::Settings;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::grpc::limits::unit_uids;
 use zeta_bft_net::grpc::server::{self, UnixServer};
 use zeta_bft_net::grpc::tls::TcpServer;
@@ -67,7 +67,7 @@ impl AgentServers {
         let announce = paths.metrics_address(&format!("agent-{}", agent.me));
         let page = status_page::routes(settings, inspector.clone(), observers.tick_log.clone());
         let router = http::routes(agent.metrics.exposition(), health.clone()).merge(page);
-        let web = http::serve(web_address, Manager::of(paths).into(), announce, router, drained).await?;
+        let web = http::serve(web_address, ServiceManager::for_paths(paths).into(), announce, router, drained).await?;
 
         info!(persona = %agent.me, socket = %socket.path().display(), metrics = %web.addr, "agent started");
         Ok(Self { socket, tcp, web, drain })

@@ -65,7 +65,7 @@ impl TcpTransport {
 
             let now = clock::now();
             let first = material.own_end().min(material.ca_end());
-            let expires_soon = first < (clock::unix() + RENEW_BEFORE).as_secs();
+            let expires_soon = first < (clock::since_unix_epoch() + RENEW_BEFORE).as_secs();
             if expires_soon && warned_at.is_none_or(|at| now.saturating_since(at) >= EXPIRY_WARNING_INTERVAL) {
                 warned_at = Some(now);
                 warn!(ends = first, "a TLS certificate has expired or expires soon; renew it with `zeta-bft certify`");

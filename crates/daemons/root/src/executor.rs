@@ -27,10 +27,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tracing::{info, warn};
 use zeta_bft_host::clock;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::service_manager::set_status;
 use zeta_bft_host::systemd::request::{self, ActionRequest};
-use zeta_bft_host::systemd::{ActReport, BackendError, Client, Wanted};
+use zeta_bft_host::systemd::{ActReport, BackendError, SystemdClient, UnitToWatch};
 use zeta_bft_policy::evidence::ExitZero;
 use zeta_bft_policy::steps::StepId;
 
@@ -70,14 +70,14 @@ pub struct Executor {
     /// The policy loaded at startup. As in the warden, it changes only with a restart.
     pub(super) policy: RootPolicy,
     pub(super) store: PolicyStore,
-    systemd: Client,
+    systemd: SystemdClient,
     /// Serialises runbooks. Held from the last check before a runbook's command or undo until any follow-up start of
     /// the subject's unit.
     runbook_lock: Mutex<()>,
 }
 
 impl Executor {
-    pub fn new(policy: RootPolicy, store: PolicyStore, systemd: Client) -> Self {
+    pub fn new(policy: RootPolicy, store: PolicyStore, systemd: SystemdClient) -> Self {
         Self { policy, store, systemd, runbook_lock: Mutex::new(()) }
     }
 
@@ -93,7 +93,7 @@ impl Executor {
         let wanted = self.policy.subjects.iter().map(|subject| {
             let ladder = subject.ladder.iter().map(|step| &step.0);
             let mut wanted =
-                Wanted::new(&subject.name, &subject.unit, subject.kind == RootSubjectKind::Wrapper, ladder);
+                UnitToWatch::new(&subject.name, &subject.unit, subject.kind == RootSubjectKind::Wrapper, ladder);
             let runbooks = self.policy.runbooks.iter().filter(|runbook| runbook.subject == subject.name);
             wanted.rungs.extend(runbooks.flat_map(Runbook::unit_names));
             wanted.expected.exit_zero = Some(subject.exit_zero).filter(|exit_zero| *exit_zero == ExitZero::Fault);
@@ -106,7 +106,7 @@ impl Executor {
 
         let action_slots = Arc::new(Semaphore::new(MAX_ACTIONS as usize));
         let refusal_slots = Arc::new(Semaphore::new(MAX_REFUSALS));
-        let mut warnings = Sparing::default();
+        let mut warnings = LogThrottle::default();
         let (failed, mut failures) = mpsc::channel::<io::Error>(1);
         let outdated = Arc::new(Notify::new());
         let mut exiting = false;
@@ -181,7 +181,7 @@ impl Executor {
 
         // Wait for the connection to systemd. After D-Bus restarts, a request from the warden can arrive before the
         // executor has reconnected.
-        let live = self.systemd.wait_until_live(RECONNECT_TIMEOUT).await;
+        let live = self.systemd.wait_for_connection(RECONNECT_TIMEOUT).await;
         let live = live.map_err(|error| BackendError::Untouched(error.to_string()))?;
 
         if !request.is_timely(clock::now()) {
@@ -229,18 +229,18 @@ fn authenticate(stream: UnixStream, warden: u32) -> io::Result<BufReader<UnixStr
 /// Replies that too many actions are in progress.
 async fn refuse_as_busy(stream: UnixStream, warden: u32) -> io::Result<()> {
     let why = format!("the executor is at its limit of {MAX_ACTIONS} concurrent actions");
-    request::tell(&mut authenticate(stream, warden)?, Err(BackendError::Untouched(why))).await
+    request::send_result(&mut authenticate(stream, warden)?, Err(BackendError::Untouched(why))).await
 }
 
 /// Reads one request from the warden, carries it out and replies. If this executor's configuration is outdated, it
 /// refuses the request and notifies `outdated`.
 async fn serve_request(executor: &Executor, stream: UnixStream, warden: u32, outdated: &Notify) -> io::Result<()> {
     let mut stream = authenticate(stream, warden)?;
-    let taken = tokio::time::timeout(REQUEST_TIMEOUT, request::take(&mut stream)).await;
+    let taken = tokio::time::timeout(REQUEST_TIMEOUT, request::read_request(&mut stream)).await;
     let request = match taken.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))? {
         Ok(request) => request,
         Err(error) => {
-            request::tell(&mut stream, Err(BackendError::Untouched(error.to_string()))).await?;
+            request::send_result(&mut stream, Err(BackendError::Untouched(error.to_string()))).await?;
             return Err(error);
         }
     };
@@ -248,16 +248,17 @@ async fn serve_request(executor: &Executor, stream: UnixStream, warden: u32, out
 
     if executor.is_outdated(&request).await {
         outdated.notify_one();
-        return request::tell(&mut stream, Err(BackendError::Untouched(ExecutorError::Outdated.to_string()))).await;
+        return request::send_result(&mut stream, Err(BackendError::Untouched(ExecutorError::Outdated.to_string())))
+            .await;
     }
 
-    let outcome = executor.perform(&request, request::begin(&mut stream)).await;
+    let outcome = executor.perform(&request, request::announce_start(&mut stream)).await;
     if let Err(error) = &outcome {
         warn!(subject = %request.subject, %error, "action not completed");
     }
 
     let result = if outcome.is_ok() { "done" } else { "not completed" };
-    let replied = request::tell(&mut stream, outcome).await;
+    let replied = request::send_result(&mut stream, outcome).await;
     let step = match request.step {
         StepId::Ladder(index) => format!("step {}", index + 1),
         StepId::Runbook(_) => "runbook".to_owned(),

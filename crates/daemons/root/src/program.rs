@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::{self, feed_watchdog, notify};
-use zeta_bft_host::systemd::Client;
+use zeta_bft_host::systemd::SystemdClient;
 use zeta_bft_host::users::{Users, WARDEN};
 use zeta_bft_host::{files, log, runtime};
 use zeta_bft_policy::steps::PersonaStep;
@@ -68,10 +68,10 @@ pub fn main(version: &str) -> ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     let paths = std::env::var_os("ZETA_BFT_DIR").map_or_else(Paths::system, |dir| Paths::below(dir.as_ref()));
     let store = PolicyStore::new(paths, compile_policy);
-    log::select(match std::env::var("ZETA_BFT_LOG_FORMAT").as_deref() {
-        Ok("json") => log::Format::Json,
-        Ok("text") => log::Format::Text,
-        _ => log::Format::Auto,
+    log::select_format(match std::env::var("ZETA_BFT_LOG_FORMAT").as_deref() {
+        Ok("json") => log::LogStyle::Json,
+        Ok("text") => log::LogStyle::Text,
+        _ => log::LogStyle::Auto,
     });
 
     let step = |instance, persona_only| run_step(&store, &main_program_path()?, instance, persona_only);
@@ -92,7 +92,7 @@ pub fn main(version: &str) -> ExitCode {
 
     let code = match result.map_err(RootFailure::report) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(code) if service_manager::awaits_us() => runtime::wait_before_retry(code).unwrap_or(code),
+        Err(code) if service_manager::is_awaiting_readiness() => runtime::wait_before_retry(code).unwrap_or(code),
         Err(code) => code,
     };
     service_manager::clear_status();
@@ -103,9 +103,10 @@ pub fn main(version: &str) -> ExitCode {
 fn start_log() {
     let filter = log_filter_from_env().unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     if log::is_structured() {
-        return log::start_structured(filter, None, || log::Stderr);
+        return log::start_structured(filter, None, || log::StderrWriter);
     }
-    let text = tracing_subscriber::fmt::layer().with_writer(|| log::Stderr).with_ansi(false).log_internal_errors(false);
+    let text =
+        tracing_subscriber::fmt::layer().with_writer(|| log::StderrWriter).with_ansi(false).log_internal_errors(false);
     let _ = tracing_subscriber::registry().with(filter).with(text).try_init();
 }
 
@@ -153,18 +154,18 @@ fn require_policy(compiled: io::Result<CompiledPolicy>) -> Result<RootPolicy, Ro
 
 /// Runs the executor until SIGTERM or SIGINT. It calls `save` whenever the saved policy is stale.
 pub fn run_executor(store: &PolicyStore, save: fn(&Paths) -> io::Result<()>) -> Result<(), RootFailure> {
-    if Manager::of(&store.paths) == Manager::Up {
+    if ServiceManager::for_paths(&store.paths) == ServiceManager::Up {
         let message = "the executor only runs under systemd, without --dir";
         return Err(RootFailure::new(message, "`zeta-bft up` carries out repairs itself"));
     }
 
-    let executor = Executor::new(require_policy(store.recompile())?, store.clone(), Client::default());
+    let executor = Executor::new(require_policy(store.recompile())?, store.clone(), SystemdClient::default());
     let warden = Users::OfThisMachine.find(WARDEN);
     let warden =
         warden.ok_or_else(|| RootFailure::new(format!("user {WARDEN} does not exist"), "run systemd-sysusers"))?;
 
     runtime::block_on(async {
-        let shutdown = runtime::signalled()?;
+        let shutdown = runtime::wait_for_stop_signal()?;
         let listener = executor::take_activation_socket()?;
         notify(&[NotifyState::Ready]);
         tokio::select! {

@@ -9,10 +9,10 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use zeta_bft_host::ownership::Node;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::ownership::FileSystemView;
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::process_group::{self, KillOnDrop};
-use zeta_bft_host::trusted_command::{self, Untrusted};
+use zeta_bft_host::trusted_command::{self, UntrustedFile};
 use zeta_bft_policy::action::{Action, RungPolicy};
 use zeta_bft_policy::never::{self, Aside, Grounds, Never};
 use zeta_bft_policy::steps::{self, PersonaStep};
@@ -120,7 +120,7 @@ pub async fn carry_out(
 
     if let Some(step) = PersonaStep::of(&rung.action) {
         let mut command = persona::build_command(step, subject.name.as_str(), program, paths.dir());
-        if Manager::of(paths) == Manager::Systemd {
+        if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
             let name = rung.action.command().map_or_else(|| rung.action.name().to_owned(), |argv| argv.join(" "));
             persona::switch_user(&mut command, subject)
                 .await
@@ -133,8 +133,8 @@ pub async fn carry_out(
         Action::Run { argv, limit } => {
             // Check that only root can change the program. Skip this with `--dir`, where the configuration belongs to
             // the calling user and there is no privilege to protect.
-            if Manager::of(paths) == Manager::Systemd && rustix::process::geteuid().is_root() {
-                check_argv(&Node::this(), argv)?;
+            if ServiceManager::for_paths(paths) == ServiceManager::Systemd && rustix::process::geteuid().is_root() {
+                check_argv(&FileSystemView::this(), argv)?;
             }
             run_with_limit(plain_command(argv)?, *limit).await
         }
@@ -182,16 +182,16 @@ async fn run_with_limit(command: Command, limit: Duration) -> Result<String, Run
 }
 
 /// Checks that root may run `argv`: no other user can modify the program, or a file that it names.
-pub fn check_argv(node: &Node, argv: &[String]) -> Result<(), RungError> {
+pub fn check_argv(node: &FileSystemView, argv: &[String]) -> Result<(), RungError> {
     let (program, arguments) = argv.split_first().ok_or(RungError::NoCommand)?;
-    trusted_command::check(node, program, arguments)
-        .map_err(|Untrusted { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
+    trusted_command::check_only_root_can_change(node, program, arguments)
+        .map_err(|UntrustedFile { program, step, why, fix }| RungError::NotRoots { program, step, why, fix })
 }
 
 /// The end of a command's output, at most [`QUOTED_MAX`] bytes long.
 fn output_tail(output: &str) -> &str {
     match output.len().saturating_sub(QUOTED_MAX) {
         0 => output,
-        surplus => zeta_bft_host::text::after_cut(&output[output.ceil_char_boundary(surplus)..]),
+        surplus => zeta_bft_host::text::drop_partial_start(&output[output.ceil_char_boundary(surplus)..]),
     }
 }

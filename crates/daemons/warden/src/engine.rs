@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 use zeta_bft_backend::suspend::SuspendWatch;
 use zeta_bft_backend::watchdog::Watchdog;
-use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_lost};
+use zeta_bft_backend::{ActReport, Backend, BackendError, BackendEvent, cpu, is_outcome_unknown};
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::statement::{JournalHead, StateName};
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
@@ -430,7 +430,9 @@ impl<B: Backend> Engine<B> {
         self.actions.spawn(async move {
             let result = backend.act(permit).await;
             match &result {
-                Err(error) if is_lost(error) => warn!(%subject, %action, %error, "the action's result is unknown"),
+                Err(error) if is_outcome_unknown(error) => {
+                    warn!(%subject, %action, %error, "the action's result is unknown")
+                }
                 Err(error) => warn!(%subject, %action, %error, "the action failed"),
                 Ok(_) => {}
             }
@@ -600,7 +602,7 @@ fn action_result_to_input(attempt: Attempt, result: Result<ActReport, BackendErr
     let masked = |error: BackendError| mask_lines(&error.to_string());
     let not_done = match result {
         Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output: mask_lines(&output) },
-        Err(error) if is_lost(&error) => return WardenInput::ResultLost { attempt, why: masked(error) },
+        Err(error) if is_outcome_unknown(&error) => return WardenInput::ResultLost { attempt, why: masked(error) },
         Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(masked(error)),
         Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(masked(error)),
         Err(error) => NotDone::Failed(masked(error)),

@@ -19,7 +19,7 @@ use zeta_bft_core::protocol::warden::gate::{
 use zeta_bft_core::protocol::warden::{Answer, PageCause, Recovered, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::grpc::server::{KEEP_ALIVE, UnixServer, calling_process, serve};
@@ -43,7 +43,11 @@ struct FleetSocket {
 pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox) -> Result<UnixServer, ServeError> {
     let user = fleet.user;
     let hold_file = fleet.hold_file.clone();
-    let own_uid = if Manager::of(paths) == Manager::Up { Some(rustix::process::geteuid().as_raw()) } else { None };
+    let own_uid = if ServiceManager::for_paths(paths) == ServiceManager::Up {
+        Some(rustix::process::geteuid().as_raw())
+    } else {
+        None
+    };
     let reporter = own_uid.or_else(|| uzers::get_user_by_name(user).map(|account| account.uid()));
     if reporter.is_none() {
         tracing::error!("user {user} does not exist, so no fleet slot can be granted; run `systemd-sysusers`");

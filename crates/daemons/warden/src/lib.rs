@@ -68,7 +68,7 @@ use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEff
 use zeta_bft_core::wire::Proto;
 use zeta_bft_diagnosis::coordinator;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::notify;
 use zeta_bft_journal::{Journal, JournalError};
 use zeta_bft_net::grpc::limits::unit_uids;
@@ -249,8 +249,14 @@ async fn serve_metrics(
     match http::take_activated_listener()? {
         Some(listener) => http::serve_on(listener, announce, routes, wait_for_stop(stopped)),
         None => {
-            http::serve(settings.metrics, Manager::of(&settings.paths).into(), announce, routes, wait_for_stop(stopped))
-                .await
+            http::serve(
+                settings.metrics,
+                ServiceManager::for_paths(&settings.paths).into(),
+                announce,
+                routes,
+                wait_for_stop(stopped),
+            )
+            .await
         }
     }
 }
@@ -331,9 +337,9 @@ fn serve_sockets<B: Backend>(
 ) -> Result<[UnixServer; 3], ServeError> {
     // Under `zeta-bft up`, one user runs everything, so the sockets are private to that user. On an installed node each
     // persona has its own user, so any user may connect and each call checks its caller.
-    let (operators, mode) = match Manager::of(paths) {
-        Manager::Up => (AllowedOperators::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
-        Manager::Systemd => (AllowedOperators::Root, 0o666),
+    let (operators, mode) = match ServiceManager::for_paths(paths) {
+        ServiceManager::Up => (AllowedOperators::RootAnd { uid: rustix::process::geteuid().as_raw() }, 0o600),
+        ServiceManager::Systemd => (AllowedOperators::Root, 0o666),
     };
 
     let operator = OperatorSocket::for_operators(operators, Arc::clone(policy), mailbox.clone()).routes();

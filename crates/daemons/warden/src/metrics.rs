@@ -251,7 +251,7 @@ impl WardenMetrics {
             self.held.set([name], (has_hold || subject.held_by.is_some()).into());
         }
 
-        let now = zeta_bft_host::clock::unix().as_secs_f64();
+        let now = zeta_bft_host::clock::since_unix_epoch().as_secs_f64();
         for persona in &view.personas {
             if let Some(age) = persona.heartbeat_age_ms {
                 let age = Duration::from_millis(age).as_secs_f64();

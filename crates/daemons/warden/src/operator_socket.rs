@@ -110,7 +110,7 @@ pub(super) fn checked_reason(reason: &str) -> Result<String, Status> {
 
     // Mask the reason, because pages and briefs show it. Cut it afterwards, because a mask can be longer than its
     // secret.
-    Ok(zeta_bft_untrusted::cut(&zeta_bft_untrusted::mask::mask(reason), MAX_REASON_BYTES).to_owned())
+    Ok(zeta_bft_untrusted::truncate_at_word(&zeta_bft_untrusted::mask::mask(reason), MAX_REASON_BYTES).to_owned())
 }
 
 #[tonic::async_trait]
@@ -118,7 +118,7 @@ impl OperatorService for OperatorSocket {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::OperatorResponse>, Status> {
         self.submit_order(request, |hold| {
             let subject = self.find_subject(hold.subject.as_deref())?;
-            let until = hold.for_seconds.map(|seconds| clock::unix().as_secs().saturating_add(seconds));
+            let until = hold.for_seconds.map(|seconds| clock::since_unix_epoch().as_secs().saturating_add(seconds));
             Ok((OperatorOrder::Hold { subject, until }, &hold.reason))
         })
         .await

@@ -10,7 +10,7 @@ use zeta_bft_alerter::ProblemStarts;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::runbook::ChosenBy;
 use zeta_bft_diagnosis::coordinator::CoordinatorInput;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_paging::notice::Topic;
 use zeta_bft_paging::pager::{self, PageChange, WardenLink};
 use zeta_bft_status::problems::Problem;
@@ -63,7 +63,11 @@ pub(crate) fn pager_settings(warden: &WardenSettings) -> pager::PagerSettings {
         alerter: zeta_bft_alerter::AlerterSettings {
             timing: warden.policy.timing,
             has_fixed_repeats: warden.has_fixed_repeats,
-            boot_time: if Manager::of(&warden.paths) == Manager::Systemd { BOOT_TIME } else { Duration::ZERO },
+            boot_time: if ServiceManager::for_paths(&warden.paths) == ServiceManager::Systemd {
+                BOOT_TIME
+            } else {
+                Duration::ZERO
+            },
             fleet_wait: warden.fleet.as_ref().map_or(Duration::ZERO, |fleet| fleet.page_after),
             may_need_approval: subjects_needing_approval(warden),
         },

@@ -15,7 +15,7 @@ use zeta_bft_core::protocol::runbook::entry::Order;
 use zeta_bft_core::protocol::warden::WardenInput;
 use zeta_bft_core::rate::Admission;
 use zeta_bft_host::clock;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::runbook_v1 as v1;
 use zeta_bft_net::runbook_v1::runbook_service_server::{RunbookService, RunbookServiceServer};
@@ -95,7 +95,7 @@ impl RunbookService for RunbookSocket {
 /// still in progress.
 pub(super) async fn keep_status_published(settings: Arc<WardenSettings>, mailbox: Mailbox) {
     let mut published = None;
-    let mut warnings = Sparing::default();
+    let mut warnings = LogThrottle::default();
     while let Ok(status) = mailbox.with_core(|core| core.runbook_status()).await {
         mailbox.tracker.set_runbooks(status.clone());
         if status.runbooks.is_empty() && status.transactions.is_empty() {

@@ -6,13 +6,13 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::stored::StoredFile;
 use zeta_bft_rollback::home::own_home;
 
 /// The path of the file that holds the persona's daily counts.
 pub(super) fn path(paths: &Paths, persona: &PersonaId) -> PathBuf {
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return paths.state().join(format!("wrap-{persona}/work.json"));
     }
     own_home().join(format!(".local/state/zeta-bft-work/{persona}.json"))

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_rollback::home::own_home;
 use zeta_bft_status::problems::disk::FullDisk;
 
@@ -56,7 +56,7 @@ impl DiskMonitor {
     pub fn new(paths: &Paths, working_dir: Option<&Path>) -> Self {
         let mut roots: Vec<_> = working_dir.map(Path::to_owned).into_iter().collect();
         // Under `up`, the home and `/tmp` are the operator's.
-        if Manager::of(paths) == Manager::Systemd {
+        if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
             roots.extend([own_home(), "/tmp".into(), "/var/tmp".into(), "/dev/shm".into()]);
         }
         Self { roots, ..Self::default() }

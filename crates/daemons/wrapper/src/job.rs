@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_harness::settings::ReportingSettings;
 use zeta_bft_harness::{Harness, preset};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 /// Whose tick a job is, and on which CLI it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl TickJob {
 
     pub fn runner(&self) -> CommandRunner<'_> {
         let Self { persona, under_repair, env, stopped, .. } = self;
-        let manager = Manager::of(&self.wrapper.paths);
+        let manager = ServiceManager::for_paths(&self.wrapper.paths);
         CommandRunner { persona, working_dir: self.working_dir(), under_repair, env, manager, stopped }
     }
 

@@ -51,7 +51,7 @@ use zeta_bft_harness::node_brief::EvidenceCollector;
 use zeta_bft_harness::relay::OutputRelay;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::service_manager::{feed_watchdog, notify, set_status};
 use zeta_bft_net::grpc::error::ServeError;
 use zeta_bft_net::grpc::server;
@@ -183,7 +183,7 @@ pub async fn run(
     let address_file = config.paths.metrics_address(&format!("wrap-{}", config.persona));
     let scrape = http::serve(
         config.settings.wrapper_metrics,
-        Manager::of(&config.paths).into(),
+        ServiceManager::for_paths(&config.paths).into(),
         address_file,
         http::routes(exposition, health.clone()),
         until_stopped(stopped.clone()),

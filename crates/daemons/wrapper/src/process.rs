@@ -27,7 +27,7 @@ use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
 use zeta_bft_harness::budget::RunSpending;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
 use zeta_bft_harness::{FinishedRun, OutputCapture, ProcessEnd, RetryWatch, error_line};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 /// How often orphans of a running tick are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(2);
@@ -101,7 +101,7 @@ pub(super) struct CommandRunner<'a> {
     /// Extra environment variables.
     pub env: &'a [(String, std::ffi::OsString)],
     /// The service manager that has started the wrapper.
-    pub manager: Manager,
+    pub manager: ServiceManager,
     pub stopped: &'a watch::Receiver<bool>,
 }
 

@@ -176,6 +176,6 @@ pub(crate) async fn probe_only(job: &TickJob) -> Option<TickOutcome> {
 }
 
 fn wall_clock(zone: TimeZone) -> jiff::Zoned {
-    let seconds = i64::try_from(zeta_bft_host::clock::unix().as_secs()).unwrap_or(0);
+    let seconds = i64::try_from(zeta_bft_host::clock::since_unix_epoch().as_secs()).unwrap_or(0);
     jiff::Timestamp::from_second(seconds).unwrap_or_default().to_zoned(zone)
 }

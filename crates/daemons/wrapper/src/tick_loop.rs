@@ -35,7 +35,8 @@ pub(crate) async fn run(mut parts: TickPipeline, job: TickJob, socket: SocketFil
             Some(verdict) if verdict.standing != FailureWeight::Unconfirmed => verdict.reading,
             _ => reading::GOOD,
         };
-        let mut wait = backoff.next_wait(reading, zeta_bft_host::clock::unix(), getrandom::u32().unwrap_or(0));
+        let mut wait =
+            backoff.next_wait(reading, zeta_bft_host::clock::since_unix_epoch(), getrandom::u32().unwrap_or(0));
         if wait > settings.tick_interval {
             tracing::info!(%persona, seconds = wait.as_secs(), "persona is blocked; delaying the next tick");
         }

@@ -14,7 +14,7 @@ pub mod plan;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 use zeta_bft_net::keys::KeyFileError;
 
 #[derive(Debug, thiserror::Error)]
@@ -40,12 +40,12 @@ fn read_file(path: &Path) -> Result<String, SetupError> {
 
 /// Locks the fleet directory against other commands until the result is dropped, if its file system supports
 /// locks. Fails if another command holds the lock.
-pub fn lock_directory(directory: &Path) -> Result<Option<Lock>, SetupError> {
+pub fn lock_directory(directory: &Path) -> Result<Option<FileLock>, SetupError> {
     let authority_dir = plan::authority_directory(directory);
     let file = std::fs::File::open(&authority_dir)
         .map_err(|error| file_error(&authority_dir)(format!("{error}; name the directory of `zeta-bft fleet init`")))?;
 
-    match Lock::try_take(file) {
+    match FileLock::try_acquire(file) {
         Err(std::fs::TryLockError::WouldBlock) => Err(file_error(directory)("another command is changing this fleet")),
         // Continue without the lock after any other error, because some network file systems cannot lock a directory.
         taken => Ok(taken.ok()),

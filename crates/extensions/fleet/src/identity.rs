@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::keys::{self, KeyFileError};
 use zeta_bft_settings::{merged::ConfigError, ownership::owned_by_root};
 
@@ -69,7 +69,7 @@ pub(crate) fn read_enrolment_file(paths: &FleetPaths) -> Result<Enrolment, Ident
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Enrolment::default()),
         text => text.map_err(|error| unusable(error.to_string()))?,
     };
-    if Manager::of(&paths.0) == Manager::Systemd {
+    if ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd {
         owned_by_root(&paths.public_dir())?;
         owned_by_root(&file)?;
     }

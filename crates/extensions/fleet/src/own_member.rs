@@ -10,7 +10,7 @@ use crate::settings::EtcdEndpoint;
 use std::path::Path;
 use tokio::net::TcpStream;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_status::problems::fleet::MemberFault;
 
 /// Why this node's own etcd member is down.
@@ -47,6 +47,6 @@ async fn refuses_connections(url: &EtcdEndpoint) -> bool {
 /// effect.
 fn is_unit_masked(paths: &FleetPaths) -> bool {
     let unit = Path::new("/etc/systemd/system").join(ETCD_UNIT);
-    Manager::of(&paths.0) == Manager::Systemd
+    ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd
         && unit.canonicalize().is_ok_and(|target| target == Path::new("/dev/null"))
 }

@@ -1,7 +1,7 @@
 //! Where the fleet layer keeps its files and sockets.
 
 use std::path::{Path, PathBuf};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 #[derive(Clone, Debug)]
 pub struct FleetPaths(pub Paths);
@@ -29,7 +29,8 @@ impl FleetPaths {
     /// The path of a private key. For the unprivileged systemd service, this is the copy in `$CREDENTIALS_DIRECTORY`;
     /// otherwise it is in [`Self::secrets_dir`].
     pub fn secret_file(&self, name: &str) -> PathBuf {
-        let is_service = Manager::of(&self.0) == Manager::Systemd && !rustix::process::geteuid().is_root();
+        let is_service =
+            ServiceManager::for_paths(&self.0) == ServiceManager::Systemd && !rustix::process::geteuid().is_root();
         match std::env::var_os("CREDENTIALS_DIRECTORY") {
             Some(directory) if is_service => PathBuf::from(directory).join(format!("fleet_{name}")),
             _ => self.secrets_dir().join(name),

@@ -7,7 +7,7 @@ use crate::plan::RefusedPlacement;
 use crate::status::{self, StaffingSummary};
 use zeta_bft_core::protocol::types::{PersonaId, VendorId};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_host::dates::unix_ms;
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::problems::disk::FullDisk;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity, SurveyedNode, posts, ticks, wrappers};
@@ -88,7 +88,7 @@ fn unsaved_memory_problem(row: &UnsavedRow) -> Option<Problem> {
     let problem =
         Problem::new(ProblemKind::Post, Severity::Warning, format!("{name}'s memory was not fully saved"), next_step);
     let error = row.notes.first().map(|note| untrusted::safe_line(note));
-    Some(Problem { error, ..problem.with_subject(name.as_str()).with_start(unix_ms(&row.since)) })
+    Some(Problem { error, ..problem.with_subject(name.as_str()).with_start(parse_unix_ms(&row.since)) })
 }
 
 fn refused_placement_problem(refused: &RefusedPlacement) -> Option<Problem> {

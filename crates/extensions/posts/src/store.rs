@@ -89,7 +89,7 @@ impl StateStore {
     ) -> io::Result<(PostsState, T)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         for attempt in 0..MAX_UPDATE_ATTEMPTS {
-            self.wait_for_others(backoff::doubled(WRITER_WAIT, attempt, 16 * WRITER_WAIT))?;
+            self.wait_for_others(backoff::exponential_delay(WRITER_WAIT, attempt, 16 * WRITER_WAIT))?;
             let draft = self.dir.join(format!("{DRAFT_PREFIX}{}", unique_id()?));
             let committed = self.try_update(&draft, &mut change);
             files::remove(&draft)?;
@@ -111,7 +111,7 @@ impl StateStore {
         draft: &Path,
         change: &mut impl FnMut(LoadedState) -> (PostsState, T),
     ) -> io::Result<Option<(PostsState, T)>> {
-        let mut file = files::make_anew(draft, 0o600)?;
+        let mut file = files::create_fresh(draft, 0o600)?;
         self.list_drafts()?.iter().filter(|other| *other != draft).try_for_each(|other| files::remove(other))?;
 
         let loaded = self.load()?;

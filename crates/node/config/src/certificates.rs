@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::paths::{Manager, Paths, last_valid_config};
+use zeta_bft_host::paths::{Paths, ServiceManager, last_valid_config};
 use zeta_bft_host::{clock, files};
 use zeta_bft_k3s::collector::certificates::first_validity_period;
 use zeta_bft_k3s::settings::config::K3sConfig;
@@ -52,14 +52,14 @@ pub(crate) fn expiry_problems(node: &SurveyedNode) -> Vec<Problem> {
         *cache = Some(CachedGroups { version, groups: certificate_groups(&settings) });
     }
 
-    let now = clock::unix().as_secs();
+    let now = clock::since_unix_epoch().as_secs();
     cache.iter().flat_map(|cached| &cached.groups).filter_map(|group| group.expiry_problem(now)).collect()
 }
 
 fn certificate_groups(settings: &Settings) -> Vec<CertificateGroup> {
     let paths = &settings.paths;
     let mut groups: Vec<_> = settings.k3s.values().filter_map(agents_k3s_group).collect();
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         groups.push(personas_k3s_group(settings.k3s.values().next()));
     }
     if !settings.tcp.is_empty() {

@@ -23,7 +23,7 @@ use zeta_bft_core::protocol::types::{ClusterId, NameError, NodeId, PersonaId, Su
 use zeta_bft_diagnosis::settings::DiagnosisSettings;
 use zeta_bft_harness::question::runs_without_tools;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_paging::settings::{PageSettings, parse_digest_time};
@@ -39,7 +39,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         Some(ModeWord::Observe) => Mode::Observe,
         None => return Err(inputs.complain("`mode` is missing: write mode = \"observe\" or mode = \"act\"")),
     };
-    let on_a_node = Manager::of(paths) == Manager::Systemd;
+    let on_a_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
 

@@ -21,7 +21,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths, has_fallback, last_valid_config};
+use zeta_bft_host::paths::{Paths, ServiceManager, has_fallback, last_valid_config};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_settings::toml_source::Source;
@@ -190,7 +190,7 @@ fn save_sources(paths: &Paths, written: Vec<Source>) -> io::Result<()> {
     let files = written.into_iter().map(|source| (relative(&source.name), source.text)).collect();
     let bytes = serde_json::to_vec(&SavedCopy { version: VERSION, files })?;
 
-    let mode = if Manager::of(paths) == Manager::Up { 0o600 } else { 0o644 };
+    let mode = if ServiceManager::for_paths(paths) == ServiceManager::Up { 0o600 } else { 0o644 };
     write_atomically(&last_valid_config(paths), &bytes, mode)
 }
 
@@ -201,7 +201,7 @@ pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> 
         if bytes.len() as u64 > MAX_BYTES {
             return Err(io::Error::other(format!("the configuration is larger than {MAX_BYTES} bytes")));
         }
-        let mut open = files::make_anew(&new, mode)?;
+        let mut open = files::create_fresh(&new, mode)?;
         open.set_permissions(Permissions::from_mode(mode))?;
         open.write_all(bytes)?;
         open.sync_all()?;
@@ -218,7 +218,7 @@ pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> 
 /// under systemd anyone but root can write it.
 fn read_copy(paths: &Paths) -> Option<Vec<Source>> {
     let file = last_valid_config(paths);
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         owned_by_root(file.parent()?).ok()?;
         owned_by_root(&file).ok()?;
     }
@@ -272,7 +272,7 @@ fn validate_sources(paths: &Paths, sources: &[Source]) -> Result<usize, InvalidR
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
 /// and would fall back to the saved copy, so their configuration would differ from root's.
 fn check_world_readable(paths: &Paths, sources: &[Source]) -> Result<(), InvalidReason> {
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Ok(());
     }
     let mut files = sources.iter().map(|source| PathBuf::from(&source.name)).chain([paths.conf_d()]);

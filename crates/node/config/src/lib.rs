@@ -55,7 +55,7 @@ pub use zeta_bft_settings::ownership::owned_by_root;
 pub use zeta_bft_settings::toml_source::Complaint;
 
 use std::path::Path;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::toml_source::Source;
 
@@ -88,7 +88,7 @@ pub fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
 pub fn read_sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(files::list_fragments(&paths.conf_d())?);
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         owned_by_root(paths.config())?;
         if paths.conf_d().exists() {
             owned_by_root(&paths.conf_d())?;

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use toml::Table;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::{Digest, PersonaId};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_posts::layout;
 use zeta_bft_settings::toml_source::Source;
@@ -111,7 +111,8 @@ impl ConfigSnapshot {
 
         // Under systemd, each agent has its own user, and a wrapper reserves connections for each of those users.
         // Adding a persona adds a user, so every wrapper must restart. Under `zeta-bft up` all agents share one user.
-        let reserves_connections = matches!(daemon, Daemon::Wrapper(_)) && Manager::of(paths) == Manager::Systemd;
+        let reserves_connections =
+            matches!(daemon, Daemon::Wrapper(_)) && ServiceManager::for_paths(paths) == ServiceManager::Systemd;
         let lacks_a_user = reserves_connections && !self.persona_names().is_subset(&loaded.personas);
         loaded.digest != self.digest_for(daemon) || lacks_a_user
     }

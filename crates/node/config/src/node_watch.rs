@@ -2,7 +2,7 @@
 
 use super::{ConfigError, full_unit_name};
 use crate::Inputs;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// The settings of the warnings about disks and about units that are not subjects.
 #[derive(Clone, Debug, Default)]
@@ -28,7 +28,10 @@ impl NodeWatch {
 
         let has_severities = inputs.get(|file| &file.page_severities).is_some_and(|at| *at.value);
         let ignores_all = ignored.iter().any(|pattern| pattern == "*");
-        Ok(Self { is_on: has_severities && !ignores_all && Manager::of(paths) == Manager::Systemd, ignored })
+        Ok(Self {
+            is_on: has_severities && !ignores_all && ServiceManager::for_paths(paths) == ServiceManager::Systemd,
+            ignored,
+        })
     }
 
     pub fn ignores(&self, unit: &str) -> bool {

@@ -6,8 +6,8 @@ use crate::{Settings, unapplied};
 use std::sync::{Mutex, PoisonError};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_host::config_watch::Stamp;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::config_watch::ConfigStamp;
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_k3s::collector::report::CollectedFile;
 use zeta_bft_status::problems::AWAITS_APPLY;
 use zeta_bft_status::problems::disk::users::K3sDirectories;
@@ -42,7 +42,7 @@ pub fn k3s_directories(settings: &Settings) -> K3sDirectories {
 
 /// Reports each k3s for which the agents would reject the collector's report. Under `up` there is no collector.
 fn k3s_collector_problems(node: &SurveyedNode) -> Vec<Problem> {
-    if Manager::of(&node.paths) == Manager::Up {
+    if ServiceManager::for_paths(&node.paths) == ServiceManager::Up {
         return Vec::new();
     }
 
@@ -55,10 +55,10 @@ fn k3s_collector_problems(node: &SurveyedNode) -> Vec<Problem> {
 /// The problems of the configuration and of the installed program. After a check that found none, the files are not
 /// read again until one of them changes.
 fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
-    static IN_ORDER: Mutex<Option<(Stamp, Option<ProgramBuild>)>> = Mutex::new(None);
+    static IN_ORDER: Mutex<Option<(ConfigStamp, Option<ProgramBuild>)>> = Mutex::new(None);
     let mut in_order = IN_ORDER.lock().unwrap_or_else(PoisonError::into_inner);
 
-    let installed = Some((Stamp::take(&node.paths), ProgramBuild::installed(&node.paths)));
+    let installed = Some((ConfigStamp::take(&node.paths), ProgramBuild::installed(&node.paths)));
     if *in_order == installed {
         return Vec::new();
     }
@@ -70,7 +70,8 @@ fn installation_problems(node: &SurveyedNode) -> Vec<Problem> {
     let has_no_problem = fault.is_none() && edit.is_none() && old_version.is_empty();
     *in_order = if has_no_problem { installed } else { None };
 
-    let overdue = edit.and_then(|edit| unapplied::overdue_problem(edit, &node.paths, zeta_bft_host::clock::unix()));
+    let overdue =
+        edit.and_then(|edit| unapplied::overdue_problem(edit, &node.paths, zeta_bft_host::clock::since_unix_epoch()));
     fault.into_iter().chain(overdue).chain(old_version).collect()
 }
 

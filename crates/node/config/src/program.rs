@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// On NixOS, an upgrade replaces no file. It points this link to a new path in the store.
 const NIXOS_LINK: &str = "/run/current-system/sw/bin/zeta-bft";
@@ -31,7 +31,7 @@ impl ProgramBuild {
     /// The build that this process would run after a restart.
     pub(crate) fn installed(paths: &Paths) -> Option<Self> {
         let mut path = OWN_PATH.clone()?;
-        if path.starts_with(NIX_STORE) && Manager::of(paths) == Manager::Systemd {
+        if path.starts_with(NIX_STORE) && ServiceManager::for_paths(paths) == ServiceManager::Systemd {
             path = Path::new(NIXOS_LINK).canonicalize().ok()?;
         }
         Self::read(&path, &path)

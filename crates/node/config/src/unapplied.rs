@@ -61,7 +61,7 @@ impl ConfigOnDisk {
     fn load_cached(paths: &Paths) -> Option<Arc<Self>> {
         static LAST: Mutex<Option<(u64, Arc<ConfigOnDisk>)>> = Mutex::new(None);
         let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamp = files::stamp(config_watch::inputs(paths));
+        let stamp = files::metadata_hash(config_watch::input_files(paths));
 
         let current = match last.take() {
             Some((cached_stamp, cached)) if cached_stamp == stamp => cached,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
 use zeta_bft_core::protocol::runbook::question::Note;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
@@ -83,7 +83,7 @@ impl<'a> SubjectCollector<'a> {
             policy,
             k3s: settings.k3s.get(key),
             namespaces: settings.pods.get(key).map_or(&[], |pods| pods.namespaces.as_slice()),
-            on_systemd: Manager::of(&settings.paths) == Manager::Systemd,
+            on_systemd: ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd,
         })
     }
 

@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use zeta_bft_host::tools::Limits;
+use zeta_bft_host::tools::OutputLimits;
 
 pub(crate) const SOURCE_LIMIT: Duration = Duration::from_secs(5);
 const MAX_OUTPUT: u64 = 8 * 1024 * 1024;
@@ -13,8 +13,8 @@ const MAX_OUTPUT: u64 = 8 * 1024 * 1024;
 static STUCK: Mutex<Vec<(String, JoinHandle<()>)>> = Mutex::new(Vec::new());
 
 /// The limits for a system tool of which this many lines are wanted.
-pub(crate) const fn tool_limits(lines: usize) -> Limits {
-    Limits { lines, bytes: MAX_OUTPUT, time: SOURCE_LIMIT }
+pub(crate) const fn tool_limits(lines: usize) -> OutputLimits {
+    OutputLimits { lines, bytes: MAX_OUTPUT, time: SOURCE_LIMIT }
 }
 
 pub(crate) async fn with_timeout<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {

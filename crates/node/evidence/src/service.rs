@@ -19,7 +19,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_diagnosis::request::{self, DiagnosisRequest};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::socket::listen;
 
 /// Longer than a collection in which every source times out.
@@ -66,7 +66,7 @@ async fn fetch_or_collect(
     subject: &str,
     workload: Option<&str>,
 ) -> Result<Evidence, String> {
-    if Manager::of(&settings.paths) == Manager::Up {
+    if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return collect(settings, subject, workload).await;
     }
 

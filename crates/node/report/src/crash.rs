@@ -12,7 +12,7 @@ use std::time::Duration;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_host::clock;
-use zeta_bft_host::tools::{Limits, journalctl, systemctl};
+use zeta_bft_host::tools::{OutputLimits, journalctl, systemctl};
 use zeta_bft_status::response::details::QuotedLineKind;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
 use zeta_bft_untrusted::{self as untrusted, MAX_LINE};
@@ -28,7 +28,8 @@ const SLACK_US: u64 = 50_000;
 /// Marks the line that systemd logs when it cannot start a program. The line before that one has the cause.
 const FAILED_STEP: &str = "Failed at step ";
 const SHOW_LIMIT: Duration = Duration::from_secs(1);
-const JOURNAL_LIMITS: Limits = Limits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
+const JOURNAL_LIMITS: OutputLimits =
+    OutputLimits { lines: usize::MAX, bytes: 1024 * 1024, time: Duration::from_secs(10) };
 /// `SD_MESSAGE_UNIT_PROCESS_EXIT`, which systemd logs when a process of a unit fails.
 const PROCESS_EXIT: &str = "MESSAGE_ID=98e322203f7a4ed290d09fe03c09fe15";
 

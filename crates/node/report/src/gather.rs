@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_k3s::advice::changes::ChangeSummary;
 use zeta_bft_net::v1::LookView;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
@@ -160,7 +160,7 @@ pub(crate) async fn query_sources(
 fn probe_command(target: &ProbeTarget) -> Option<String> {
     let ProbeTarget::Http { host, path, .. } = target else { return None };
     let (path, _query) = path.split_once('?').unwrap_or((path, ""));
-    Some(format!("curl -i {}", shell_word(Path::new(&format!("http://{host}{path}")))))
+    Some(format!("curl -i {}", shell_quote_path(Path::new(&format!("http://{host}{path}")))))
 }
 
 /// The result of `read`, and whether it has taken all of `limit`.

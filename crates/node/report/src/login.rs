@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::daily::DAY_MS;
 use zeta_bft_harness::{Harness, preset};
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_host::{clock, dates};
 use zeta_bft_published::wrapper_notes::WrapperNotes;
 use zeta_bft_settings::platform::{Platform, platform};
@@ -41,7 +41,7 @@ fn runuser_command(login: &str, user: &str, unit: &str, platform: Platform) -> S
 }
 
 fn shell_quoted(word: &str) -> String {
-    shell_word(Path::new(word))
+    shell_quote_path(Path::new(word))
 }
 
 /// A warning for each persona whose login ends soon.
@@ -85,7 +85,7 @@ struct LoginSettings {
 /// The persona's CLI and login command. They are loaded only once a minute, because the warden asks every second.
 fn cached_login_settings(node: &SurveyedNode, persona: &PersonaId) -> LoginSettings {
     static LOADED: Mutex<BTreeMap<(u64, PersonaId), LoginSettings>> = Mutex::new(BTreeMap::new());
-    let minute = clock::unix().as_secs() / 60;
+    let minute = clock::since_unix_epoch().as_secs() / 60;
     let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
     loaded.retain(|(loaded_in, _), _| *loaded_in == minute);
 

@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_diagnosis::fingerprint;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::systemd::sample_unit;
 use zeta_bft_host::tools::systemctl;
 use zeta_bft_k3s::advice::observation::Observation;
@@ -115,7 +115,7 @@ pub(super) async fn last_exit(
     limit: Duration,
 ) -> Option<LastExit> {
     let name = policy.named(&subject.name).ok()?;
-    if Manager::of(paths) == Manager::Up {
+    if ServiceManager::for_paths(paths) == ServiceManager::Up {
         let supervisor = ProcessBackend::new(paths.pid1_socket(), [name.clone()]);
         return with_timeout(limit, async { Some(supervisor.read(&name).await.ok()?.last_exit) }).await;
     }
@@ -130,7 +130,7 @@ pub(super) async fn read_crash(
     subject: &SubjectView,
     limit: Duration,
 ) -> Option<CrashDetails> {
-    if Manager::of(&settings.paths) == Manager::Up {
+    if ServiceManager::for_paths(&settings.paths) == ServiceManager::Up {
         return None;
     }
     let invocation = subject.pid.is_none().then(|| subject.incarnation.clone());
@@ -164,7 +164,7 @@ pub(super) async fn read_running_errors(
     let run = RunQuery { subject: subject.name.clone(), invocation, since_ms: reader.since_ms(), is_running: true };
 
     match reader {
-        ReportAudience::Operator if Manager::of(&settings.paths) != Manager::Up => {
+        ReportAudience::Operator if ServiceManager::for_paths(&settings.paths) != ServiceManager::Up => {
             with_timeout(limit, crash::read_details(settings, &run)).await
         }
         ReportAudience::Page { since_ms: Some(_) } => {
@@ -191,7 +191,7 @@ pub(super) async fn down_since(paths: &Paths, policy: &Policy, subject: &Subject
 
 /// When a unit stopped being active, in Unix milliseconds, according to systemd. `None` if it is active now.
 pub async fn unit_down_since(paths: &Paths, unit: &str, limit: Duration) -> Option<u64> {
-    if Manager::of(paths) != Manager::Systemd {
+    if ServiceManager::for_paths(paths) != ServiceManager::Systemd {
         return None;
     }
     let shown = systemctl::show(&[unit], "ActiveState,ActiveExitTimestamp", limit).await.ok()?;
@@ -203,7 +203,7 @@ pub async fn unit_down_since(paths: &Paths, unit: &str, limit: Duration) -> Opti
 
 /// Whether systemd reports the unit of a running subject as frozen. False if that cannot be read in time.
 pub(super) async fn is_frozen(paths: &Paths, policy: &Policy, subject: &SubjectView, limit: Duration) -> bool {
-    if Manager::of(paths) != Manager::Systemd || subject.pid.is_none() {
+    if ServiceManager::for_paths(paths) != ServiceManager::Systemd || subject.pid.is_none() {
         return false;
     }
 

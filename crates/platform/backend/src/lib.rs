@@ -14,7 +14,7 @@ pub mod suspend;
 pub mod systemd;
 pub mod watchdog;
 
-pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, ServiceSample, is_lost};
+pub use zeta_bft_host::systemd::{ActReport, BackendError, BackendEvent, ServiceSample, is_outcome_unknown};
 
 use std::future::Future;
 use zeta_bft_core::protocol::evidence::{UnitContext, UnitState};

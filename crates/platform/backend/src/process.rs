@@ -110,7 +110,7 @@ impl ProcessBackend {
 
     /// Connects to `up` and sends `request`. Returns the connection, on which the reply will arrive.
     async fn send_request(&self, request: &impl serde::Serialize) -> Result<BufReader<UnixStream>, BackendError> {
-        socket::send_to(&self.socket, request).await.map_err(|error| self.unreachable_error(error))
+        socket::connect_and_send(&self.socket, request).await.map_err(|error| self.unreachable_error(error))
     }
 
     fn unreachable_error(&self, why: impl ToString) -> BackendError {

@@ -21,7 +21,7 @@ use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::systemd::proxy::{SERVICE, SYSTEMD, UNIT};
 use zeta_bft_host::systemd::request::{self, ActionRequest};
-use zeta_bft_host::systemd::{Client, Expectations, Wanted, bus, refused};
+use zeta_bft_host::systemd::{SystemdClient, UnitExpectations, UnitToWatch, bus, failed_call_error};
 
 /// How long a page waits for the connection to systemd. A new warden takes requests before it has one.
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
@@ -31,7 +31,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 pub struct SystemdBackend {
     pub policy: Arc<Policy>,
     pub paths: Paths,
-    pub client: Client,
+    pub client: SystemdClient,
     state_directory: Option<PathBuf>,
     runbook_units: Vec<(SubjectName, String)>,
 }
@@ -39,7 +39,7 @@ pub struct SystemdBackend {
 impl SystemdBackend {
     /// Creates a backend for the policy's subjects. Reads fail until [`Backend::watch`] has connected it.
     pub fn new(policy: Arc<Policy>, paths: Paths) -> Self {
-        Self { policy, paths, client: Client::default(), state_directory: None, runbook_units: Vec::new() }
+        Self { policy, paths, client: SystemdClient::default(), state_directory: None, runbook_units: Vec::new() }
     }
 
     /// Sets the units that run each subject's runbooks. While one of them runs, its subject shows a pending job.
@@ -57,13 +57,13 @@ impl SystemdBackend {
 
     /// Writes `content` to a page file and runs the systemd unit that sends the page.
     pub async fn send_page(&self, content: &[u8]) -> Result<(), BackendError> {
-        let live = self.client.wait_until_live(CONNECT_LIMIT).await?;
+        let live = self.client.wait_for_connection(CONNECT_LIMIT).await?;
         pages::send(&live, &self.paths, content).await
     }
 
     /// Whether systemd would start a page unit. Call this only while `zeta-bft-page@warden.service` runs.
     pub async fn may_send_pages(&self) -> bool {
-        let Ok(live) = self.client.live() else { return false };
+        let Ok(live) = self.client.connection() else { return false };
         pages::may_start_page_unit(&live).await
     }
 }
@@ -85,7 +85,7 @@ impl Backend for SystemdBackend {
         let saved = self.state_directory.as_deref().map(SavedStops::read);
         let wanted = self.policy.subjects.iter().map(|(name, subject)| {
             let is_persona = matches!(subject.kind, SubjectKind::Wrapper(_));
-            let mut wanted = Wanted::new(name, &subject.unit, is_persona, subject.ladder.iter());
+            let mut wanted = UnitToWatch::new(name, &subject.unit, is_persona, subject.ladder.iter());
             let runbook_units = self.runbook_units.iter().filter(|(subject, _)| subject == name);
             wanted.rungs.extend(runbook_units.map(|(_, unit)| unit.clone()));
             wanted.stopped = saved.as_ref().and_then(|saved| saved.stopped_invocation(name));
@@ -93,7 +93,7 @@ impl Backend for SystemdBackend {
 
             let is_configured = subject.written.exit0 || subject.exit_zero == ExitZero::Fault;
             let exit_zero = is_configured.then_some(subject.exit_zero);
-            wanted.expected = Expectations { exit_zero };
+            wanted.expected = UnitExpectations { exit_zero };
             wanted
         });
 
@@ -109,29 +109,29 @@ impl Backend for SystemdBackend {
     }
 
     async fn read(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {
-        self.client.live()?.read(subject).await
+        self.client.connection()?.read_state(subject).await
     }
 
     async fn unit_of(&self, pid: u32) -> Result<Option<PeerUnit>, BackendError> {
-        let live = self.client.live()?;
-        let manager = bus::manager(&live.connection).await.map_err(refused)?;
+        let live = self.client.connection()?;
+        let manager = bus::manager_proxy(&live.connection).await.map_err(failed_call_error)?;
         let path = match manager.get_unit_by_pid(pid).await {
             Ok(path) => path,
             Err(zbus::Error::MethodError(name, ..)) if name.as_str() == "org.freedesktop.systemd1.NoUnitForPID" => {
                 return Ok(None);
             }
-            Err(error) => return Err(refused(error)),
+            Err(error) => return Err(failed_call_error(error)),
         };
         let Some(subject) = live.units.get(path.as_str()) else { return Ok(None) };
 
-        let failed = |error: zbus::fdo::Error| refused(error.into());
+        let failed = |error: zbus::fdo::Error| failed_call_error(error.into());
         let unit = PropertiesProxy::builder(&live.connection)
             .destination(SYSTEMD)
             .path(&path)
             .cache_properties(CacheProperties::No)
             .build()
             .await
-            .map_err(refused)?;
+            .map_err(failed_call_error)?;
         let property = |interface: &'static str, name: &'static str| {
             let unit = &unit;
             async move { unit.get(interface.try_into()?, name).await }
@@ -147,10 +147,10 @@ impl Backend for SystemdBackend {
     }
 
     async fn sample_executor(&self) -> Option<ServiceSample> {
-        self.client.live().ok()?.sample("zeta-bft-hand.service").await.ok()
+        self.client.connection().ok()?.sample_service("zeta-bft-hand.service").await.ok()
     }
 
     async fn act(&self, permit: ActionPermit) -> Result<ActReport, BackendError> {
-        request::ask(&self.paths.hand_socket(), &action_request_for(&permit, self.policy.digest)).await
+        request::ask_executor(&self.paths.hand_socket(), &action_request_for(&permit, self.policy.digest)).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use tokio::process::Command;
-use zeta_bft_host::tools::systemctl::{self, Properties};
+use zeta_bft_host::tools::systemctl::{self, ShownProperties};
 use zeta_bft_host::tools::{ToolError, capture};
 use zeta_bft_untrusted as untrusted;
 
@@ -38,7 +38,7 @@ pub async fn run_tool(program: &str, args: &[&str]) -> Result<String, CommandErr
 }
 
 /// Reads a unit's properties with `systemctl show`. The unit may be changing, so this waits as long as [`run_tool`].
-pub async fn unit_properties(unit: &str, properties: &str) -> Result<Properties, CommandError> {
+pub async fn unit_properties(unit: &str, properties: &str) -> Result<ShownProperties, CommandError> {
     let shown = systemctl::show(&[unit], properties, TIME_LIMIT).await;
     shown.map_err(|error| CommandError::new(format!("systemctl show {unit}"), error))
 }

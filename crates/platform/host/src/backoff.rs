@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Doubles `first` the given number of `times`, up to `limit`.
-pub fn doubled(first: Duration, times: u32, limit: Duration) -> Duration {
+pub fn exponential_delay(first: Duration, times: u32, limit: Duration) -> Duration {
     first.saturating_mul(2_u32.saturating_pow(times)).min(limit)
 }
 
@@ -22,7 +22,7 @@ impl Backoff {
 
     /// Counts a failure and returns how long to wait.
     pub fn next_delay(&mut self) -> Duration {
-        let delay = doubled(self.first, self.failures, self.limit);
+        let delay = exponential_delay(self.first, self.failures, self.limit);
         self.failures = self.failures.saturating_add(1);
         delay
     }

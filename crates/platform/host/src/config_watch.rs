@@ -1,4 +1,4 @@
-//! Tells when the configuration may have changed. It compares metadata only, because an idle daemon asks all the time.
+//! Detects that the configuration may have changed. It compares only metadata, because even an idle daemon polls.
 
 use crate::clock;
 use crate::paths::{Paths, last_valid_config, root_policy};
@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use zeta_bft_policy::types::Timestamp;
 
-pub const POLL: Duration = Duration::from_secs(4);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// How long a stamp lasts. The files' metadata does not show everything, such as the mode of a parent directory.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// The files that decide which configuration is in force, sorted.
-pub fn inputs(paths: &Paths) -> Vec<PathBuf> {
+pub fn input_files(paths: &Paths) -> Vec<PathBuf> {
     let mut inputs = vec![paths.roster(), last_valid_config(paths), paths.conf_d(), PathBuf::from("/etc/passwd")];
     for directory in [paths.config(), &paths.conf_d()] {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -22,33 +22,34 @@ pub fn inputs(paths: &Paths) -> Vec<PathBuf> {
     inputs
 }
 
-/// Equal stamps mean that nothing has changed. Take one before reading the files.
+/// A fingerprint of the configuration files' metadata. Equal stamps mean that nothing has changed. Take a stamp before
+/// reading the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct ConfigStamp {
     files: u64,
     expires: Timestamp,
 }
 
-impl Stamp {
-    /// Reads the disk, so it may block.
+impl ConfigStamp {
+    /// Takes a stamp of the files as they are now. It reads the disk, so it may block.
     pub fn take(paths: &Paths) -> Self {
-        let files = inputs(paths).into_iter().chain([paths.config().to_owned(), root_policy(paths)]);
-        Self { files: crate::files::stamp(files), expires: clock::now().next_multiple_of(MAX_AGE) }
+        let files = input_files(paths).into_iter().chain([paths.config().to_owned(), root_policy(paths)]);
+        Self { files: crate::files::metadata_hash(files), expires: clock::now().next_multiple_of(MAX_AGE) }
     }
 }
 
 /// Reports possible changes. One thread polls for them, which takes a single wake-up each time.
 #[derive(Debug)]
-pub struct Changes(mpsc::Receiver<()>);
+pub struct ConfigChanges(mpsc::Receiver<()>);
 
-impl Changes {
+impl ConfigChanges {
     pub fn watch(paths: Paths) -> Self {
         let (sender, receiver) = mpsc::channel(1);
         let poll = move || {
             let mut last = None;
             while !sender.is_closed() {
-                std::thread::sleep(POLL);
-                let stamp = Stamp::take(&paths);
+                std::thread::sleep(POLL_INTERVAL);
+                let stamp = ConfigStamp::take(&paths);
                 if last.replace(stamp) != Some(stamp) {
                     // If the channel is full, a change is waiting already.
                     let _ = sender.try_send(());
@@ -61,9 +62,10 @@ impl Changes {
         Self(receiver)
     }
 
+    /// Waits until the configuration may have changed.
     pub async fn next(&mut self) {
         if self.0.recv().await.is_none() {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -79,9 +81,9 @@ mod tests {
         let paths = Paths::below(dir.path());
         fs::create_dir_all(paths.conf_d()).unwrap();
         let changes_stamp = |file: PathBuf, text| {
-            let before = Stamp::take(&paths);
+            let before = ConfigStamp::take(&paths);
             fs::write(file, text).unwrap();
-            Stamp::take(&paths).files != before.files
+            ConfigStamp::take(&paths).files != before.files
         };
 
         assert!(changes_stamp(paths.node_toml(), "f = 1"));

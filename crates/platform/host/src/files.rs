@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 /// Atomically creates a file. Fails with `AlreadyExists` if the path is taken.
 pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let new = write_temporary(path, bytes, mode)?;
+    let temporary = write_temporary(path, bytes, mode)?;
     // Use a hard link because it fails if `path` exists, whereas a rename would replace the file.
-    let linked = std::fs::hard_link(&new, path);
-    std::fs::remove_file(&new)?;
+    let linked = std::fs::hard_link(&temporary, path);
+    std::fs::remove_file(&temporary)?;
     linked?;
     sync_parent(path)
 }
@@ -38,11 +38,11 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// # Errors
 /// `ELOOP` for a symlink as the last component; `Other` for a pipe, device or directory. Opening a pipe does not block.
 pub fn open_plain(path: &Path) -> io::Result<File> {
-    open_plain_for(OpenOptions::new().read(true), path)
+    open_plain_with(OpenOptions::new().read(true), path)
 }
 
 /// Like [`open_plain`], with the given options.
-pub fn open_plain_for(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+pub fn open_plain_with(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let flags = rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOFOLLOW;
     let flags = i32::try_from(flags.bits()).map_err(io::Error::other)?;
     let file = options.custom_flags(flags).open(path)?;
@@ -62,8 +62,9 @@ pub fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
 pub fn is_installed(program: &str) -> bool {
     let is_executable =
         |path: PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
-    std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|dir| is_executable(dir.join(program))))
+
+    let Some(search_path) = std::env::var_os("PATH") else { return false };
+    std::env::split_paths(&search_path).any(|dir| is_executable(dir.join(program)))
 }
 
 /// The default size limit, for state files, unit files and other small files.
@@ -121,23 +122,25 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
 }
 
 /// Creates an empty file, first removing any leftover or symlink at that path.
-pub fn make_anew(path: &Path, mode: u32) -> io::Result<File> {
+pub fn create_fresh(path: &Path, mode: u32) -> io::Result<File> {
     remove(path)?;
     OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path)
 }
 
+/// Writes and syncs `<path>.new`, and returns its path.
 fn write_temporary(path: &Path, bytes: &[u8], mode: u32) -> io::Result<PathBuf> {
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let new = PathBuf::from(new);
-    let mut file = make_anew(&new, mode)?;
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let temporary = PathBuf::from(temporary);
+
+    let mut file = create_fresh(&temporary, mode)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     if let Err(error) = written {
         // Do not leave a partial file on a full disk.
-        let _ = std::fs::remove_file(&new);
+        let _ = std::fs::remove_file(&temporary);
         return Err(error);
     }
-    Ok(new)
+    Ok(temporary)
 }
 
 /// Whether the file extension marks a key, a certificate or a kubeconfig. zeta-bft reports an empty file, or moves it
@@ -155,9 +158,9 @@ pub fn is_blank(mut file: File) -> bool {
         && read_limited(file, SMALL_FILE).is_ok_and(|rest| rest.iter().all(|byte| *byte == 0))
 }
 
-/// A value that changes when one of the files is written, replaced, created or removed, or gets another owner or mode.
-/// It follows symbolic links, and is valid only in this process.
-pub fn stamp(paths: impl IntoIterator<Item = std::path::PathBuf>) -> u64 {
+/// Hashes the files' metadata. The hash changes when a file is written, replaced, created or removed, or gets another
+/// owner or mode. Symbolic links are followed. The hash is valid only in this process.
+pub fn metadata_hash(paths: impl IntoIterator<Item = std::path::PathBuf>) -> u64 {
     use std::hash::{DefaultHasher, Hash as _, Hasher as _};
     use std::os::unix::fs::MetadataExt as _;
 

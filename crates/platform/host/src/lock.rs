@@ -4,22 +4,22 @@ use std::fs::{File, TryLockError};
 
 /// A flock(2) lock on a file or directory.
 #[derive(Debug)]
-pub struct Lock(File);
+pub struct FileLock(File);
 
-impl Lock {
+impl FileLock {
     /// Locks `file` without waiting.
     ///
     /// # Errors
     /// `WouldBlock` if the lock is taken.
     #[expect(clippy::disallowed_methods, reason = "`drop` unlocks the file")]
-    pub fn try_take(file: File) -> Result<Self, TryLockError> {
+    pub fn try_acquire(file: File) -> Result<Self, TryLockError> {
         file.try_lock()?;
         Ok(Self(file))
     }
 }
 
-impl Drop for Lock {
-    /// Closing the file is not enough: a child process that has not yet called `exec` shares it.
+impl Drop for FileLock {
+    /// Unlocks the file. Closing it is not enough: a child process that has not yet called `exec` shares it.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }

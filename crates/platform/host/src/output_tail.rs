@@ -14,21 +14,21 @@ const OUTPUT_WAIT: Duration = Duration::from_millis(200);
 
 /// Collects the last [`OUTPUT_MAX`] bytes of a command's output.
 #[derive(Debug)]
-pub struct Output {
+pub struct OutputTail {
     tail: Arc<Mutex<VecDeque<u8>>>,
     reader: tokio::task::JoinHandle<()>,
 }
 
-impl Output {
+impl OutputTail {
     /// Starts reading the pipe in a background task.
     pub fn collect(from: PipeReader) -> io::Result<Self> {
         let mut pipe = pipe::Receiver::from_owned_fd(from.into())?;
         let tail = Arc::new(Mutex::new(VecDeque::with_capacity(OUTPUT_MAX)));
-        let into = Arc::clone(&tail);
+        let shared_tail = Arc::clone(&tail);
         let reader = tokio::spawn(async move {
             let mut chunk = [0; 4096];
             while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
-                let mut tail = into.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut tail = shared_tail.lock().unwrap_or_else(PoisonError::into_inner);
                 tail.extend(&chunk[..read]);
                 let surplus = tail.len().saturating_sub(OUTPUT_MAX);
                 tail.drain(..surplus);
@@ -42,9 +42,10 @@ impl Output {
         if tokio::time::timeout(OUTPUT_WAIT, &mut self.reader).await.is_err() {
             self.reader.abort();
         }
+
         let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
         let is_cut = tail.len() == OUTPUT_MAX;
         let output = String::from_utf8_lossy(tail.make_contiguous());
-        if is_cut { crate::text::after_cut(&output) } else { &output }.to_owned()
+        if is_cut { crate::text::drop_partial_start(&output).to_owned() } else { output.into_owned() }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Repair steps and `doctor` both use [`weaknesses`], so they agree on which programs are safe to run as root.
 //!
-//! * Files are only read, through a [`Node`], whose root directory tests can replace with a fake one.
+//! * Files are only read, through a [`FileSystemView`], whose root directory tests can replace with a fake one.
 //! * Symbolic links are resolved one component at a time, because every directory and link on the path matters.
-//! * "Permission denied" ([`Unread::Denied`]) is never reported as "not found" ([`Unread::Absent`]).
+//! * "Permission denied" ([`FileReadError::Denied`]) is never reported as "not found" ([`FileReadError::Absent`]).
 
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
@@ -19,7 +19,7 @@ use std::path::{Component, Path, PathBuf};
 use uzers::os::unix::UserExt as _;
 
 /// At most this many bytes of a file are read.
-const MAX_READ: u64 = 4 * 1024 * 1024;
+const MAX_READ_BYTES: u64 = 4 * 1024 * 1024;
 /// The kernel's limit on symlinks in one path.
 const MAX_SYMLINKS: usize = 40;
 
@@ -28,13 +28,13 @@ const SYSTEM_DIRS: &[&str] = &["/bin", "/etc", "/lib", "/nix", "/opt", "/run/sys
 
 /// Why a file could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unread {
+pub enum FileReadError {
     Absent,
     Denied,
     Other(String),
 }
 
-impl From<io::Error> for Unread {
+impl From<io::Error> for FileReadError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Self::Absent,
@@ -44,7 +44,7 @@ impl From<io::Error> for Unread {
     }
 }
 
-impl fmt::Display for Unread {
+impl fmt::Display for FileReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Absent => f.write_str("not found"),
@@ -55,7 +55,7 @@ impl fmt::Display for Unread {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum FileKind {
     Folder,
     File,
     Link,
@@ -69,7 +69,7 @@ pub enum Kind {
 pub struct FileInfo {
     /// The absolute path on the node.
     pub path: PathBuf,
-    pub kind: Kind,
+    pub kind: FileKind,
     pub uid: u32,
     pub gid: u32,
     /// Permission bits, including setuid, setgid and sticky.
@@ -80,7 +80,7 @@ pub struct FileInfo {
 
 /// The non-root users that can write to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Writer {
+pub enum NonRootWriter {
     /// The file's owner.
     User(u32),
     /// The file's group. This also covers users with write access through an ACL, because the ACL's mask appears in the
@@ -95,32 +95,33 @@ pub enum Writer {
 pub struct Weakness {
     /// The directory, link or file.
     pub path: PathBuf,
-    pub writer: Writer,
+    pub writer: NonRootWriter,
 }
 
 impl Weakness {
     /// The advice that removes this weakness.
     pub fn fix(&self) -> String {
         let place = self.path.display();
-        let change = |command: &str| crate::permissions::advice(&self.path, "only root needs to change it", &[command]);
+        let change =
+            |command: &str| crate::permissions::change_advice(&self.path, "only root needs to change it", &[command]);
         match self.writer {
-            Writer::User(_) if is_users_own(self) => {
+            NonRootWriter::User(_) if is_legitimately_owned(self) => {
                 format!(
                     "leave {place} as it is; review the file, install a root-owned copy under /usr/local, and use that"
                 )
             }
             // `-h` changes a symlink itself, not its target.
-            Writer::User(_) => change("chown -h root"),
-            Writer::Group(_) => change("chmod g-w"),
-            Writer::Everybody => change("chmod o-w"),
+            NonRootWriter::User(_) => change("chown -h root"),
+            NonRootWriter::Group(_) => change("chmod g-w"),
+            NonRootWriter::Everybody => change("chmod o-w"),
         }
     }
 }
 
 /// Whether a non-root user legitimately owns the path, as with a home directory. A `chown` to root would lock that
 /// user out.
-pub fn is_users_own(weakness: &Weakness) -> bool {
-    let Writer::User(uid) = weakness.writer else { return false };
+pub fn is_legitimately_owned(weakness: &Weakness) -> bool {
+    let NonRootWriter::User(uid) = weakness.writer else { return false };
     let is_system = weakness.path == Path::new("/") || SYSTEM_DIRS.iter().any(|dir| weakness.path.starts_with(dir));
     // Require that the user owns the home directory, because system accounts often have `/`, `/bin` or `/usr/sbin`
     // as a placeholder home.
@@ -133,7 +134,7 @@ pub fn is_users_own(weakness: &Weakness) -> bool {
 
 /// A read-only view of the node's file system, or of a fake one in tests.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct FileSystemView {
     root: PathBuf,
     /// Files owned by this user are reported as root's.
     root_uid: u32,
@@ -141,7 +142,8 @@ pub struct Node {
     owner_overrides: BTreeMap<PathBuf, (u32, u32)>,
 }
 
-impl Node {
+impl FileSystemView {
+    /// A view of this machine's real file system.
     pub fn this() -> Self {
         Self { root: PathBuf::from("/"), root_uid: 0, owner_overrides: BTreeMap::new() }
     }
@@ -170,26 +172,26 @@ impl Node {
     }
 
     /// Resolves a path. Returns the metadata of every directory and symlink on the way, and finally of the target.
-    pub fn steps(&self, path: &Path) -> Result<Vec<FileInfo>, Unread> {
+    pub fn steps(&self, path: &Path) -> Result<Vec<FileInfo>, FileReadError> {
         let parts = |path: &Path| path.components().map(|part| part.as_os_str().to_owned()).collect::<Vec<OsString>>();
         let mut todo: VecDeque<_> = parts(path).into();
-        let mut at = PathBuf::from("/");
-        let mut steps = vec![self.stat(&at)?];
+        let mut resolved = PathBuf::from("/");
+        let mut steps = vec![self.stat(&resolved)?];
         let mut links = 0;
 
         while let Some(part) = todo.pop_front() {
             match Path::new(&part).components().next() {
-                Some(Component::RootDir) => at = PathBuf::from("/"),
+                Some(Component::RootDir) => resolved = PathBuf::from("/"),
                 Some(Component::ParentDir) => {
-                    at.pop();
+                    resolved.pop();
                 }
                 Some(Component::Normal(name)) => {
-                    let next = at.join(name);
+                    let next = resolved.join(name);
                     let entry = self.stat(&next)?;
-                    if entry.kind == Kind::Link {
+                    if entry.kind == FileKind::Link {
                         links += 1;
                         if links > MAX_SYMLINKS {
-                            return Err(Unread::Other(format!(
+                            return Err(FileReadError::Other(format!(
                                 "{}: too many levels of symbolic links",
                                 path.display()
                             )));
@@ -197,7 +199,7 @@ impl Node {
                         let target = std::fs::read_link(self.real(&next))?;
                         parts(&target).into_iter().rev().for_each(|part| todo.push_front(part));
                     } else {
-                        at = next;
+                        resolved = next;
                     }
                     steps.push(entry);
                 }
@@ -209,47 +211,47 @@ impl Node {
     }
 
     /// The metadata of a path's target, following symlinks.
-    pub fn look(&self, path: &Path) -> Result<FileInfo, Unread> {
+    pub fn look(&self, path: &Path) -> Result<FileInfo, FileReadError> {
         // `steps` lists each entry visited while resolving the path. A symlink is followed by its target, so the last
         // entry is the one wanted.
-        self.steps(path)?.pop().ok_or(Unread::Absent)
+        self.steps(path)?.pop().ok_or(FileReadError::Absent)
     }
 
-    fn stat(&self, path: &Path) -> Result<FileInfo, Unread> {
+    fn stat(&self, path: &Path) -> Result<FileInfo, FileReadError> {
         let meta = std::fs::symlink_metadata(self.real(path))?;
-        let kind = meta.file_type();
-        let file = meta.uid();
-        let uid = if file == self.root_uid { 0 } else { file };
-        let (uid, gid) =
-            self.owner_overrides.get(path).copied().unwrap_or((uid, if self.is_this() { meta.gid() } else { 0 }));
-        let kind = match kind {
-            kind if kind.is_symlink() => Kind::Link,
-            kind if kind.is_dir() => Kind::Folder,
-            kind if kind.is_file() => Kind::File,
-            kind if kind.is_socket() => Kind::Socket,
-            _ => Kind::Other,
+
+        let uid = if meta.uid() == self.root_uid { 0 } else { meta.uid() };
+        let gid = if self.is_this() { meta.gid() } else { 0 };
+        let (uid, gid) = self.owner_overrides.get(path).copied().unwrap_or((uid, gid));
+
+        let kind = match meta.file_type() {
+            kind if kind.is_symlink() => FileKind::Link,
+            kind if kind.is_dir() => FileKind::Folder,
+            kind if kind.is_file() => FileKind::File,
+            kind if kind.is_socket() => FileKind::Socket,
+            _ => FileKind::Other,
         };
         Ok(FileInfo { path: path.to_owned(), kind, uid, gid, mode: meta.mode() & 0o7777, size: meta.len() })
     }
 
     /// Reads the first 4 MiB of a regular file, replacing invalid UTF-8.
-    pub fn read(&self, path: impl AsRef<Path>) -> Result<String, Unread> {
-        let end = self.look(path.as_ref())?;
-        if end.kind != Kind::File {
-            return Err(Unread::Other("not a regular file".into()));
+    pub fn read(&self, path: impl AsRef<Path>) -> Result<String, FileReadError> {
+        let target = self.look(path.as_ref())?;
+        if target.kind != FileKind::File {
+            return Err(FileReadError::Other("not a regular file".into()));
         }
         // The file may have been replaced since the check above, so use `open_plain`, which refuses symbolic links and
         // special files.
         let mut bytes = Vec::new();
-        files::open_plain(&self.real(&end.path))?.take(MAX_READ).read_to_end(&mut bytes)?;
+        files::open_plain(&self.real(&target.path))?.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// The names in a directory, sorted.
-    pub fn names(&self, dir: impl AsRef<Path>) -> Result<Vec<String>, Unread> {
-        let end = self.look(dir.as_ref())?;
+    pub fn names(&self, dir: impl AsRef<Path>) -> Result<Vec<String>, FileReadError> {
+        let target = self.look(dir.as_ref())?;
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(self.real(&end.path))? {
+        for entry in std::fs::read_dir(self.real(&target.path))? {
             names.push(entry?.file_name().to_string_lossy().into_owned());
         }
         names.sort();
@@ -257,33 +259,34 @@ impl Node {
     }
 }
 
-/// The components of a resolved path (see [`Node::steps`]) that let a non-root user modify or replace its target.
+/// The components of a resolved path (see [`FileSystemView::steps`]) that let a non-root user modify or replace its
+/// target.
 pub fn weaknesses(steps: &[FileInfo]) -> Vec<Weakness> {
     let mut found = Vec::new();
-    let mut sticky = false;
+    let mut parent_is_sticky = false;
     for step in steps {
-        let mut weak = |writer| found.push(Weakness { path: step.path.clone(), writer });
+        let mut add_weakness = |writer| found.push(Weakness { path: step.path.clone(), writer });
 
         // A symlink's mode has no effect. Its owner matters only in a sticky directory, where owning an entry allows
         // replacing it.
-        let link = step.kind == Kind::Link;
-        if step.uid != 0 && (!link || sticky) {
-            weak(Writer::User(step.uid));
+        let is_link = step.kind == FileKind::Link;
+        if step.uid != 0 && (!is_link || parent_is_sticky) {
+            add_weakness(NonRootWriter::User(step.uid));
         }
 
         // Write permission on a sticky directory is not a weakness, because users cannot replace each other's files
         // there.
-        let is_sticky_dir = step.kind == Kind::Folder && step.mode & 0o1000 != 0;
-        if !link && !is_sticky_dir {
+        let is_sticky_dir = step.kind == FileKind::Folder && step.mode & 0o1000 != 0;
+        if !is_link && !is_sticky_dir {
             if step.mode & 0o020 != 0 && step.gid != 0 {
-                weak(Writer::Group(step.gid));
+                add_weakness(NonRootWriter::Group(step.gid));
             }
             if step.mode & 0o002 != 0 {
-                weak(Writer::Everybody);
+                add_weakness(NonRootWriter::Everybody);
             }
         }
-        if !link {
-            sticky = is_sticky_dir;
+        if !is_link {
+            parent_is_sticky = is_sticky_dir;
         }
     }
 
@@ -294,7 +297,10 @@ pub fn weaknesses(steps: &[FileInfo]) -> Vec<Weakness> {
 /// directory, only that one is reported. The fix is then to move the file out, so the others do not matter.
 pub fn weaknesses_to_report(steps: &[FileInfo]) -> Vec<Weakness> {
     let all = weaknesses(steps);
-    all.iter().find(|weak| is_users_own(weak)).cloned().map_or(all, |own| vec![own])
+    if let Some(users_own) = all.iter().find(|weakness| is_legitimately_owned(weakness)) {
+        return vec![users_own.clone()];
+    }
+    all
 }
 
 #[cfg(test)]
@@ -314,22 +320,22 @@ mod tests {
     #[test]
     fn a_symlink_loop_is_an_error() {
         let tree = Tree::new().link("/a", "/b").link("/b", "../../a");
-        assert!(matches!(tree.node().look(Path::new("/a")), Err(Unread::Other(_))));
+        assert!(matches!(tree.node().look(Path::new("/a")), Err(FileReadError::Other(_))));
     }
 
     #[test]
     fn reading_a_missing_file_reports_absent_and_reading_a_directory_fails() {
         let tree = Tree::new().file("/etc/passwd", "");
-        assert_eq!(tree.node().read("/etc/group"), Err(Unread::Absent));
-        assert_eq!(tree.node().read("/etc/passwd/below"), Err(Unread::Absent));
-        assert!(matches!(tree.node().read("/etc"), Err(Unread::Other(_))));
+        assert_eq!(tree.node().read("/etc/group"), Err(FileReadError::Absent));
+        assert_eq!(tree.node().read("/etc/passwd/below"), Err(FileReadError::Absent));
+        assert!(matches!(tree.node().read("/etc"), Err(FileReadError::Other(_))));
     }
 
     #[test]
     fn a_file_in_a_world_writable_directory_is_reported_as_unsafe() {
         let tree = Tree::new().file("/opt/rung", "x").mode("/opt", 0o777);
         let found = weaknesses(&tree.node().steps(Path::new("/opt/rung")).unwrap());
-        assert_eq!(found, [Weakness { path: "/opt".into(), writer: Writer::Everybody }]);
+        assert_eq!(found, [Weakness { path: "/opt".into(), writer: NonRootWriter::Everybody }]);
         let tree = tree.mode("/opt", 0o755);
         assert_eq!(weaknesses(&tree.node().steps(Path::new("/opt/rung")).unwrap()), []);
     }
@@ -340,7 +346,7 @@ mod tests {
         assert_eq!(weaknesses(&tree.node().steps(Path::new("/tmp/rung")).unwrap()), []);
         let node = tree.node().owned("/tmp/rung", 1001, 1001);
         let found = weaknesses(&node.steps(Path::new("/tmp/rung")).unwrap());
-        assert_eq!(found, [Weakness { path: "/tmp/rung".into(), writer: Writer::User(1001) }]);
+        assert_eq!(found, [Weakness { path: "/tmp/rung".into(), writer: NonRootWriter::User(1001) }]);
     }
 
     #[test]
@@ -348,7 +354,10 @@ mod tests {
         let tree = Tree::new().file("/opt/rung", "x").mode("/opt/rung", 0o775);
         let node = tree.node().owned("/opt/rung", 1001, 50);
         let found = weaknesses(&node.steps(Path::new("/opt/rung")).unwrap());
-        assert_eq!(found.iter().map(|weak| weak.writer).collect::<Vec<_>>(), [Writer::User(1001), Writer::Group(50)]);
+        assert_eq!(
+            found.iter().map(|weak| weak.writer).collect::<Vec<_>>(),
+            [NonRootWriter::User(1001), NonRootWriter::Group(50)]
+        );
     }
 
     #[test]

@@ -18,14 +18,14 @@ pub struct Paths {
 
 /// The service manager that starts and stops a node's units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manager {
+pub enum ServiceManager {
     Systemd,
     /// `zeta-bft up`, which keeps all files in one directory.
     Up,
 }
 
-impl Manager {
-    pub fn of(paths: &Paths) -> Self {
+impl ServiceManager {
+    pub fn for_paths(paths: &Paths) -> Self {
         if paths.dir.is_some() { Self::Up } else { Self::Systemd }
     }
 }
@@ -203,11 +203,12 @@ pub fn with_fallback(paths: Paths) -> Paths {
     Paths { fallback: true, ..paths }
 }
 
+/// Whether this process may use the last valid configuration. See [`with_fallback`].
 pub fn has_fallback(paths: &Paths) -> bool {
     paths.fallback
 }
 
-/// The copy of the last valid configuration.
+/// The file that holds a copy of the last valid configuration.
 pub fn last_valid_config(paths: &Paths) -> PathBuf {
     match paths.dir {
         Some(_) => paths.state.join("last-valid-config.json"),
@@ -215,18 +216,18 @@ pub fn last_valid_config(paths: &Paths) -> PathBuf {
     }
 }
 
-/// The policy that the executor and the repair steps read.
+/// The policy file that the executor and the repair steps read.
 pub fn root_policy(paths: &Paths) -> PathBuf {
     last_valid_config(paths).with_file_name("root-policy.json")
 }
 
-/// The marker of a persona that `init --no-personas` has left stopped.
-pub fn stopped_persona(paths: &Paths, persona: &str) -> PathBuf {
+/// The marker file of a persona that `init --no-personas` has left stopped.
+pub fn stopped_persona_marker(paths: &Paths, persona: &str) -> PathBuf {
     paths.config.join("stopped").join(persona)
 }
 
-/// The marker of a persona whose every good tick the agents have had the chance to record. It is written with the
-/// persona's first key, so the personas of releases before 0.5.0 have none.
-pub fn tracked_persona(paths: &Paths, persona: &PersonaId) -> PathBuf {
+/// The marker file which shows that the agents could record a persona's successful ticks from its first tick on. It is
+/// written with the persona's first key, so a persona that was created before release 0.5.0 has none.
+pub fn tracked_persona_marker(paths: &Paths, persona: &PersonaId) -> PathBuf {
     paths.state.join(format!("tracked-{persona}"))
 }

@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_policy::types::Timestamp;
 
-const PUBLIC: u32 = 0o644;
-const PRIVATE: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
+const PRIVATE_MODE: u32 = 0o600;
 
 /// Why a reader ignores a file.
 #[derive(Debug)]
-pub enum Rejected {
+pub enum PolledFileError {
     Missing,
     Unreadable(io::Error),
     WrongOwner { uid: u32 },
@@ -36,7 +36,7 @@ pub enum Rejected {
     InFuture { ahead: Duration },
 }
 
-impl From<io::Error> for Rejected {
+impl From<io::Error> for PolledFileError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::NotFound => Self::Missing,
@@ -54,16 +54,16 @@ pub trait Dated {
     fn date(&self) -> Timestamp;
 
     /// Checks the content's age at `now`, which must be read from the clock after the content was read.
-    fn check_age(&self, now: Timestamp) -> Result<(), Rejected> {
+    fn check_age(&self, now: Timestamp) -> Result<(), PolledFileError> {
         match self.date().age_at(now) {
             Some(age) if age <= Self::MAX_AGE => Ok(()),
-            Some(age) => Err(Rejected::Stale { age }),
-            None => Err(Rejected::InFuture { ahead: self.date().saturating_since(now) }),
+            Some(age) => Err(PolledFileError::Stale { age }),
+            None => Err(PolledFileError::InFuture { ahead: self.date().saturating_since(now) }),
         }
     }
 }
 
-/// The place and limits of a file that holds one `T`. All reads and writes are synchronous.
+/// The path and limits of a file that holds one `T`. All reads and writes are synchronous.
 #[derive(Clone, Debug)]
 pub struct PolledFile<T> {
     path: PathBuf,
@@ -77,7 +77,7 @@ pub struct PolledFile<T> {
 
 impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     pub fn new(path: impl Into<PathBuf>, max_bytes: u64) -> Self {
-        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC, reader: None, content: PhantomData }
+        Self { path: path.into(), max_bytes, owner: None, mode: PUBLIC_MODE, reader: None, content: PhantomData }
     }
 
     /// Accepts the file only if `uid` owns it and no other user can write it.
@@ -89,10 +89,11 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     /// Lets only the writer's user and root read the file.
     #[must_use]
     pub fn private(self) -> Self {
-        Self { mode: PRIVATE, ..self }
+        Self { mode: PRIVATE_MODE, ..self }
     }
 
-    /// Like [`Self::private`], but the user `reader` may read it too. This needs a file system with ACLs, such as tmpfs.
+    /// Like [`Self::private`], but the user `reader` may read it too. This needs a file system with ACLs, such as
+    /// tmpfs.
     #[must_use]
     pub fn shared_with(self, reader: Option<u32>) -> Self {
         Self { reader, ..self.private() }
@@ -117,12 +118,12 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     }
 
     /// Reads the content, whatever its age.
-    pub fn read(&self) -> Result<T, Rejected> {
-        serde_json::from_slice(&self.read_bytes()?).map_err(Rejected::Malformed)
+    pub fn read(&self) -> Result<T, PolledFileError> {
+        serde_json::from_slice(&self.read_bytes()?).map_err(PolledFileError::Malformed)
     }
 
     /// Reads the content, and checks its age.
-    pub fn read_fresh(&self) -> Result<T, Rejected>
+    pub fn read_fresh(&self) -> Result<T, PolledFileError>
     where
         T: Dated,
     {
@@ -131,17 +132,17 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
         Ok(content)
     }
 
-    /// Checks the file's type, owner and size, and leaves the parsing to the caller.
-    pub fn read_bytes(&self) -> Result<Vec<u8>, Rejected> {
+    /// Reads the file after checking its type, owner and size. The caller parses the bytes.
+    pub fn read_bytes(&self) -> Result<Vec<u8>, PolledFileError> {
         let file = files::open_plain(&self.path)?;
 
         if let Some(owner) = self.owner {
             let metadata = file.metadata()?;
             if metadata.uid() != owner {
-                return Err(Rejected::WrongOwner { uid: metadata.uid() });
+                return Err(PolledFileError::WrongOwner { uid: metadata.uid() });
             }
             if metadata.mode() & 0o022 != 0 {
-                return Err(Rejected::WritableByOthers { mode: metadata.mode() & 0o7777 });
+                return Err(PolledFileError::WritableByOthers { mode: metadata.mode() & 0o7777 });
             }
         }
 
@@ -149,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     }
 
     fn create(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let mut file = files::make_anew(path, self.mode)?;
+        let mut file = files::create_fresh(path, self.mode)?;
         // A unit that the operator wrote may have a strict umask, and the readers are other users.
         file.set_permissions(Permissions::from_mode(self.mode))?;
         if let Some(uid) = self.reader {
@@ -159,12 +160,12 @@ impl<T: Serialize + DeserializeOwned> PolledFile<T> {
     }
 }
 
-/// `u::rw,u:UID:r,g::-,m::r,o::-` in the format of Linux's `posix_acl_xattr.h`. A writer without privileges cannot give
-/// its file to another user's group.
+/// Encodes the ACL `u::rw,u:UID:r,g::-,m::r,o::-` in the format of Linux's `posix_acl_xattr.h`. An ACL is needed
+/// because a writer without privileges cannot give its file to another user's group.
 fn acl_for_reader(uid: u32) -> Vec<u8> {
     const VERSION: u32 = 2;
     const NO_ID: u32 = u32::MAX;
-    // Each has a tag, permissions and an id: the owner, the reader, the group, the mask and the others.
+    // Each entry has a tag, permissions and an id: the owner, the reader, the group, the mask and the others.
     let entries: [(u16, u16, u32); 5] = [(1, 6, NO_ID), (2, 4, uid), (4, 0, NO_ID), (16, 4, NO_ID), (32, 0, NO_ID)];
 
     let mut acl = VERSION.to_le_bytes().to_vec();

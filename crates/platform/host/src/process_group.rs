@@ -1,6 +1,6 @@
 //! Starts a configured command, such as a check or a repair step, so that it can be killed with its children.
 
-use crate::output_tail::Output;
+use crate::output_tail::OutputTail;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::process::Stdio;
@@ -8,12 +8,12 @@ use tokio::process::{Child, Command};
 
 /// Starts `command` in a new process group, with no input, and collects the end of its stdout and stderr together.
 /// Dropping the [`Child`] kills only the command itself.
-pub fn spawn(mut command: Command) -> io::Result<(Child, Output)> {
+pub fn spawn(mut command: Command) -> io::Result<(Child, OutputTail)> {
     let (reader, writer) = io::pipe()?;
     // `command` keeps the pipe's write end open. It is dropped on return, or the reader would never see end of file.
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     let child = command.process_group(0).kill_on_drop(true).spawn()?;
-    Ok((child, Output::collect(reader)?))
+    Ok((child, OutputTail::collect(reader)?))
 }
 
 /// Kills a process group when it is dropped.
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn sh(script: &str) -> (Child, Output) {
+    fn sh(script: &str) -> (Child, OutputTail) {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         spawn(command).unwrap()

@@ -5,12 +5,12 @@ use zeta_bft_policy::types::Timestamp;
 
 /// Limits how often one event is logged, so that it cannot fill the disk.
 #[derive(Debug, Default)]
-pub struct Sparing {
+pub struct LogThrottle {
     next: Option<Timestamp>,
     suppressed: u64,
 }
 
-impl Sparing {
+impl LogThrottle {
     /// Minimum time between two log lines.
     pub const PAUSE: Duration = Duration::from_secs(60);
 
@@ -31,13 +31,13 @@ mod tests {
 
     #[test]
     fn a_repeating_event_is_logged_once_a_minute_and_counted() {
-        let mut sparing = Sparing::default();
+        let mut sparing = LogThrottle::default();
         let start = Timestamp::from_nanos(7);
         assert_eq!(sparing.say(start), Some(0));
         for second in 1..60 {
             assert_eq!(sparing.say(start + Duration::from_secs(second)), None);
         }
-        assert_eq!(sparing.say(start + Sparing::PAUSE), Some(59));
-        assert_eq!(sparing.say(start + Sparing::PAUSE * 3), Some(0));
+        assert_eq!(sparing.say(start + LogThrottle::PAUSE), Some(59));
+        assert_eq!(sparing.say(start + LogThrottle::PAUSE * 3), Some(0));
     }
 }

@@ -9,9 +9,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeta_bft_policy::types::Timestamp;
 
 /// How often a daemon that fails to start tries again.
-const NEXT_TRY: Duration = Duration::from_secs(10);
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
 /// How long an exiting daemon waits for threads that read or write a file.
-const LAST_FILES: Duration = Duration::from_secs(1);
+const FILE_IO_GRACE: Duration = Duration::from_secs(1);
 
 /// Runs `work` on a single-threaded runtime.
 ///
@@ -19,13 +19,13 @@ const LAST_FILES: Duration = Duration::from_secs(1);
 /// every write that must be durable, and all other writes are atomic.
 pub fn block_on<T>(work: impl Future<Output = T>) -> io::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let done = runtime.block_on(work);
-    runtime.shutdown_timeout(LAST_FILES);
-    Ok(done)
+    let output = runtime.block_on(work);
+    runtime.shutdown_timeout(FILE_IO_GRACE);
+    Ok(output)
 }
 
 /// Completes on SIGTERM or SIGINT.
-pub fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
+pub fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
@@ -41,19 +41,20 @@ pub fn signalled() -> io::Result<impl Future<Output = ()> + Send> {
 /// Returns `code`, or success after a stop signal: a unit that the operator stopped has not failed.
 pub fn wait_before_retry(code: ExitCode) -> io::Result<ExitCode> {
     block_on(async {
-        let signalled = signalled()?;
+        let stop = wait_for_stop_signal()?;
         service_manager::notify(&[NotifyState::Status("failed to start and will retry; see the log for the error")]);
-        let wait = next_try(clock::now().saturating_since(Timestamp::ZERO));
-        Ok(tokio::time::timeout(wait, signalled).await.map_or(code, |()| ExitCode::SUCCESS))
+        let wait = retry_delay(clock::now().saturating_since(Timestamp::ZERO));
+        let was_stopped = tokio::time::timeout(wait, stop).await.is_ok();
+        Ok(if was_stopped { ExitCode::SUCCESS } else { code })
     })?
 }
 
-/// How long a daemon that failed to start waits before it exits. The wait lasts at least half of [`NEXT_TRY`], and ends
-/// when the uptime is a multiple of it, so all failing daemons exit together. That matters at boot: systemd finishes
-/// booting only at a moment when no unit is starting.
-fn next_try(uptime: Duration) -> Duration {
-    let period = NEXT_TRY.as_secs();
-    let next = ((uptime + NEXT_TRY / 2).as_secs() / period + 1) * period;
+/// How long a daemon that failed to start waits before it exits. The wait lasts at least half of [`RETRY_PERIOD`], and
+/// ends when the uptime is a multiple of it, so all failing daemons exit together. That matters at boot: systemd
+/// finishes booting only at a moment when no unit is starting.
+fn retry_delay(uptime: Duration) -> Duration {
+    let period = RETRY_PERIOD.as_secs();
+    let next = ((uptime + RETRY_PERIOD / 2).as_secs() / period + 1) * period;
     Duration::from_secs(next).saturating_sub(uptime)
 }
 
@@ -64,7 +65,7 @@ mod tests {
 
     #[test]
     fn daemons_that_cannot_start_exit_at_the_same_moment() {
-        let exits = |ms| (Duration::from_millis(ms) + next_try(Duration::from_millis(ms))).as_millis();
+        let exits = |ms| (Duration::from_millis(ms) + retry_delay(Duration::from_millis(ms))).as_millis();
         assert_eq!([15_000, 19_999, 20_100, 24_999, 25_000].map(exits), [30_000, 30_000, 30_000, 30_000, 40_000]);
     }
 

@@ -26,10 +26,14 @@ struct StatusLine {
 impl StatusLine {
     /// Sets the status line to `text`, if given, and sends the line unless systemd already has it.
     fn update(&mut self, socket: &OsString, text: Option<String>) {
-        if let Some(text) = text.filter(|text| *text != self.text) {
+        if let Some(text) = text
+            && text != self.text
+        {
             *self = Self { text, sent: false };
         }
-        self.sent = self.sent || self.send(socket).is_ok();
+        if !self.sent {
+            self.sent = self.send(socket).is_ok();
+        }
     }
 
     /// Sends the status line. Unlike `sd_notify`, this does not wait while systemd is busy.
@@ -38,7 +42,7 @@ impl StatusLine {
             Some(name) => SocketAddr::from_abstract_name(name)?,
             None => SocketAddr::from_pathname(socket)?,
         };
-        let line: String = text::plain(&self.text).replace(['\n', '\r'], " ").chars().take(300).collect();
+        let line: String = text::strip_controls(&self.text).replace(['\n', '\r'], " ").chars().take(300).collect();
         let sender = UnixDatagram::unbound()?;
         sender.set_nonblocking(true)?;
         sender.send_to_addr(format!("STATUS={line}\n").as_bytes(), &address)
@@ -64,7 +68,7 @@ pub fn clear_status() {
 
 /// Notifies systemd. A failure is only logged.
 pub fn notify(state: &[NotifyState<'_>]) {
-    if state.iter().any(|said| matches!(said, NotifyState::Ready)) {
+    if state.iter().any(|notification| matches!(notification, NotifyState::Ready)) {
         READY.store(true, Ordering::Relaxed);
     }
     if let Err(error) = sd_notify::notify(state) {
@@ -75,7 +79,7 @@ pub fn notify(state: &[NotifyState<'_>]) {
 }
 
 /// Whether systemd is still waiting for this process to report readiness.
-pub fn awaits_us() -> bool {
+pub fn is_awaiting_readiness() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some() && !READY.load(Ordering::Relaxed)
 }
 

@@ -34,7 +34,7 @@ pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
 }
 
 /// Connects and sends `request`. Returns the connection, for [`read_line`].
-pub async fn send_to(path: &Path, request: &impl Serialize) -> Result<BufReader<UnixStream>, LineError> {
+pub async fn connect_and_send(path: &Path, request: &impl Serialize) -> Result<BufReader<UnixStream>, LineError> {
     let mut stream = UnixStream::connect(path).await?;
     write_line(&mut stream, request).await?;
     Ok(BufReader::new(stream))
@@ -85,7 +85,7 @@ mod tests {
         let path = directory.path().join("test.sock");
         let listener = listen(&path, 0o600).unwrap();
 
-        let mut client = send_to(&path, &["a\nb"]).await.unwrap();
+        let mut client = connect_and_send(&path, &["a\nb"]).await.unwrap();
         let mut server = BufReader::new(listener.accept().await.unwrap().0);
         let mut request = String::new();
         server.read_line(&mut request).await.unwrap();

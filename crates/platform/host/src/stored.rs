@@ -12,7 +12,7 @@ use std::marker::PhantomData;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// The place and form of a file that holds one `T`. All reads and writes are synchronous.
+/// The path and format of a file that holds one `T`. All reads and writes are synchronous.
 #[derive(Clone, Debug)]
 pub struct StoredFile<T> {
     path: PathBuf,
@@ -58,6 +58,8 @@ impl<T: Serialize + DeserializeOwned> StoredFile<T> {
         &self.path
     }
 
+    /// Reads and parses the file.
+    ///
     /// # Errors
     /// `NotFound` if the file is missing, `FileTooLarge` above the limit, and `InvalidData` if it holds no `T`.
     pub fn read(&self) -> io::Result<T> {

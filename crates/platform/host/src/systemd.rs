@@ -19,14 +19,14 @@ mod sample;
 mod watched;
 pub mod wrapper;
 
-pub use graph::{Ending, Expectations};
-pub use observer::{Ask, Job, Live, Order};
+pub use graph::{RunEnding, UnitExpectations};
+pub use observer::{JobKind, JobOrder, ObserverRequest, SystemdConnection};
 pub use sample::{ServiceSample, sample_unit};
-pub use watched::{Details, Wanted};
+pub use watched::{UnitToWatch, WatchedUnitDetails};
 
 use crate::backoff::Backoff;
-use bus::Lost;
-use observer::{Memories, Observer};
+use bus::BusError;
+use observer::{ObserverMemory, UnitObserver};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +35,13 @@ use zeta_bft_policy::evidence::UnitState;
 use zeta_bft_policy::types::SubjectName;
 
 /// The delay between attempts to reconnect to D-Bus.
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Capacity of the event queue.
-const EVENTS: usize = 256;
+const EVENT_QUEUE_SIZE: usize = 256;
 /// Capacity of the request queue of the observer, the task that watches the units over D-Bus.
-const ASKS: usize = 64;
+const REQUEST_QUEUE_SIZE: usize = 64;
 /// The errors with which the bus answers in place of a systemd that is late or has disconnected.
-const UNANSWERED: [&str; 4] = [".NoReply", ".TimedOut", ".NameHasNoOwner", ".ServiceUnknown"];
+const NO_REPLY_ERRORS: [&str; 4] = [".NoReply", ".TimedOut", ".NameHasNoOwner", ".ServiceUnknown"];
 
 /// A request to the service manager failed.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ pub enum BackendError {
 }
 
 /// Whether `error` leaves it unknown what the request did. It may have succeeded.
-pub fn is_lost(error: &BackendError) -> bool {
+pub fn is_outcome_unknown(error: &BackendError) -> bool {
     matches!(error, BackendError::Unreachable { .. } | BackendError::Nonsense(_))
 }
 
@@ -90,55 +90,56 @@ pub struct ActReport {
 
 /// A D-Bus client. Clones share the connection.
 #[derive(Clone, Debug, Default)]
-pub struct Client {
-    live: Arc<watch::Sender<Option<Live>>>,
-    details: AllDetails,
+pub struct SystemdClient {
+    live: Arc<watch::Sender<Option<SystemdConnection>>>,
+    details: DetailsSender,
 }
 
-type AllDetails = watch::Sender<BTreeMap<SubjectName, Details>>;
+type DetailsSender = watch::Sender<BTreeMap<SubjectName, WatchedUnitDetails>>;
 
-impl Client {
+impl SystemdClient {
     /// Connects, reports every unit's state, and then reports each change. Stops when the returned receiver is dropped.
-    pub fn watch(&self, wanted: Vec<Wanted>) -> mpsc::Receiver<BackendEvent> {
-        let (events, receiver) = mpsc::channel(EVENTS);
-        tokio::spawn(keep_following(wanted, self.clone(), events));
+    pub fn watch(&self, wanted: Vec<UnitToWatch>) -> mpsc::Receiver<BackendEvent> {
+        let (events, receiver) = mpsc::channel(EVENT_QUEUE_SIZE);
+        tokio::spawn(watch_and_reconnect(wanted, self.clone(), events));
         receiver
     }
 
     /// The details of a unit. They are at least as new as its last event, and each change of them causes an event.
-    pub fn details(&self, subject: &SubjectName) -> Details {
+    pub fn details(&self, subject: &SubjectName) -> WatchedUnitDetails {
         self.details.borrow().get(subject).cloned().unwrap_or_default()
     }
 
-    pub fn live(&self) -> Result<Live, BackendError> {
-        self.live.borrow().clone().ok_or_else(gone)
+    /// Returns the current D-Bus connection, or an error while it is being reopened.
+    pub fn connection(&self) -> Result<SystemdConnection, BackendError> {
+        self.live.borrow().clone().ok_or_else(connection_lost)
     }
 
     /// Returns the current D-Bus connection. If disconnected, waits up to `limit` for a new connection.
-    pub async fn wait_until_live(&self, limit: Duration) -> Result<Live, BackendError> {
+    pub async fn wait_for_connection(&self, limit: Duration) -> Result<SystemdConnection, BackendError> {
         let _ = tokio::time::timeout(limit, self.live.subscribe().wait_for(Option::is_some)).await;
-        self.live()
+        self.connection()
     }
 }
 
-impl Live {
+impl SystemdConnection {
     /// Reads a unit's current state.
-    pub async fn read(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {
+    pub async fn read_state(&self, subject: &SubjectName) -> Result<UnitState, BackendError> {
         let (answer, state) = oneshot::channel();
-        self.asks.send(Ask::Read(subject.clone(), answer)).await.map_err(|_| gone())?;
-        state.await.map_err(|_| gone())?
+        self.asks.send(ObserverRequest::Read(subject.clone(), answer)).await.map_err(|_| connection_lost())?;
+        state.await.map_err(|_| connection_lost())?
     }
 }
 
 /// The error for a lost connection.
-pub fn gone() -> BackendError {
+pub fn connection_lost() -> BackendError {
     BackendError::Unreachable { place: "the system bus".into(), why: "connection lost, reconnecting".into() }
 }
 
 /// The error for a failed D-Bus call.
-pub fn refused(error: zbus::Error) -> BackendError {
+pub fn failed_call_error(error: zbus::Error) -> BackendError {
     match error {
-        zbus::Error::MethodError(name, text, _) if !UNANSWERED.iter().any(|error| name.ends_with(error)) => {
+        zbus::Error::MethodError(name, text, _) if !NO_REPLY_ERRORS.iter().any(|error| name.ends_with(error)) => {
             BackendError::Refused(format!("{} ({name})", text.unwrap_or_else(|| "no reason given".into())))
         }
         other => BackendError::Unreachable { place: "the system bus".into(), why: other.to_string() },
@@ -146,26 +147,26 @@ pub fn refused(error: zbus::Error) -> BackendError {
 }
 
 /// Watches all units, reconnecting as needed, until the receiver is dropped.
-async fn keep_following(wanted: Vec<Wanted>, client: Client, events: mpsc::Sender<BackendEvent>) {
-    let Client { live, details } = client;
-    let mut backoff = RECONNECT;
-    let mut memories = Memories::default();
-    let mut logged = None;
+async fn watch_and_reconnect(wanted: Vec<UnitToWatch>, client: SystemdClient, events: mpsc::Sender<BackendEvent>) {
+    let SystemdClient { live, details } = client;
+    let mut backoff = RECONNECT_BACKOFF;
+    let mut memories = ObserverMemory::default();
+    let mut logged_cause = None;
 
     loop {
-        let (asks, mut asked) = mpsc::channel(ASKS);
-        let lost = match Observer::connect(&wanted, &memories, asks, events.clone(), details.clone()).await {
+        let (sender, mut requests) = mpsc::channel(REQUEST_QUEUE_SIZE);
+        let lost = match UnitObserver::connect(&wanted, &memories, sender, events.clone(), details.clone()).await {
             Ok((mut observer, connected)) => {
-                backoff = RECONNECT;
-                logged = None;
+                backoff = RECONNECT_BACKOFF;
+                logged_cause = None;
                 tracing::info!("connected to systemd");
                 live.send_replace(Some(connected));
 
-                let Err(lost) = observer.run(&mut asked).await;
-                memories = observer.memories();
-                asked.close();
-                while let Ok(ask) = asked.try_recv() {
-                    ask.turn_away(&lost);
+                let Err(lost) = observer.run(&mut requests).await;
+                memories = observer.memory();
+                requests.close();
+                while let Ok(request) = requests.try_recv() {
+                    request.reject(&lost);
                 }
                 lost
             }
@@ -173,18 +174,18 @@ async fn keep_following(wanted: Vec<Wanted>, client: Client, events: mpsc::Sende
         };
 
         live.send_replace(None);
-        if matches!(lost, Lost::Unheard) || events.is_closed() {
+        if matches!(lost, BusError::Unheard) || events.is_closed() {
             return;
         }
 
         // Log each cause once, not on every retry.
         let cause = lost.to_string();
-        if logged.as_ref() != Some(&cause) {
+        if logged_cause.as_ref() != Some(&cause) {
             tracing::warn!(cause, "no connection to systemd; unit states are unknown until it is back");
-            logged = Some(cause);
+            logged_cause = Some(cause);
         }
 
-        for Wanted { subject, .. } in &wanted {
+        for UnitToWatch { subject, .. } in &wanted {
             if events.send(BackendEvent::Unit(subject.clone(), None)).await.is_err() {
                 return;
             }

@@ -5,20 +5,26 @@ const MAX_FRAGMENT: usize = 256;
 
 /// The start of `text`, of at most `max` bytes. Ends between two words if it can, because half a secret would not be
 /// recognised and masked.
-pub fn cut(text: &str, max: usize) -> &str {
+pub fn truncate_at_word(text: &str, max: usize) -> &str {
     if text.len() <= max {
         return text;
     }
 
     let start = &text[..text.floor_char_boundary(max)];
-    start.rfind(separates_words).filter(|end| start.len() - end <= MAX_FRAGMENT).map_or(start, |end| &start[..end])
+    match start.rfind(separates_words) {
+        Some(end) if start.len() - end <= MAX_FRAGMENT => &start[..end],
+        _ => start,
+    }
 }
 
 /// Drops the partial line, or at least the partial word, from a text whose start was cut off. It could be a secret
 /// without its name or prefix.
-pub fn after_cut(text: &str) -> &str {
+pub fn drop_partial_start(text: &str) -> &str {
     let head = &text[..text.floor_char_boundary(MAX_FRAGMENT)];
-    head.find('\n').or_else(|| head.find(separates_words)).map_or(text, |end| &text[end + 1..])
+    match head.find('\n').or_else(|| head.find(separates_words)) {
+        Some(end) => &text[end + 1..],
+        None => text,
+    }
 }
 
 fn separates_words(c: char) -> bool {
@@ -32,7 +38,7 @@ pub fn is_invisible(c: char) -> bool {
 
 /// Removes terminal escape sequences (ECMA-48: CSI, OSC and the like) and control characters. Line ends are kept, and
 /// tabs become spaces.
-pub fn plain(text: &str) -> String {
+pub fn strip_controls(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
 

@@ -31,9 +31,9 @@ impl ToolError {
     }
 }
 
-/// The most that [`lines`] reads, and how long it waits.
+/// The most that [`capture_lines`] reads, and how long it waits.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct OutputLimits {
     pub lines: usize,
     pub bytes: u64,
     pub time: Duration,
@@ -58,8 +58,8 @@ pub async fn capture(command: &mut Command, limit: Duration) -> Result<Output, T
     Ok(output.map_err(|_| ToolError::TimedOut(limit))??)
 }
 
-/// All that `command` prints. Its exit status counts only if it prints nothing.
-pub async fn text(command: &mut Command, limit: Duration) -> Result<String, ToolError> {
+/// Runs `command` and returns all that it prints. Its exit status counts only if it prints nothing.
+pub async fn capture_text(command: &mut Command, limit: Duration) -> Result<String, ToolError> {
     let output = capture(command, limit).await?;
 
     let text = String::from_utf8_lossy(&output.stdout);
@@ -69,8 +69,9 @@ pub async fn text(command: &mut Command, limit: Duration) -> Result<String, Tool
     Ok(text.into_owned())
 }
 
-/// The first whole lines that `command` prints. If it fails or times out, the lines read so far are used.
-pub async fn lines(command: &mut Command, limits: Limits) -> Result<Vec<String>, ToolError> {
+/// Runs `command` and returns the first whole lines that it prints. If it fails or times out, the lines read so far are
+/// used.
+pub async fn capture_lines(command: &mut Command, limits: OutputLimits) -> Result<Vec<String>, ToolError> {
     let mut lines = Vec::new();
     let ended = tokio::time::timeout(limits.time, read_lines(command, limits, &mut lines)).await;
 
@@ -80,7 +81,7 @@ pub async fn lines(command: &mut Command, limits: Limits) -> Result<Vec<String>,
     }
 }
 
-async fn read_lines(command: &mut Command, limits: Limits, lines: &mut Vec<String>) -> Result<(), ToolError> {
+async fn read_lines(command: &mut Command, limits: OutputLimits, lines: &mut Vec<String>) -> Result<(), ToolError> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped").take(limits.bytes));
     while lines.len() < limits.lines {
@@ -101,19 +102,19 @@ async fn read_lines(command: &mut Command, limits: Limits, lines: &mut Vec<Strin
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits { lines: 3, bytes: 100, time: Duration::from_secs(60) };
+    const LIMITS: OutputLimits = OutputLimits { lines: 3, bytes: 100, time: Duration::from_secs(60) };
 
-    async fn sh(script: &str, limits: Limits) -> Result<Vec<String>, ToolError> {
-        lines(command("sh").args(["-c", script]), limits).await
+    async fn sh(script: &str, limits: OutputLimits) -> Result<Vec<String>, ToolError> {
+        capture_lines(command("sh").args(["-c", script]), limits).await
     }
 
     #[tokio::test]
     async fn a_tool_is_ended_at_each_limit_and_no_line_is_cut() {
         assert_eq!(sh("exec yes abc", LIMITS).await.unwrap(), ["abc"; 3]);
-        assert_eq!(sh("exec yes abc", Limits { bytes: 6, ..LIMITS }).await.unwrap(), ["abc"]);
-        assert_eq!(sh("exec yes abc", Limits { bytes: 2, ..LIMITS }).await.unwrap(), [""; 0]);
+        assert_eq!(sh("exec yes abc", OutputLimits { bytes: 6, ..LIMITS }).await.unwrap(), ["abc"]);
+        assert_eq!(sh("exec yes abc", OutputLimits { bytes: 2, ..LIMITS }).await.unwrap(), [""; 0]);
 
-        let silent = sh("exec sleep 60", Limits { time: Duration::from_millis(10), ..LIMITS }).await;
+        let silent = sh("exec sleep 60", OutputLimits { time: Duration::from_millis(10), ..LIMITS }).await;
         assert!(matches!(silent, Err(ToolError::TimedOut(_))), "{silent:?}");
     }
 

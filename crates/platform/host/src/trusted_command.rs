@@ -1,6 +1,6 @@
-//! Checks that only root can change what a command executes. Repair steps, runbook checks and probes all follow this rule.
+//! Checks that only root can change what a command executes. Repair steps, runbook checks and probes follow this rule.
 
-use crate::ownership::{Kind, Node, Writer, weaknesses};
+use crate::ownership::{FileKind, FileSystemView, NonRootWriter, weaknesses};
 use std::path::{Path, PathBuf};
 
 /// Programs that never execute the files in their arguments. Those files are therefore exempt from the rule that a
@@ -9,7 +9,7 @@ const FILE_TOOLS: [&str; 8] = ["[", "cmp", "grep", "mv", "rm", "stat", "test", "
 
 /// A file that is missing, or that a user other than root could replace.
 #[derive(Debug)]
-pub struct Untrusted {
+pub struct UntrustedFile {
     pub program: PathBuf,
     /// The offending directory, link or file on the program's path.
     pub step: PathBuf,
@@ -27,35 +27,44 @@ pub fn trusted_part(argv: &[String]) -> &[String] {
 
 /// Checks that only root can modify the program. Does the same for each argument that is the absolute path of a file,
 /// such as a script or a package.
-pub fn check(node: &Node, program: &str, arguments: &[String]) -> Result<(), Untrusted> {
+pub fn check_only_root_can_change(
+    node: &FileSystemView,
+    program: &str,
+    arguments: &[String],
+) -> Result<(), UntrustedFile> {
     check_program(node, program.as_ref())?;
-    let paths = arguments.iter().map(Path::new).filter(|path| path.is_absolute());
-    paths
-        .filter(|path| node.look(path).is_ok_and(|info| info.kind == Kind::File))
-        .try_for_each(|path| check_program(node, path))
+
+    for path in arguments.iter().map(Path::new) {
+        if path.is_absolute() && node.look(path).is_ok_and(|info| info.kind == FileKind::File) {
+            check_program(node, path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that only root can change or replace `program`.
-fn check_program(node: &Node, program: &Path) -> Result<(), Untrusted> {
+fn check_program(node: &FileSystemView, program: &Path) -> Result<(), UntrustedFile> {
     let refused = |step: &Path, why, fix| {
         let program = program.to_owned();
         let step = step.to_owned();
-        Err(Untrusted { program, step, why, fix })
+        Err(UntrustedFile { program, step, why, fix })
     };
     let steps = match node.steps(program) {
         Ok(steps) => steps,
         Err(error) => return refused(program, error.to_string(), "install it, or change the step's argv".into()),
     };
-    if let Some(weak) = weaknesses(&steps).first() {
-        let why = match weak.writer {
-            Writer::User(uid) => format!("belongs to uid {uid}"),
-            Writer::Group(gid) => format!("is writable by group {gid}"),
-            Writer::Everybody => "is world-writable".into(),
+
+    if let Some(weakness) = weaknesses(&steps).first() {
+        let why = match weakness.writer {
+            NonRootWriter::User(uid) => format!("belongs to uid {uid}"),
+            NonRootWriter::Group(gid) => format!("is writable by group {gid}"),
+            NonRootWriter::Everybody => "is world-writable".into(),
         };
-        return refused(&weak.path, why, weak.fix());
+        return refused(&weakness.path, why, weakness.fix());
     }
+
     match steps.last() {
-        Some(end) if end.kind == Kind::File => Ok(()),
+        Some(target) if target.kind == FileKind::File => Ok(()),
         _ => refused(program, "is not a regular file".into(), "change the step's argv".into()),
     }
 }
@@ -71,7 +80,7 @@ mod tests {
         let check = |tree: &Tree| check_program(&tree.node(), Path::new("/bin/tar"));
         check(&tree()).unwrap();
         let step = |tree: Tree| {
-            let Untrusted { step, fix, .. } = check(&tree).unwrap_err();
+            let UntrustedFile { step, fix, .. } = check(&tree).unwrap_err();
             (step.display().to_string(), fix.rsplit('`').nth(1).unwrap_or_default().to_owned())
         };
         assert_eq!(step(tree().mode("/usr", 0o775).owner("/usr", 0, 50)), ("/usr".into(), "chmod g-w /usr".into()));

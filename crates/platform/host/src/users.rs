@@ -20,16 +20,16 @@ pub struct Account {
 
 /// A user's entry in this machine's user database.
 #[derive(Debug)]
-pub struct Login {
+pub struct PasswdEntry {
     pub uid: u32,
     pub gid: u32,
     pub name: OsString,
     pub home: PathBuf,
 }
 
-impl Login {
+impl PasswdEntry {
     /// Looks up `uid`. Returns `None` unless the user exists and its home directory is an absolute path.
-    pub fn of(uid: u32) -> Option<Self> {
+    pub fn for_uid(uid: u32) -> Option<Self> {
         let user = uzers::get_user_by_uid(uid).filter(|user| user.home_dir().is_absolute())?;
         Some(Self { uid, gid: user.primary_group_id(), name: user.name().into(), home: user.home_dir().into() })
     }

@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 
 /// A journal file, and a temporary file that can replace the journal. The `*_beside` methods act on the temporary file.
 pub trait Disk {
@@ -38,7 +38,7 @@ pub struct FileDisk {
     path: PathBuf,
     file: Option<File>,
     temp_file: Option<File>,
-    _lock: Lock,
+    _lock: FileLock,
 }
 
 impl FileDisk {
@@ -46,9 +46,9 @@ impl FileDisk {
     pub(super) fn lock(path: &Path) -> Result<Self, JournalError> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        let file =
-            files::open_plain_for(&mut options, &path.with_added_extension("lock")).map_err(super::io_error("lock"))?;
-        match Lock::try_take(file) {
+        let file = files::open_plain_with(&mut options, &path.with_added_extension("lock"))
+            .map_err(super::io_error("lock"))?;
+        match FileLock::try_acquire(file) {
             Ok(lock) => Ok(Self { path: path.to_owned(), file: None, temp_file: None, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(JournalError::InUse { path: path.to_owned() }),
             Err(TryLockError::Error(source)) => Err(JournalError::Io { doing: "lock", source }),
@@ -72,7 +72,7 @@ impl FileDisk {
 
     fn open_if_needed(&mut self) -> io::Result<&mut File> {
         if self.file.is_none() {
-            self.file = Some(files::open_plain_for(OpenOptions::new().read(true).write(true), &self.path)?);
+            self.file = Some(files::open_plain_with(OpenOptions::new().read(true).write(true), &self.path)?);
         }
         self.file.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -108,7 +108,7 @@ impl Disk for FileDisk {
 
     fn write_beside(&mut self, bytes: &[u8], len: u64) -> io::Result<()> {
         let path = self.path.with_added_extension("new");
-        let file = files::make_anew(&path, 0o600)?;
+        let file = files::create_fresh(&path, 0o600)?;
         disable_copy_on_write(&file);
         let written = file.write_all_at(bytes, 0).and_then(|()| grow_with_zeros(&file, len));
         if let Err(error) = written {

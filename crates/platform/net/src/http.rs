@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Timeout;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 /// Maximum concurrent connections. At the limit, accepting a connection closes the oldest, which is most likely idle.
 const MAX_CONNECTIONS: usize = 32;
@@ -116,11 +116,11 @@ pub enum IfPortBusy {
     Retry,
 }
 
-impl From<Manager> for IfPortBusy {
+impl From<ServiceManager> for IfPortBusy {
     /// Under systemd, keep retrying a busy metrics port. Any local user can occupy a loopback port, and that must not
     /// stop a daemon.
-    fn from(manager: Manager) -> Self {
-        if manager == Manager::Systemd { Self::Retry } else { Self::Fail }
+    fn from(manager: ServiceManager) -> Self {
+        if manager == ServiceManager::Systemd { Self::Retry } else { Self::Fail }
     }
 }
 

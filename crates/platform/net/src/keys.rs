@@ -15,7 +15,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 /// Largest key file that is read, in bytes. A real one has about 120.
 const MAX_BYTES: u64 = 4096;
@@ -62,7 +62,7 @@ pub fn daemon_key_path(paths: &Paths, file: PathBuf) -> PathBuf {
 fn choose_key_path(paths: &Paths, file: PathBuf, credentials: Option<PathBuf>) -> PathBuf {
     // Use systemd credentials only on an installed node. With `--dir`, keys are always in that directory, even if
     // `zeta-bft up` runs as a service with credentials.
-    let is_installed = Manager::of(paths) == Manager::Systemd;
+    let is_installed = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
     match credentials {
         Some(directory) if is_installed && directory.is_absolute() => directory.join("key"),
         _ => file,

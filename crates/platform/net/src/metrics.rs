@@ -133,7 +133,7 @@ pub fn seconds_histogram() -> Histogram {
 /// Converts a time on the boot clock to Unix seconds, using the current offset between the two.
 pub fn unix_seconds(at: Timestamp) -> f64 {
     let ago = zeta_bft_host::clock::now().saturating_since(at);
-    zeta_bft_host::clock::unix().saturating_sub(ago).as_secs_f64()
+    zeta_bft_host::clock::since_unix_epoch().saturating_sub(ago).as_secs_f64()
 }
 
 /// Registers a metric that has no labels, and returns it.

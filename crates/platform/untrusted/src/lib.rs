@@ -7,7 +7,7 @@ pub mod quote;
 
 pub use links::break_links;
 pub use names::is_secret_name;
-pub use zeta_bft_host::text::{after_cut, cut, is_invisible, plain};
+pub use zeta_bft_host::text::{drop_partial_start, is_invisible, strip_controls, truncate_at_word};
 
 /// Longest line that is shown, in characters.
 pub const MAX_LINE: usize = 300;
@@ -27,7 +27,7 @@ pub fn safe_line(text: &str) -> String {
 /// Like [`safe_line`], but does not shorten the result to [`MAX_LINE`].
 fn masked_single_line(text: &str) -> String {
     // A key's body and a value in YAML are recognised only while they are on a line of their own.
-    let text = cut(text, MAX_INPUT);
+    let text = truncate_at_word(text, MAX_INPUT);
     let visible = if text.contains('\n') { printable_line(&mask::mask_lines(text)) } else { printable_line(text) };
     let joined = visible.split_whitespace().collect::<Vec<_>>().join(" ");
     mask::mask(&joined).into_owned()
@@ -35,7 +35,7 @@ fn masked_single_line(text: &str) -> String {
 
 /// Puts `text` on one line, without escape sequences and invisible characters. Secrets are not masked.
 pub fn printable_line(text: &str) -> String {
-    plain(text).replace(is_invisible, "").replace(['\n', '\r', '\u{2028}', '\u{2029}'], " ")
+    strip_controls(text).replace(is_invisible, "").replace(['\n', '\r', '\u{2028}', '\u{2029}'], " ")
 }
 
 /// Replaces `|`, which separates the fields of a page, so that `text` cannot seem to start another field.

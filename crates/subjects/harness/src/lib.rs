@@ -68,7 +68,7 @@ pub use script::script_interpreter;
 pub use tail::StreamTail;
 pub use tool_use::{CallCounts, FailedCall, ToolFailureKind, ToolUse};
 pub use usage::TokenUsage;
-pub use zeta_bft_untrusted::plain;
+pub use zeta_bft_untrusted::strip_controls;
 
 #[cfg(test)]
 mod tests;

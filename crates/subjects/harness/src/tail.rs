@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use zeta_bft_untrusted::mask::mask_continuations;
-use zeta_bft_untrusted::{after_cut, plain};
+use zeta_bft_untrusted::{drop_partial_start, strip_controls};
 
 /// The last [`StreamTail::KEPT`] bytes of a stream, and the stream's total length.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +48,7 @@ impl StreamTail {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);
         let is_truncated = self.total > Self::KEPT as u64;
-        mask_continuations(&plain(if is_truncated { after_cut(&text) } else { &text }))
+        mask_continuations(&strip_controls(if is_truncated { drop_partial_start(&text) } else { &text }))
     }
 
     /// The non-empty lines, trimmed and without terminal escapes or control characters.

@@ -175,7 +175,7 @@ impl WorkEvidence {
     fn record_tool_end(&mut self, format: EventFormat, id: &str, end: ToolEnd, output: &str) {
         self.awaits_result = false;
         self.open_calls.end(id);
-        let start = zeta_bft_untrusted::cut(output, MAX_TOOL_ERROR);
+        let start = zeta_bft_untrusted::truncate_at_word(output, MAX_TOOL_ERROR);
         let end = if end == ToolEnd::Failed && DENIED.is_match(start) { ToolEnd::Denied } else { end };
 
         let call = self.tools.counter.take_pending(id);

@@ -56,7 +56,7 @@ use unit_events::UnitEvents;
 use worker::BlockingWorker;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 
 /// Time between file checks. It equals the agents' sampling interval.
 pub const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -140,7 +140,7 @@ struct SubjectCollector {
     limit: Duration,
     schedule: CheckSchedule,
     seen: LatestResults,
-    complaints: Sparing,
+    complaints: LogThrottle,
 }
 
 /// The latest results of the file check and the journal query.
@@ -166,7 +166,7 @@ impl SubjectCollector {
     fn new(watched: WatchedSubject, pods: PodSettings, boot: BootId, files: FileCheck, journal: JournalReader) -> Self {
         let schedule = CheckSchedule::default();
         let seen = LatestResults::default();
-        let complaints = Sparing::default();
+        let complaints = LogThrottle::default();
         let data_dir = watched.settings.agent_folder.parent().map(PathBuf::from).unwrap_or_default();
         let etcd = EtcdWatch::new(data_dir.clone());
         let stale_mount = StaleMountWatch::new(data_dir.clone());

@@ -188,7 +188,7 @@ impl ErrorTally {
 
     /// Adds the next line, which must have no control characters. `at` may come from any monotonic clock.
     pub fn add_line(&mut self, line: &str, at: Duration, pid: Option<u32>) {
-        let line = record::without_sql_query(zeta_bft_untrusted::cut(line, MAX_LINE).trim_end());
+        let line = record::without_sql_query(zeta_bft_untrusted::truncate_at_word(line, MAX_LINE).trim_end());
         if let Some((open, _, writer)) = &mut self.open
             && *writer == pid
         {

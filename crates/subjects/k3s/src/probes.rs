@@ -444,7 +444,7 @@ impl K3sObserver {
         certificates.extend(self.api.server_certificate());
         let ca_start = self.identity.as_ref().ok().and_then(|identity| identity.ca_start);
 
-        let unix = clock::unix().as_secs();
+        let unix = clock::since_unix_epoch().as_secs();
         let fails = [&ping, &livez, &readyz, &kubelet, &kube_proxy].into_iter().any(Probe::fails);
         self.needs_others =
             fails || certificates.iter().any(|leaf| !leaf.is_ca && leaf.not_after <= unix + RENEWAL_SECONDS);

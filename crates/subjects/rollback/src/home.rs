@@ -1,11 +1,11 @@
 //! Finds the directories of the persona's user.
 
 use std::path::PathBuf;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 
 /// The home directory of the user that this process runs as, or an empty path.
 pub fn own_home() -> PathBuf {
-    Login::of(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
+    PasswdEntry::for_uid(rustix::process::geteuid().as_raw()).map(|login| login.home).unwrap_or_default()
 }
 
 /// The path in the environment variable `name`, unless that is unset or empty.

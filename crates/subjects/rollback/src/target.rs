@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaFootprint;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 
 /// The directory in the home that holds the personas' stores. It is outside `~/.local`, so that one `rm -rf` does not
 /// remove both a CLI and its copy.
@@ -69,7 +69,7 @@ impl RollbackTarget {
         let uid = uid_of(persona).unwrap_or_else(|| rustix::process::geteuid().as_raw());
         let home = match members.paths.dir() {
             Some(_) => std::env::home_dir(),
-            None => Login::of(uid).map(|login| login.home),
+            None => PasswdEntry::for_uid(uid).map(|login| login.home),
         };
         let stores = match (members.paths.dir(), &home) {
             (Some(_), _) => members.paths.state().join("rollback"),

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use zeta_bft_harness::preset;
 use zeta_bft_host::files;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 
 pub(super) const BYTES_MAX: u64 = 2 << 30;
 const ENTRIES_MAX: u64 = 200_000;
@@ -392,12 +392,12 @@ pub(super) fn lock(dir: &Path) -> Result<File, RollbackError> {
 }
 
 /// Creates the private directory `dir` if needed, and takes its lock. Fails if another process has that.
-pub(super) fn try_lock(dir: &Path) -> Result<Lock, RollbackError> {
-    Lock::try_take(open_lock(dir)?).at(dir)
+pub(super) fn try_lock(dir: &Path) -> Result<FileLock, RollbackError> {
+    FileLock::try_acquire(open_lock(dir)?).at(dir)
 }
 
 fn open_lock(dir: &Path) -> Result<File, RollbackError> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
     let path = dir.join("lock");
-    files::open_plain_for(File::options().create(true).append(true), &path).at(&path)
+    files::open_plain_with(File::options().create(true).append(true), &path).at(&path)
 }

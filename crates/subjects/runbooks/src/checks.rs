@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use zeta_bft_core::protocol::runbook::ballot::Call;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
-use zeta_bft_host::backoff::doubled;
+use zeta_bft_host::backoff::exponential_delay;
 use zeta_bft_host::clock;
 use zeta_bft_host::polled::Dated;
 use zeta_bft_host::trusted_command::trusted_part;
@@ -187,7 +187,7 @@ async fn run_check_rounds(
             due: due.clone(),
             log,
         }));
-        let interval = doubled(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
+        let interval = exponential_delay(FIRST_INTERVAL, number / ROUNDS_PER_INTERVAL, LONGEST_INTERVAL);
         tokio::time::sleep(if call.open { interval } else { PREVENTIVE_INTERVAL }).await;
     }
 }

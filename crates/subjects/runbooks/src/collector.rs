@@ -22,7 +22,7 @@ use zeta_bft_core::protocol::runbook::status::Status;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_host::{clock, files};
 
 pub const UNIT: &str = "zeta-bft-checks.service";
@@ -52,7 +52,7 @@ pub(crate) fn read_results(paths: &Paths, call: &Call) -> Option<CheckRound> {
 pub async fn run(node: RunbookContext, log_reader: Option<Arc<LogReader>>) -> Infallible {
     let mut checkers = Vec::<PreconditionChecker>::new();
     let mut published = Vec::new();
-    let mut errors = Sparing::default();
+    let mut errors = LogThrottle::default();
     let mut schedule = RememberSchedule::default();
     let mut remembering = JoinSet::new();
 

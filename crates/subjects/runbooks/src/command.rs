@@ -6,11 +6,11 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Component, Path};
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use zeta_bft_host::output_tail::Output;
-use zeta_bft_host::ownership::Node;
+use zeta_bft_host::output_tail::OutputTail;
+use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::process_group::{self, KillOnDrop};
 use zeta_bft_host::systemd::bus;
-use zeta_bft_host::trusted_command::{self, Untrusted};
+use zeta_bft_host::trusted_command::{self, UntrustedFile};
 
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/run/current-system/sw/bin";
 
@@ -54,7 +54,7 @@ pub async fn run_with_unit_path(
     limit: Duration,
 ) -> Result<CommandExit, CommandRunError> {
     let unit_path = match unit {
-        Some(unit) => bus::search_path(unit).await.map_err(other_error)?,
+        Some(unit) => bus::read_search_path(unit).await.map_err(other_error)?,
         None => None,
     };
     let path = search_path(&[unit_path, std::env::var("PATH").ok()]);
@@ -112,19 +112,21 @@ fn check_and_spawn(
     argv: &[String],
     trusted: Option<&[String]>,
     path: &str,
-) -> Result<(KillOnDrop, Child, Output), CommandRunError> {
+) -> Result<(KillOnDrop, Child, OutputTail), CommandRunError> {
     std::fs::metadata(&argv[0]).map_err(other_error)?;
     // Refuse a program that a non-root user can replace. Every agent runs it, and it can read that agent's signing key.
     // A user who can replace it would thus control all votes.
     if let Some(trusted) = trusted {
         let (program, arguments) =
             trusted.split_first().ok_or_else(|| CommandRunError::Other("the command is empty".into()))?;
-        trusted_command::check(&Node::this(), program, arguments).map_err(|Untrusted { step, why, fix, .. }| {
-            CommandRunError::Other(format!(
-                "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
-                step.display()
-            ))
-        })?;
+        trusted_command::check_only_root_can_change(&FileSystemView::this(), program, arguments).map_err(
+            |UntrustedFile { step, why, fix, .. }| {
+                CommandRunError::Other(format!(
+                    "refused: {} {why}. Fix: {fix}; or if it only holds data, read it from a root-owned script",
+                    step.display()
+                ))
+            },
+        )?;
     }
 
     let mut command = Command::new(&argv[0]);

@@ -28,7 +28,7 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, to_json};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::grpc::client::connect_quietly;
 use zeta_bft_net::runbook_v1::VoteRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
@@ -97,7 +97,11 @@ impl<O: ObservationSource> RunbookVoter<O> {
     }
 
     fn runner(&self) -> CheckRunner {
-        if Manager::of(&self.node.paths) == Manager::Up { CheckRunner::Up } else { CheckRunner::Agent }
+        if ServiceManager::for_paths(&self.node.paths) == ServiceManager::Up {
+            CheckRunner::Up
+        } else {
+            CheckRunner::Agent
+        }
     }
 
     fn may_vote_on(&self, subject: &SubjectName) -> bool {

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_host::ownership::{Kind, Node};
-use zeta_bft_host::paths::Manager;
-use zeta_bft_host::tools::systemctl::Properties;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::ownership::{FileKind, FileSystemView};
+use zeta_bft_host::paths::ServiceManager;
+use zeta_bft_host::tools::systemctl::ShownProperties;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
@@ -31,24 +31,24 @@ struct Workplace {
     checkout: Option<PathBuf>,
     uid: Option<u32>,
     /// The output of `systemctl show` for the persona's wrapper unit. Empty under `zeta-bft up`.
-    unit: Properties,
+    unit: ShownProperties,
 }
 
-pub(super) async fn check(node: &Node, settings: &Settings, section: &mut ReportSection) {
+pub(super) async fn check(node: &FileSystemView, settings: &Settings, section: &mut ReportSection) {
     let paths = &settings.paths;
     let mut places = BTreeMap::new();
     for (id, persona) in &settings.personas {
         let Some(subject) = settings.policy.subject(&SubjectName::wrapper(id)) else { continue };
-        let unit = if Manager::of(paths) == Manager::Systemd {
+        let unit = if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
             tools::systemctl_show(&[&subject.unit], "WorkingDirectory,UMask,SupplementaryGroups,Group")
                 .await
                 .unwrap_or_default()
         } else {
-            Properties::default()
+            ShownProperties::default()
         };
 
         let unit_directory = || match unit.get("WorkingDirectory")?.trim_start_matches(['!', '-']) {
-            "~" => Some(Login::of(subject.uid?)?.home),
+            "~" => Some(PasswdEntry::for_uid(subject.uid?)?.home),
             dir => Some(dir.into()),
         };
         let dir = persona.working_dir.clone().or_else(unit_directory).filter(|dir| dir.is_absolute());
@@ -96,7 +96,7 @@ fn check_guest_checkouts(posts: &PostsConfig, places: &BTreeMap<&str, Workplace>
 
 /// Checks that the user of `place` can share the git `checkout` with other users. It must be able to commit, and the
 /// others must be able to write the files that it creates. Returns the problems, or `None` if the check cannot run.
-fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<Vec<String>> {
+fn sharing_problems(node: &FileSystemView, checkout: &Path, place: &Workplace) -> Option<Vec<String>> {
     let uid = place.uid?;
     let mut accounts = Accounts::of(node).ok()?;
     accounts.ask_for_uid(uid);
@@ -106,7 +106,7 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
 
     let top = node.look(checkout).ok()?;
     let git = [".git", ".git/objects", ".git/refs"].into_iter().filter_map(|dir| node.look(&checkout.join(dir)).ok());
-    let dirs: Vec<_> = [top].into_iter().chain(git.filter(|info| info.kind == Kind::Folder)).collect();
+    let dirs: Vec<_> = [top].into_iter().chain(git.filter(|info| info.kind == FileKind::Folder)).collect();
 
     let mut problems = Vec::new();
     if let Some(dir) = dirs.iter().find(|dir| !accounts.reaches(user, &node.steps(&dir.path).unwrap_or_default(), 7)) {
@@ -121,8 +121,9 @@ fn sharing_problems(node: &Node, checkout: &Path, place: &Workplace) -> Option<V
         problems.push(format!("its UMask={umask:04o} makes its files read-only for the others"));
     }
 
-    let user_configs =
-        Login::of(uid).into_iter().flat_map(|login| [".gitconfig", ".config/git/config"].map(|f| login.home.join(f)));
+    let user_configs = PasswdEntry::for_uid(uid)
+        .into_iter()
+        .flat_map(|login| [".gitconfig", ".config/git/config"].map(|f| login.home.join(f)));
     let mut configs = user_configs.chain([PathBuf::from("/etc/gitconfig")]).filter_map(|file| node.read(file).ok());
     // git looks at the owners of the top directory and of `.git`.
     let has_other_owner = dirs.iter().take(2).any(|dir| dir.uid != uid);

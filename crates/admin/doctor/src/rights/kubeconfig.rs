@@ -6,16 +6,16 @@ use data_encoding::BASE64;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::ownership::{Node, Unread};
-use zeta_bft_host::users::Login;
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
+use zeta_bft_host::users::PasswdEntry;
 
 /// The Kubernetes group that bypasses RBAC.
 const ADMIN_GROUP: &[u8] = b"system:masters";
 
 /// The user's `~/.kube/config`, which kubectl reads if `KUBECONFIG` is not set.
-pub(super) fn default_path(node: &Node, account: &Account) -> Option<PathBuf> {
+pub(super) fn default_path(node: &FileSystemView, account: &Account) -> Option<PathBuf> {
     let home = if node.is_this() {
-        Login::of(account.uid)?.home
+        PasswdEntry::for_uid(account.uid)?.home
     } else {
         let passwd = node.read("/etc/passwd").ok()?;
         passwd.lines().find(|line| line.split(':').next() == Some(account.name.as_str()))?.split(':').nth(5)?.into()
@@ -24,7 +24,7 @@ pub(super) fn default_path(node: &Node, account: &Account) -> Option<PathBuf> {
 }
 
 /// Reports a kubeconfig that the user can read and that embeds an administrator's certificate.
-pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, section: &mut ReportSection) {
+pub fn check(node: &FileSystemView, account: &Account, accounts: &Accounts, path: &Path, section: &mut ReportSection) {
     // Skip k3s's original kubeconfig and links to it, because `check_users` reports that file separately.
     let resolved = |path: &Path| node.look(path).ok().map(|file| file.path);
     if resolved(path).is_some_and(|file| Some(file) == resolved(Path::new(super::KUBECONFIG))) {
@@ -45,7 +45,7 @@ pub fn check(node: &Node, account: &Account, accounts: &Accounts, path: &Path, s
             );
             section.warning("kubeconfig-readable", &place, text, fix);
         }
-        Ok(false) | Err(Unread::Absent) => {}
+        Ok(false) | Err(FileReadError::Absent) => {}
         Err(error) => section.skipped("kubeconfig-readable", &place, error.to_string()),
     }
 }

@@ -3,14 +3,14 @@
 use crate::accounts::{Account, Accounts};
 use crate::finding::ReportSection;
 use std::path::Path;
-use zeta_bft_host::ownership::{Node, Unread};
+use zeta_bft_host::ownership::{FileReadError, FileSystemView};
 
 const NIX_CONF: &str = "/etc/nix/nix.conf";
 /// The maximum number of configuration files to read, because `include` lines may form a cycle.
 const MAX_FILES: usize = 32;
 
 /// Reports the account if it is one of the Nix daemon's `trusted-users`.
-pub(super) fn check(node: &Node, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
+pub(super) fn check(node: &FileSystemView, account: &Account, accounts: &Accounts, section: &mut ReportSection) {
     let mut config = NixConfig::default();
     if let Err(why) = config.read(node, Path::new(NIX_CONF)) {
         section.skipped("nix-trusted-user", NIX_CONF, why);
@@ -39,7 +39,7 @@ struct NixConfig {
 
 impl NixConfig {
     /// Reads a file in the format of nix.conf(5) into `self`. A missing file counts as empty.
-    fn read(&mut self, node: &Node, path: &Path) -> Result<(), String> {
+    fn read(&mut self, node: &FileSystemView, path: &Path) -> Result<(), String> {
         self.files_read += 1;
         if self.files_read > MAX_FILES {
             return Err(format!("includes more than {MAX_FILES} files"));
@@ -47,7 +47,7 @@ impl NixConfig {
 
         let text = match node.read(path) {
             Ok(text) => text,
-            Err(Unread::Absent) => return Ok(()),
+            Err(FileReadError::Absent) => return Ok(()),
             Err(error) => return Err(format!("{}: {error}", path.display())),
         };
 

@@ -369,7 +369,7 @@ async fn certificate_expiry_closes_connections_and_renewal_needs_no_restart() {
     let otto = node.serve("otto").await;
     let lior = node.identity("lior");
     let wanted = || ExpectedServer::Agent(persona("otto"));
-    let now = clock::unix();
+    let now = clock::since_unix_epoch();
     let brief = Validity { from: now - Duration::from_secs(60), to: now + Duration::from_secs(8) };
     node.certify("otto", &node.ca, brief);
     until("otto's certificate is about to end", async || {
@@ -500,7 +500,7 @@ async fn emptying_a_pinned_certificate_file_disconnects_only_that_inspector() {
 async fn an_expired_certificate_is_disconnected_even_while_a_file_is_invalid() {
     let node = Node::new();
     let otto = node.serve("otto").await;
-    let now = clock::unix();
+    let now = clock::since_unix_epoch();
     node.certify("lior", &node.ca, Validity { from: now - Duration::from_secs(60), to: now + Duration::from_secs(5) });
     let (channel, _) = node.identity("lior").connect(otto.address, ExpectedServer::AnyAgent).await.unwrap();
     replace(&node.paths.tls_certificate("otto"), "nonsense");

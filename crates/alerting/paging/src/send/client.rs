@@ -112,7 +112,9 @@ fn requested_pause(header: Option<&str>, body: &[u8]) -> Option<Duration> {
     let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds.ceil()).ok();
     let until = |date: &str| {
         let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?;
-        Some(Duration::from_secs(u64::try_from(at.as_second()).ok()?.saturating_sub(clock::unix().as_secs())))
+        Some(Duration::from_secs(
+            u64::try_from(at.as_second()).ok()?.saturating_sub(clock::since_unix_epoch().as_secs()),
+        ))
     };
     let in_header = header.and_then(|value| match value.parse::<f64>() {
         Ok(number) => seconds(number),

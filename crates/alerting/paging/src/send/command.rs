@@ -7,7 +7,7 @@ use crate::notice::{self, DeliveryError, Notice, RetryAdvice, Topic};
 use std::io;
 use std::time::Duration;
 use zeta_bft_backend::page::{CommandSettings, Page};
-use zeta_bft_host::output_tail::Output;
+use zeta_bft_host::output_tail::OutputTail;
 use zeta_bft_host::paths::Paths;
 
 pub(super) async fn run(
@@ -46,11 +46,11 @@ pub(super) async fn run(
     }
 }
 
-fn spawn_with_output(mut command: std::process::Command) -> io::Result<(tokio::process::Child, Output)> {
+fn spawn_with_output(mut command: std::process::Command) -> io::Result<(tokio::process::Child, OutputTail)> {
     let (reader, writer) = io::pipe()?;
     command.stdout(writer);
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
-    Ok((child, Output::collect(reader)?))
+    Ok((child, OutputTail::collect(reader)?))
 }
 
 /// How to retry a command that failed. It can ask for a pause by ending its output with `retry-after SECONDS`.

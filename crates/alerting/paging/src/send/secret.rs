@@ -4,7 +4,7 @@ use crate::destination::Destination;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 
 const MAX_SECRET: u64 = 16 * 1024;
 
@@ -23,7 +23,9 @@ impl SecretFile {
         let name = format!("page-{}-{kind}", destination.key());
         let source = paths.keys().join(&name);
         let readable = match std::env::var_os("CREDENTIALS_DIRECTORY") {
-            Some(directory) if Manager::of(paths) == Manager::Systemd => PathBuf::from(directory).join(name),
+            Some(directory) if ServiceManager::for_paths(paths) == ServiceManager::Systemd => {
+                PathBuf::from(directory).join(name)
+            }
             _ => source.clone(),
         };
         Self { source, readable }

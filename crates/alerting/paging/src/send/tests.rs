@@ -190,7 +190,7 @@ fn a_paging_services_http_response_decides_when_the_page_is_retried() {
         assert_eq!(retry(status, header, body), expected, "{status} {header:?} {body}");
     }
 
-    let soon = jiff::Timestamp::from_second(i64::try_from(clock::unix().as_secs()).unwrap() + 600).unwrap();
+    let soon = jiff::Timestamp::from_second(i64::try_from(clock::since_unix_epoch().as_secs()).unwrap() + 600).unwrap();
     let date = soon.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     assert!(
         matches!(retry(503, Some(&date), ""), Some(RetryAdvice::After(pause)) if (500..=600).contains(&pause.as_secs()))

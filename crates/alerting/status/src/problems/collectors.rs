@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::{Dated, PolledFile};
 use zeta_bft_host::{clock, files};
 
@@ -41,7 +41,7 @@ pub fn publish_checks_alive(paths: &Paths) -> io::Result<()> {
 
 /// Reports a silent evidence service. Call it only if the configuration needs that service.
 pub fn evidence_service_problems(node: &SurveyedNode) -> Vec<Problem> {
-    if Manager::of(&node.paths) == Manager::Up || alive_file(&node.paths).read_fresh().is_ok() {
+    if ServiceManager::for_paths(&node.paths) == ServiceManager::Up || alive_file(&node.paths).read_fresh().is_ok() {
         return Vec::new();
     }
 

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::paths::{Manager, Paths};
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::paths::{Paths, ServiceManager};
+use zeta_bft_host::permissions::shell_quote_path;
 
 /// Directories that are writable on every node. `/` is not listed, because a read-only image has no free space either,
 /// and in the warden's sandbox every mount looks read-only. The sandbox also hides the personas' homes.
@@ -44,7 +44,7 @@ pub fn find_full_disks(paths: &Paths) -> impl Iterator<Item = FullDisk> {
 /// The directories whose file systems get a critical page when they are full.
 fn paged_directories(paths: &Paths) -> Vec<&Path> {
     let mut directories = vec![paths.state()];
-    if Manager::of(paths) == Manager::Systemd {
+    if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         directories.extend(SYSTEM_DIRECTORIES.map(Path::new));
     }
     directories
@@ -114,7 +114,7 @@ impl fmt::Display for FullDisk {
 pub fn free_space_step(mount_point: &Path) -> String {
     format!(
         "Find the largest directories with `du -xh -d 3 {} | sort -h`, then free space or enlarge the file system.",
-        shell_word(mount_point)
+        shell_quote_path(mount_point)
     )
 }
 
@@ -122,7 +122,7 @@ pub fn free_inodes_step(mount_point: &Path) -> String {
     format!(
         "Find the directories with the most files with `du -x --inodes -d 3 {} | sort -n`, then move unneeded files to \
          another file system.",
-        shell_word(mount_point)
+        shell_quote_path(mount_point)
     )
 }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_settings::manual;
 
 /// Reports that `open`, the file to which this process appends, is no longer the one at the journal's path.
@@ -28,9 +28,9 @@ pub fn lost_file_problem(paths: &Paths, open: &File) -> Option<Problem> {
     let save = |owner: &str| {
         format!("install -d{owner} -m 700 {directory} && install --backup=numbered{owner} -m 600 {source} {path}")
     };
-    let next_step = match Manager::of(paths) {
-        Manager::Up => format!("Do not stop `zeta-bft up` yet. Run `{}`, then restart it.", save("")),
-        Manager::Systemd => format!(
+    let next_step = match ServiceManager::for_paths(paths) {
+        ServiceManager::Up => format!("Do not stop `zeta-bft up` yet. Run `{}`, then restart it.", save("")),
+        ServiceManager::Systemd => format!(
             "Do not stop the warden yet. To save its open copy, run `{} && systemctl try-restart zeta-bft-warden \
              'zeta-bft-agent@*'`.",
             save(" -o zeta-bft-warden -g zeta-bft-warden")
@@ -49,9 +49,9 @@ pub fn missing_journal_advice(paths: &Paths) -> String {
     let restore = format!("Restore the journal from a backup; see {}.", manual::page("recovery.md"));
     let old = format!("{}* {}", paths.roster().display(), paths.warden_key().display());
 
-    match Manager::of(paths) {
-        Manager::Up => format!("{restore} {RESETS}: stop `zeta-bft up`, move {old} away, and start it again."),
-        Manager::Systemd => format!(
+    match ServiceManager::for_paths(paths) {
+        ServiceManager::Up => format!("{restore} {RESETS}: stop `zeta-bft up`, move {old} away, and start it again."),
+        ServiceManager::Systemd => format!(
             "{restore} {RESETS}: run `systemctl stop zeta-bft-warden && mv {old} $(mktemp -d /root/zeta-bft.XXXX) && \
              zeta-bft init --no-start && systemctl start zeta-bft-warden && systemctl try-restart 'zeta-bft-agent@*'`."
         ),

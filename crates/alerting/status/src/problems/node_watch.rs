@@ -3,7 +3,7 @@
 use super::{Problem, ProblemKind, Severity};
 use std::path::Path;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_published::warnings::Warning;
 
 /// How much of the list of failed units fits into a page beside its next step.
@@ -68,7 +68,7 @@ fn failed_units_problem(units: &[&Warning]) -> Option<Problem> {
         text += &format!("; {}", unit.text.to_safe_line());
     }
 
-    let unit = shell_word(Path::new(&first.key));
+    let unit = shell_quote_path(Path::new(&first.key));
     let mut next_step = format!(
         "See `journalctl -u {unit}`. To dismiss it, add it to `ignored_units`, or run `systemctl reset-failed {unit}`."
     );

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::files;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 const DROP_IN_PREFIX: &str = "zz-zeta-bft-";
 /// The runbook that rolls back the configuration has this in the names of its drop-in and its records.
 const CONFIG_RUNBOOK_NAME: &str = "roll-back-config";
 
 pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
-    if Manager::of(&node.paths) == Manager::Up {
+    if ServiceManager::for_paths(&node.paths) == ServiceManager::Up {
         return Vec::new();
     }
 

@@ -2,7 +2,7 @@
 
 use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_core::wire::v1::PageBacklog;
-use zeta_bft_host::dates::unix_ms;
+use zeta_bft_host::dates::parse_unix_ms;
 
 const FIX_DESTINATION: &str = "Fix the destination, then run `zeta-bft test-page` to retry at once.";
 
@@ -23,5 +23,5 @@ fn backlog_problem(backlog: &PageBacklog, next_step: &str) -> Problem {
         _ => format!("{count} {pages} undelivered to the {destination}; the oldest is {cause} ({subject})"),
     };
     let problem = Problem::new(ProblemKind::PagesUndelivered, Severity::Error, text, next_step);
-    Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.with_start(unix_ms(since)) }
+    Problem { error: Some(error.clone()), key: Some(destination.clone()), ..problem.with_start(parse_unix_ms(since)) }
 }

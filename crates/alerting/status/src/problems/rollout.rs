@@ -2,10 +2,10 @@
 
 use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use crate::rollout::{RESUME, read_failure};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 pub(super) fn failed_rollout_problem(node: &SurveyedNode) -> Option<Problem> {
-    if Manager::of(&node.paths) == Manager::Up {
+    if ServiceManager::for_paths(&node.paths) == ServiceManager::Up {
         return None;
     }
 

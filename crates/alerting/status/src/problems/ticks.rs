@@ -2,7 +2,7 @@
 
 use super::{Problem, ProblemKind, Severity, SurveyedNode};
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::recent_ticks::FailingTicks;
 use zeta_bft_untrusted as untrusted;
 
@@ -10,9 +10,9 @@ use zeta_bft_untrusted as untrusted;
 ///
 /// `unit` names the unit or units whose log has the ticks' output, as an argument for `journalctl -u`.
 pub fn failing_ticks_problem(node: &SurveyedNode, persona: &PersonaId, ticks: &FailingTicks, unit: &str) -> Problem {
-    let log = match Manager::of(&node.paths) {
-        Manager::Systemd => format!("`journalctl -u {unit}`"),
-        Manager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
+    let log = match ServiceManager::for_paths(&node.paths) {
+        ServiceManager::Systemd => format!("`journalctl -u {unit}`"),
+        ServiceManager::Up => "the output of `zeta-bft up --verbose`".to_owned(),
     };
     let text = format!("{persona}: {} of its last {} ticks failed", ticks.failed, ticks.total);
 

@@ -4,7 +4,7 @@
 use super::{CHECK_CONFIG, Problem, ProblemKind, Severity, journal};
 use serde::{Deserialize, Serialize};
 use zeta_bft_host::files;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_settings::manual;
 use zeta_bft_untrusted as untrusted;
@@ -27,17 +27,19 @@ impl WardenAbsence {
             "See why with `systemctl status zeta-bft-warden`, then run `systemctl start zeta-bft-warden.service`.";
 
         let state = if self == Self::NoAnswer { "does not answer" } else { "is not running" };
-        let next_step = match (self, Manager::of(paths)) {
+        let next_step = match (self, ServiceManager::for_paths(paths)) {
             _ if config_error.is_some() => CHECK_CONFIG.to_owned(),
-            (Self::NotRunning { .. }, Manager::Up) => "Start `zeta-bft up`, with the same --dir if any.".to_owned(),
-            (Self::NotRunning { start_step }, Manager::Systemd) => match WardenFault::detect(paths) {
+            (Self::NotRunning { .. }, ServiceManager::Up) => {
+                "Start `zeta-bft up`, with the same --dir if any.".to_owned()
+            }
+            (Self::NotRunning { start_step }, ServiceManager::Systemd) => match WardenFault::detect(paths) {
                 Some(fault) => fault.next_step(paths),
                 None => start_step.unwrap_or_else(|| START.to_owned()),
             },
-            (Self::NoAnswer, Manager::Up) => {
+            (Self::NoAnswer, ServiceManager::Up) => {
                 "See the output of `zeta-bft up`, and restart it if this lasts.".to_owned()
             }
-            (Self::NoAnswer, Manager::Systemd) => {
+            (Self::NoAnswer, ServiceManager::Systemd) => {
                 "See `journalctl -u zeta-bft-warden`. If this lasts, run `systemctl restart zeta-bft-warden`."
                     .to_owned()
             }
@@ -101,18 +103,18 @@ impl WardenFault {
     }
 
     pub fn next_step(self, paths: &Paths) -> String {
-        match (self, Manager::of(paths)) {
+        match (self, ServiceManager::for_paths(paths)) {
             (Self::JournalMissing, _) => journal::missing_journal_advice(paths),
             (Self::Key, _) => format!(
                 "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see {}.",
                 paths.warden_key().display(),
                 manual::page("recovery.md")
             ),
-            (Self::Other, Manager::Systemd) => {
+            (Self::Other, ServiceManager::Systemd) => {
                 "Fix the cause (see `journalctl -u zeta-bft-warden`), then run `systemctl restart zeta-bft-warden`."
                     .to_owned()
             }
-            (Self::Other, Manager::Up) => {
+            (Self::Other, ServiceManager::Up) => {
                 "Fix the cause (see the output of `zeta-bft up`), then restart it.".to_owned()
             }
         }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::settings_note::{
     REJECTED_SLOTS, RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage,
 };
@@ -28,7 +28,7 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
     for subject in node.policy.subjects.values() {
         let SubjectKind::Wrapper(name) = &subject.kind else { continue };
         let Some(notes) = WrapperNotes::read(&node.paths, name) else { continue };
-        let uid = if Manager::of(&node.paths) == Manager::Systemd { subject.uid } else { None };
+        let uid = if ServiceManager::for_paths(&node.paths) == ServiceManager::Systemd { subject.uid } else { None };
 
         problems.extend(
             problems_from_notes(name, &notes, uid)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::LastExit;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_host::systemd::others::{OtherDetails, OtherUnit, Phase};
+use zeta_bft_host::systemd::others::{OtherDetails, OtherUnit, OtherUnitPhase};
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::{CheckedWarnings, Warning};
@@ -96,7 +96,7 @@ impl UnitFailureTracker {
                 let age_ms = now.saturating_since(trouble.since).as_millis() as u64;
                 let since_ms = is_dated.then(|| now_ms.saturating_sub(age_ms));
                 checked.warnings.push(Warning { since_ms, ..trouble.to_warning(&unit, subjects) });
-            } else if is_new_agent && (known.trouble.is_some() || unit.phase == Phase::Changing) {
+            } else if is_new_agent && (known.trouble.is_some() || unit.phase == OtherUnitPhase::Changing) {
                 checked.undecided.push(unit.name.clone());
             }
             self.units.insert(unit.name, known);
@@ -112,7 +112,7 @@ impl UnitHistory {
     fn apply_sample(&mut self, now: Timestamp, unit: &OtherUnit, wait: Duration) {
         let has_restarted = self.restarts < unit.restarts;
         self.restarts = unit.restarts;
-        let has_ended = matches!(unit.phase, Phase::Failed | Phase::AwaitsRestart);
+        let has_ended = matches!(unit.phase, OtherUnitPhase::Failed | OtherUnitPhase::AwaitsRestart);
         if (has_ended || has_restarted)
             && let Some(details) = &unit.details
         {
@@ -122,20 +122,20 @@ impl UnitHistory {
         let Some(trouble) = &mut self.trouble else { return };
         let is_job = trouble.details.has_timer && trouble.has_given_up;
         let stays_up = if is_job { LONGEST_JOB } else { wait / 2 };
-        if unit.phase == Phase::Running && now.saturating_since(trouble.latest) >= stays_up {
+        if unit.phase == OtherUnitPhase::Running && now.saturating_since(trouble.latest) >= stays_up {
             *self = Self { restarts: unit.restarts, ..Self::default() };
             return;
         }
 
         // A service that runs may have been fixed, so it counts only up to its last failure.
-        let until = if unit.phase == Phase::Running && !is_job { trouble.latest } else { now };
-        trouble.is_ending = unit.phase == Phase::Running && !is_job && !has_restarted;
+        let until = if unit.phase == OtherUnitPhase::Running && !is_job { trouble.latest } else { now };
+        trouble.is_ending = unit.phase == OtherUnitPhase::Running && !is_job && !has_restarted;
         let has_failed = !self.exits_cleanly && (trouble.has_given_up || trouble.details.result != "success");
         trouble.is_due = has_failed && (trouble.is_due || until.saturating_since(trouble.since) >= wait);
     }
 
     /// Records that a run has ended, or that systemd has started another.
-    fn record_end_or_restart(&mut self, now: Timestamp, phase: Phase, details: &OtherDetails) {
+    fn record_end_or_restart(&mut self, now: Timestamp, phase: OtherUnitPhase, details: &OtherDetails) {
         let changed_at = details.changed_at;
         let new = || UnitTrouble {
             since: changed_at,
@@ -150,8 +150,9 @@ impl UnitHistory {
             trouble.since = changed_at;
         }
 
-        trouble.has_given_up = phase == Phase::Failed;
-        trouble.latest = if matches!(phase, Phase::Failed | Phase::AwaitsRestart) { now } else { changed_at };
+        trouble.has_given_up = phase == OtherUnitPhase::Failed;
+        trouble.latest =
+            if matches!(phase, OtherUnitPhase::Failed | OtherUnitPhase::AwaitsRestart) { now } else { changed_at };
 
         // The details are read after the phase, and may be those of the next run, which has no result yet.
         if details.result != "success" {
@@ -161,7 +162,7 @@ impl UnitHistory {
                 trouble.details = details.clone();
             }
         } else if details.has_exited {
-            self.exits_cleanly = phase == Phase::AwaitsRestart;
+            self.exits_cleanly = phase == OtherUnitPhase::AwaitsRestart;
         }
     }
 }
@@ -176,7 +177,7 @@ impl UnitTrouble {
             _ => format!(" ({result})").into(),
         };
         let text = if self.has_given_up {
-            let retry = if unit.phase == Phase::Running { ", and runs again" } else { "" };
+            let retry = if unit.phase == OtherUnitPhase::Running { ", and runs again" } else { "" };
             sentence![format!("{} has failed", unit.name), ending, retry]
         } else {
             let restarts = Figure::Count(unit.restarts.into());

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy};
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{OutageRecord, RecordedOutage, RecordedRepair, SubjectHistory, UptimeState};
@@ -81,7 +81,7 @@ fn repair_json(repair: &RecordedRepair) -> Value {
 }
 
 fn has_journal(paths: &Paths) -> bool {
-    Manager::of(paths) == Manager::Systemd
+    ServiceManager::for_paths(paths) == ServiceManager::Systemd
 }
 
 fn log_command(unit: &str, outage: &RecordedOutage) -> String {

@@ -130,7 +130,7 @@ async fn an_inspector_is_read_only_and_its_handshake_is_counted() {
     let plain = tokio::task::spawn_blocking(move || {
         assert_eq!(scraped(&node, "vera", "zeta_bft_tls_handshakes_total{result=\"welcome\"}"), 1);
         assert_eq!(scraped(&node, "vera", "zeta_bft_tls_handshakes_total{result=\"no_certificate\"}"), 0);
-        let year = clock::unix().as_secs() + LEAF_LIFE.as_secs();
+        let year = clock::since_unix_epoch().as_secs() + LEAF_LIFE.as_secs();
         let end = scraped(&node, "vera", "zeta_bft_tls_certificate_end_timestamp_seconds{certificate=\"own\"}");
         assert!(end.abs_diff(year) < 60, "{end}");
     });

@@ -32,9 +32,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use zeta_bft_host::clock;
-use zeta_bft_host::systemd::bus::manager;
+use zeta_bft_host::systemd::bus::manager_proxy;
 use zeta_bft_host::systemd::request::{ActionRequest, EXPIRED};
-use zeta_bft_host::systemd::{ActReport, Ask, BackendError, Job, Live, Order, gone, is_lost, refused};
+use zeta_bft_host::systemd::{
+    ActReport, BackendError, JobKind, JobOrder, ObserverRequest, SystemdConnection, connection_lost, failed_call_error,
+    is_outcome_unknown,
+};
 use zeta_bft_policy::action::{Action, Consent, RungPolicy};
 use zeta_bft_policy::evidence::{Activity, FaultClass, Reason, UnitReading, UnitState, classify_unit, is_starting};
 use zeta_bft_policy::steps::StepId;
@@ -54,7 +57,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Performs the requested step.
 pub(super) async fn perform_step(
-    live: Live,
+    live: SystemdConnection,
     executor: &Executor,
     request: &ActionRequest,
 ) -> Result<ActReport, BackendError> {
@@ -133,7 +136,7 @@ pub(crate) fn check_policy_unchanged(current: CompiledPolicy, request: &ActionRe
 /// One requested action, while the executor carries it out.
 struct ActionExecution<'a> {
     /// The connection that this action used last.
-    live: Live,
+    live: SystemdConnection,
     executor: &'a Executor,
     subject: &'a Subject,
     action: &'a Action,
@@ -183,7 +186,7 @@ impl ActionExecution<'_> {
     /// unit cannot be read, a shutdown or a lost connection cut the action short, so it is not known to have failed.
     async fn error_after_partial_action(&self, error: BackendError) -> BackendError {
         let (BackendError::Untouched(why) | BackendError::NotAsked(why)) = error else { return error };
-        match self.live.read(&self.request.subject).await {
+        match self.live.read_state(&self.request.subject).await {
             Ok(_) => BackendError::Refused(why),
             Err(_) => BackendError::Nonsense(why),
         }
@@ -191,13 +194,13 @@ impl ActionExecution<'_> {
 
     /// Switches to the newest connection, in case D-Bus or systemd has restarted.
     fn reconnect(&mut self) {
-        if let Ok(live) = self.executor.systemd.live() {
+        if let Ok(live) = self.executor.systemd.connection() {
             self.live = live;
         }
     }
 
     /// Queues a systemd job, after a final check that the unit is still in the state that was voted on.
-    async fn queue_checked_job(&mut self, job: Job) -> Result<String, BackendError> {
+    async fn queue_checked_job(&mut self, job: JobKind) -> Result<String, BackendError> {
         let subject = self.subject.clone();
         let run = self.request.run;
         let only_down = matches!(self.action, Action::CopyAside { .. }) && subject.kind == RootSubjectKind::K3s;
@@ -214,14 +217,18 @@ impl ActionExecution<'_> {
             }
             Ok(())
         });
-        self.queue_order(Order { subject: self.request.subject.clone(), run, check, job }).await
+        self.queue_order(JobOrder { subject: self.request.subject.clone(), run, check, job }).await
     }
 
     /// Queues the order's systemd job if the order's check passes, and returns the job's path.
-    async fn queue_order(&mut self, order: Order) -> Result<String, BackendError> {
+    async fn queue_order(&mut self, order: JobOrder) -> Result<String, BackendError> {
         let (answer, queued) = oneshot::channel();
-        self.live.asks.send(Ask::Order(order, answer)).await.map_err(|_| untouched_if_unreachable(gone()))?;
-        let job = queued.await.map_err(|_| gone())??;
+        self.live
+            .asks
+            .send(ObserverRequest::Order(order, answer))
+            .await
+            .map_err(|_| untouched_if_unreachable(connection_lost()))?;
+        let job = queued.await.map_err(|_| connection_lost())??;
         self.begun = true;
         Ok(job)
     }
@@ -229,7 +236,7 @@ impl ActionExecution<'_> {
     /// Rereads the unit and checks that it is still in the state that was voted on. Called before actions that are not
     /// systemd jobs on the unit, such as killing it or running a step's command.
     async fn recheck_unit(&self) -> Result<(), BackendError> {
-        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         final_check(self.request, self.subject, self.begun)(&state)
     }
 
@@ -239,13 +246,13 @@ impl ActionExecution<'_> {
         if self.subject.kind != RootSubjectKind::K3s || self.request.class != FaultClass::Broken {
             return Ok(false);
         }
-        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         Ok(state.activity == Activity::Activating)
     }
 
     /// Whether the unit's current run is still the one that was voted on.
     async fn is_same_run(&self) -> Result<bool, BackendError> {
-        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         Ok(state.incarnation == self.request.run)
     }
 
@@ -264,7 +271,7 @@ impl ActionExecution<'_> {
         }
 
         let killed = self.begun;
-        let job = self.queue_checked_job(if reset { Job::ResetAndRestart } else { Job::Restart }).await?;
+        let job = self.queue_checked_job(if reset { JobKind::ResetAndRestart } else { JobKind::Restart }).await?;
         if self.request.class == FaultClass::Broken && self.subject.kind != RootSubjectKind::K3s {
             self.continue_processes().await;
         }
@@ -281,7 +288,7 @@ impl ActionExecution<'_> {
         if matches!(result, Err(BackendError::Untouched(_))) {
             // The job was cancelled, but it may already have restarted the unit. Check that, because `begun` must say
             // whether this action has changed anything.
-            let current = self.live.read(&self.request.subject).await;
+            let current = self.live.read_state(&self.request.subject).await;
             let is_same_run = current.is_ok_and(|state| state.incarnation == self.request.run);
             self.begun = killed || !is_same_run;
         }
@@ -292,7 +299,7 @@ impl ActionExecution<'_> {
     ///
     /// A failure is ignored: the unit may have no process left, and systemd's stop timeout still applies.
     async fn continue_processes(&self) {
-        if let Ok(manager) = manager(&self.live.connection).await {
+        if let Ok(manager) = manager_proxy(&self.live.connection).await {
             let _ = manager.kill_unit(&self.subject.unit, "all", Signal::CONT.as_raw()).await;
         }
     }
@@ -309,16 +316,16 @@ impl ActionExecution<'_> {
     /// Stops the unit, and kills its processes if it `hangs`.
     async fn stop(&mut self, hangs: bool) -> Result<(), BackendError> {
         let unit = self.subject.unit.as_str();
-        let job = self.queue_checked_job(Job::Stop).await?;
+        let job = self.queue_checked_job(JobKind::Stop).await?;
         if hangs {
             // The stop job is queued, so systemd will not restart the killed process.
-            let manager = manager(&self.live.connection).await.map_err(refused)?;
-            manager.kill_unit(unit, "all", Signal::KILL.as_raw()).await.map_err(refused)?;
+            let manager = manager_proxy(&self.live.connection).await.map_err(failed_call_error)?;
+            manager.kill_unit(unit, "all", Signal::KILL.as_raw()).await.map_err(failed_call_error)?;
         }
 
         let deadline = clock::deadline(JOB_LIMIT);
         match self.wait_for_success(job, JOB_LIMIT, || format!("stop of {unit}")).await {
-            Err(error) if is_lost(&error) => {
+            Err(error) if is_outcome_unknown(&error) => {
                 let is_down = self.wait_until_down(unit, deadline).await.is_some();
                 if is_down { Ok(()) } else { Err(error) }
             }
@@ -330,10 +337,10 @@ impl ActionExecution<'_> {
     /// if systemd has already done so.
     async fn kill_and_wait(&mut self) -> Result<bool, BackendError> {
         let unit = self.subject.unit.as_str();
-        let manager = manager(&self.live.connection).await.map_err(refused)?;
+        let manager = manager_proxy(&self.live.connection).await.map_err(failed_call_error)?;
         // For k3s, kill only the main process, because the containers share its cgroup.
         let target = if self.subject.kind == RootSubjectKind::K3s { "main" } else { "all" };
-        manager.kill_unit(unit, target, Signal::KILL.as_raw()).await.map_err(refused)?;
+        manager.kill_unit(unit, target, Signal::KILL.as_raw()).await.map_err(failed_call_error)?;
         self.begun = true;
 
         let mut states = self.live.states.clone();
@@ -355,7 +362,7 @@ impl ActionExecution<'_> {
                     None => Err(BackendError::Nonsense(format!("the state of {unit} is unknown after it was killed"))),
                 }
             }
-            Ok(Err(_)) => Err(gone()),
+            Ok(Err(_)) => Err(connection_lost()),
             Err(_) => {
                 Err(BackendError::Refused(format!("{unit} did not exit within {} s of SIGKILL", KILL_LIMIT.as_secs())))
             }
@@ -405,11 +412,11 @@ impl ActionExecution<'_> {
     /// Waits for a systemd job and returns its result, or `None` if it still runs after `limit`.
     async fn wait_for_job(&self, job: String, limit: Duration) -> Result<Option<String>, BackendError> {
         let (answer, ended) = oneshot::channel();
-        self.live.asks.send(Ask::Job(job, answer)).await.map_err(|_| gone())?;
+        self.live.asks.send(ObserverRequest::Job(job, answer)).await.map_err(|_| connection_lost())?;
 
         match tokio::time::timeout(limit, ended).await {
             Ok(Ok(result)) => Ok(Some(result)),
-            Ok(Err(_)) => Err(gone()),
+            Ok(Err(_)) => Err(connection_lost()),
             Err(_elapsed) => Ok(None),
         }
     }
@@ -570,7 +577,7 @@ mod tests {
 
     #[test]
     fn a_connection_lost_before_any_job_is_reported_as_no_change() {
-        assert!(matches!(untouched_if_unreachable(gone()), BackendError::Untouched(_)));
+        assert!(matches!(untouched_if_unreachable(connection_lost()), BackendError::Untouched(_)));
         assert!(
             matches!(untouched_if_unreachable(BackendError::Refused("no".into())), BackendError::Refused(_)),
             "other errors are unchanged"

@@ -15,7 +15,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use zeta_bft_host::config_watch::{self, Changes};
+use zeta_bft_host::config_watch::{self, ConfigChanges};
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, root_policy};
 use zeta_bft_policy::types::Digest;
@@ -92,7 +92,7 @@ pub fn fingerprint(paths: &Paths) -> String {
         let content = files::read_regular(path, MAX_BYTES).ok().map(|bytes| Digest::of(&bytes).0);
         format!("{path:?} {access:?} {content:?}\n")
     };
-    Digest::of(config_watch::inputs(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
+    Digest::of(config_watch::input_files(paths).iter().map(describe).collect::<String>().as_bytes()).to_string()
 }
 
 /// The saved policy, if it was compiled from `inputs` and only this user can change it.
@@ -116,7 +116,7 @@ pub fn is_saved(paths: &Paths) -> bool {
 /// Keeps the saved copy of the configuration up to date. Calls `save` at once, and again after each change unless
 /// `is_saved` finds the copy current. Both the executor and `zeta-bft up` run this.
 pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&Paths) -> io::Result<()>) -> Infallible {
-    let mut changes = Changes::watch(paths.clone());
+    let mut changes = ConfigChanges::watch(paths.clone());
     let mut first = true;
     let mut failing = false;
     loop {
@@ -131,7 +131,7 @@ pub async fn keep_saving(paths: Paths, is_saved: fn(&Paths) -> bool, save: fn(&P
         failing = saved.is_err();
 
         if failing {
-            tokio::time::sleep(config_watch::POLL).await;
+            tokio::time::sleep(config_watch::POLL_INTERVAL).await;
         } else {
             changes.next().await;
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, last_valid_config, root_policy};
 use zeta_bft_host::systemd::request::ActionRequest;
-use zeta_bft_host::systemd::{BackendError, Client};
+use zeta_bft_host::systemd::{BackendError, SystemdClient};
 use zeta_bft_policy::evidence::FaultClass;
 use zeta_bft_policy::steps::StepId;
 use zeta_bft_policy::types::{Digest, Incarnation};
@@ -147,7 +147,8 @@ fn a_step_never_runs_the_command_of_a_stale_policy() {
 async fn the_executor_refuses_requests_while_its_policy_is_stale() {
     let (_dir, paths) = node();
     let policy = compile(&paths).unwrap().policy.unwrap();
-    let executor = |compile| Executor::new(policy.clone(), PolicyStore::new(paths.clone(), compile), Client::default());
+    let executor =
+        |compile| Executor::new(policy.clone(), PolicyStore::new(paths.clone(), compile), SystemdClient::default());
     let refusal = async |compile| executor(compile).perform(&request("old"), async { panic!("it began") }).await;
 
     fs::write(paths.node_toml(), "observe").unwrap();
@@ -161,7 +162,7 @@ async fn the_executor_refuses_requests_while_its_policy_is_stale() {
 async fn the_executor_counts_as_outdated_only_if_a_request_uses_the_newer_configuration_on_disk() {
     let (_dir, paths) = node();
     let policy = compile(&paths).unwrap().policy.unwrap();
-    let executor = Executor::new(policy, PolicyStore::new(paths.clone(), compile), Client::default());
+    let executor = Executor::new(policy, PolicyStore::new(paths.clone(), compile), SystemdClient::default());
     fs::write(paths.node_toml(), "new").unwrap();
     for (text, outdated) in [("old", false), ("new", true), ("other", false)] {
         assert_eq!(executor.is_outdated(&request(text)).await, outdated, "{text}");

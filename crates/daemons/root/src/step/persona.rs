@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 use zeta_bft_host::systemd::bus;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_policy::steps::PersonaStep;
 
 /// Builds the command that runs a repair step. A rollback runs `own_program`, the zeta-bft executable, and passes it
@@ -31,11 +31,12 @@ pub fn build_command(step: PersonaStep<'_>, persona: &str, own_program: &Path, d
 }
 
 /// Looks up the account that a persona's steps run as. Refuses root and a missing `uid`.
-pub fn find_login(uid: Option<u32>) -> io::Result<Login> {
+pub fn find_login(uid: Option<u32>) -> io::Result<PasswdEntry> {
     let uid = uid.filter(|uid| *uid != 0).ok_or_else(|| {
         io::Error::other("the persona's user is root, and root does not run persona-owned files; give it its own user")
     })?;
-    Login::of(uid).ok_or_else(|| io::Error::other(format!("uid {uid} has no home directory in the user database")))
+    PasswdEntry::for_uid(uid)
+        .ok_or_else(|| io::Error::other(format!("uid {uid} has no home directory in the user database")))
 }
 
 /// Makes `command` run as the persona's user, in its home, without root's environment. `PATH` begins with that of the
@@ -44,7 +45,7 @@ pub fn find_login(uid: Option<u32>) -> io::Result<Login> {
 /// The child drops its supplementary groups and changes user before it enters the home directory or opens the program.
 pub(super) async fn switch_user(command: &mut Command, persona: &Subject) -> io::Result<()> {
     let login = find_login(persona.uid)?;
-    let unit_path = bus::search_path(&persona.unit).await;
+    let unit_path = bus::read_search_path(&persona.unit).await;
     let unit_path = unit_path.map_err(|error| io::Error::other(format!("cannot read the persona's PATH: {error}")))?;
 
     let mut path = OsString::from(unit_path.unwrap_or_default());

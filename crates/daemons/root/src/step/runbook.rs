@@ -17,11 +17,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use zeta_bft_host::clock;
-use zeta_bft_host::lock::Lock;
-use zeta_bft_host::ownership::{Node, Writer, weaknesses};
-use zeta_bft_host::paths::{Manager, Paths};
+use zeta_bft_host::lock::FileLock;
+use zeta_bft_host::ownership::{FileSystemView, NonRootWriter, weaknesses};
+use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::trusted_command::trusted_part;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_policy::never;
 
 /// The prefix of a failed step's output if the runbook's command never started. A command that did run cannot forge
@@ -60,7 +60,7 @@ impl<'a> RunbookTask<'a> {
 
     /// Takes the runbook lock and builds the command to run. Unless this is an undo, also validates the undo command
     /// and runs the runbook's precondition check.
-    async fn prepare(&self, paths: &Paths) -> Result<(Lock, Command), Box<dyn Error>> {
+    async fn prepare(&self, paths: &Paths) -> Result<(FileLock, Command), Box<dyn Error>> {
         let Runbook { check, check_limit, run: step, undo, limit, .. } = self.runbook;
         if self.undo {
             return Ok((
@@ -83,12 +83,12 @@ impl<'a> RunbookTask<'a> {
     async fn checked_command(&self, argv: &[String], paths: &Paths) -> Result<Command, Box<dyn Error>> {
         never::check_command(argv, self.runbook.needs_operator)?;
         let mut command = plain_command(argv)?;
-        match Manager::of(paths) {
-            Manager::Up => {}
+        match ServiceManager::for_paths(paths) {
+            ServiceManager::Up => {}
             _ if self.runbook.as_persona => persona::switch_user(&mut command, self.subject).await?,
-            Manager::Systemd => {
-                check_argv(&Node::this(), trusted_part(argv))?;
-                if let Some((uid, gid)) = file_tool_user(&Node::this(), argv) {
+            ServiceManager::Systemd => {
+                check_argv(&FileSystemView::this(), trusted_part(argv))?;
+                if let Some((uid, gid)) = file_tool_user(&FileSystemView::this(), argv) {
                     command.uid(uid).gid(gid);
                 }
             }
@@ -105,24 +105,24 @@ pub fn unmet_precondition_message(error: impl std::fmt::Display) -> String {
 /// The uid and gid to run a file tool such as `mv` as, if it works in a directory that a non-root user can change.
 /// That user could redirect the tool with a symbolic link, so the tool gets only that user's rights. `None` means run
 /// as root.
-fn file_tool_user(node: &Node, argv: &[String]) -> Option<(u32, u32)> {
+fn file_tool_user(node: &FileSystemView, argv: &[String]) -> Option<(u32, u32)> {
     let directories = argv[trusted_part(argv).len()..].iter().flat_map(|word| Path::new(word).ancestors().skip(1));
     let mut weak = directories.filter_map(|directory| node.steps(directory).ok()).flat_map(|steps| weaknesses(&steps));
     Some(match weak.next()?.writer {
-        Writer::User(uid) => (uid, Login::of(uid).map_or(NOBODY, |login| login.gid)),
-        Writer::Group(gid) => (NOBODY, gid),
-        Writer::Everybody => (NOBODY, NOBODY),
+        NonRootWriter::User(uid) => (uid, PasswdEntry::for_uid(uid).map_or(NOBODY, |login| login.gid)),
+        NonRootWriter::Group(gid) => (NOBODY, gid),
+        NonRootWriter::Everybody => (NOBODY, NOBODY),
     })
 }
 
 /// Takes the lock that lets only one runbook run at a time. Waits up to `wait` for it.
-async fn take_runbook_lock(paths: &Paths, wait: Duration) -> Result<Lock, Box<dyn Error>> {
+async fn take_runbook_lock(paths: &Paths, wait: Duration) -> Result<FileLock, Box<dyn Error>> {
     let path = paths.rung_output("runbook.lock");
     let deadline = clock::deadline(wait);
     let opened = File::options().create(true).append(true).mode(0o600).open(&path);
     let file = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
     loop {
-        match Lock::try_take(file.try_clone()?) {
+        match FileLock::try_acquire(file.try_clone()?) {
             Err(TryLockError::WouldBlock) if clock::is_past(deadline) => {
                 return Err("another runbook is running".into());
             }

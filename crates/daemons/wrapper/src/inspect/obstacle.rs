@@ -14,7 +14,7 @@ use crate::run::FinishedTick;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_harness::ProcessEnd;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_published::wrapper_notes::TickObstacle;
 use zeta_bft_rollback::CliKeeper;
 
@@ -44,7 +44,10 @@ pub(super) async fn find_obstacle(
 
     let has_hung = finished.run.ended == ProcessEnd::TimedOut && finished.report.reading.fault.is_some();
     // Under `up`, the control group is not the persona's own.
-    if lacked_tasks && (is_broken || has_hung) && Manager::of(&job.wrapper.paths) == Manager::Systemd {
+    if lacked_tasks
+        && (is_broken || has_hung)
+        && ServiceManager::for_paths(&job.wrapper.paths) == ServiceManager::Systemd
+    {
         let error = take_error_suffix(finished);
         finished.report.error_line = Some(format!("its tick reached the unit's limit of processes (TasksMax){error}"));
         return (!repair_may_help && !cli.is_on_trial()).then_some(TickObstacle::TaskLimit);
@@ -61,7 +64,7 @@ pub(super) async fn find_obstacle(
     finished.report.error_line = Some(own_secrets::collect(&job.env).mask_values(&format!("{lock}{error}")));
 
     let restart_helps = is_broken
-        && Manager::of(&job.wrapper.paths) == Manager::Systemd
+        && ServiceManager::for_paths(&job.wrapper.paths) == ServiceManager::Systemd
         && EMPTIED_BY_RESTART.iter().any(|dir| lock.path.starts_with(dir));
     (!repair_may_help && !restart_helps).then_some(TickObstacle::StaleLock)
 }

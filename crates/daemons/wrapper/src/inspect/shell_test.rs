@@ -57,7 +57,7 @@ impl ShellTest {
 fn stamp_startup_files() -> u64 {
     let home = cli_home();
     let paths = SHELL_FILES.iter().map(|name| home.join(name)).chain(std::env::var_os("BASH_ENV").map(PathBuf::from));
-    files::stamp(paths)
+    files::metadata_hash(paths)
 }
 
 fn uses_login_shell(cli: Option<Harness>) -> bool {

@@ -40,7 +40,7 @@ pub(crate) fn check_staleness(path: &Path, working_dir: &Path, min_age: Duration
 
     // A lock that is dated in the future is from before the clock was set back.
     let modified = metadata.modified().ok()?;
-    let is_old = clock::unix().abs_diff(modified.duration_since(UNIX_EPOCH).ok()?) >= min_age;
+    let is_old = clock::since_unix_epoch().abs_diff(modified.duration_since(UNIX_EPOCH).ok()?) >= min_age;
 
     let is_stale = is_own && is_old && !is_held(path);
     is_stale.then(|| StaleLock { path: path.to_owned(), modified })
@@ -79,7 +79,7 @@ mod tests {
     fn a_lock_is_stale_only_if_it_is_old_and_has_no_holder() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("job.lock");
-        let now = UNIX_EPOCH + clock::unix();
+        let now = UNIX_EPOCH + clock::since_unix_epoch();
         let day = Duration::from_hours(24);
         let is_stale = || check_staleness(&path, dir.path(), MIN_AGE).is_some();
         let create = |content: &str, modified| {

@@ -1,7 +1,7 @@
 //! Decides which of the wrapper's environment variables its commands do not inherit.
 
 use zeta_bft_harness::preset;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 
 /// Variables that would let a tick talk to the service manager as the wrapper.
 const SERVICE_MANAGER_VARIABLES: &[&str] =
@@ -11,9 +11,9 @@ const SERVICE_MANAGER_VARIABLES: &[&str] =
 ///
 /// Under systemd, the environment is what the operator has set for the persona. Under `up`, it comes from the program
 /// that started `up`, which may be an AI CLI. The variables by which a CLI marks its children are then withheld too.
-pub(super) fn withheld_variables(manager: Manager) -> Vec<&'static str> {
+pub(super) fn withheld_variables(manager: ServiceManager) -> Vec<&'static str> {
     let mut names = SERVICE_MANAGER_VARIABLES.to_vec();
-    if manager == Manager::Up {
+    if manager == ServiceManager::Up {
         names.extend(
             preset::adapters().flat_map(|adapter| adapter.child_markers).filter_map(|marker| marker_name(marker)),
         );

@@ -5,7 +5,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::watch;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::relay::{OutputRelay, StandardStream};
-use zeta_bft_harness::{OutputCapture, plain};
+use zeta_bft_harness::{OutputCapture, strip_controls};
 use zeta_bft_host::clock;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
@@ -107,7 +107,7 @@ impl LineForwarder {
     }
 
     async fn forward_line(&mut self) {
-        let mut text = self.log.secrets.mask_values(&plain(&String::from_utf8_lossy(&self.line)));
+        let mut text = self.log.secrets.mask_values(&strip_controls(&String::from_utf8_lossy(&self.line)));
         text.push('\n');
         self.line.clear();
         self.log.relay.pass(self.sink, text.into_bytes()).await;

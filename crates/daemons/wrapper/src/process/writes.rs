@@ -72,7 +72,8 @@ fn inspect_descriptor(link: PathBuf) -> Option<(FileId, OpenFile)> {
     }
     let file = link.metadata().ok().filter(fs::Metadata::is_file)?;
 
-    let age = file.created().ok().and_then(|created| (UNIX_EPOCH + clock::unix()).duration_since(created).ok());
+    let age =
+        file.created().ok().and_then(|created| (UNIX_EPOCH + clock::since_unix_epoch()).duration_since(created).ok());
     let id = FileId { device: file.dev(), inode: file.ino() };
     Some((id, OpenFile { link, bytes: file.blocks().saturating_mul(512), age }))
 }

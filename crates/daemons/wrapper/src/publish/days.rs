@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use zeta_bft_harness::daily::usd_to_micros;
 use zeta_bft_harness::preset::Permissions;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_host::users::{self, Users};
 use zeta_bft_published::persona_days::{self, BriefAnswer, PersonaDays, TickCounts};
@@ -54,9 +54,9 @@ fn is_report(job: &TickJob) -> bool {
 
 /// The copy that the sender of the digest reads. Under `up`, that is the wrapper's own user, so it is not shared.
 fn published_file(wrapper: &WrapperConfig) -> PolledFile<PersonaDays> {
-    let reader = match Manager::of(&wrapper.paths) {
-        Manager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
-        Manager::Up => None,
+    let reader = match ServiceManager::for_paths(&wrapper.paths) {
+        ServiceManager::Systemd => Users::OfThisMachine.find(users::PAGE).map(|account| account.uid),
+        ServiceManager::Up => None,
     };
     persona_days::day_file(&wrapper.paths, &wrapper.persona).shared_with(reader)
 }

@@ -172,7 +172,7 @@ impl FileSystem {
 
     /// Sums this user's recently written files. Returns `None` if they are too small and too few to matter.
     fn measure_growth(&self, device: u64) -> Option<DiskGrowth> {
-        let since = clock::unix().saturating_sub(RECENT_WRITE_AGE).as_secs().cast_signed();
+        let since = clock::since_unix_epoch().saturating_sub(RECENT_WRITE_AGE).as_secs().cast_signed();
         let mut walk =
             RecentFilesWalk { device, uid: rustix::process::geteuid().as_raw(), since, entries_left: MAX_ENTRIES };
         let trees: Vec<_> = self.roots.iter().filter_map(|root| walk.measure(root, MAX_DEPTH)).collect();

@@ -77,7 +77,7 @@ impl WrapperMetrics {
     /// or `None` once it has ended.
     pub(crate) fn set_silence(&self, silence: Duration, left: Option<Duration>) {
         self.silence.set(silence.as_secs_f64());
-        self.deadline.set(left.map_or(0.0, |left| (clock::unix() + left).as_secs_f64()));
+        self.deadline.set(left.map_or(0.0, |left| (clock::since_unix_epoch() + left).as_secs_f64()));
     }
 
     pub(crate) fn add_usage(&self, usage: Option<TokenUsage>) {

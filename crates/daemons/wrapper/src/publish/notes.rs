@@ -57,7 +57,7 @@ impl NotesFile {
         }
 
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let now = clock::unix();
+        let now = clock::since_unix_epoch();
         self.no_output = if is_long {
             Some(NoOutput { since_ms: millis(now.saturating_sub(silence)), ends_ms: millis(now + left) })
         } else {

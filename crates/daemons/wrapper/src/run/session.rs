@@ -101,7 +101,7 @@ pub(crate) struct SessionCleanup {
 impl SessionCleanup {
     /// Notes the time at which the run begins. Older files are never removed.
     pub(crate) fn begin(cli: Harness) -> Self {
-        Self { cli, began: UNIX_EPOCH + clock::unix().saturating_sub(CLOCK_SLACK) }
+        Self { cli, began: UNIX_EPOCH + clock::since_unix_epoch().saturating_sub(CLOCK_SLACK) }
     }
 
     /// Removes the files of the session `id`, and those that the CLI keeps for the temporary directory `scratch`.

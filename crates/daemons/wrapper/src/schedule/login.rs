@@ -148,8 +148,8 @@ async fn stamp_files(job: &TickJob) -> LoginStamps {
     let read = move || {
         let places = CliDirectories { home: &cli_home(), working_dir: &working_dir, variable: path_variable };
         let logins = places.login_paths(cli).into_iter().filter(|path| !path.is_dir());
-        let logins = files::stamp(logins);
-        let settings = files::stamp(places.settings_files(cli).into_iter().map(|file| file.path));
+        let logins = files::metadata_hash(logins);
+        let settings = files::metadata_hash(places.settings_files(cli).into_iter().map(|file| file.path));
         LoginStamps { logins, settings }
     };
     tokio::task::spawn_blocking(read).await.unwrap_or_default()

@@ -25,7 +25,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_harness::{TickReport, reading};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::grpc::MAX_MESSAGE;
 use zeta_bft_net::grpc::server::SocketFile;
 use zeta_bft_net::grpc::sizes::MAX_LINE;
@@ -77,7 +77,7 @@ impl TickHost {
     pub fn new(config: Arc<PostsConfig>, own: TickJob) -> Self {
         let paths = &own.wrapper.paths;
         let member = &own.persona;
-        let spool = if Manager::of(paths) == Manager::Up {
+        let spool = if ServiceManager::for_paths(paths) == ServiceManager::Up {
             paths.state().join(format!("wrap-{member}/ticks"))
         } else {
             own_home().join(".local/state/zeta-bft-ticks").join(member.as_str())

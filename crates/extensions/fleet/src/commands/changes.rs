@@ -26,7 +26,8 @@ const CONFIRM_SLACK: Duration = Duration::from_secs(10);
 
 /// Applies `change`, waits for the nodes to confirm it, and prints what the operator has to do next.
 pub async fn run(directory: &Path, change: &FleetChange, unlock: bool) -> Result<ExitCode, Failure> {
-    let renewed_until = if *change == FleetChange::Renew { Some((clock::unix() + LEAF_LIFE).as_secs()) } else { None };
+    let renewed_until =
+        if *change == FleetChange::Renew { Some((clock::since_unix_epoch() + LEAF_LIFE).as_secs()) } else { None };
     let mut done = change::apply(directory, change, unlock).await.map_err(change_failure)?;
     print_summary(&done, change);
 

@@ -12,7 +12,7 @@ use zeta_bft_cli::error::Failure;
 use zeta_bft_cli::tools::{run_tool, unit_properties};
 use zeta_bft_core::protocol::types::{ClusterId, NodeId};
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::tools::journalctl;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
@@ -36,8 +36,12 @@ pub async fn run(
     bundle: &Path,
     JoinOptions { no_start, delete }: JoinOptions,
 ) -> Result<ExitCode, Failure> {
-    let on_nixos = Manager::of(&paths.0) == Manager::Systemd && platform().is_nixos();
-    let units = if Manager::of(&paths.0) == Manager::Up { paths.public_dir() } else { "/etc/systemd/system".into() };
+    let on_nixos = ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd && platform().is_nixos();
+    let units = if ServiceManager::for_paths(&paths.0) == ServiceManager::Up {
+        paths.public_dir()
+    } else {
+        "/etc/systemd/system".into()
+    };
     let owner = format!("{cluster}/{node}");
     bundle::check_owner(bundle, &owner)?;
 
@@ -61,7 +65,7 @@ pub async fn run(
     if on_nixos {
         let etcd = if member.is_some() { " and zeta.bft.fleet.etcd.enable" } else { "" };
         say!("set zeta.bft.fleet.endpoints{etcd}, then rebuild");
-    } else if Manager::of(&paths.0) == Manager::Up || no_start {
+    } else if ServiceManager::for_paths(&paths.0) == ServiceManager::Up || no_start {
         say!("it takes effect when the warden and the fleet process next start");
     } else {
         start_units(member).await?;

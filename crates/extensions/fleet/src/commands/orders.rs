@@ -30,7 +30,8 @@ pub async fn set_hold(
     duration: Option<Duration>,
     reason: &str,
 ) -> Result<ExitCode, Failure> {
-    let until_ms = duration.map(|time| u64::try_from((clock::unix() + time).as_millis()).unwrap_or(u64::MAX));
+    let until_ms =
+        duration.map(|time| u64::try_from((clock::since_unix_epoch() + time).as_millis()).unwrap_or(u64::MAX));
     let is_longer = |earlier: &FleetSwitch| until_ms.is_some_and(|until_ms| earlier.is_on(until_ms));
     let change = |earlier: &FleetSwitch, next: FleetSwitch| {
         if is_longer(earlier) {

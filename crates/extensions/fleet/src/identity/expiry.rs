@@ -87,7 +87,9 @@ impl ExpiryReminder {
             self.check_at = now + CHECK_EVERY;
             let expiries = read();
             self.all_readable = expiries.iter().all(|expiry| expiry.ends.is_ok());
-            self.problem = expiries.iter().find_map(|expiry| expiry.expiry_warning(PAGE_DAYS, clock::unix().as_secs()));
+            self.problem = expiries
+                .iter()
+                .find_map(|expiry| expiry.expiry_warning(PAGE_DAYS, clock::since_unix_epoch().as_secs()));
         }
 
         match &self.problem {

@@ -76,7 +76,7 @@ impl TrustAnchor {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier =
             rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-        let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::unix());
+        let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::since_unix_epoch());
         verifier.verify_client_cert(certificate, &[], now).ok().map(drop)
     }
 }

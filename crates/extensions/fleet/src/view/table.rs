@@ -5,7 +5,7 @@ use crate::status::K3sStatus;
 use crate::view::{FleetView, NodeView};
 use zeta_bft_cli::terminal::Terminal;
 use zeta_bft_host::clock;
-use zeta_bft_host::dates::unix_ms;
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_untrusted as untrusted;
 
 const HEADER: [&str; 8] = ["NODE", "HEALTH", "K3S", "POSTS", "MODE", "VERSION", "LAST REPAIR", "AGE"];
@@ -28,8 +28,9 @@ pub(crate) fn render(view: &FleetView, terminal: Terminal) -> String {
 
 fn node_row(node: &NodeView) -> [String; 8] {
     let repair = node.last_repair.as_ref().map(|repair| {
-        let ago =
-            unix_ms(&repair.at).map(|at| format!(", {} ago", format_age(at, clock::unix_ms()))).unwrap_or_default();
+        let ago = parse_unix_ms(&repair.at)
+            .map(|at| format!(", {} ago", format_age(at, clock::unix_ms())))
+            .unwrap_or_default();
         // Show "ran" instead of "ok", because a receipt does not say whether the step helped.
         let outcome = if repair.outcome == "ok" { "ran" } else { &repair.outcome };
         format!("{} {}: {outcome}{ago}", repair.action, repair.subject)

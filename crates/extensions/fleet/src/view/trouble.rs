@@ -7,7 +7,7 @@ use crate::settings::FleetSettings;
 use crate::view::{FleetView, NodeView};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use zeta_bft_host::dates::unix_ms;
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_status::problems::ProblemKind;
 use zeta_bft_status::problems::fleet::{BREAKER_ADVICE, SILENT_NODE_ADVICE, SLOT_ADVICE, UNREACHABLE_ADVICE};
 use zeta_bft_untrusted as untrusted;
@@ -43,7 +43,7 @@ pub async fn read_problems(
 fn problems_in(view: &FleetView, own_node: &str) -> Vec<FleetProblem> {
     let mut troubles = Vec::new();
     let mut add = |text: String, since: Option<&String>, next_step, listed_as| {
-        let since_ms = since.and_then(|at| unix_ms(at));
+        let since_ms = since.and_then(|at| parse_unix_ms(at));
         troubles.push(FleetProblem { text: untrusted::safe_line(&text), since_ms, next_step, listed_as });
     };
 

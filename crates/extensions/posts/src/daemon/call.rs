@@ -104,7 +104,10 @@ impl WrapperCall {
             output_bytes += line.text.len().max(1);
             if output_bytes <= MAX_OUTPUT_BYTES {
                 let sink = if line.stderr { StandardStream::Stderr } else { StandardStream::Stdout };
-                self.config.relay.pass(sink, untrusted::plain(&String::from_utf8_lossy(&line.text)).into_bytes()).await;
+                self.config
+                    .relay
+                    .pass(sink, untrusted::strip_controls(&String::from_utf8_lossy(&line.text)).into_bytes())
+                    .await;
             }
         }
         CallEnd::Closed

@@ -18,8 +18,8 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
 use zeta_bft_harness::pace::untested_repair_id;
 use zeta_bft_host::clock;
-use zeta_bft_host::dates::unix_ms;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::dates::parse_unix_ms;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
 use zeta_bft_status::health::{FirstTick, Health, HealthAssessment, assess};
 
@@ -205,7 +205,7 @@ impl<B: Backend> FactsObserver<B> {
     async fn refresh_frozen(&mut self) {
         self.frozen_read_at = clock::now();
         let PostConfig { paths, posts, .. } = &*self.config;
-        if Manager::of(paths) != Manager::Systemd {
+        if ServiceManager::for_paths(paths) != ServiceManager::Systemd {
             return;
         }
 
@@ -227,7 +227,7 @@ impl<B: Backend> FactsObserver<B> {
         // ticks.
         let holds = view.holds.iter().filter(|hold| Holder::decode(hold.uid) != Holder::Fleet);
         let holds = holds.map(|hold| {
-            (hold.subject.as_deref().unwrap_or(ALL_SUBJECTS).into(), hold.until.as_deref().and_then(unix_ms))
+            (hold.subject.as_deref().unwrap_or(ALL_SUBJECTS).into(), hold.until.as_deref().and_then(parse_unix_ms))
         });
         let quarantined = view.personas.iter().filter(|agent| agent.quarantined).map(|agent| agent.persona.clone());
         let orders = WardenOrders { seen_at, holds: holds.collect(), quarantined: quarantined.collect() };

@@ -26,7 +26,7 @@ use zeta_bft_harness::TickClassification;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_host::clock;
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::grpc::older_peers;
 use zeta_bft_net::v1::host_service_client::HostServiceClient;
 use zeta_bft_net::v1::{CollectRequest, CollectResponse, HostedResult, LatestRequest, LatestResponse};
@@ -222,7 +222,7 @@ impl<B: Backend> GuardPost<B> {
         // Under systemd, these states mean that all of the unit's processes are gone. `zeta-bft up` reports these
         // states before it kills the processes, so under `up` also check that no process of the tick remains.
         let has_exited = matches!(unit.activity, Activity::Inactive | Activity::Failed | Activity::AutoRestart { .. });
-        if has_exited && Manager::of(&self.config.paths) == Manager::Up {
+        if has_exited && ServiceManager::for_paths(&self.config.paths) == ServiceManager::Up {
             return !instance.is_some_and(has_tick_process);
         }
         has_exited
@@ -262,7 +262,7 @@ fn sanitise_result(result: &HostedResult, pace: TickPace, wants_diagnosis: bool)
 fn wrap_paragraph(paragraph: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     // Mask secrets before wrapping, because a line break could separate a secret from the keyword that marks it.
-    for word in untrusted::mask::mask(&untrusted::plain(paragraph)).split_whitespace() {
+    for word in untrusted::mask::mask(&untrusted::strip_controls(paragraph)).split_whitespace() {
         match lines.last_mut().filter(|line| line.len() + word.len() < 110) {
             Some(line) => *line += &format!(" {word}"),
             None => lines.push(word.to_owned()),

@@ -156,7 +156,7 @@ impl MemoryHistory {
     }
 
     fn create_marker(&self, number: u64, suffix: &str) -> io::Result<()> {
-        match files::make_anew(&self.file_path(number, suffix), 0o644) {
+        match files::create_fresh(&self.file_path(number, suffix), 0o644) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
             _ => Ok(()),
         }

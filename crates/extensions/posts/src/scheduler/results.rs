@@ -16,7 +16,7 @@ use zeta_bft_harness::TickClassification;
 use zeta_bft_harness::daily::UsageCounts;
 use zeta_bft_harness::pace::TickPace;
 use zeta_bft_harness::reading::{AWAITS_INSTALLER, STOPPED_TURN};
-use zeta_bft_host::backoff::doubled;
+use zeta_bft_host::backoff::exponential_delay;
 
 /// The delay before the next attempt, if a tick did not start or was interrupted.
 pub(super) const RETRY_AFTER_MISS_MS: u64 = 1000;
@@ -243,7 +243,7 @@ impl Scheduler<'_> {
         let earlier = entry.cooldowns.iter().filter(|cooldown| cooldown.covers(placement));
         let failures = earlier.map(|cooldown| cooldown.failures).max().unwrap_or(0);
         let FailoverTiming { retry, retry_max, .. } = self.plan.failover;
-        let backoff = millis(doubled(retry, failures, retry_max));
+        let backoff = millis(exponential_delay(retry, failures, retry_max));
         // Wait until the time at which the vendor says that its limit resets. If the vendor keeps naming a time that
         // has already passed, back off instead, to avoid a busy loop.
         let wait = match reset_in {

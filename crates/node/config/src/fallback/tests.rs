@@ -159,7 +159,7 @@ fn an_edit_of_the_policy_is_reported_after_a_minute_until_it_is_applied() {
         undelivered: zeta_bft_core::wire::v1::UndeliveredPages::default(),
     };
     let after = |seconds, warden: &_| {
-        let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
+        let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
         let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(warden, &[])?, &node.paths, now)?;
         Some((problem.kind.as_str(), problem.severity.as_str()))
     };
@@ -183,7 +183,7 @@ fn a_wrapper_with_old_settings_is_a_notice_unless_it_runs_another_build() {
         || loaded::publish_wrapper(paths, &otto, &WrapperSettings::for_persona(&load(paths).unwrap(), &otto).unwrap());
     let after = |seconds| {
         let running = [(wrapper.clone(), loaded::read(paths, &wrapper).unwrap())];
-        let now = zeta_bft_host::clock::unix() + std::time::Duration::from_secs(seconds);
+        let now = zeta_bft_host::clock::since_unix_epoch() + std::time::Duration::from_secs(seconds);
         let problem = unapplied::overdue_problem(unapplied::unapplied_edit_problem(&warden, &running)?, paths, now)?;
         Some(format!("{}: {}", problem.severity.as_str(), problem.text))
     };

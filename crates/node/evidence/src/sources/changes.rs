@@ -5,7 +5,7 @@ use crate::compile_regex;
 use crate::log::{ParsedLog, input};
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_untrusted::mask::KnownSecrets;
 
 const MAX_FILES: usize = 5;
@@ -35,7 +35,7 @@ pub(crate) fn paths_in_errors(log: &ParsedLog, secrets: &KnownSecrets) -> Vec<Pa
 
 /// A persona's program as the default `PATH` finds it, its home, and the CLI's directory there, such as `~/.codex`.
 pub(crate) fn persona_files(program: &str, uid: u32) -> Vec<PathBuf> {
-    let Some(login) = Login::of(uid) else { return Vec::new() };
+    let Some(login) = PasswdEntry::for_uid(uid) else { return Vec::new() };
     let search_path = login.search_path();
     let found = std::env::split_paths(&search_path).map(|directory| directory.join(program)).find(|path| path.exists());
 

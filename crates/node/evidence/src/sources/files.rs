@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
-use zeta_bft_host::users::Login;
+use zeta_bft_host::users::PasswdEntry;
 use zeta_bft_settings::duration::span;
 
 /// Large enough for the socket and mount tables of a busy node.
@@ -43,7 +43,7 @@ pub(super) fn describe(path: &Path) -> String {
         Ok(file) => {
             let kind = if file.is_dir() { "directory".to_owned() } else { format_size(file.len()) };
             let changed = time_with_age(u64::try_from(file.ctime()).unwrap_or(0));
-            let owner = match Login::of(file.uid()) {
+            let owner = match PasswdEntry::for_uid(file.uid()) {
                 Some(user) => user.name.display().to_string(),
                 None => file.uid().to_string(),
             };
@@ -55,7 +55,7 @@ pub(super) fn describe(path: &Path) -> String {
 }
 
 fn time_with_age(unix_seconds: u64) -> String {
-    match clock::unix().as_secs().checked_sub(unix_seconds) {
+    match clock::since_unix_epoch().as_secs().checked_sub(unix_seconds) {
         Some(age) => format!("{}, {} ago", rfc3339_s(unix_seconds), span(Duration::from_secs(age))),
         None => format!("{}, in the future", rfc3339_s(unix_seconds)),
     }

@@ -63,12 +63,13 @@ pub(crate) fn read_memory_and_load(root: &Path) -> SourceLines {
 
 pub(crate) async fn read_clock(on_systemd: bool) -> Vec<String> {
     let uptime = span(clock::now().saturating_since(Timestamp::ZERO));
-    let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::unix().as_secs()))];
+    let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::since_unix_epoch().as_secs()))];
 
     if on_systemd {
         let arguments = ["show", "--property=NTPSynchronized", "--property=Timezone"];
         let status =
-            tools::lines(tools::command("timedatectl").args(arguments), limit::tool_limits(arguments.len())).await;
+            tools::capture_lines(tools::command("timedatectl").args(arguments), limit::tool_limits(arguments.len()))
+                .await;
         lines.push(match status {
             Ok(properties) => properties.join(", "),
             Err(why) => format!("cannot be read: timedatectl {why}"),

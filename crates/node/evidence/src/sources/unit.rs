@@ -33,7 +33,8 @@ pub(crate) async fn read(unit: &str, is_persona: bool) -> SourceLines {
 
 async fn failed_units_line() -> Option<String> {
     let arguments = ["list-units", "--failed", "--plain", "--no-legend", "--full"];
-    let lines = tools::lines(tools::command("systemctl").args(arguments), limit::tool_limits(MAX_FAILED)).await.ok()?;
+    let lines =
+        tools::capture_lines(tools::command("systemctl").args(arguments), limit::tool_limits(MAX_FAILED)).await.ok()?;
     let names: Vec<_> = lines.iter().filter_map(|line| line.split_whitespace().next()).collect();
     if names.is_empty() {
         return None;

@@ -12,7 +12,7 @@ use tokio::io::BufReader;
 use tokio::net::UnixStream;
 use zeta_bft_config::Settings;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::socket::{LineError, read_line, send_to, write_line};
+use zeta_bft_host::socket::{LineError, connect_and_send, read_line, write_line};
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -39,12 +39,12 @@ pub async fn answer_request(settings: &Settings, stream: UnixStream) -> Result<(
 
 /// Asks the crash reader how `run` ended. `None` if the reader does not answer, or finds no such run.
 pub(crate) async fn ask_about_run(paths: &Paths, run: &RunQuery) -> Option<CrashDetails> {
-    let mut stream = send_to(&socket_path(paths), run).await.ok()?;
+    let mut stream = connect_and_send(&socket_path(paths), run).await.ok()?;
     read_line::<Option<CrashDetails>, _>(&mut stream).await.ok()??
 }
 
 /// The last error of each workload. `None` if the reader does not answer.
 pub(crate) async fn ask_about_workloads(paths: &Paths, paged: &WorkloadQuery) -> Option<BTreeMap<String, String>> {
-    let mut stream = send_to(&socket_path(paths), paged).await.ok()?;
+    let mut stream = connect_and_send(&socket_path(paths), paged).await.ok()?;
     read_line(&mut stream).await.ok()?
 }

@@ -12,9 +12,9 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use zeta_bft_host::paths::Paths;
-use zeta_bft_host::systemd::bus::manager;
-use zeta_bft_host::systemd::proxy::FAIL;
-use zeta_bft_host::systemd::{Ask, Live, refused};
+use zeta_bft_host::systemd::bus::manager_proxy;
+use zeta_bft_host::systemd::proxy::JOB_MODE_FAIL;
+use zeta_bft_host::systemd::{ObserverRequest, SystemdConnection, failed_call_error};
 use zeta_bft_host::{clock, files, socket};
 
 const MAX_WAITING: usize = 64;
@@ -22,7 +22,7 @@ const MAX_WAITING: usize = 64;
 static COUNTER: AtomicU64 = AtomicU64::new(0);
 
 /// Writes the page file, starts the page unit and waits for it to finish.
-pub(super) async fn send(live: &Live, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
+pub(super) async fn send(live: &SystemdConnection, paths: &Paths, page: &[u8]) -> Result<(), BackendError> {
     let number = format!("{}{:03}", clock::unix_ms(), COUNTER.fetch_add(1, Ordering::Relaxed) % 1000);
     let file = paths.page(&number);
     let failed = |error: io::Error| BackendError::Refused(format!("cannot write {}: {error}", file.display()));
@@ -75,19 +75,19 @@ fn write_or_serve_page(file: &Path, page: &[u8]) -> io::Result<Option<JoinSet<()
 
 /// Tests whether systemd would start a page unit, by asking it to start the one that checks the warden. The request
 /// passes through D-Bus and polkit as a page does. That unit already runs, so nothing is started or logged.
-pub(super) async fn may_start_page_unit(live: &Live) -> bool {
-    let Ok(manager) = manager(&live.connection).await else { return false };
-    manager.start_unit("zeta-bft-page@warden.service", FAIL).await.is_ok()
+pub(super) async fn may_start_page_unit(live: &SystemdConnection) -> bool {
+    let Ok(manager) = manager_proxy(&live.connection).await else { return false };
+    manager.start_unit("zeta-bft-page@warden.service", JOB_MODE_FAIL).await.is_ok()
 }
 
 /// Starts the unit and returns its job's result, or `None` if the connection was lost first.
-async fn run_unit(live: &Live, unit: &str) -> Result<Option<String>, BackendError> {
-    let manager = manager(&live.connection).await.map_err(refused)?;
-    let job = manager.start_unit(unit, FAIL).await.map_err(refused)?;
+async fn run_unit(live: &SystemdConnection, unit: &str) -> Result<Option<String>, BackendError> {
+    let manager = manager_proxy(&live.connection).await.map_err(failed_call_error)?;
+    let job = manager.start_unit(unit, JOB_MODE_FAIL).await.map_err(failed_call_error)?;
 
     let (answer, ended) = oneshot::channel();
     // Ignore a send error: it drops `answer`, so `ended` fails and the result is `None`.
-    let _ = live.asks.send(Ask::Job(job.to_string(), answer)).await;
+    let _ = live.asks.send(ObserverRequest::Job(job.to_string(), answer)).await;
     Ok(ended.await.ok())
 }
 
@@ -97,7 +97,7 @@ fn remove_old_pages(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let written = entry.metadata()?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        if clock::unix().saturating_sub(written) > MAX_AGE {
+        if clock::since_unix_epoch().saturating_sub(written) > MAX_AGE {
             std::fs::remove_file(entry.path())?;
         }
     }

@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::evidence::{Activity, UnitState};
 use zeta_bft_core::protocol::types::{InvocationId, SubjectName};
 use zeta_bft_host::clock;
 use zeta_bft_host::stored::StoredFile;
-use zeta_bft_host::systemd::{Client, Details, Ending};
+use zeta_bft_host::systemd::{RunEnding, SystemdClient, WatchedUnitDetails};
 
 const STOPS_FILE: &str = "stops.json";
 const ENDINGS_FILE: &str = "unit-endings.json";
@@ -31,7 +31,7 @@ struct Stops(BTreeMap<String, [u8; 16]>);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Endings {
     boot: String,
-    subjects: BTreeMap<String, Ending>,
+    subjects: BTreeMap<String, RunEnding>,
 }
 
 pub(super) struct SavedStops {
@@ -53,7 +53,7 @@ impl SavedStops {
         self.stops.0.get(subject.as_str()).copied().map(InvocationId)
     }
 
-    pub(super) fn saved_ending(&self, subject: &SubjectName) -> Option<Ending> {
+    pub(super) fn saved_ending(&self, subject: &SubjectName) -> Option<RunEnding> {
         self.endings.subjects.get(subject.as_str()).cloned()
     }
 
@@ -61,7 +61,7 @@ impl SavedStops {
     pub(super) fn forward_and_save(
         self,
         mut events: mpsc::Receiver<BackendEvent>,
-        client: Client,
+        client: SystemdClient,
     ) -> mpsc::Receiver<BackendEvent> {
         let (forward, forwarded) = mpsc::channel(events.max_capacity());
         let stops = keep_saving(self.stops, self.directory.join(STOPS_FILE));
@@ -99,7 +99,7 @@ impl Endings {
     /// Records how the subject's unit ended, or forgets that once it runs again. Returns whether anything changed.
     ///
     /// A plain crash is not saved, so that no write competes with its repair.
-    fn update(&mut self, subject: &SubjectName, state: &UnitState, details: Details) -> bool {
+    fn update(&mut self, subject: &SubjectName, state: &UnitState, details: WatchedUnitDetails) -> bool {
         let is_more_than_crash = state.stop_requested || details.context.cause.is_some();
         if is_more_than_crash && let Some(ending) = details.ending {
             self.subjects.insert(subject.to_string(), ending.clone()) != Some(ending)

@@ -7,10 +7,10 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
 /// A longer message or field is cut to this many characters.
-const MAX_VALUE: usize = 8 * 1024;
+const MAX_VALUE_CHARS: usize = 8 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct LogEntry {
     level: Level,
     target: &'static str,
     message: String,
@@ -19,25 +19,25 @@ pub(super) struct Entry {
     fields_text: String,
 }
 
-impl Entry {
+impl LogEntry {
     fn new(level: Level, target: &'static str) -> Self {
         Self { level, target, message: String::new(), fields: Vec::new(), fields_text: String::new() }
     }
 
-    pub(super) fn of(event: &Event<'_>, process: Option<&'static str>) -> Self {
+    pub(super) fn from_event(event: &Event<'_>, process: Option<&'static str>) -> Self {
         let mut entry = Self::new(*event.metadata().level(), event.metadata().target());
         event.record(&mut entry);
         if let Some(process) = process {
-            entry.add("process", process.into(), &process);
+            entry.add_field("process", process.into(), &process);
         }
         entry
     }
 
     pub(super) fn error(message: &str) -> Self {
-        Self { message: cut(message), ..Self::new(Level::ERROR, "zeta_bft") }
+        Self { message: truncate_value(message), ..Self::new(Level::ERROR, "zeta_bft") }
     }
 
-    fn add(&mut self, name: &'static str, value: Value, shown: &dyn fmt::Debug) {
+    fn add_field(&mut self, name: &'static str, value: Value, shown: &dyn fmt::Debug) {
         let _ = write!(self.fields_text, " {name}={shown:?}");
         self.fields.push((name, value));
     }
@@ -53,11 +53,11 @@ impl Entry {
     }
 
     /// The message and its fields on one line.
-    pub(super) fn text(&self) -> String {
-        escaped(&format!("{}{}", self.message, self.fields_text), |c| c.escape_default().to_string())
+    pub(super) fn to_text(&self) -> String {
+        escape_unprintable(&format!("{}{}", self.message, self.fields_text), |c| c.escape_default().to_string())
     }
 
-    pub(super) fn json(&self) -> String {
+    pub(super) fn to_json(&self) -> String {
         let time = i64::try_from(clock::unix_ms()).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let fields: serde_json::Map<_, _> =
             self.fields.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
@@ -69,34 +69,37 @@ impl Entry {
             Value::from(self.message.as_str()),
             Value::from(fields),
         );
-        escaped(&json, |c| format!("\\u{:04x}", u32::from(c)))
+        escape_unprintable(&json, |c| format!("\\u{:04x}", u32::from(c)))
     }
 
     /// Prefixes each line of `message` with the priority, which journald reads from a stream (`sd-daemon(3)`).
-    pub(super) fn with_priority(&self, message: &str) -> String {
+    pub(super) fn prefix_with_priority(&self, message: &str) -> String {
         message.lines().map(|line| format!("<{}>{line}\n", self.priority())).collect()
     }
 
     /// Encodes the entry in journald's native protocol. Values contain no line breaks, so they cannot inject a field.
-    pub(super) fn datagram(&self, message: &str) -> String {
+    pub(super) fn to_datagram(&self, message: &str) -> String {
         let priority = self.priority();
         let target = self.target;
         let mut text = format!("PRIORITY={priority}\nSYSLOG_IDENTIFIER=zeta-bft\nMESSAGE={message}\nTARGET={target}\n");
         for (name, value) in &self.fields {
             let name = name.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            let _ = writeln!(text, "ZETA_{name}={}", escaped(&value, |c| c.escape_default().to_string()));
+            let value = match value {
+                Value::String(string) => string.clone(),
+                other => other.to_string(),
+            };
+            let _ = writeln!(text, "ZETA_{name}={}", escape_unprintable(&value, |c| c.escape_default().to_string()));
         }
         text
     }
 }
 
-fn cut(text: &str) -> String {
-    text.chars().take(MAX_VALUE).collect()
+fn truncate_value(text: &str) -> String {
+    text.chars().take(MAX_VALUE_CHARS).collect()
 }
 
 /// Replaces control and invisible characters in `text`, using `escape`.
-fn escaped(text: &str, escape: fn(char) -> String) -> String {
+fn escape_unprintable(text: &str, escape: fn(char) -> String) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() || text::is_invisible(c) { safe += &escape(c) } else { safe.push(c) }
@@ -104,40 +107,45 @@ fn escaped(text: &str, escape: fn(char) -> String) -> String {
     safe
 }
 
-impl Visit for Entry {
+impl Visit for LogEntry {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let text = cut(&format!("{value:?}"));
+        let text = truncate_value(&format!("{value:?}"));
         match field.name() {
             "message" => self.message = text,
-            name => self.add(name, text.as_str().into(), &format_args!("{text}")),
+            name => self.add_field(name, text.as_str().into(), &format_args!("{text}")),
         }
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        match (field.name(), cut(value)) {
-            ("message", text) => self.message = text,
-            (name, text) => self.add(name, text.as_str().into(), &text),
+        let text = truncate_value(value);
+        match field.name() {
+            "message" => self.message = text,
+            name => self.add_field(name, text.as_str().into(), &text),
         }
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.add(field.name(), value.into(), &value);
+        self.add_field(field.name(), value.into(), &value);
     }
 
     fn record_u128(&mut self, field: &Field, value: u128) {
-        self.add(field.name(), u64::try_from(value).map_or_else(|_| value.to_string().into(), Value::from), &value);
+        let json = match u64::try_from(value) {
+            Ok(number) => Value::from(number),
+            Err(_) => Value::from(value.to_string()),
+        };
+        self.add_field(field.name(), json, &value);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.add(field.name(), value.into(), &value);
+        self.add_field(field.name(), value.into(), &value);
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.add(field.name(), value.into(), &value);
+        self.add_field(field.name(), value.into(), &value);
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.add(field.name(), value.into(), &value);
+        self.add_field(field.name(), value.into(), &value);
     }
 }
 
@@ -147,10 +155,10 @@ mod tests {
 
     #[test]
     fn untrusted_text_cannot_inject_a_log_field_or_line() {
-        let mut entry = Entry::error("page: lior\nPRIORITY=7");
+        let mut entry = LogEntry::error("page: lior\nPRIORITY=7");
         let error = "bad\n_PID=1\u{1b}[2J\u{9b}";
-        entry.add("error", error.into(), &error);
-        entry.add("took.ms", 12.into(), &12);
+        entry.add_field("error", error.into(), &error);
+        entry.add_field("took.ms", 12.into(), &12);
         let wanted = [
             "PRIORITY=3",
             "SYSLOG_IDENTIFIER=zeta-bft",
@@ -159,9 +167,9 @@ mod tests {
             r"ZETA_ERROR=bad\n_PID=1\u{1b}[2J\u{9b}",
             "ZETA_TOOK_MS=12",
         ];
-        assert_eq!(entry.datagram(&entry.text()).lines().collect::<Vec<_>>(), wanted);
-        assert!(!entry.json().contains(char::is_control));
-        let json: Value = serde_json::from_str(&entry.json()).unwrap();
+        assert_eq!(entry.to_datagram(&entry.to_text()).lines().collect::<Vec<_>>(), wanted);
+        assert!(!entry.to_json().contains(char::is_control));
+        let json: Value = serde_json::from_str(&entry.to_json()).unwrap();
         assert_eq!(json["fields"], serde_json::json!({ "error": error, "took.ms": 12 }));
     }
 }

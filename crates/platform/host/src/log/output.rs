@@ -19,12 +19,13 @@ const MAX_QUEUED: usize = 1024 * 1024;
 /// How long an exiting process waits for queued entries to be written.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { entries: VecDeque::new(), bytes: 0, dropped: 0, has_thread: false });
+static QUEUE: Mutex<LogQueue> =
+    Mutex::new(LogQueue { entries: VecDeque::new(), bytes: 0, dropped: 0, has_thread: false });
 static CHANGED: Condvar = Condvar::new();
 
 #[derive(Debug)]
-struct Queue {
-    entries: VecDeque<Pending>,
+struct LogQueue {
+    entries: VecDeque<PendingEntry>,
     /// Total size of `entries` and of the entry being written.
     bytes: usize,
     dropped: u64,
@@ -33,14 +34,14 @@ struct Queue {
 
 /// The part of one log entry that has not been written yet.
 #[derive(Debug)]
-struct Pending {
+struct PendingEntry {
     /// The entry in journald's native protocol, to be sent to journald's socket.
     datagram: Option<String>,
     /// The entry as text for standard error. Used if `datagram` is `None` or journald's socket refuses it.
     line: Vec<u8>,
 }
 
-impl Pending {
+impl PendingEntry {
     fn len(&self) -> usize {
         self.line.len() + self.datagram.as_ref().map_or(0, String::len)
     }
@@ -87,15 +88,16 @@ fn send_datagram(datagram: &str, flags: SendFlags) -> rustix::io::Result<usize> 
     rustix::net::sendto(socket, datagram.as_bytes(), flags, &SocketAddrUnix::new(JOURNAL_SOCKET)?)
 }
 
-fn queue() -> MutexGuard<'static, Queue> {
+fn lock_queue() -> MutexGuard<'static, LogQueue> {
     QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn submit(mut entry: Pending) {
-    let mut queue = queue();
+fn write_or_queue(mut entry: PendingEntry) {
+    let mut queue = lock_queue();
     if queue.bytes == 0 && entry.write(false) {
         return;
     }
+
     if !queue.has_thread {
         queue.has_thread = std::thread::Builder::new().name("log".into()).spawn(write_queued).is_ok();
     }
@@ -108,16 +110,19 @@ fn submit(mut entry: Pending) {
     }
 }
 
+/// Runs the log thread, which writes the queued entries and reports how many were dropped.
 fn write_queued() {
     loop {
-        let waiting = CHANGED.wait_while(queue(), |queue| queue.entries.is_empty());
+        let waiting = CHANGED.wait_while(lock_queue(), |queue| queue.entries.is_empty());
         let Some(mut entry) = waiting.unwrap_or_else(PoisonError::into_inner).entries.pop_front() else { continue };
         let len = entry.len();
         entry.write(true);
-        let mut queue = queue();
+
+        let mut queue = lock_queue();
         queue.bytes -= len;
         let dropped = if queue.bytes == 0 { std::mem::take(&mut queue.dropped) } else { 0 };
         drop(queue);
+
         if dropped > 0 {
             tracing::warn!(dropped, "log entries were dropped because the log reader is too slow");
         }
@@ -127,21 +132,21 @@ fn write_queued() {
 
 /// Sends `datagram` to journald's socket. If that fails, writes `line` to standard error.
 pub(super) fn send_to_journal(datagram: String, line: String) {
-    submit(Pending { datagram: Some(datagram), line: line.into_bytes() });
+    write_or_queue(PendingEntry { datagram: Some(datagram), line: line.into_bytes() });
 }
 
 /// Waits a short time for queued entries to be written. Call it before the process exits.
 pub fn flush() {
-    drop(CHANGED.wait_timeout_while(queue(), FLUSH_LIMIT, |queue| queue.bytes > 0));
+    drop(CHANGED.wait_timeout_while(lock_queue(), FLUSH_LIMIT, |queue| queue.bytes > 0));
 }
 
 /// A writer that logs to standard error. Each write is one log entry, and never blocks or fails.
 #[derive(Clone, Copy, Debug)]
-pub struct Stderr;
+pub struct StderrWriter;
 
-impl io::Write for Stderr {
+impl io::Write for StderrWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        submit(Pending { datagram: None, line: bytes.to_vec() });
+        write_or_queue(PendingEntry { datagram: None, line: bytes.to_vec() });
         Ok(bytes.len())
     }
 

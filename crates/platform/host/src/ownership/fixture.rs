@@ -1,6 +1,6 @@
 //! A fake root file system in a temporary directory, for tests.
 
-use super::Node;
+use super::FileSystemView;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -65,8 +65,8 @@ impl Tree {
         self
     }
 
-    pub fn node(&self) -> Node {
-        let node = Node::below(self.dir.path()).owned("/", 0, 0);
+    pub fn node(&self) -> FileSystemView {
+        let node = FileSystemView::below(self.dir.path()).owned("/", 0, 0);
         self.owners.iter().fold(node, |node, (path, uid, gid)| node.owned(path, *uid, *gid))
     }
 }

@@ -28,7 +28,7 @@ fn a_write_leaves_one_file_that_all_users_can_read_until_it_is_removed() {
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 
     file.remove().unwrap();
-    assert!(matches!(file.read(), Err(Rejected::Missing)));
+    assert!(matches!(file.read(), Err(PolledFileError::Missing)));
 }
 
 #[test]
@@ -48,10 +48,10 @@ fn an_oversized_or_malformed_file_is_rejected() {
     assert_eq!(file.read().unwrap(), Beat(999));
 
     file.write(&Beat(1000)).unwrap();
-    assert!(matches!(file.read(), Err(Rejected::TooLarge)));
+    assert!(matches!(file.read(), Err(PolledFileError::TooLarge)));
 
     fs::write(&file.path, "{").unwrap();
-    assert!(matches!(file.read(), Err(Rejected::Malformed(_))));
+    assert!(matches!(file.read(), Err(PolledFileError::Malformed(_))));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn neither_the_reader_nor_the_writer_follows_a_symlink() {
         std::os::unix::fs::symlink(&target, directory.path().join(name)).unwrap();
     }
 
-    assert!(matches!(file.read(), Err(Rejected::Unreadable(_))));
+    assert!(matches!(file.read(), Err(PolledFileError::Unreadable(_))));
     file.write(&Beat(2)).unwrap();
     assert_eq!(fs::read(&target).unwrap(), b"1");
 }
@@ -75,13 +75,13 @@ fn a_file_that_another_user_could_have_written_is_rejected() {
     let me = file.path.metadata().unwrap().uid();
 
     let file = file.owned_by(me + 1);
-    assert!(matches!(file.read(), Err(Rejected::WrongOwner { uid }) if uid == me));
+    assert!(matches!(file.read(), Err(PolledFileError::WrongOwner { uid }) if uid == me));
 
     let file = file.owned_by(me);
     assert!(file.read().is_ok());
     for loose in [0o664, 0o646] {
         fs::set_permissions(&file.path, Permissions::from_mode(loose)).unwrap();
-        assert!(matches!(file.read(), Err(Rejected::WritableByOthers { mode }) if mode == loose));
+        assert!(matches!(file.read(), Err(PolledFileError::WritableByOthers { mode }) if mode == loose));
     }
 }
 
@@ -91,10 +91,10 @@ fn content_counts_from_its_date_until_its_maximum_age() {
     let last = beat.date() + Beat::MAX_AGE;
     let moment = Duration::from_nanos(1);
 
-    assert!(matches!(beat.check_age(beat.date() - moment), Err(Rejected::InFuture { .. })));
+    assert!(matches!(beat.check_age(beat.date() - moment), Err(PolledFileError::InFuture { .. })));
     assert!(beat.check_age(beat.date()).is_ok());
     assert!(beat.check_age(last).is_ok());
-    assert!(matches!(beat.check_age(last + moment), Err(Rejected::Stale { .. })));
+    assert!(matches!(beat.check_age(last + moment), Err(PolledFileError::Stale { .. })));
 }
 
 #[test]
@@ -104,5 +104,5 @@ fn a_fresh_read_compares_the_date_with_the_clock() {
     assert!(file.read_fresh().is_ok());
 
     file.write(&Beat(u64::MAX)).unwrap();
-    assert!(matches!(file.read_fresh(), Err(Rejected::InFuture { .. })));
+    assert!(matches!(file.read_fresh(), Err(PolledFileError::InFuture { .. })));
 }

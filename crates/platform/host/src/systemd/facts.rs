@@ -4,15 +4,16 @@
 //!   invocation ID.
 //! * A unit looks stopped on request if it left `active` *before* its main process exited. In a crash the order is
 //!   reversed. After a kill by systemd's watchdog, `RuntimeMaxSec=` or the OOM killer, the unit also leaves `active`
-//!   first, but that counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show more.
+//!   first, but that counts as a crash. [`super::graph`] corrects the result, if D-Bus signals or other units show
+//!   more.
 //! * A stop that timed out leaves the unit failed with result `timeout`. It still counts as a stop.
-//! * A stop after which the start limit refused a start is no stop: the last request was to run the unit.
+//! * A stop does not count if the start limit refused a start after it, because the last request was to run the unit.
 //! * An inactive unit with a failure result also counts as stopped: the stop came while it waited for its automatic
 //!   restart.
 //! * While a job is pending, `inactive` or `failed` does not count as an exit, because every restart passes through one
 //!   of them.
 //! * A unit with `Restart=` can be `failed` briefly before its automatic restart, so `failed` is trusted only after
-//!   [`SETTLES`]. Newer systemd versions call that moment `failed-before-auto-restart`.
+//!   [`AUTO_RESTART_GRACE`]. Newer systemd versions call that moment `failed-before-auto-restart`.
 //! * Any exit that systemd counts as success (status 0, SIGTERM, `SuccessExitStatus=`) is read as exit status 0. That
 //!   holds even if `ExecStop=` then fails, as it often does when it finds nothing to stop.
 //! * A wrapper that has exited with [`RESTART_STATUS`] counts as starting while it waits for its automatic restart.
@@ -23,17 +24,17 @@
 //! * `RestartUSecNext` changes without a D-Bus signal, so a unit with `RestartSteps=` is read again when it starts to
 //!   wait for a restart.
 //! * In systemd 262, `start-limit-hit` replaces the result of a crash loop's last run. Its exit status is still there.
-//! * With `RestartMode=direct` a unit does not pass through `inactive`. `InactiveExitTimestamp` stays that of the first run, and
-//!   the start job of a run that crashed stays installed. That job is not an operator's request.
+//! * With `RestartMode=direct` a unit does not pass through `inactive`. `InactiveExitTimestamp` stays that of the first
+//!   run, and the start job of a run that crashed stays installed. That job is not an operator's request.
 
 mod history;
 mod note;
 mod timer;
 
-pub(super) use history::Phase;
+pub(super) use history::UnitPhase;
 
-use super::links::Links;
-use super::wrapper::{Definition, RESTART_STATUS};
+use super::links::UnitLinks;
+use super::wrapper::{RESTART_STATUS, ServiceDefinition};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use zbus::Variant;
@@ -44,13 +45,13 @@ use zeta_bft_policy::types::{BootId, Incarnation, InvocationId, Timestamp};
 const CLD_EXITED: i32 = 1;
 
 /// How long to wait for systemd's automatic restart to begin before a unit with `Restart=` is considered down.
-pub(super) const SETTLES: Duration = Duration::from_millis(50);
+pub(super) const AUTO_RESTART_GRACE: Duration = Duration::from_millis(50);
 
 /// The properties of one unit, from the last full read and any later D-Bus signals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Facts {
-    pub(super) definition: Definition,
-    pub(super) links: Links,
+pub(super) struct UnitProperties {
+    pub(super) definition: ServiceDefinition,
+    pub(super) links: UnitLinks,
     load_state: String,
     active_state: String,
     sub_state: String,
@@ -85,14 +86,14 @@ pub(super) struct Facts {
     start_limit: Option<u64>,
     stop_limit: Option<u64>,
     abort_limit: Option<u64>,
-    schedule: timer::Schedule,
+    schedule: timer::TimerSchedule,
     runtime_limit: Option<u64>,
     /// When an earlier `RuntimeMaxSec=` ended a run.
     timed_out_at: Option<u64>,
     /// `RestartPreventExitStatus=`.
-    prevent_restart: Exits,
+    prevent_restart: ExitStatusSet,
     /// `SuccessExitStatus=`.
-    successes: Exits,
+    successes: ExitStatusSet,
     /// The ID of the unit's pending job, if the job is known to be a start job.
     start_job: Option<u32>,
     /// Whether the unit's `SubState` or job changed after the last full read. If so, properties for which systemd sends
@@ -102,23 +103,23 @@ pub(super) struct Facts {
 
 /// A list of the ways in which a process can end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Exits {
+struct ExitStatusSet {
     statuses: Vec<i32>,
     signals: Vec<i32>,
 }
 
-impl Exits {
-    fn set(&mut self, value: &Variant<'_>) {
+impl ExitStatusSet {
+    fn set_from_property(&mut self, value: &Variant<'_>) {
         if let Variant::Structure(lists) = value {
-            self.statuses = signed_list(lists.fields().first());
-            self.signals = signed_list(lists.fields().get(1));
+            self.statuses = i32_list(lists.fields().first());
+            self.signals = i32_list(lists.fields().get(1));
         }
     }
 }
 
 /// The few unit properties that are read to detect a missed D-Bus signal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Glance {
+pub(super) struct KeyProperties {
     pub(super) invocation: InvocationId,
     pub(super) active_state: String,
     pub(super) sub_state: String,
@@ -131,14 +132,14 @@ pub(super) struct Glance {
 
 /// Simultaneous readings of two clocks, used to convert systemd's monotonic timestamps to boot time.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Clocks {
+pub(super) struct ClockReadings {
     /// `CLOCK_BOOTTIME`.
     pub(super) boot: Timestamp,
     /// `CLOCK_MONOTONIC`.
     pub(super) monotonic: Timestamp,
 }
 
-impl Clocks {
+impl ClockReadings {
     /// Converts a systemd timestamp from `CLOCK_MONOTONIC` microseconds to `CLOCK_BOOTTIME`, by adding all the time
     /// spent suspended. The result is too late if a suspend came after the timestamp.
     fn boot_time(self, micros: u64) -> Timestamp {
@@ -154,7 +155,7 @@ pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
 
 /// Facts about a unit that its systemd properties do not show, remembered from earlier events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(super) struct UnitMemory {
     /// The invocation that was stopped after it had already failed. It is remembered because stopping a failed unit
     /// changes none of the unit's properties.
     pub(super) stopped: Option<InvocationId>,
@@ -165,25 +166,27 @@ pub(super) struct Memory {
     pub(super) rung_runs: bool,
 }
 
-impl Facts {
+impl UnitProperties {
     /// Applies a `PropertiesChanged` D-Bus signal.
     pub(super) fn apply_signal(&mut self, changed: &BTreeMap<&str, Variant<'_>>) {
-        let before = (self.sub_state.clone(), self.job);
-        changed.iter().for_each(|(name, value)| self.set(name, value));
-        self.changed_since_read |= before.0 != self.sub_state || before.1 != self.job;
+        let sub_state_before = self.sub_state.clone();
+        let job_before = self.job;
+
+        changed.iter().for_each(|(name, value)| self.set_property(name, value));
+        self.changed_since_read |= sub_state_before != self.sub_state || job_before != self.job;
     }
 
     /// Whether the unit must be read again, because its state depends on a property that changes without a D-Bus
     /// signal.
     pub(super) fn needs_read(&self) -> bool {
-        let has_steps = self.sub() == Some(SubState::AutoRestart) && self.restart_steps != 0;
+        let has_steps = self.sub_state() == Some(SubState::AutoRestart) && self.restart_steps != 0;
         self.changed_since_read && (has_steps || self.needs_job_type())
     }
 
     /// Whether systemd must be asked for the type of the unit's pending job. With `RestartMode=direct`, a start that
     /// crashed can leave its job pending. The type tells that job from an operator's (see `has_leftover_job`).
     pub(super) fn needs_job_type(&self) -> bool {
-        self.sub() == Some(SubState::AutoRestart) && self.restart_mode == "direct" && self.job != 0
+        self.sub_state() == Some(SubState::AutoRestart) && self.restart_mode == "direct" && self.job != 0
     }
 
     /// Remembers job `id` if it is a start job, for `has_leftover_job`.
@@ -199,34 +202,34 @@ impl Facts {
     }
 
     /// Stores one property. Unknown names and values of the wrong type are ignored.
-    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+    pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         let value = match value {
             Variant::Variant(inner) => inner,
             value => value,
         };
         match name {
-            "ExecStart" => self.definition.set(name, value),
+            "ExecStart" => self.definition.set_property(name, value),
             "Type" => {
-                self.definition.set(name, value);
-                text(&mut self.service_type, value);
+                self.definition.set_property(name, value);
+                store_string(&mut self.service_type, value);
             }
             "RemainAfterExit" => self.remain_after_exit = matches!(value, Variant::Bool(true)),
             "StopWhenUnneeded" => self.stops_when_unneeded = matches!(value, Variant::Bool(true)),
-            "TimeoutStartUSec" => self.start_limit = limit(value),
-            "TimeoutStopUSec" => self.stop_limit = limit(value),
-            "TimeoutAbortUSec" => self.abort_limit = limit(value),
-            "TimersMonotonic" | "TimersCalendar" | "NextElapseUSecRealtime" => self.schedule.set(name, value),
-            "RuntimeMaxUSec" => self.runtime_limit = limit(value),
-            "RestartPreventExitStatus" => self.prevent_restart.set(value),
-            "SuccessExitStatus" => self.successes.set(value),
-            "LoadState" => text(&mut self.load_state, value),
-            "ActiveState" => text(&mut self.active_state, value),
-            "SubState" => text(&mut self.sub_state, value),
-            "UnitFileState" => text(&mut self.unit_file_state, value),
-            "FreezerState" => text(&mut self.freezer_state, value),
-            "Result" => text(&mut self.result, value),
-            "Restart" => text(&mut self.restart, value),
-            "RestartMode" => text(&mut self.restart_mode, value),
+            "TimeoutStartUSec" => self.start_limit = finite_limit(value),
+            "TimeoutStopUSec" => self.stop_limit = finite_limit(value),
+            "TimeoutAbortUSec" => self.abort_limit = finite_limit(value),
+            "TimersMonotonic" | "TimersCalendar" | "NextElapseUSecRealtime" => self.schedule.set_property(name, value),
+            "RuntimeMaxUSec" => self.runtime_limit = finite_limit(value),
+            "RestartPreventExitStatus" => self.prevent_restart.set_from_property(value),
+            "SuccessExitStatus" => self.successes.set_from_property(value),
+            "LoadState" => store_string(&mut self.load_state, value),
+            "ActiveState" => store_string(&mut self.active_state, value),
+            "SubState" => store_string(&mut self.sub_state, value),
+            "UnitFileState" => store_string(&mut self.unit_file_state, value),
+            "FreezerState" => store_string(&mut self.freezer_state, value),
+            "Result" => store_string(&mut self.result, value),
+            "Restart" => store_string(&mut self.restart, value),
+            "RestartMode" => store_string(&mut self.restart_mode, value),
             "InvocationID" => {
                 if let Variant::Array(bytes) = value {
                     self.invocation = bytes
@@ -247,33 +250,34 @@ impl Facts {
                     self.condition_result = *met;
                 }
             }
-            "ConditionTimestampMonotonic" => number(&mut self.condition_at, value),
+            "ConditionTimestampMonotonic" => store_u64(&mut self.condition_at, value),
             "AssertResult" => self.assert_result = matches!(value, Variant::Bool(true)),
-            "AssertTimestampMonotonic" => number(&mut self.assert_at, value),
-            "StateChangeTimestampMonotonic" => number(&mut self.state_changed_at, value),
-            "InactiveEnterTimestampMonotonic" => number(&mut self.inactive_enter_at, value),
-            "InactiveExitTimestampMonotonic" => number(&mut self.inactive_exit_at, value),
-            "ActiveEnterTimestampMonotonic" => number(&mut self.active_enter_at, value),
-            "ActiveExitTimestampMonotonic" => number(&mut self.active_exit_at, value),
-            "ExecMainStartTimestampMonotonic" => number(&mut self.main_start_at, value),
-            "ExecMainExitTimestampMonotonic" => number(&mut self.main_exit_at, value),
-            "RestartUSec" => self.restart_sec = some_number(value).or(self.restart_sec),
-            "RestartUSecNext" => self.restart_sec_next = some_number(value).or(self.restart_sec_next),
-            "MainPID" => small(&mut self.main_pid, value),
-            "RestartSteps" => small(&mut self.restart_steps, value),
-            "NRestarts" => small(&mut self.restarts, value),
-            "ExecMainCode" => signed(&mut self.main_code, value),
-            "ExecMainStatus" => signed(&mut self.main_status, value),
-            _ => self.links.set(name, value),
+            "AssertTimestampMonotonic" => store_u64(&mut self.assert_at, value),
+            "StateChangeTimestampMonotonic" => store_u64(&mut self.state_changed_at, value),
+            "InactiveEnterTimestampMonotonic" => store_u64(&mut self.inactive_enter_at, value),
+            "InactiveExitTimestampMonotonic" => store_u64(&mut self.inactive_exit_at, value),
+            "ActiveEnterTimestampMonotonic" => store_u64(&mut self.active_enter_at, value),
+            "ActiveExitTimestampMonotonic" => store_u64(&mut self.active_exit_at, value),
+            "ExecMainStartTimestampMonotonic" => store_u64(&mut self.main_start_at, value),
+            "ExecMainExitTimestampMonotonic" => store_u64(&mut self.main_exit_at, value),
+            "RestartUSec" => self.restart_sec = as_u64(value).or(self.restart_sec),
+            "RestartUSecNext" => self.restart_sec_next = as_u64(value).or(self.restart_sec_next),
+            "MainPID" => store_u32(&mut self.main_pid, value),
+            "RestartSteps" => store_u32(&mut self.restart_steps, value),
+            "NRestarts" => store_u32(&mut self.restarts, value),
+            "ExecMainCode" => store_i32(&mut self.main_code, value),
+            "ExecMainStatus" => store_i32(&mut self.main_status, value),
+            _ => self.links.set_property(name, value),
         }
     }
 
-    /// `None` for a name that this version does not know. The same holds for [`Self::sub`] and [`Self::result`].
-    fn active(&self) -> Option<ActiveState> {
+    /// Parses the unit's `ActiveState`. Like [`Self::sub_state`] and [`Self::result`], it returns `None` for a name
+    /// that this version does not know.
+    fn active_state(&self) -> Option<ActiveState> {
         ActiveState::from_word(&self.active_state)
     }
 
-    fn sub(&self) -> Option<SubState> {
+    fn sub_state(&self) -> Option<SubState> {
         SubState::from_word(&self.sub_state)
     }
 
@@ -287,28 +291,31 @@ impl Facts {
     }
 
     /// Whether the freshly read `glance` matches these cached properties. If so, no D-Bus signal was missed.
-    pub(super) fn agrees(&self, glance: &Glance) -> bool {
+    pub(super) fn agrees_with(&self, glance: &KeyProperties) -> bool {
         (self.invocation(), &self.active_state, &self.sub_state, self.job, &self.freezer_state)
             == (glance.invocation, &glance.active_state, &glance.sub_state, glance.job, &glance.freezer_state)
     }
 
     pub(super) fn is_down(&self) -> bool {
-        matches!(self.active(), Some(ActiveState::Inactive | ActiveState::Failed))
+        matches!(self.active_state(), Some(ActiveState::Inactive | ActiveState::Failed))
     }
 
     /// For a unit with `Restart=` that has just gone down, the time left to wait for systemd's automatic restart to
     /// begin. `None` otherwise.
-    pub(super) fn settles_in(&self, clocks: Clocks) -> Option<Duration> {
+    pub(super) fn restart_grace_left(&self, clocks: ClockReadings) -> Option<Duration> {
         let may_restart = !matches!(self.restart.as_str(), "" | "no");
-        let down_for =
-            clocks.monotonic.saturating_since(Timestamp::from_nanos(self.state_changed_at.saturating_mul(1000)));
-        let left = SETTLES.saturating_sub(down_for);
-        (self.is_down() && self.state_changed_at != 0 && may_restart && !left.is_zero()).then_some(left)
+        if !may_restart || !self.is_down() || self.state_changed_at == 0 {
+            return None;
+        }
+
+        let went_down_at = Timestamp::from_nanos(self.state_changed_at.saturating_mul(1000));
+        let left = AUTO_RESTART_GRACE.saturating_sub(clocks.monotonic.saturating_since(went_down_at));
+        if left.is_zero() { None } else { Some(left) }
     }
 
     /// Whether the unit is running, starting or stopping.
     pub(super) fn is_busy(&self) -> bool {
-        self.active().is_some_and(ActiveState::is_busy)
+        self.active_state().is_some_and(ActiveState::is_busy)
     }
 
     /// Whether the unit's cgroup is frozen (`systemctl freeze`), or is being frozen or thawed.
@@ -317,57 +324,66 @@ impl Facts {
     }
 
     /// The unit's state, or `None` if the properties are missing or not recognised.
-    pub(super) fn state(&self, memory: Memory, boot: BootId, clocks: Clocks) -> Option<UnitState> {
+    pub(super) fn unit_state(&self, memory: UnitMemory, boot: BootId, clocks: ClockReadings) -> Option<UnitState> {
         let invocation = self.invocation();
         let mut activity = self.activity(clocks)?;
-        if self.settles_in(clocks).is_some() || self.needs_read() {
+        if self.restart_grace_left(clocks).is_some() || self.needs_read() {
             activity = Activity::Deactivating;
         }
-        let remembered = |run: Option<InvocationId>| run == Some(invocation) && self.is_down();
+
+        let is_current = |run: Option<InvocationId>| run == Some(invocation) && self.is_down();
         // If systemd refused to start the unit, ignore an earlier stop: the operator has since tried to start the unit.
-        let refused = remembered(memory.dependency) || self.restart_was_refused();
+        let was_refused = is_current(memory.dependency) || self.restart_was_refused();
+        let was_stopped = is_current(memory.stopped) || self.was_stopped();
+
+        let has_active_time = activity == Activity::Active && self.active_enter_at != 0;
+        let has_start_time = matches!(activity, Activity::Active | Activity::Activating) && self.run_began_at() != 0;
+
         Some(UnitState {
             incarnation: Incarnation { boot, invocation },
             activity,
             main_pid: Some(self.main_pid).filter(|pid| *pid != 0),
-            last_exit: if refused { LastExit::Dependency } else { self.last_exit() },
+            last_exit: if was_refused { LastExit::Dependency } else { self.last_exit() },
             enablement: self.enablement(),
             job_pending: (self.job != 0 && !self.has_leftover_job()) || memory.rung_runs,
-            stop_requested: self.job == 0 && !refused && (remembered(memory.stopped) || self.was_stopped()),
+            stop_requested: self.job == 0 && !was_refused && was_stopped,
             frozen: self.is_frozen(),
-            active_since: (activity == Activity::Active && self.active_enter_at != 0)
-                .then(|| clocks.boot_time(self.active_enter_at)),
-            began_at: (matches!(activity, Activity::Active | Activity::Activating) && self.run_began_at() != 0)
-                .then(|| clocks.boot_time(self.run_began_at())),
+            active_since: has_active_time.then(|| clocks.boot_time(self.active_enter_at)),
+            began_at: has_start_time.then(|| clocks.boot_time(self.run_began_at())),
             restarts: self.restarts,
         })
     }
 
+    /// Whether a dependency has blocked systemd's automatic restart, which leaves the unit queued without a job.
     fn restart_was_refused(&self) -> bool {
-        self.sub() == Some(SubState::AutoRestartQueued) && self.job == 0
+        self.sub_state() == Some(SubState::AutoRestartQueued) && self.job == 0
     }
 
     /// When the unit's current or last invocation began, in monotonic microseconds: the start of its main process or,
     /// until that exists, of the current step such as `ExecStartPre=`.
     fn run_began_at(&self) -> u64 {
-        let before_main = self.active() == Some(ActiveState::Activating) && self.main_pid == 0;
+        let before_main = self.active_state() == Some(ActiveState::Activating) && self.main_pid == 0;
         self.inactive_exit_at.max(if before_main { self.state_changed_at } else { self.main_start_at })
     }
 
+    /// Whether the unit runs a wrapper that has exited with [`RESTART_STATUS`] in order to be started again.
     fn has_asked_for_restart(&self) -> bool {
         self.main_code == CLD_EXITED
             && self.main_status == i32::from(RESTART_STATUS)
             && self.definition.starts_a_wrapper()
     }
 
-    fn activity(&self, clocks: Clocks) -> Option<Activity> {
+    fn activity(&self, clocks: ClockReadings) -> Option<Activity> {
         use ActiveState::{Activating, Active, Deactivating, Failed, Inactive, Maintenance, Refreshing, Reloading};
 
-        Some(match (self.active()?, self.sub()) {
+        Some(match (self.active_state()?, self.sub_state()) {
             (Active | Reloading | Refreshing, _) => Activity::Active,
             (Activating, Some(SubState::AutoRestart)) if self.has_asked_for_restart() => Activity::Activating,
             (Activating, Some(SubState::AutoRestart)) => {
-                let wait = self.restart_sec_next.filter(|wait| *wait != 0).or(self.restart_sec)?;
+                let wait = match self.restart_sec_next {
+                    Some(0) | None => self.restart_sec?,
+                    Some(next) => next,
+                };
                 Activity::AutoRestart {
                     due: clocks.boot_time(self.state_changed_at.saturating_add(wait)),
                     wait: Duration::from_micros(wait),
@@ -387,7 +403,7 @@ impl Facts {
     pub(super) fn last_exit(&self) -> LastExit {
         match self.result() {
             _ if self.hit_start_limit() && !self.main_process_crashed() => LastExit::StartLimit,
-            _ if self.check_failed() => LastExit::Dependency,
+            _ if self.start_check_failed() => LastExit::Dependency,
             Some(RunResult::Success) if self.main_code == 0 => LastExit::None,
             _ if self.exited_cleanly() => LastExit::Code(0),
             _ if self.main_code == CLD_EXITED => LastExit::Code(self.main_status),
@@ -407,15 +423,16 @@ impl Facts {
         }
     }
 
+    /// Whether the unit's own properties suggest that it was stopped on request. The module's doc has the rules.
     fn was_stopped(&self) -> bool {
-        if self.active() == Some(ActiveState::Inactive) && self.has_bad_result() {
+        if self.active_state() == Some(ActiveState::Inactive) && self.has_bad_result() {
             return true;
         }
-        self.left_before_exit() && !self.hit_start_limit()
+        self.left_active_before_exit() && !self.hit_start_limit()
     }
 
     /// Whether the unit is down, and left `active` before its main process exited, without systemd having killed it.
-    pub(super) fn left_before_exit(&self) -> bool {
+    pub(super) fn left_active_before_exit(&self) -> bool {
         let by_systemd =
             matches!(self.result(), Some(RunResult::Watchdog | RunResult::OomKill)) || self.ran_out_of_time();
         let was_active = self.active_exit_at > self.run_began_at();
@@ -426,46 +443,48 @@ impl Facts {
     /// Whether the start limit has refused the last start. If the stop before it failed, as with Java's status 143,
     /// systemd 252 keeps that result. The refused start then shows only in the time at which it checked the conditions.
     pub(super) fn hit_start_limit(&self) -> bool {
-        let was_tried_since = self.condition_at > self.inactive_enter_at.max(self.main_exit_at) && !self.check_failed();
-        let is_failed = self.active() == Some(ActiveState::Failed);
-        self.result() == Some(RunResult::StartLimitHit) || (is_failed && was_tried_since && self.left_before_exit())
+        let was_tried_since =
+            self.condition_at > self.inactive_enter_at.max(self.main_exit_at) && !self.start_check_failed();
+        let is_failed = self.active_state() == Some(ActiveState::Failed);
+        self.result() == Some(RunResult::StartLimitHit)
+            || (is_failed && was_tried_since && self.left_active_before_exit())
     }
 }
 
-fn text(place: &mut String, value: &Variant<'_>) {
+fn store_string(place: &mut String, value: &Variant<'_>) {
     if let Variant::Str(text) = value {
         text.as_str().clone_into(place);
     }
 }
 
-fn some_number(value: &Variant<'_>) -> Option<u64> {
+fn as_u64(value: &Variant<'_>) -> Option<u64> {
     if let Variant::U64(number) = value { Some(*number) } else { None }
 }
 
-/// `None` stands for `infinity`.
-fn limit(value: &Variant<'_>) -> Option<u64> {
-    some_number(value).filter(|limit| *limit != u64::MAX)
+/// Decodes a time limit or a timestamp. Returns `None` for `infinity`.
+fn finite_limit(value: &Variant<'_>) -> Option<u64> {
+    as_u64(value).filter(|limit| *limit != u64::MAX)
 }
 
-fn number(place: &mut u64, value: &Variant<'_>) {
+fn store_u64(place: &mut u64, value: &Variant<'_>) {
     if let Variant::U64(number) = value {
         *place = *number;
     }
 }
 
-fn small(place: &mut u32, value: &Variant<'_>) {
+fn store_u32(place: &mut u32, value: &Variant<'_>) {
     if let Variant::U32(number) = value {
         *place = *number;
     }
 }
 
-fn signed(place: &mut i32, value: &Variant<'_>) {
+fn store_i32(place: &mut i32, value: &Variant<'_>) {
     if let Variant::I32(number) = value {
         *place = *number;
     }
 }
 
-fn signed_list(value: Option<&Variant<'_>>) -> Vec<i32> {
+fn i32_list(value: Option<&Variant<'_>>) -> Vec<i32> {
     let Some(Variant::Array(items)) = value else { return Vec::new() };
     items.iter().filter_map(|item| if let Variant::I32(number) = item { Some(*number) } else { None }).collect()
 }

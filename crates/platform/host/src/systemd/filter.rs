@@ -1,11 +1,12 @@
 //! Filters incoming D-Bus messages. Any client of the system bus can send any message to any other.
 //!
-//! * Method calls, and signals from senders other than systemd and the bus daemon, are dropped as they are read, so they
-//!   cannot fill a queue.
-//! * File descriptor passing is off. Otherwise a client could exhaust this process's descriptors and break the connection.
+//! * Method calls, and signals from senders other than systemd and the bus daemon, are dropped as they are read, so
+//!   they cannot fill a queue.
+//! * File descriptor passing is off. Otherwise a client could exhaust this process's descriptors and break the
+//!   connection.
 
 use crate::clock;
-use crate::rate::Sparing;
+use crate::rate::LogThrottle;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
@@ -17,16 +18,16 @@ use zbus::export::async_trait::async_trait;
 use zbus::message::Type;
 
 /// The sender name of the bus daemon.
-pub(super) const BUS: &str = "org.freedesktop.DBus";
+pub(super) const BUS_DAEMON: &str = "org.freedesktop.DBus";
 
 /// A socket to the bus whose incoming messages are filtered.
 #[derive(Debug)]
-pub(super) struct Filter {
+pub(super) struct FilteredSocket {
     stream: UnixStream,
     systemd: Arc<OnceLock<String>>,
 }
 
-impl Filter {
+impl FilteredSocket {
     /// Creates the filter. The caller stores systemd's unique bus name in the `systemd` cell once it is known. Until
     /// then, systemd's signals cannot be recognised and are dropped.
     pub(super) fn new(stream: UnixStream, systemd: Arc<OnceLock<String>>) -> Self {
@@ -34,27 +35,28 @@ impl Filter {
     }
 }
 
-impl Socket for Filter {
-    type ReadHalf = Reader;
-    type WriteHalf = Writer;
+impl Socket for FilteredSocket {
+    type ReadHalf = FilteringReader;
+    type WriteHalf = BytesWriter;
 
-    fn split(self) -> Split<Reader, Writer> {
+    fn split(self) -> Split<FilteringReader, BytesWriter> {
         let (read, write) = self.stream.into_split();
-        let reader = Reader { bytes: Bytes(read), systemd: self.systemd, forged: Sparing::default() };
-        Split::new(reader, Writer(write))
+        let reader =
+            FilteringReader { bytes: BytesReader(read), systemd: self.systemd, forged: LogThrottle::default() };
+        Split::new(reader, BytesWriter(write))
     }
 }
 
 /// The read half of the socket, which drops unwanted messages.
 #[derive(Debug)]
-pub(super) struct Reader {
-    bytes: Bytes,
+pub(super) struct FilteringReader {
+    bytes: BytesReader,
     systemd: Arc<OnceLock<String>>,
     /// Rate limit for warnings about D-Bus signals that imitate systemd's.
-    forged: Sparing,
+    forged: LogThrottle,
 }
 
-impl Reader {
+impl FilteringReader {
     fn accepts(&mut self, message: &Message) -> bool {
         let header = message.header();
         let sender = header.sender().map(|name| name.as_str()).unwrap_or_default();
@@ -62,23 +64,25 @@ impl Reader {
             // Replies are safe to accept, because the bus daemon does not forward unsolicited replies.
             Type::MethodReturn | Type::Error => true,
             Type::MethodCall => false,
-            Type::Signal if sender == BUS => true,
+            Type::Signal if sender == BUS_DAEMON => true,
             Type::Signal => {
-                let own = self.systemd.get();
-                if own.is_some_and(|systemd| systemd != sender)
-                    && let Some(suppressed) = self.forged.say(clock::now())
-                {
+                let Some(systemd) = self.systemd.get() else { return false };
+                if systemd == sender {
+                    return true;
+                }
+
+                if let Some(suppressed) = self.forged.say(clock::now()) {
                     let member = header.member().map(|name| name.as_str()).unwrap_or_default();
                     tracing::warn!(sender, member, suppressed, "ignoring a D-Bus signal that is not from systemd");
                 }
-                own.is_some_and(|systemd| systemd == sender)
+                false
             }
         }
     }
 }
 
 #[async_trait]
-impl ReadHalf for Reader {
+impl ReadHalf for FilteringReader {
     async fn receive_message(
         &mut self,
         seq: u64,
@@ -100,10 +104,10 @@ impl ReadHalf for Reader {
 
 /// A socket reader that accepts only bytes, never file descriptors.
 #[derive(Debug)]
-struct Bytes(OwnedReadHalf);
+struct BytesReader(OwnedReadHalf);
 
 #[async_trait]
-impl ReadHalf for Bytes {
+impl ReadHalf for BytesReader {
     async fn recvmsg(&mut self, buffer: &mut [u8]) -> io::Result<(usize, Vec<OwnedFd>)> {
         loop {
             self.0.readable().await?;
@@ -116,11 +120,12 @@ impl ReadHalf for Bytes {
     }
 }
 
+/// The write half of the socket. It sends only bytes, never file descriptors.
 #[derive(Debug)]
-pub(super) struct Writer(OwnedWriteHalf);
+pub(super) struct BytesWriter(OwnedWriteHalf);
 
 #[async_trait]
-impl WriteHalf for Writer {
+impl WriteHalf for BytesWriter {
     async fn sendmsg(&mut self, buffer: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<usize> {
         if !fds.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "this connection does not pass file descriptors"));
@@ -143,13 +148,13 @@ impl WriteHalf for Writer {
 mod tests {
     use super::*;
 
-    fn reader(systemd: Option<&str>) -> Reader {
+    fn reader(systemd: Option<&str>) -> FilteringReader {
         let (stream, _) = UnixStream::pair().unwrap();
         let known = Arc::new(OnceLock::new());
         if let Some(name) = systemd {
             known.set(name.to_owned()).unwrap();
         }
-        Filter::new(stream, known).split().take().0
+        FilteredSocket::new(stream, known).split().take().0
     }
 
     fn signal(sender: &str) -> Message {
@@ -160,7 +165,7 @@ mod tests {
     #[tokio::test]
     async fn only_replies_and_dbus_signals_from_systemd_or_the_bus_daemon_are_accepted() {
         let mut known = reader(Some(":1.0"));
-        assert!(known.accepts(&signal(":1.0")) && known.accepts(&signal(BUS)));
+        assert!(known.accepts(&signal(":1.0")) && known.accepts(&signal(BUS_DAEMON)));
         for other in [":1.00", ":1.7"] {
             assert!(!known.accepts(&signal(other)), "{other}");
         }
@@ -169,7 +174,7 @@ mod tests {
         let answer = Message::method_return(&call.header()).build(&()).unwrap();
         assert!(known.accepts(&answer));
         let mut yet_unknown = reader(None);
-        assert!(!yet_unknown.accepts(&signal(":1.0")) && yet_unknown.accepts(&signal(BUS)));
+        assert!(!yet_unknown.accepts(&signal(":1.0")) && yet_unknown.accepts(&signal(BUS_DAEMON)));
     }
 
     /// Forged D-Bus signals must not fill the message queue while a call waits for its reply, or the reply would never
@@ -178,7 +183,7 @@ mod tests {
     async fn a_dbus_reply_is_still_read_after_a_flood_of_forged_dbus_signals() {
         let (near, far) = UnixStream::pair().unwrap();
         let known = Arc::new(OnceLock::from(":1.0".to_owned()));
-        let mut reader = Filter::new(near, known).split().take().0;
+        let mut reader = FilteredSocket::new(near, known).split().take().0;
         let call = Message::method_call("/a", "Do").sender(":1.9").build(&()).unwrap();
         let answer = Message::method_return(&call.header()).sender(":1.0").build(&"done").unwrap();
         let mut sent = signal(":1.7").data().to_vec().repeat(10_000);
@@ -197,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn file_descriptor_passing_is_off() {
         let (stream, _) = UnixStream::pair().unwrap();
-        let (reader, writer) = Filter::new(stream, Arc::default()).split().take();
+        let (reader, writer) = FilteredSocket::new(stream, Arc::default()).split().take();
         assert!(!reader.can_pass_unix_fd() && !writer.can_pass_unix_fd());
     }
 }

@@ -3,7 +3,7 @@
 use zbus::Variant;
 
 /// Units that are never followed. Nearly every service depends on them, and through them on most of the system.
-const IGNORED: [&str; 11] = [
+const IGNORED_UNITS: [&str; 11] = [
     "-.mount",
     "sysinit.target",
     "basic.target",
@@ -18,7 +18,7 @@ const IGNORED: [&str; 11] = [
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Links {
+pub(super) struct UnitLinks {
     /// `Wants=` and `Upholds=`.
     pub(super) wants: Vec<String>,
     pub(super) requires: Vec<String>,
@@ -37,9 +37,9 @@ pub(super) struct Links {
     pub(super) consists_of: Vec<String>,
 }
 
-impl Links {
+impl UnitLinks {
     /// Stores one D-Bus property, if it is a list of dependencies.
-    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+    pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         let list = match name {
             "Wants" | "Upholds" => &mut self.wants,
             "Requires" => &mut self.requires,
@@ -97,5 +97,5 @@ impl Links {
 fn is_followed(unit: &str) -> bool {
     // These only prepare a daemon's start, so stopping one says nothing about the operator's intent.
     let is_helper = unit.starts_with("zeta-bft-room@") || unit.starts_with("zeta-bft-backoff@");
-    !IGNORED.contains(&unit) && !unit.ends_with(".slice") && !is_helper
+    !IGNORED_UNITS.contains(&unit) && !unit.ends_with(".slice") && !is_helper
 }

@@ -5,8 +5,8 @@
 //! * Only two kinds of unit are polled: frozen units (systemd before 256 does not signal a thaw), and persona units
 //!   that do not run the wrapper.
 //! * A signal counts only if systemd sent it ([`super::filter`], [`signals`]).
-//! * Job signals use the unit's primary name, even if an alias is configured ([`bus::own_name`]).
-//! * A reply is processed after every signal that arrived before it ([`Observer::attend`], [`ask`]).
+//! * Job signals use the unit's primary name, even if an alias is configured ([`bus::read_primary_name`]).
+//! * A reply is processed after every signal that arrived before it ([`UnitObserver::await_reply`],  [`ask`]).
 //! * Every unit's state is unknown while D-Bus or systemd is unreachable, and while systemd reloads.
 
 mod ask;
@@ -15,15 +15,15 @@ mod related;
 mod signals;
 
 use super::bus;
-use super::bus::Lost;
-use super::facts::{Clocks, Facts, Memory};
-use super::graph::Graph;
-use super::proxy::ManagerProxy;
-use super::watched::{Wanted, Watched};
+use super::bus::BusError;
+use super::facts::{ClockReadings, UnitMemory, UnitProperties};
+use super::graph::UnitGraph;
+use super::proxy::SystemdManagerProxy;
+use super::watched::{UnitToWatch, WatchedUnit};
 use crate::clock;
-use crate::systemd::{AllDetails, BackendEvent};
-pub use ask::{Ask, Job, Order};
-use inbox::{Inbox, QUEUE};
+use crate::systemd::{BackendEvent, DetailsSender};
+pub use ask::{JobKind, JobOrder, ObserverRequest};
+use inbox::{BusInbox, SIGNAL_QUEUE_SIZE};
 use related::Subscriptions;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -41,9 +41,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A handle to the current D-Bus connection and to the task that tracks units over it.
 #[derive(Clone, Debug)]
-pub struct Live {
+pub struct SystemdConnection {
     pub connection: Connection,
-    pub asks: mpsc::Sender<Ask>,
+    pub asks: mpsc::Sender<ObserverRequest>,
     /// Maps each unit's D-Bus object path to its subject.
     pub units: Arc<BTreeMap<String, SubjectName>>,
     /// The newest state of every unit.
@@ -52,23 +52,23 @@ pub struct Live {
 
 /// What the observer has learnt from D-Bus signals. It survives a reconnect.
 #[derive(Default)]
-pub(super) struct Memories {
-    units: BTreeMap<SubjectName, Memory>,
-    graph: Graph,
+pub(super) struct ObserverMemory {
+    units: BTreeMap<SubjectName, UnitMemory>,
+    graph: UnitGraph,
 }
 
-pub(super) struct Observer {
+pub(super) struct UnitObserver {
     connection: Connection,
-    manager: ManagerProxy<'static>,
+    manager: SystemdManagerProxy<'static>,
     events: mpsc::Sender<BackendEvent>,
-    inbox: Inbox,
+    inbox: BusInbox,
     /// systemd's unique bus name.
     owner: String,
     boot: BootId,
-    units: BTreeMap<String, Watched>,
-    graph: Graph,
+    units: BTreeMap<String, WatchedUnit>,
+    graph: UnitGraph,
     subscriptions: Subscriptions,
-    details: AllDetails,
+    details: DetailsSender,
     /// The systemd units that run repair steps, by D-Bus object path. Each value holds the step's subject and whether
     /// the step is running.
     rungs: BTreeMap<String, (SubjectName, bool)>,
@@ -78,32 +78,34 @@ pub(super) struct Observer {
     ask_whether_stopping: bool,
     /// The system is shutting down.
     stopping: bool,
+    /// The D-Bus object path and the result of each job that ended recently.
     ended_jobs: VecDeque<(String, String)>,
+    /// The callers that wait for a job's result, each with that job's D-Bus object path.
     waiting: Vec<(String, oneshot::Sender<String>)>,
     states: watch::Sender<BTreeMap<SubjectName, Option<UnitState>>>,
     news: Vec<BackendEvent>,
 }
 
-impl Observer {
+impl UnitObserver {
     /// Connects, subscribes, and reads every unit.
     pub(super) async fn connect(
-        wanted: &[Wanted],
-        memories: &Memories,
-        asks: mpsc::Sender<Ask>,
+        wanted: &[UnitToWatch],
+        memories: &ObserverMemory,
+        asks: mpsc::Sender<ObserverRequest>,
         events: mpsc::Sender<BackendEvent>,
-        details: AllDetails,
-    ) -> Result<(Self, Live), Lost> {
+        details: DetailsSender,
+    ) -> Result<(Self, SystemdConnection), BusError> {
         let systemd = Arc::new(OnceLock::new());
         let connection = bus::connect(Arc::clone(&systemd)).await?;
         let mut stream = MessageStream::from(&connection);
-        stream.set_max_queued(NonZeroUsize::new(QUEUE).unwrap_or(NonZeroUsize::MIN));
-        let calls = bus::bus(&connection).await?;
+        stream.set_max_queued(NonZeroUsize::new(SIGNAL_QUEUE_SIZE).unwrap_or(NonZeroUsize::MIN));
+        let bus_daemon = bus::bus_proxy(&connection).await?;
         let mut observer = Self {
             owner: String::new(),
             boot: clock::boot_id()?,
             units: BTreeMap::new(),
             graph: memories.graph.for_new_connection(),
-            subscriptions: Subscriptions::new(calls.clone()),
+            subscriptions: Subscriptions::new(bus_daemon.clone()),
             details,
             rungs: BTreeMap::new(),
             reloading: false,
@@ -114,78 +116,84 @@ impl Observer {
             waiting: Vec::new(),
             states: watch::Sender::new(BTreeMap::new()),
             news: Vec::new(),
-            manager: bus::manager(&connection).await?,
+            manager: bus::manager_proxy(&connection).await?,
             events,
             connection: connection.clone(),
-            inbox: Inbox::new(stream),
+            inbox: BusInbox::new(stream),
         };
 
         // Subscribe before reading, so that no change is missed in between.
-        observer.owner = bus::follow_systemd(&calls).await?;
+        observer.owner = bus::follow_systemd(&bus_daemon).await?;
         let _ = systemd.set(observer.owner.clone());
         let manager = observer.manager.clone();
         manager.subscribe().await?;
 
         for wanted in wanted {
-            let path = observer.inbox.setting_aside(manager.load_unit(&wanted.unit)).await??.to_string();
-            let unit = observer.inbox.setting_aside(bus::own_name(&connection, &path)).await??;
-            let named = Wanted { unit, ..wanted.clone() };
+            let path = observer.inbox.await_deferring_signals(manager.load_unit(&wanted.unit)).await??.to_string();
+            let unit = observer.inbox.await_deferring_signals(bus::read_primary_name(&connection, &path)).await??;
+            let named = UnitToWatch { unit, ..wanted.clone() };
             observer.follow(&path, &named.unit).await?;
 
-            let initial = Memory { stopped: wanted.stopped, ..Memory::default() };
+            let initial = UnitMemory { stopped: wanted.stopped, ..UnitMemory::default() };
             let memory = memories.units.get(&wanted.subject).copied().unwrap_or(initial);
-            observer.graph.watch(&named.unit, &wanted.subject, wanted.ending.as_ref());
-            observer.units.insert(path, Watched::new(&named, memory));
+            observer.graph.add_subject(&named.unit, &wanted.subject, wanted.ending.as_ref());
+            observer.units.insert(path, WatchedUnit::new(&named, memory));
 
             for rung in &wanted.rungs {
-                let path = bus::object_of(rung);
+                let path = bus::unit_object_path(rung);
                 observer.follow(&path, rung).await?;
                 observer.rungs.insert(path, (wanted.subject.clone(), false));
             }
         }
 
-        observer.fetch_all().await?;
+        observer.read_all_units().await?;
         let units = observer.units.iter().map(|(path, watched)| (path.clone(), watched.subject.clone())).collect();
-        let live = Live { connection, asks, units: Arc::new(units), states: observer.states.subscribe() };
+        let live = SystemdConnection { connection, asks, units: Arc::new(units), states: observer.states.subscribe() };
         Ok((observer, live))
     }
 
     /// Processes D-Bus signals and requests until the connection is lost or the event receiver is dropped.
-    pub(super) async fn run(&mut self, asks: &mut mpsc::Receiver<Ask>) -> Result<std::convert::Infallible, Lost> {
+    pub(super) async fn run(
+        &mut self,
+        asks: &mut mpsc::Receiver<ObserverRequest>,
+    ) -> Result<std::convert::Infallible, BusError> {
         loop {
-            self.look_for_new_rivals().await?;
+            self.look_for_new_conflicts().await?;
             self.read_stale_units().await?;
             self.ask_whether_stopping().await?;
             self.send_events().await?;
-            let settles = self.settles();
+
+            let recompute = self.next_recompute();
             let next_poll = self.next_poll();
             tokio::select! {
                 // Handle requests first, so that a flood of D-Bus signals cannot starve them. A reply still cannot
-                // overtake an earlier signal, because `attend` applies such signals before it returns the reply.
+                // overtake an earlier signal, because `await_reply` applies such signals before it returns the reply.
                 biased;
-                () = self.events.closed() => return Err(Lost::Unheard),
-                Some(ask) = asks.recv() => self.answer(ask).await?,
-                path = after(settles) => self.form(&path),
-                () = wait(next_poll) => self.poll_units().await?,
+                () = self.events.closed() => return Err(BusError::Unheard),
+                Some(ask) = asks.recv() => self.handle_request(ask).await?,
+                path = path_after_delay(recompute) => self.recompute_state(&path),
+                () = sleep_or_forever(next_poll) => self.poll_units().await?,
                 message = self.inbox.next() => {
-                    if self.take(&message?)? {
+                    if self.apply_message(&message?)? {
                         // One read covers all the reloads that are queued. A read for each would let the queue fill up.
-                        self.take_queued().await?;
-                        self.fetch_all().await?;
+                        self.apply_queued_signals().await?;
+                        self.read_all_units().await?;
                     }
                 }
             }
         }
     }
 
-    pub(super) fn memories(&self) -> Memories {
-        let memory = |watched: &Watched| (watched.subject.clone(), Memory { rung_runs: false, ..watched.memory });
-        Memories { units: self.units.values().map(memory).collect(), graph: self.graph.clone() }
+    /// What the next connection's observer must remember.
+    pub(super) fn memory(&self) -> ObserverMemory {
+        let memory =
+            |watched: &WatchedUnit| (watched.subject.clone(), UnitMemory { rung_runs: false, ..watched.memory });
+        ObserverMemory { units: self.units.values().map(memory).collect(), graph: self.graph.clone() }
     }
 
-    async fn send_events(&mut self) -> Result<(), Lost> {
+    async fn send_events(&mut self) -> Result<(), BusError> {
         for event in std::mem::take(&mut self.news) {
-            self.events.send(event).await.map_err(|_| Lost::Unheard)?;
+            self.events.send(event).await.map_err(|_| BusError::Unheard)?;
         }
         Ok(())
     }
@@ -195,126 +203,136 @@ impl Observer {
     ///
     /// A flood of signals cannot delay the reply forever: the reply is polled first, and once it has arrived, only
     /// a full inbox of further signals is applied.
-    async fn attend<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Lost> {
+    async fn await_reply<T>(&mut self, work: impl Future<Output = T>) -> Result<T, BusError> {
         tokio::pin!(work);
-        let mut again = false;
-        let done = loop {
+        let mut must_read_all = false;
+        let reply = loop {
             tokio::select! {
                 biased;
-                done = &mut work => break done,
+                reply = &mut work => break reply,
                 message = self.inbox.next() => {
-                    again |= self.take(&message?)?;
+                    must_read_all |= self.apply_message(&message?)?;
                     self.send_events().await?;
                 }
             }
         };
 
-        again |= self.take_queued().await?;
+        must_read_all |= self.apply_queued_signals().await?;
         self.send_events().await?;
-        if again {
-            Box::pin(self.fetch_all()).await?;
+        if must_read_all {
+            Box::pin(self.read_all_units()).await?;
         }
-        Ok(done)
+        Ok(reply)
     }
 
     /// Applies the D-Bus signals that have already arrived, but no more than the inbox holds. Returns true if all
     /// units must be read again.
-    async fn take_queued(&mut self) -> Result<bool, Lost> {
-        let mut again = false;
-        for _ in 0..2 * QUEUE {
+    async fn apply_queued_signals(&mut self) -> Result<bool, BusError> {
+        let mut must_read_all = false;
+        for _ in 0..2 * SIGNAL_QUEUE_SIZE {
             let message = tokio::select! {
                 biased;
                 message = self.inbox.next() => message,
                 () = std::future::ready(()) => break,
             };
-            again |= self.take(&message?)?;
+            must_read_all |= self.apply_message(&message?)?;
         }
-        Ok(again)
+        Ok(must_read_all)
     }
 
     /// Replaces a unit's cached properties with `facts`, just read from systemd. Nothing newer is lost, because the
     /// D-Bus signals applied so far all predate this read.
-    fn know(&mut self, path: &str, facts: Facts) {
-        self.store(path, facts);
-        self.graph.guess_endings(clocks());
-        self.form_all();
+    fn store_and_recompute(&mut self, path: &str, facts: UnitProperties) {
+        self.store_properties(path, facts);
+        self.graph.guess_endings(read_clocks());
+        self.recompute_all_states();
     }
 
-    fn store(&mut self, path: &str, mut facts: Facts) {
+    fn store_properties(&mut self, path: &str, mut facts: UnitProperties) {
         if let Some(watched) = self.units.get_mut(path) {
             facts.remember_time_out(&watched.facts);
-            self.graph.set(&watched.unit, facts.clone());
+            self.graph.set_properties(&watched.unit, facts.clone());
             watched.facts = facts;
         }
     }
 
-    async fn fetch_all(&mut self) -> Result<(), Lost> {
+    /// Reads the subjects' units, the related units and the repair steps' units again, unless systemd is reloading.
+    async fn read_all_units(&mut self) -> Result<(), BusError> {
         if self.reloading {
             return Ok(());
         }
         let paths: Vec<_> = self.units.keys().cloned().collect();
         for path in &paths {
             let connection = self.connection.clone();
-            // Not `attend`: a signal that it applies can trigger another `fetch_all`, which could recurse forever.
-            let facts = self.inbox.setting_aside(bus::properties(connection, path.to_owned())).await??;
-            self.store(path, facts);
+            // Do not use `await_reply`: a signal that it applies can call this function again, without end.
+            let facts = self.inbox.await_deferring_signals(bus::read_properties(connection, path.to_owned())).await??;
+            self.store_properties(path, facts);
         }
-        self.fetch_related().await?;
-        self.graph.guess_endings(clocks());
+        self.read_related_units().await?;
+        self.graph.guess_endings(read_clocks());
 
         if !self.rungs.is_empty() {
-            let busy = self.inbox.setting_aside(bus::busy_units(&self.manager, &UNIT_PATTERNS)).await??;
+            let busy =
+                self.inbox.await_deferring_signals(bus::list_busy_units(&self.manager, &UNIT_PATTERNS)).await??;
             self.rungs.iter_mut().for_each(|(path, (_, runs))| *runs = busy.contains(path));
         }
-        self.form_all();
+        self.recompute_all_states();
         Ok(())
     }
 
-    /// A unit with `Restart=` that goes down gets a short time for systemd to restart it. No D-Bus signal marks the end
-    /// of that time, so a timer must recompute the state. Returns the shortest time left, and that unit's object path.
-    fn settles(&self) -> Option<(Duration, String)> {
-        let clocks = clocks();
-        let open = self.units.iter().filter_map(|(path, watched)| Some((watched.settles_in(clocks)?, path)));
-        open.min().map(|(left, path)| (left + Duration::from_millis(1), path.clone()))
+    /// The shortest time until a unit's state must be recomputed without a D-Bus signal, and that unit's object path.
+    ///
+    /// For example, a unit with `Restart=` that goes down gets a short time for systemd to restart it. No signal marks
+    /// the end of that time.
+    fn next_recompute(&self) -> Option<(Duration, String)> {
+        let clocks = read_clocks();
+        let delays =
+            self.units.iter().filter_map(|(path, watched)| Some((watched.time_until_recompute(clocks)?, path)));
+        let (delay, path) = delays.min()?;
+        Some((delay + Duration::from_millis(1), path.clone()))
     }
 
     /// The time until the next poll, or `None` if no unit needs polling.
     fn next_poll(&self) -> Option<Duration> {
-        let any = self.units.values().any(Watched::needs_polling);
-        any.then(|| POLL_INTERVAL.saturating_sub(clock::monotonic().saturating_since(self.polled_at)))
+        if !self.units.values().any(WatchedUnit::needs_polling) {
+            return None;
+        }
+
+        let since_last_poll = clock::monotonic().saturating_since(self.polled_at);
+        Some(POLL_INTERVAL.saturating_sub(since_last_poll))
     }
 
     /// Reads the units whose state depends on properties that change without a D-Bus signal.
-    async fn read_stale_units(&mut self) -> Result<(), Lost> {
+    async fn read_stale_units(&mut self) -> Result<(), BusError> {
         // Loop, because D-Bus signals that arrive during one read can make another unit stale.
         for _ in 0..self.units.len() {
             let Some((path, _)) = self.units.iter().find(|(_, watched)| watched.facts.needs_read()) else { break };
-            self.read(&path.clone()).await?;
+            self.read_unit(&path.clone()).await?;
         }
         Ok(())
     }
 
-    async fn poll_units(&mut self) -> Result<(), Lost> {
+    async fn poll_units(&mut self) -> Result<(), BusError> {
         self.polled_at = clock::monotonic();
-        let frozen = self.units.iter().filter(|(_, watched)| watched.needs_polling());
-        for path in frozen.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
-            self.read(&path).await?;
+        let polled = self.units.iter().filter(|(_, watched)| watched.needs_polling());
+        for path in polled.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+            self.read_unit(&path).await?;
         }
         Ok(())
     }
 
     /// Recomputes every state, because one unit's change can explain or restrain another.
-    fn form_all(&mut self) {
+    fn recompute_all_states(&mut self) {
         let paths: Vec<_> = self.units.keys().cloned().collect();
-        paths.iter().for_each(|path| self.form(path));
+        paths.iter().for_each(|path| self.recompute_state(path));
     }
 
     /// Recomputes a unit's state, and queues an event if it changed.
-    fn form(&mut self, path: &str) {
-        let clocks = clocks();
+    fn recompute_state(&mut self, path: &str) {
+        let clocks = read_clocks();
         let Some(watched) = self.units.get_mut(path) else { return };
-        watched.memory.rung_runs = self.rungs.values().any(|(whose, runs)| *runs && *whose == watched.subject);
-        if watched.form(&self.graph, self.boot, clocks, self.reloading) {
+        watched.memory.rung_runs = self.rungs.values().any(|(subject, runs)| *runs && *subject == watched.subject);
+        if watched.recompute_state(&self.graph, self.boot, clocks, self.reloading) {
             let subject = watched.subject.clone();
             let state = watched.state();
             self.details.send_modify(|details| {
@@ -328,21 +346,21 @@ impl Observer {
     }
 }
 
-pub(super) fn clocks() -> Clocks {
-    Clocks { boot: clock::now(), monotonic: clock::monotonic() }
+pub(super) fn read_clocks() -> ClockReadings {
+    ClockReadings { boot: clock::now(), monotonic: clock::monotonic() }
 }
 
 /// Takes a delay and a unit's D-Bus object path, and returns the path after the delay. Sleeps forever if given `None`.
-async fn after(settles: Option<(Duration, String)>) -> String {
-    let (left, path) = settles.unzip();
-    wait(left).await;
+async fn path_after_delay(delay_and_path: Option<(Duration, String)>) -> String {
+    let (delay, path) = delay_and_path.unzip();
+    sleep_or_forever(delay).await;
     path.unwrap_or_default()
 }
 
-/// Sleeps for `left`, or forever if it is `None`.
-async fn wait(left: Option<Duration>) {
-    match left {
-        Some(left) => tokio::time::sleep(left).await,
+/// Sleeps for `delay`, or forever if it is `None`.
+async fn sleep_or_forever(delay: Option<Duration>) {
+    match delay {
+        Some(delay) => tokio::time::sleep(delay).await,
         None => std::future::pending().await,
     }
 }

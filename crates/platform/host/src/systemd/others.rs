@@ -1,7 +1,7 @@
 //! Samples the services, mounts and sockets that are not watched, to find those that fail. No repair may rest on this.
 
-use super::bus::{self, Lost};
-use super::links::Links;
+use super::bus::{self, BusError};
+use super::links::UnitLinks;
 use super::proxy::{SERVICE, UNIT};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,14 +13,15 @@ use zeta_bft_policy::types::Timestamp;
 const MOUNT: &str = "org.freedesktop.systemd1.Mount";
 const SOCKET: &str = "org.freedesktop.systemd1.Socket";
 /// Where systemd keeps the files of transient units (`systemd.unit(5)`).
-const TRANSIENT: &str = "/run/systemd/transient";
-/// The commands of a start. The status of any but a service's main process is only in these lists.
-const COMMANDS: [&str; 4] = ["ExecStartPre", "ExecStart", "ExecStartPost", "ExecMount"];
+const TRANSIENT_DIR: &str = "/run/systemd/transient";
+/// The properties that list the commands of a start. Only they hold the exit status of a process other than a service's
+/// main process.
+const START_COMMAND_LISTS: [&str; 4] = ["ExecStartPre", "ExecStart", "ExecStartPost", "ExecMount"];
 /// `si_code` of a process that has exited, as opposed to one that was killed.
 const CLD_EXITED: i32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum OtherUnitPhase {
     Failed,
     /// A run has ended, and systemd will start another.
     AwaitsRestart,
@@ -33,7 +34,7 @@ pub enum Phase {
 #[derive(Clone, Debug)]
 pub struct OtherUnit {
     pub name: String,
-    pub phase: Phase,
+    pub phase: OtherUnitPhase,
     /// systemd's `NRestarts`.
     pub restarts: u32,
     /// Read only if the unit has failed or was restarted.
@@ -55,17 +56,18 @@ pub struct OtherDetails {
     pub linked: Vec<String>,
 }
 
-/// Leaves out transient units, per-connection instances, and each unit of which a name `is_left_out`.
-pub async fn sample(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>, Lost> {
+/// Samples the units that have failed or are busy. It skips transient units, per-connection instances, and each unit
+/// for whose name or alias `is_left_out` returns true.
+pub async fn sample_units(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>, BusError> {
     let connection = bus::connect_for_reads().await?;
     let states = ["failed", "activating", "deactivating", "reloading", "running"];
     let patterns = ["*.service", "*.mount", "*.socket"];
-    let listed = bus::manager(&connection).await?.list_units_by_patterns(&states, &patterns).await?;
+    let listed = bus::manager_proxy(&connection).await?.list_units_by_patterns(&states, &patterns).await?;
 
     let mut accepts = BTreeMap::new();
     let mut units = Vec::new();
     for (name, _, _, active_state, sub_state, ..) in listed {
-        if is_left_out(&name) || Path::new(TRANSIENT).join(&name).exists() {
+        if is_left_out(&name) || Path::new(TRANSIENT_DIR).join(&name).exists() {
             continue;
         }
         if let Some(socket) = socket_of_instance(&name) {
@@ -78,23 +80,23 @@ pub async fn sample(is_left_out: impl Fn(&str) -> bool) -> Result<Vec<OtherUnit>
         }
 
         let phase = match active_state.as_str() {
-            "failed" => Phase::Failed,
-            "activating" if sub_state.starts_with("auto-restart") => Phase::AwaitsRestart,
-            "activating" | "deactivating" => Phase::Changing,
-            _ => Phase::Running,
+            "failed" => OtherUnitPhase::Failed,
+            "activating" if sub_state.starts_with("auto-restart") => OtherUnitPhase::AwaitsRestart,
+            "activating" | "deactivating" => OtherUnitPhase::Changing,
+            _ => OtherUnitPhase::Running,
         };
-        units.extend(read(&connection, name, phase, &is_left_out).await?);
+        units.extend(read_unit(&connection, name, phase, &is_left_out).await?);
     }
     Ok(units)
 }
 
 /// Waits for `until`, and returns how the last run of each of these services has ended meanwhile. A sample seldom shows
 /// that, because systemd forgets it at the restart, 100 ms later.
-pub async fn await_ends(units: &[String], until: impl Future<Output = ()>) -> BTreeMap<String, OtherDetails> {
+pub async fn collect_run_ends(units: &[String], until: impl Future<Output = ()>) -> BTreeMap<String, OtherDetails> {
     let mut ends = BTreeMap::new();
     let listen = async {
         if !units.is_empty()
-            && let Err(error) = follow(units, &mut ends).await
+            && let Err(error) = record_run_ends(units, &mut ends).await
         {
             tracing::debug!(%error, "cannot follow the services that restart");
         }
@@ -108,22 +110,23 @@ pub async fn await_ends(units: &[String], until: impl Future<Output = ()>) -> BT
     ends
 }
 
-/// systemd sends these D-Bus signals because the watch of the subjects has subscribed.
-async fn follow(units: &[String], ends: &mut BTreeMap<String, OtherDetails>) -> Result<(), Lost> {
+/// Stores in `ends` how each run of these units ends, until the connection fails. systemd sends the D-Bus signals only
+/// because the observer of the subjects has subscribed.
+async fn record_run_ends(units: &[String], ends: &mut BTreeMap<String, OtherDetails>) -> Result<(), BusError> {
     let connection = bus::connect_for_reads().await?;
-    let daemon = bus::bus(&connection).await?;
+    let daemon = bus::bus_proxy(&connection).await?;
 
     let mut by_path = BTreeMap::new();
     for unit in units {
-        let path = bus::object_of(unit);
+        let path = bus::unit_object_path(unit);
         bus::follow_unit(&daemon, &path).await?;
         by_path.insert(path, unit.clone());
     }
 
     let mut messages = MessageStream::from(&connection);
     loop {
-        let message = messages.next().await.ok_or(Lost::Closed)??;
-        if let Some((path, end)) = end_in(&message)
+        let message = messages.next().await.ok_or(BusError::Closed)??;
+        if let Some((path, end)) = parse_run_end(&message)
             && let Some(unit) = by_path.get(&path)
         {
             ends.insert(unit.clone(), end);
@@ -132,35 +135,41 @@ async fn follow(units: &[String], ends: &mut BTreeMap<String, OtherDetails>) -> 
 }
 
 /// The object path and the details in a service's `PropertiesChanged`, if its run is over.
-fn end_in(message: &Message) -> Option<(String, OtherDetails)> {
+fn parse_run_end(message: &Message) -> Option<(String, OtherDetails)> {
     let path = message.header().path()?.to_string();
     let body = message.body();
     let (_, changed, _): (&str, BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize().ok()?;
 
-    let end = details(&changed.iter().map(|(name, value)| (*name, value)).collect());
+    let end = parse_details(&changed.iter().map(|(name, value)| (*name, value)).collect());
     let is_over = !end.result.is_empty() && (end.has_exited || end.result != "success");
     is_over.then_some((path, end))
 }
 
-/// With `Accept=yes`, `NAME.socket` starts `NAME@NUMBER-PEER.service`. But `postgresql@15-main` looks the same.
+/// The socket unit that may have started `unit` for one connection. With `Accept=yes`, `NAME.socket` starts
+/// `NAME@NUMBER-PEER.service`. The caller must check the socket, because `postgresql@15-main` looks the same.
 fn socket_of_instance(unit: &str) -> Option<String> {
     let (template, instance) = unit.split_once('@')?;
-    instance.starts_with(|c: char| c.is_ascii_digit()).then(|| format!("{template}.socket"))
+    let is_numbered = instance.starts_with(|c: char| c.is_ascii_digit());
+    is_numbered.then(|| format!("{template}.socket"))
 }
 
-async fn accepts_connections(connection: &Connection, socket: &str) -> Result<bool, Lost> {
-    let accept = bus::of_unit(connection, bus::object_of(socket)).await?.get(SOCKET.try_into()?, "Accept").await?;
+async fn accepts_connections(connection: &Connection, socket: &str) -> Result<bool, BusError> {
+    let accept = bus::properties_proxy(connection, bus::unit_object_path(socket))
+        .await?
+        .get(SOCKET.try_into()?, "Accept")
+        .await?;
     Ok(matches!(*accept, Variant::Bool(true)))
 }
 
-/// `None` if an alias of the unit is left out.
-async fn read(
+/// Reads a unit's restart count and, unless it is running or changing without any restart, its details. Returns `None`
+/// if an alias of the unit is left out.
+async fn read_unit(
     connection: &Connection,
     name: String,
-    phase: Phase,
+    phase: OtherUnitPhase,
     is_left_out: impl Fn(&str) -> bool,
-) -> Result<Option<OtherUnit>, Lost> {
-    let unit = bus::of_unit(connection, bus::object_of(&name)).await?;
+) -> Result<Option<OtherUnit>, BusError> {
+    let unit = bus::properties_proxy(connection, bus::unit_object_path(&name)).await?;
     let interface = match name.rsplit('.').next() {
         Some("mount") => MOUNT,
         Some("socket") => SOCKET,
@@ -171,22 +180,26 @@ async fn read(
         SERVICE => u32::try_from(unit.get(SERVICE.try_into()?, "NRestarts").await?).unwrap_or(0),
         _ => 0,
     };
-    if restarts == 0 && matches!(phase, Phase::Changing | Phase::Running) {
+    if restarts == 0 && matches!(phase, OtherUnitPhase::Changing | OtherUnitPhase::Running) {
         return Ok(Some(OtherUnit { name, phase, restarts, details: None }));
     }
 
-    let of_unit = unit.get_all(UNIT.try_into()?).await?;
-    let of_type = unit.get_all(interface.try_into()?).await?;
-    let properties: BTreeMap<_, _> = of_unit.iter().chain(&of_type).map(|(name, it)| (name.as_str(), &**it)).collect();
+    let common = unit.get_all(UNIT.try_into()?).await?;
+    let type_specific = unit.get_all(interface.try_into()?).await?;
+    let properties: BTreeMap<_, _> =
+        common.iter().chain(&type_specific).map(|(name, value)| (name.as_str(), &**value)).collect();
 
-    let has_such_alias =
-        elements(&properties, "Names").any(|alias| matches!(alias, Variant::Str(it) if is_left_out(it.as_str())));
-    Ok((!has_such_alias).then(|| OtherUnit { name, phase, restarts, details: Some(details(&properties)) }))
+    let is_alias_left_out = array_elements(&properties, "Names")
+        .any(|alias| matches!(alias, Variant::Str(alias) if is_left_out(alias.as_str())));
+    if is_alias_left_out {
+        return Ok(None);
+    }
+    Ok(Some(OtherUnit { name, phase, restarts, details: Some(parse_details(&properties)) }))
 }
 
-fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
+fn parse_details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
     let mut details = OtherDetails::default();
-    let mut links = Links::default();
+    let mut links = UnitLinks::default();
     for (&name, value) in properties {
         match (name, value) {
             ("StateChangeTimestampMonotonic", Variant::U64(micros)) => {
@@ -194,14 +207,17 @@ fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
             }
             ("Result", Variant::Str(result)) => details.result = result.to_string(),
             ("ExecMainCode", Variant::I32(code)) => details.has_exited = *code != 0,
-            _ => links.set(name, value),
+            _ => links.set_property(name, value),
         }
     }
 
-    let of_main = properties.get("ExecMainCode").zip(properties.get("ExecMainStatus"));
-    let mut commands = COMMANDS.iter().flat_map(|list| elements(properties, list));
+    let main_exit = match (properties.get("ExecMainCode"), properties.get("ExecMainStatus")) {
+        (Some(code), Some(status)) => failed_exit(code, status),
+        _ => None,
+    };
+    let mut commands = START_COMMAND_LISTS.iter().flat_map(|list| array_elements(properties, list));
     OtherDetails {
-        exit: of_main.and_then(|(code, status)| bad_exit(code, status)).or_else(|| commands.find_map(of_command)),
+        exit: main_exit.or_else(|| commands.find_map(failed_command_exit)),
         has_timer: links.triggered_by.iter().any(|trigger| trigger.ends_with(".timer")),
         linked: [links.requires, links.requisite, links.binds_to, links.part_of, links.required_by, links.triggers]
             .concat(),
@@ -209,7 +225,7 @@ fn details(properties: &BTreeMap<&str, &Variant<'_>>) -> OtherDetails {
     }
 }
 
-fn elements<'a, 'v>(
+fn array_elements<'a, 'v>(
     properties: &BTreeMap<&str, &'a Variant<'v>>,
     name: &str,
 ) -> impl Iterator<Item = &'a Variant<'v>> + use<'a, 'v> {
@@ -220,14 +236,15 @@ fn elements<'a, 'v>(
     array.into_iter().flat_map(|array| array.iter())
 }
 
-/// A command has its path, its arguments, whether its failure is ignored, some times, its pid, its code and its status.
-fn of_command(command: &Variant<'_>) -> Option<LastExit> {
+/// How a command of an `Exec*` property ended, if it failed and its failure is not ignored. The command's fields are
+/// its path, its arguments, whether its failure is ignored, some times, its pid, its code and its status.
+fn failed_command_exit(command: &Variant<'_>) -> Option<LastExit> {
     let Variant::Structure(command) = command else { return None };
     let [_, _, Variant::Bool(false), .., code, status] = command.fields() else { return None };
-    bad_exit(code, status)
+    failed_exit(code, status)
 }
 
-fn bad_exit(code: &Variant<'_>, status: &Variant<'_>) -> Option<LastExit> {
+fn failed_exit(code: &Variant<'_>, status: &Variant<'_>) -> Option<LastExit> {
     match (code, status) {
         (_, Variant::I32(0)) => None,
         (Variant::I32(CLD_EXITED), Variant::I32(status)) => Some(LastExit::Code(*status)),

@@ -13,25 +13,25 @@ pub const SERVICE: &str = "org.freedesktop.systemd1.Service";
 pub const TIMER: &str = "org.freedesktop.systemd1.Timer";
 /// The job mode in which systemd rejects our job if it conflicts with a pending one, so that an operator's job is never
 /// replaced.
-pub const FAIL: &str = "fail";
+pub const JOB_MODE_FAIL: &str = "fail";
 
 /// A row of `ListUnitsByNames`: name, description, load state, active state, sub-state, followed unit, object path, job
 /// ID (0 for none), job type and job path.
-pub type Listed = (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
+pub type ListedUnit = (String, String, String, String, String, String, OwnedObjectPath, u32, String, OwnedObjectPath);
 
 #[proxy(
     interface = "org.freedesktop.systemd1.Manager",
     default_service = "org.freedesktop.systemd1",
     default_path = "/org/freedesktop/systemd1"
 )]
-pub trait Manager {
+pub trait SystemdManager {
     /// Enables D-Bus signals. systemd sends none until a client subscribes.
     fn subscribe(&self) -> zbus::Result<()>;
     fn load_unit(&self, name: &str) -> zbus::Result<OwnedObjectPath>;
     #[zbus(name = "GetUnitByPID")]
     fn get_unit_by_pid(&self, pid: u32) -> zbus::Result<OwnedObjectPath>;
-    fn list_units_by_names(&self, names: &[&str]) -> zbus::Result<Vec<Listed>>;
-    fn list_units_by_patterns(&self, states: &[&str], patterns: &[&str]) -> zbus::Result<Vec<Listed>>;
+    fn list_units_by_names(&self, names: &[&str]) -> zbus::Result<Vec<ListedUnit>>;
+    fn list_units_by_patterns(&self, states: &[&str], patterns: &[&str]) -> zbus::Result<Vec<ListedUnit>>;
     fn start_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn stop_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;
     fn restart_unit(&self, name: &str, mode: &str) -> zbus::Result<OwnedObjectPath>;

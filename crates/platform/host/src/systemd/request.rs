@@ -25,9 +25,9 @@ const MAX_LINE: u64 = 64 * 1024;
 
 /// The executor refuses a request that it cannot start within this time. This is shorter than the time that the warden
 /// allows for the whole action (`act_timeout`).
-const BEGUN_WITHIN: Duration = Duration::from_secs(5);
+const MAX_REQUEST_AGE: Duration = Duration::from_secs(5);
 
-/// The error message for a request that is older than [`BEGUN_WITHIN`].
+/// The error message for a request that is older than [`MAX_REQUEST_AGE`].
 pub const EXPIRED: &str = "the action request expired before it could start";
 
 /// The executor's refusal message when the configuration files say `mode = "observe"` but are otherwise invalid. The
@@ -50,7 +50,7 @@ pub struct ActionRequest {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct RequestLine {
     subject: String,
     rung: usize,
     boot: String,
@@ -63,7 +63,7 @@ struct Line {
 /// A message from the executor.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-enum Reply {
+enum ExecutorReply {
     Begun {},
     Done {
         output: String,
@@ -87,12 +87,12 @@ enum Reply {
 impl ActionRequest {
     /// Whether the request may still start at `now`. A request that is dated in the future is refused.
     pub fn is_timely(&self, now: Timestamp) -> bool {
-        self.ordered_at.age_at(now).is_some_and(|age| age <= BEGUN_WITHIN)
+        self.ordered_at.age_at(now).is_some_and(|age| age <= MAX_REQUEST_AGE)
     }
 
     /// Encodes the request as a JSON line.
     pub fn to_line(&self) -> String {
-        let line = Line {
+        let line = RequestLine {
             subject: self.subject.to_string(),
             rung: self.step.encode(),
             boot: HEXLOWER.encode(&self.run.boot.0),
@@ -104,10 +104,11 @@ impl ActionRequest {
         serde_json::to_string(&line).expect("texts and numbers are JSON") + "\n"
     }
 
-    fn from_line(line: &Line) -> Option<Self> {
+    fn from_line(line: &RequestLine) -> Option<Self> {
         let step = StepId::decode(line.rung);
         let is_runbook = step.runbook().is_some();
         let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
+
         Some(Self {
             subject: SubjectName::new(&line.subject).ok()?,
             step,
@@ -126,15 +127,15 @@ impl ActionRequest {
 /// deadline.
 ///
 /// # Errors
-/// As [`answer`].
-pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, BackendError> {
+/// As [`read_result`].
+pub async fn ask_executor(socket: &Path, request: &ActionRequest) -> Result<ActReport, BackendError> {
     let not_asked = |error: io::Error| {
         let place = socket.display();
         BackendError::NotAsked(format!("{place}: {error}. See `systemctl status zeta-bft-hand`"))
     };
     let mut stream = BufReader::new(UnixStream::connect(socket).await.map_err(not_asked)?);
     stream.get_mut().write_all(request.to_line().as_bytes()).await.map_err(not_asked)?;
-    answer(&mut stream).await
+    read_result(&mut stream).await
 }
 
 /// Reads the executor's replies up to the final result.
@@ -142,71 +143,75 @@ pub async fn ask(socket: &Path, request: &ActionRequest) -> Result<ActReport, Ba
 /// # Errors
 /// [`BackendError::Untouched`] if nothing was changed. [`BackendError::NotAsked`] if the executor is unreachable or
 /// refuses all requests. [`BackendError::Nonsense`] if the result is unknown.
-pub async fn answer(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActReport, BackendError> {
+pub async fn read_result(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<ActReport, BackendError> {
     let mut reply = read_reply(stream).await;
     if reply.is_none() {
         let why = "it disconnected before starting the action. See `journalctl -u zeta-bft-hand`";
         return Err(BackendError::NotAsked(why.into()));
     }
-    if matches!(reply, Some(Reply::Begun {})) {
+    if matches!(reply, Some(ExecutorReply::Begun {})) {
         reply = read_reply(stream).await;
     }
     match reply {
-        Some(Reply::Done { output }) => Ok(ActReport { output }),
-        Some(Reply::Unwilling { why }) => Err(BackendError::NotAsked(why)),
-        Some(Reply::Untouched { why }) => Err(BackendError::Untouched(why)),
-        Some(Reply::Failed { why }) => Err(BackendError::Refused(why)),
-        Some(Reply::Lost { why }) => Err(BackendError::Nonsense(why)),
-        Some(Reply::Begun {}) | None => {
+        Some(ExecutorReply::Done { output }) => Ok(ActReport { output }),
+        Some(ExecutorReply::Unwilling { why }) => Err(BackendError::NotAsked(why)),
+        Some(ExecutorReply::Untouched { why }) => Err(BackendError::Untouched(why)),
+        Some(ExecutorReply::Failed { why }) => Err(BackendError::Refused(why)),
+        Some(ExecutorReply::Lost { why }) => Err(BackendError::Nonsense(why)),
+        Some(ExecutorReply::Begun {}) | None => {
             Err(BackendError::Nonsense("the executor started the action but reported no result".into()))
         }
     }
 }
 
-async fn read_reply(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<Reply> {
+async fn read_reply(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<ExecutorReply> {
     socket::read_line(&mut stream.take(MAX_LINE)).await.ok()?
 }
 
 /// Reads one request. Fails with `InvalidData` if it is malformed.
-pub async fn take(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<ActionRequest> {
+pub async fn read_request(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<ActionRequest> {
     let line = socket::read_line(&mut stream.take(MAX_LINE)).await.map_err(io_error)?;
-    ActionRequest::from_line(&line.ok_or(io::ErrorKind::UnexpectedEof)?).ok_or_else(malformed)
+    let Some(line) = line else { return Err(io::ErrorKind::UnexpectedEof.into()) };
+    ActionRequest::from_line(&line).ok_or_else(malformed_request_error)
 }
 
 /// Tells the warden that the action is starting. Returns false if the warden has disconnected, which cancels the
 /// request.
-pub async fn begin(stream: &mut BufReader<UnixStream>) -> bool {
+pub async fn announce_start(stream: &mut BufReader<UnixStream>) -> bool {
     // The warden sends nothing after its request, so anything readable means that it disconnected.
     let read = stream.get_ref().try_read(&mut [0]);
-    let waits = stream.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-    waits && socket::write_line(stream, &Reply::Begun {}).await.is_ok()
+    let is_connected = stream.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+    is_connected && socket::write_line(stream, &ExecutorReply::Begun {}).await.is_ok()
 }
 
 /// Sends the action's result.
-pub async fn tell(stream: &mut (impl AsyncWrite + Unpin), result: Result<ActReport, BackendError>) -> io::Result<()> {
+pub async fn send_result(
+    stream: &mut (impl AsyncWrite + Unpin),
+    result: Result<ActReport, BackendError>,
+) -> io::Result<()> {
     let reply = match result {
-        Ok(ActReport { output }) => Reply::Done { output },
-        Err(BackendError::NotAsked(why)) => Reply::Unwilling { why },
-        Err(BackendError::Untouched(why)) => Reply::Untouched { why },
-        Err(BackendError::Refused(why)) => Reply::Failed { why },
-        Err(BackendError::Nonsense(why)) => Reply::Lost { why },
-        Err(error @ BackendError::Unreachable { .. }) => Reply::Lost { why: error.to_string() },
+        Ok(ActReport { output }) => ExecutorReply::Done { output },
+        Err(BackendError::NotAsked(why)) => ExecutorReply::Unwilling { why },
+        Err(BackendError::Untouched(why)) => ExecutorReply::Untouched { why },
+        Err(BackendError::Refused(why)) => ExecutorReply::Failed { why },
+        Err(BackendError::Nonsense(why)) => ExecutorReply::Lost { why },
+        Err(error @ BackendError::Unreachable { .. }) => ExecutorReply::Lost { why: error.to_string() },
     };
     socket::write_line(stream, &reply).await.map_err(io_error)
 }
 
 fn io_error(error: LineError) -> io::Error {
-    if let LineError::Io(error) = error { error } else { malformed() }
+    if let LineError::Io(error) = error { error } else { malformed_request_error() }
 }
 
-fn malformed() -> io::Error {
+fn malformed_request_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "malformed action request")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systemd::{gone, is_lost};
+    use crate::systemd::{connection_lost, is_outcome_unknown};
 
     fn request() -> ActionRequest {
         ActionRequest {
@@ -222,7 +227,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_round_trips_and_rejects_extra_or_invalid_fields() {
         let request = request();
-        assert_eq!(take(&mut request.to_line().as_bytes()).await.unwrap(), request);
+        assert_eq!(read_request(&mut request.to_line().as_bytes()).await.unwrap(), request);
         let line = request.to_line();
         for bad in [
             line.replace("HANG", "ENVIRONMENT"),
@@ -232,11 +237,15 @@ mod tests {
             line.replace("\"rung\"", "\"argv\":[\"/bin/sh\"],\"rung\""),
             "\n".to_owned(),
         ] {
-            assert_eq!(take(&mut bad.as_bytes()).await.unwrap_err().to_string(), "malformed action request", "{bad}");
+            assert_eq!(
+                read_request(&mut bad.as_bytes()).await.unwrap_err().to_string(),
+                "malformed action request",
+                "{bad}"
+            );
         }
         let after = |wait: Duration| request.ordered_at + wait;
-        assert!(request.is_timely(after(BEGUN_WITHIN)));
-        assert!(!request.is_timely(after(BEGUN_WITHIN + Duration::from_nanos(1))), "it has expired");
+        assert!(request.is_timely(after(MAX_REQUEST_AGE)));
+        assert!(!request.is_timely(after(MAX_REQUEST_AGE + Duration::from_nanos(1))), "it has expired");
         assert!(!request.is_timely(Timestamp::ZERO), "it was ordered in the future");
     }
 
@@ -245,30 +254,35 @@ mod tests {
         let line = request().to_line();
         let padded = |length: u64| " ".repeat(length as usize - line.len()) + &line;
 
-        assert_eq!(take(&mut padded(MAX_LINE).as_bytes()).await.unwrap(), request());
-        assert_eq!(take(&mut padded(MAX_LINE + 1).as_bytes()).await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(read_request(&mut padded(MAX_LINE).as_bytes()).await.unwrap(), request());
+        assert_eq!(
+            read_request(&mut padded(MAX_LINE + 1).as_bytes()).await.unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 
     #[tokio::test]
     async fn a_repair_request_is_cancelled_if_the_warden_disconnects() {
         let (caller, hand) = UnixStream::pair().unwrap();
         let mut hand = BufReader::new(hand);
-        assert!(begin(&mut hand).await);
+        assert!(announce_start(&mut hand).await);
         drop(caller);
         hand.get_ref().readable().await.unwrap();
-        assert!(!begin(&mut hand).await);
+        assert!(!announce_start(&mut hand).await);
     }
 
     #[tokio::test]
     async fn the_warden_can_tell_a_lost_result_from_a_failure() {
-        for sent in [gone(), BackendError::Nonsense("cancelled".into()), BackendError::Refused("status 1".into())] {
-            let was_lost = is_lost(&sent);
+        for sent in
+            [connection_lost(), BackendError::Nonsense("cancelled".into()), BackendError::Refused("status 1".into())]
+        {
+            let was_lost = is_outcome_unknown(&sent);
             let mut lines = Vec::new();
-            socket::write_line(&mut lines, &Reply::Begun {}).await.unwrap();
-            tell(&mut lines, Err(sent)).await.unwrap();
+            socket::write_line(&mut lines, &ExecutorReply::Begun {}).await.unwrap();
+            send_result(&mut lines, Err(sent)).await.unwrap();
 
-            let received = answer(&mut lines.as_slice()).await.unwrap_err();
-            assert_eq!(is_lost(&received), was_lost, "{received}");
+            let received = read_result(&mut lines.as_slice()).await.unwrap_err();
+            assert_eq!(is_outcome_unknown(&received), was_lost, "{received}");
         }
     }
 
@@ -279,11 +293,11 @@ mod tests {
         let listener = tokio::net::UnixListener::bind(&place).unwrap();
         let hand = async {
             let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-            take(&mut stream).await.unwrap();
+            read_request(&mut stream).await.unwrap();
             stream.get_mut().write_all(lines.as_bytes()).await.unwrap();
         };
         let request = request();
-        tokio::join!(ask(&place, &request), hand).0.unwrap_err()
+        tokio::join!(ask_executor(&place, &request), hand).0.unwrap_err()
     }
 
     #[tokio::test]
@@ -292,7 +306,7 @@ mod tests {
         assert!(matches!(reply("{\"unwilling\":{\"why\":\"x\"}}\n").await, BackendError::NotAsked(_)));
         assert!(matches!(reply("{\"begun\":{}}\n").await, BackendError::Nonsense(_)));
         assert!(matches!(reply("{\"begun\":{}}\n{\"untouched\":{\"why\":\"x\"}}\n").await, BackendError::Untouched(_)));
-        let nobody = ask(Path::new("/nonexistent/hand.sock"), &request()).await.unwrap_err();
+        let nobody = ask_executor(Path::new("/nonexistent/hand.sock"), &request()).await.unwrap_err();
         assert!(matches!(nobody, BackendError::NotAsked(_)));
     }
 }

@@ -1,18 +1,18 @@
 //! Reads one unit once, without watching it or the units that it depends on.
 
-use super::facts::Memory;
-use super::observer::{Live, clocks};
-use super::{BackendError, bus, refused};
+use super::facts::UnitMemory;
+use super::observer::{SystemdConnection, read_clocks};
+use super::{BackendError, bus, failed_call_error};
 use crate::clock;
 use zeta_bft_policy::evidence::UnitState;
 use zeta_bft_policy::types::InvocationId;
 
-/// The state that a unit's own properties show, or `None` if they cannot be read. They do not show who stopped the unit,
-/// so no repair may rest on this.
+/// Reads the state that a unit's own properties show, or returns `None` if they cannot be read. They do not show who
+/// stopped the unit, so no repair may rest on this.
 pub async fn sample_unit(unit: &str) -> Option<UnitState> {
     let connection = bus::connect_for_reads().await.ok()?;
-    let facts = bus::properties(connection, bus::object_of(unit)).await.ok()?;
-    facts.state(Memory::default(), clock::boot_id().ok()?, clocks())
+    let facts = bus::read_properties(connection, bus::unit_object_path(unit)).await.ok()?;
+    facts.unit_state(UnitMemory::default(), clock::boot_id().ok()?, read_clocks())
 }
 
 /// The state of a socket-activated service at one moment.
@@ -25,17 +25,17 @@ pub enum ServiceSample {
     Down,
 }
 
-impl Live {
-    pub async fn sample(&self, unit: &str) -> Result<ServiceSample, BackendError> {
-        let manager = bus::manager(&self.connection).await.map_err(refused)?;
-        let listed = manager.list_units_by_names(&[unit]).await.map_err(refused)?;
+impl SystemdConnection {
+    pub async fn sample_service(&self, unit: &str) -> Result<ServiceSample, BackendError> {
+        let manager = bus::manager_proxy(&self.connection).await.map_err(failed_call_error)?;
+        let listed = manager.list_units_by_names(&[unit]).await.map_err(failed_call_error)?;
         let Some((_, _, load_state, active_state, _, _, path, job, ..)) = listed.into_iter().next() else {
             return Ok(ServiceSample::Down);
         };
 
         match active_state.as_str() {
             "active" => {
-                let invocation = bus::invocation(&self.connection, path.to_string()).await;
+                let invocation = bus::read_invocation_id(&self.connection, path.to_string()).await;
                 invocation.map(ServiceSample::Running).map_err(|lost| BackendError::Nonsense(lost.to_string()))
             }
             "inactive" if load_state == "loaded" && job == 0 => Ok(ServiceSample::Idle),

@@ -5,8 +5,8 @@
 //! * Stopping a unit that has already failed changes no property. Only the job's result shows the stop, so the result
 //!   is remembered for that run.
 
-use super::facts::{Clocks, Facts, Memory};
-use super::graph::{Ending, Event, Expectations, Graph, JobEnd, Reading};
+use super::facts::{ClockReadings, UnitMemory, UnitProperties};
+use super::graph::{EndingEvent, JobEnd, JudgedUnit, RunEnding, UnitExpectations, UnitGraph};
 use super::wrapper::WrapperCheck;
 use std::time::Duration;
 use zeta_bft_policy::action::RungPolicy;
@@ -15,13 +15,13 @@ use zeta_bft_policy::steps;
 use zeta_bft_policy::types::{BootId, InvocationId, SubjectName, Timestamp};
 
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchedUnit {
     pub(super) subject: SubjectName,
     pub(super) unit: String,
-    pub(super) facts: Facts,
+    pub(super) facts: UnitProperties,
     /// Counts the unit's `PropertiesChanged` D-Bus signals, so that a read can be repeated if one arrived during it.
     pub(super) signals: u64,
-    pub(super) memory: Memory,
+    pub(super) memory: UnitMemory,
     /// Whether the operator has stopped the unit since a repair's final check. Unlike `memory`, no later job clears it.
     pub(super) was_stopped_since_check: bool,
     /// Whether the last reported state is provisional, because systemd might still restart the unit.
@@ -29,26 +29,26 @@ pub(super) struct Watched {
     /// When the last reported state expires for another reason.
     expires_at: Option<Timestamp>,
     reported: Option<Option<UnitState>>,
-    pub(super) details: Details,
-    expected: Expectations,
+    pub(super) details: WatchedUnitDetails,
+    expected: UnitExpectations,
     wrapper: Option<WrapperCheck>,
 }
 
-impl Watched {
+impl WatchedUnit {
     /// Starts watching a unit. `memory` holds the facts learnt from the unit's earlier events, so that they survive a
     /// D-Bus reconnect.
-    pub(super) fn new(wanted: &Wanted, memory: Memory) -> Self {
+    pub(super) fn new(wanted: &UnitToWatch, memory: UnitMemory) -> Self {
         Self {
             subject: wanted.subject.clone(),
             unit: wanted.unit.clone(),
-            facts: Facts::default(),
+            facts: UnitProperties::default(),
             signals: 0,
             memory,
             was_stopped_since_check: false,
             settling: false,
             expires_at: None,
             reported: None,
-            details: Details::default(),
+            details: WatchedUnitDetails::default(),
             expected: wanted.expected,
             wrapper: wanted.is_persona.then(|| WrapperCheck::new(wanted.subject.as_str())),
         }
@@ -60,42 +60,54 @@ impl Watched {
     }
 
     /// Recomputes the state, which is unknown while systemd reloads. Returns whether it or its details changed.
-    pub(super) fn form(&mut self, graph: &Graph, boot: BootId, clocks: Clocks, reloading: bool) -> bool {
-        self.settling = !reloading && self.facts.settles_in(clocks).is_some();
-        if graph.ending(&self.unit).is_some_and(|it| it.origin != self.unit && it.event != Event::Stopped) {
-            // What looked like the operator's stop has turned out to be another unit's doing.
+    pub(super) fn recompute_state(
+        &mut self,
+        graph: &UnitGraph,
+        boot: BootId,
+        clocks: ClockReadings,
+        reloading: bool,
+    ) -> bool {
+        self.settling = !reloading && self.facts.restart_grace_left(clocks).is_some();
+        if let Some(ending) = graph.ending(&self.unit)
+            && ending.origin != self.unit
+            && ending.event != EndingEvent::Stopped
+        {
+            // What looked like the operator's stop was in fact caused by another unit.
             self.memory.stopped = None;
             self.was_stopped_since_check = false;
         }
-        let own = if reloading { None } else { self.facts.state(self.memory, boot, clocks) };
+
+        let own_state = if reloading { None } else { self.facts.unit_state(self.memory, boot, clocks) };
         let is_stop_saved = self.memory.stopped == Some(self.facts.invocation());
-        let reading = own.map(|state| graph.judge(&self.unit, state, is_stop_saved, self.expected, clocks));
+        let reading = own_state.map(|state| graph.judge(&self.unit, state, is_stop_saved, self.expected, clocks));
         self.expires_at = reading.as_ref().and_then(|reading| reading.expires_at);
 
         let mut has_new_details = false;
-        let state = reading.map(|Reading { state, context, .. }| {
-            let details = Details { context, ending: graph.ending(&self.unit).cloned() };
+        let mut state = None;
+        if let Some(JudgedUnit { state: judged_state, context, .. }) = reading {
+            let details = WatchedUnitDetails { context, ending: graph.ending(&self.unit).cloned() };
             has_new_details = std::mem::replace(&mut self.details, details) != self.details;
-            match &mut self.wrapper {
-                Some(check) => check.apply(state, &self.facts.definition, clocks.boot),
-                None => state,
-            }
-        });
-        if state.is_none() && !reloading {
+            state = Some(match &mut self.wrapper {
+                Some(check) => check.apply(judged_state, &self.facts.definition, clocks.boot),
+                None => judged_state,
+            });
+        } else if !reloading {
             // The note names the state that could not be read.
             let note = self.facts.note(clocks);
             has_new_details = std::mem::replace(&mut self.details.context.note, note) != self.details.context.note;
         }
 
-        let same = self.reported.is_some_and(|reported| alike(reported, state));
+        let is_unchanged = self.reported.is_some_and(|reported| is_same_state(reported, state));
         self.reported = Some(state);
-        !same || has_new_details
+        !is_unchanged || has_new_details
     }
 
     /// The time until the state must be recomputed even if no D-Bus signal arrives.
-    pub(super) fn settles_in(&self, clocks: Clocks) -> Option<Duration> {
-        let settles_in = self.settling.then(|| self.facts.settles_in(clocks).unwrap_or_default());
-        settles_in.or(self.expires_at.map(|at| at.saturating_since(clocks.boot)))
+    pub(super) fn time_until_recompute(&self, clocks: ClockReadings) -> Option<Duration> {
+        if self.settling {
+            return Some(self.facts.restart_grace_left(clocks).unwrap_or_default());
+        }
+        self.expires_at.map(|at| at.saturating_since(clocks.boot))
     }
 
     /// Whether the unit must be polled, because its state can change without a D-Bus signal. There are two such
@@ -106,27 +118,29 @@ impl Watched {
     }
 
     /// Remembers what the last job did to the unit's current run.
-    pub(super) fn job_ended(&mut self, end: JobEnd) {
-        let run = Some(self.facts.invocation());
-        self.memory.stopped = run.filter(|_| end == JobEnd::Stopped);
-        self.memory.dependency = run.filter(|_| end == JobEnd::Blocked);
+    pub(super) fn remember_job_end(&mut self, end: JobEnd) {
+        let run = self.facts.invocation();
+        self.memory.stopped = (end == JobEnd::Stopped).then_some(run);
+        self.memory.dependency = (end == JobEnd::Blocked).then_some(run);
         self.was_stopped_since_check |= end == JobEnd::Stopped;
     }
 }
 
 /// What is known of a unit besides its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Details {
+pub struct WatchedUnitDetails {
     pub context: UnitContext,
     /// Set while the unit is down, if it has run or was kept from starting.
-    pub ending: Option<Ending>,
+    pub ending: Option<RunEnding>,
 }
 
 /// Whether two states are equal, ignoring the jitter from converting timestamps between clocks.
-fn alike(a: Option<UnitState>, b: Option<UnitState>) -> bool {
+fn is_same_state(a: Option<UnitState>, b: Option<UnitState>) -> bool {
     const JITTER: Duration = Duration::from_millis(100);
     let near = |a: Timestamp, b: Timestamp| a.saturating_since(b).max(b.saturating_since(a)) < JITTER;
     let (Some(a), Some(mut b)) = (a, b) else { return a == b };
+
+    // Where a timestamp of `b` is near that of `a`, overwrite it, so that the comparison below ignores the jitter.
     if let (Activity::AutoRestart { due: before, .. }, Activity::AutoRestart { due, .. }) =
         (a.activity, &mut b.activity)
         && near(before, *due)
@@ -148,7 +162,7 @@ fn alike(a: Option<UnitState>, b: Option<UnitState>) -> bool {
 
 /// A unit to be watched.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct UnitToWatch {
     pub(super) subject: SubjectName,
     pub(super) unit: String,
     /// The units of the subject's repair steps.
@@ -158,11 +172,11 @@ pub struct Wanted {
     /// The failed invocation that the operator is known to have stopped before the watch began.
     pub stopped: Option<InvocationId>,
     /// How the unit's last run ended, if that was seen before the watch began.
-    pub ending: Option<Ending>,
-    pub expected: Expectations,
+    pub ending: Option<RunEnding>,
+    pub expected: UnitExpectations,
 }
 
-impl Wanted {
+impl UnitToWatch {
     pub fn new<'a>(
         subject: &SubjectName,
         unit: &str,
@@ -171,7 +185,7 @@ impl Wanted {
     ) -> Self {
         let steps = ladder.enumerate().filter(|(_, step)| steps::has_unit(&step.action));
         let rungs = steps.map(|(number, step)| steps::unit_for(subject, number, &step.action)).collect();
-        let expected = Expectations::default();
+        let expected = UnitExpectations::default();
         Self {
             subject: subject.clone(),
             unit: unit.to_owned(),
@@ -187,21 +201,21 @@ impl Wanted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systemd::facts::SETTLES;
+    use crate::systemd::facts::AUTO_RESTART_GRACE;
     use zbus::Variant;
 
     const BOOT: BootId = BootId([1; 16]);
 
-    fn at(micros: u64) -> Clocks {
+    fn at(micros: u64) -> ClockReadings {
         let now = Timestamp::from_nanos(micros * 1000);
-        Clocks { boot: now, monotonic: now }
+        ClockReadings { boot: now, monotonic: now }
     }
 
     /// A unit with `Restart=` that failed at `at` microseconds.
-    fn failed(at: u64) -> Watched {
+    fn failed(at: u64) -> WatchedUnit {
         let subject = SubjectName::new("worker").unwrap();
-        let wanted = Wanted::new(&subject, "worker.service", false, [].iter());
-        let mut watched = Watched::new(&wanted, Memory::default());
+        let wanted = UnitToWatch::new(&subject, "worker.service", false, [].iter());
+        let mut watched = WatchedUnit::new(&wanted, UnitMemory::default());
         for (name, text) in [
             ("LoadState", "loaded"),
             ("ActiveState", "failed"),
@@ -210,42 +224,45 @@ mod tests {
             ("Result", "signal"),
             ("Restart", "on-failure"),
         ] {
-            watched.facts.set(name, &Variant::from(text));
+            watched.facts.set_property(name, &Variant::from(text));
         }
-        watched.facts.set("StateChangeTimestampMonotonic", &Variant::from(at));
-        watched.facts.set("InvocationID", &Variant::from(vec![2u8; 16]));
+        watched.facts.set_property("StateChangeTimestampMonotonic", &Variant::from(at));
+        watched.facts.set_property("InvocationID", &Variant::from(vec![2u8; 16]));
         watched
     }
 
     #[test]
     fn a_failed_units_state_is_recomputed_even_if_the_wait_for_its_restart_has_already_ended() {
-        let end = 1_000_000 + u64::try_from(SETTLES.as_micros()).unwrap();
+        let end = 1_000_000 + u64::try_from(AUTO_RESTART_GRACE.as_micros()).unwrap();
         let mut watched = failed(1_000_000);
-        assert!(watched.form(&Graph::default(), BOOT, at(end - 1), false));
+        assert!(watched.recompute_state(&UnitGraph::default(), BOOT, at(end - 1), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Deactivating);
-        assert_eq!(watched.settles_in(at(end - 1)), Some(Duration::from_micros(1)));
+        assert_eq!(watched.time_until_recompute(at(end - 1)), Some(Duration::from_micros(1)));
         // A unit that has just failed counts as deactivating until `end`, in case systemd restarts it. If `end` has
         // passed before the observer sets its timer, the delay must be zero, so that the state is still recomputed.
-        assert_eq!(watched.settles_in(at(end + 5)), Some(Duration::ZERO));
-        assert!(watched.form(&Graph::default(), BOOT, at(end + 5), false));
+        assert_eq!(watched.time_until_recompute(at(end + 5)), Some(Duration::ZERO));
+        assert!(watched.recompute_state(&UnitGraph::default(), BOOT, at(end + 5), false));
         assert_eq!(watched.state().unwrap().activity, Activity::Failed);
-        assert_eq!(watched.settles_in(at(end + 5)), None);
+        assert_eq!(watched.time_until_recompute(at(end + 5)), None);
     }
 
     #[test]
     fn a_refused_start_does_not_hide_the_stop_before_it_from_the_repair() {
         let mut watched = failed(1_000_000);
-        watched.job_ended(JobEnd::Stopped);
-        watched.job_ended(JobEnd::TakenDown);
+        watched.remember_job_end(JobEnd::Stopped);
+        watched.remember_job_end(JobEnd::TakenDown);
         assert_eq!((watched.memory.stopped, watched.was_stopped_since_check), (None, true));
     }
 
     #[test]
     fn a_unit_is_unknown_and_has_no_timer_while_systemd_reloads() {
         let mut watched = failed(1_000_000);
-        watched.form(&Graph::default(), BOOT, at(1_000_001), false);
-        assert!(watched.form(&Graph::default(), BOOT, at(1_000_002), true));
-        assert_eq!((watched.state(), watched.settles_in(at(1_000_002))), (None, None));
-        assert!(!watched.form(&Graph::default(), BOOT, at(1_000_003), true), "the state has not changed");
+        watched.recompute_state(&UnitGraph::default(), BOOT, at(1_000_001), false);
+        assert!(watched.recompute_state(&UnitGraph::default(), BOOT, at(1_000_002), true));
+        assert_eq!((watched.state(), watched.time_until_recompute(at(1_000_002))), (None, None));
+        assert!(
+            !watched.recompute_state(&UnitGraph::default(), BOOT, at(1_000_003), true),
+            "the state has not changed"
+        );
     }
 }

@@ -20,21 +20,21 @@ const NAME_MAX: usize = 15;
 
 /// The unit properties that show which program a service starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Definition {
+pub struct ServiceDefinition {
     /// The words of `ExecStart=`, including those inside a `sh -c` argument.
     words: Vec<String>,
     notifies: bool,
 }
 
-impl Definition {
+impl ServiceDefinition {
     /// Parses the text of `ExecStart=`.
-    pub fn of(exec_start: &str) -> Self {
+    pub fn from_exec_start(exec_start: &str) -> Self {
         let words = exec_start.split(|c: char| c.is_whitespace() || "'\";".contains(c));
         Self { words: words.filter(|word| !word.is_empty()).map(str::to_owned).collect(), notifies: false }
     }
 
     /// Stores one D-Bus property.
-    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+    pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         match (name, value) {
             ("Type", Variant::Str(kind)) => self.notifies = kind.starts_with("notify"),
             ("ExecStart", Variant::Array(commands)) => {
@@ -48,7 +48,7 @@ impl Definition {
                         }
                     }
                 }
-                self.words = Self::of(&text).words;
+                self.words = Self::from_exec_start(&text).words;
             }
             _ => {}
         }
@@ -56,13 +56,15 @@ impl Definition {
 
     /// The program before the word `wrap` in `ExecStart=`, and the value of `--persona`.
     fn wrap_command(&self) -> Option<(&str, &str)> {
-        let at = self.words.iter().position(|word| word == "wrap")?;
-        let mut options = self.words[at..].iter().skip_while(|word| !word.starts_with("--persona"));
+        let wrap_index = self.words.iter().position(|word| word == "wrap")?;
+        let mut options = self.words[wrap_index..].iter().skip_while(|word| !word.starts_with("--persona"));
         let persona = match options.next()?.split_once('=') {
             Some((_, value)) => value,
             None => options.next()?,
         };
-        Some((self.words.get(at.checked_sub(1)?)?, persona))
+
+        let program = self.words.get(wrap_index.checked_sub(1)?)?;
+        Some((program.as_str(), persona))
     }
 
     pub(super) fn starts_a_wrapper(&self) -> bool {
@@ -76,7 +78,7 @@ impl Definition {
     }
 
     /// Whether a process with this name is the wrapper. `None` if systemd has forked it but not yet executed a program.
-    fn is_wrapper(&self, process: &str) -> Option<bool> {
+    fn is_wrapper_name(&self, process: &str) -> Option<bool> {
         if process.starts_with('(') || process.starts_with("systemd") || process.parse::<u32>().is_ok() {
             return None;
         }
@@ -90,7 +92,7 @@ impl Definition {
     pub fn is_wrapper_process(&self, pid: u32) -> Option<bool> {
         // Read `comm`, because reading `cmdline` blocks while the process is stuck in memory reclaim.
         let name = std::fs::read(format!("/proc/{pid}/comm")).ok()?;
-        self.is_wrapper(String::from_utf8_lossy(&name).trim_end())
+        self.is_wrapper_name(String::from_utf8_lossy(&name).trim_end())
     }
 }
 
@@ -114,15 +116,25 @@ impl WrapperCheck {
 
     /// Marks `state` as [`Enablement::NotFound`] if the unit runs something other than the wrapper, so that it is never
     /// repaired. The state of a unit that the operator masked or stopped is returned unchanged.
-    pub(super) fn apply(&mut self, state: UnitState, definition: &Definition, now: Timestamp) -> UnitState {
-        let process = state.main_pid.filter(|_| state.is_running()).and_then(|pid| definition.is_wrapper_process(pid));
-        self.judge(state, definition, process, now)
+    pub(super) fn apply(&mut self, state: UnitState, definition: &ServiceDefinition, now: Timestamp) -> UnitState {
+        let is_wrapper = match state.main_pid {
+            Some(pid) if state.is_running() => definition.is_wrapper_process(pid),
+            _ => None,
+        };
+        self.apply_with_process(state, definition, is_wrapper, now)
     }
 
-    fn judge(&mut self, state: UnitState, definition: &Definition, process: Option<bool>, now: Timestamp) -> UnitState {
-        self.last_process_was_wrapper = process.or(self.last_process_was_wrapper);
+    /// As [`Self::apply`], without I/O. `is_wrapper` says whether the main process is the wrapper, if that is known.
+    fn apply_with_process(
+        &mut self,
+        state: UnitState,
+        definition: &ServiceDefinition,
+        is_wrapper: Option<bool>,
+        now: Timestamp,
+    ) -> UnitState {
+        self.last_process_was_wrapper = is_wrapper.or(self.last_process_was_wrapper);
         let runs_wrapper = match definition.wrap_command() {
-            Some(_) => definition.names_wrapper(&self.persona) && process != Some(false),
+            Some(_) => definition.names_wrapper(&self.persona) && is_wrapper != Some(false),
             None => definition.words.is_empty() || self.last_process_was_wrapper.unwrap_or(definition.notifies),
         };
         let by_operator = matches!(classify_unit(&state, ExitZero::Operator, now), UnitReading::Operator(_));
@@ -151,9 +163,9 @@ mod tests {
             Some(_) => UnitState { activity: Activity::Active, main_pid: Some(7), ..idle },
             None => UnitState { activity: Activity::Failed, last_exit: LastExit::Signal(9), ..idle },
         };
-        let definition = Definition::of(exec_start);
-        let process = process.and_then(|name| definition.is_wrapper(name));
-        check.judge(state, &definition, process, Timestamp::ZERO).enablement == Enablement::NotFound
+        let definition = ServiceDefinition::from_exec_start(exec_start);
+        let process = process.and_then(|name| definition.is_wrapper_name(name));
+        check.apply_with_process(state, &definition, process, Timestamp::ZERO).enablement == Enablement::NotFound
     }
 
     #[test]
@@ -188,7 +200,15 @@ mod tests {
     fn a_stopped_or_masked_unit_without_a_wrapper_keeps_its_state() {
         let stopped = UnitState::never_started(Incarnation::default());
         for state in [stopped, UnitState { enablement: Enablement::Masked, activity: Activity::Active, ..stopped }] {
-            assert_eq!(WrapperCheck::new("otto").judge(state, &Definition::of(LOOP), None, Timestamp::ZERO), state);
+            assert_eq!(
+                WrapperCheck::new("otto").apply_with_process(
+                    state,
+                    &ServiceDefinition::from_exec_start(LOOP),
+                    None,
+                    Timestamp::ZERO
+                ),
+                state
+            );
         }
     }
 }

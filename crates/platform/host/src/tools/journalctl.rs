@@ -1,15 +1,16 @@
 //! Reads the system journal with `journalctl`.
 
-use super::{Limits, ToolError};
+use super::{OutputLimits, ToolError};
 use std::time::Duration;
 
-/// For a caller that parses the output as it arrives, and so starts from [`super::command`].
+/// The program's name, for a caller that uses [`super::command`] directly in order to parse the output as it arrives.
 pub const PROGRAM: &str = "journalctl";
-const MESSAGE_LIMITS: Limits = Limits { lines: usize::MAX, bytes: 256 * 1024, time: Duration::from_secs(30) };
+const MESSAGE_LIMITS: OutputLimits =
+    OutputLimits { lines: usize::MAX, bytes: 256 * 1024, time: Duration::from_secs(30) };
 
-/// The first lines of a query. `arguments` are options and matches, as in journalctl(1).
-pub async fn query(arguments: &[String], limits: Limits) -> Result<Vec<String>, ToolError> {
-    super::lines(super::command(PROGRAM).arg("--quiet").args(arguments), limits).await
+/// Runs a query and returns its first lines. `arguments` are options and matches, as in journalctl(1).
+pub async fn query(arguments: &[String], limits: OutputLimits) -> Result<Vec<String>, ToolError> {
+    super::capture_lines(super::command(PROGRAM).arg("--quiet").args(arguments), limits).await
 }
 
 /// The text of the last `count` entries whose `field` has this `value`, oldest first. It is not masked.

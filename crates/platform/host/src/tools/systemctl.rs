@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Reads the comma-separated `properties` of `units`. Without a unit, it reads those of systemd itself.
-pub async fn show(units: &[&str], properties: &str, limit: Duration) -> Result<Properties, ToolError> {
+pub async fn show(units: &[&str], properties: &str, limit: Duration) -> Result<ShownProperties, ToolError> {
     let mut command = super::command("systemctl");
     command.args(["show", "--property", properties, "--"]).args(units);
-    super::text(&mut command, limit).await.map(Properties)
+    super::capture_text(&mut command, limit).await.map(ShownProperties)
 }
 
 /// The output of `systemctl show`: `NAME=VALUE` lines, with an empty line between units.
 #[derive(Clone, Debug, Default)]
-pub struct Properties(String);
+pub struct ShownProperties(String);
 
-impl From<&str> for Properties {
+impl From<&str> for ShownProperties {
     fn from(text: &str) -> Self {
         Self(text.to_owned())
     }
 }
 
-impl Properties {
+impl ShownProperties {
     /// A property of the only unit. Its last value wins: an inline script in `ExecStart=` can contain lines that look
     /// like properties, but the real ones come later.
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -39,20 +39,22 @@ impl Properties {
     /// The properties of each unit, by its `Id`, which must be among them.
     pub fn by_unit(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut units = BTreeMap::new();
-        let mut open = BTreeMap::<String, String>::new();
+        let mut current = BTreeMap::<String, String>::new();
         for line in self.0.lines().chain([""]) {
             if line.is_empty() {
-                let facts = std::mem::take(&mut open);
-                if let Some(id) = facts.get("Id").cloned() {
-                    units.insert(id, facts);
+                let properties = std::mem::take(&mut current);
+                if let Some(id) = properties.get("Id").cloned() {
+                    units.insert(id, properties);
                 }
             } else if let Some((key, value)) = line.split_once('=') {
-                match open.get_mut(key) {
+                match current.get_mut(key) {
                     // systemctl prints these properties once per item, so join the lines.
                     Some(files) if matches!(key, "EnvironmentFiles" | "ExecStart") => {
                         *files = format!("{files}\n{value}")
                     }
-                    _ => _ = open.insert(key.to_owned(), value.to_owned()),
+                    _ => {
+                        current.insert(key.to_owned(), value.to_owned());
+                    }
                 }
             }
         }
@@ -66,14 +68,14 @@ mod tests {
 
     #[test]
     fn a_property_is_not_taken_from_an_inline_script_or_a_longer_name() {
-        let unit = Properties::from("ExecStart={ sh -c\nJob=1\n\n}\nJob=2\nJobTimeoutUSec=3\n");
+        let unit = ShownProperties::from("ExecStart={ sh -c\nJob=1\n\n}\nJob=2\nJobTimeoutUSec=3\n");
         assert_eq!(unit.get("Job"), Some("2"));
         assert_eq!(unit.get("Exec"), None);
     }
 
     #[test]
     fn a_timestamp_is_read_as_utc_and_may_be_unset() {
-        let unit = Properties::from("A=Tue 2026-12-29 05:33:39 UTC\nB=\nC=n/a\n");
+        let unit = ShownProperties::from("A=Tue 2026-12-29 05:33:39 UTC\nB=\nC=n/a\n");
         assert_eq!(["A", "B", "C"].map(|name| unit.unix_ms(name)), [Some(1_798_522_419_000), None, None]);
     }
 }

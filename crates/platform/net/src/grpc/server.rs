@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::Status;
 use tonic::service::Routes;
 use zeta_bft_host::clock;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 
 /// Pause after a failed accept, for example when file descriptors run out.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -188,9 +188,9 @@ async fn accept_connections(
     phases: watch::Receiver<ServerPhase>,
 ) {
     let mut stopped = std::pin::pin!(wait_for_phase(phases.clone(), ServerPhase::Draining));
-    let mut failure_log = Sparing::default();
-    let mut over_limit_log = Sparing::default();
-    let mut unidentified_log = Sparing::default();
+    let mut failure_log = LogThrottle::default();
+    let mut over_limit_log = LogThrottle::default();
+    let mut unidentified_log = LogThrottle::default();
 
     loop {
         let next = tokio::select! {

@@ -209,14 +209,14 @@ impl PodWatcher {
             let mut pages = WorkloadPager::new(clock::now());
             loop {
                 tokio::time::sleep(REPORT_INTERVAL).await;
-                let mut report = PodReport::from_namespaces(&self.namespaces, clock::unix().as_secs());
+                let mut report = PodReport::from_namespaces(&self.namespaces, clock::since_unix_epoch().as_secs());
                 report.remove_ignored(&self.settings);
 
                 let target = self.target.borrow().clone();
                 if let Some(target) = target {
                     self.events.refresh(&target, &report).await;
                 }
-                self.events.add_to(&mut report, clock::unix().as_secs());
+                self.events.add_to(&mut report, clock::since_unix_epoch().as_secs());
                 report.remove_ignored(&self.settings);
 
                 let sandboxes = if self.settings.warns_of_sandboxes {

@@ -73,7 +73,7 @@ impl NotBeforeWatch {
     /// The Unix time from which all of [`NEEDED_AT_START`] are valid. `None` if none can be read.
     pub(super) fn latest_not_before(&mut self, data_dir: &Path) -> Option<u64> {
         let paths = NEEDED_AT_START.map(|name| data_dir.join(name));
-        let stamp = files::stamp(paths.clone());
+        let stamp = files::metadata_hash(paths.clone());
 
         if self.stamp.replace(stamp) != Some(stamp) {
             let texts = paths.iter().filter_map(|path| files::read_regular(path, files::SMALL_FILE).ok());

@@ -346,7 +346,7 @@ impl DetailsWatch {
         self.run = self.run.or_else(|| new.entries.iter().rev().find_map(|entry| entry.run));
 
         let now = uptime();
-        let unix = clock::unix();
+        let unix = clock::since_unix_epoch();
         for entry in new.entries.iter().filter(|entry| entry.run.is_some() && entry.run == self.run) {
             let age = entry.time.map_or(Duration::ZERO, |time| unix.saturating_sub(time));
             self.tally.add_line(&entry.line, now.saturating_sub(age), entry.pid);

@@ -12,7 +12,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
-use zeta_bft_host::permissions::shell_word;
+use zeta_bft_host::permissions::shell_quote_path;
 
 /// Only this directory shows that etcd has run. k3s writes `server/db/etcd/name` whatever its datastore is.
 const MEMBER_DIRECTORY: &str = "server/db/etcd/member";
@@ -158,7 +158,7 @@ fn newest_snapshot(directory: &Path) -> Option<(u64, PathBuf)> {
 /// The shell command that resets the cluster to `snapshot`.
 fn restore_command(snapshot: &Path, data_dir: &Path, options: &EtcdOptions) -> String {
     let mut words = Vec::new();
-    let mut file = shell_word(snapshot);
+    let mut file = shell_quote_path(snapshot);
     // Current versions fail to restore a compressed snapshot (k3s issue 14526).
     if snapshot.extension().is_some_and(|extension| extension == "zip") {
         words.push(format!("unzip -p {file} >{UNZIPPED_SNAPSHOT} &&"));
@@ -167,7 +167,7 @@ fn restore_command(snapshot: &Path, data_dir: &Path, options: &EtcdOptions) -> S
 
     words.push(format!("k3s server --cluster-reset --cluster-reset-restore-path={file}"));
     if data_dir != Path::new(K3sSettings::DATA) {
-        words.push(format!("--data-dir={}", shell_word(data_dir)));
+        words.push(format!("--data-dir={}", shell_quote_path(data_dir)));
     }
     // Otherwise k3s takes the path for the name of an object in S3.
     if options.uses_s3 {

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_host::{clock, files};
-use zeta_bft_untrusted::plain;
+use zeta_bft_untrusted::strip_controls;
 
 /// Maximum bytes of existing content that are read when the collector starts.
 const BACKLOG_BYTES: u64 = 256 * 1024;
@@ -53,7 +53,7 @@ impl LogFileFollower {
         let start = unread.max(size.saturating_sub(MAX_READ));
         let mut is_fragment = start > 0 && self.position != Some((inode, start));
         let modified = Duration::from_secs(metadata.mtime().try_into().unwrap_or_default());
-        let at = now.saturating_sub(clock::unix().saturating_sub(modified));
+        let at = now.saturating_sub(clock::since_unix_epoch().saturating_sub(modified));
 
         file.seek(SeekFrom::Start(start))?;
         let mut reader = BufReader::new(file.take(size - start));
@@ -67,7 +67,7 @@ impl LogFileFollower {
                 // Skip the first line, because the read may have begun in its middle.
                 is_fragment = false;
             } else {
-                let text = plain(&String::from_utf8_lossy(&line));
+                let text = strip_controls(&String::from_utf8_lossy(&line));
                 self.tally.add_line(text.split(['\n', '\r']).next().unwrap_or_default(), at, None);
             }
         }

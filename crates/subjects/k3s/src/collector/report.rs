@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{BootId, InvocationId, SubjectName, Timestamp};
 use zeta_bft_host::clock;
-use zeta_bft_host::polled::{Dated, PolledFile, Rejected};
+use zeta_bft_host::polled::{Dated, PolledFile, PolledFileError};
 
 const VERSION: u32 = 1;
 /// Maximum age of the collector's report: four of its sampling intervals.
@@ -141,23 +141,23 @@ pub enum ReportRejection {
     Ahead { ahead: Duration },
 }
 
-fn to_report_rejection(rejected: Rejected) -> ReportRejection {
+fn to_report_rejection(rejected: PolledFileError) -> ReportRejection {
     match rejected {
-        Rejected::Missing => ReportRejection::Missing,
-        Rejected::Unreadable(error) => ReportRejection::Unreadable(error),
-        Rejected::WrongOwner { uid } => ReportRejection::NotRoots(uid),
-        Rejected::WritableByOthers { mode } => ReportRejection::Writable(mode),
-        Rejected::TooLarge => ReportRejection::TooLong,
-        Rejected::Malformed(error) => ReportRejection::Malformed(error.to_string()),
-        Rejected::Stale { age } => ReportRejection::Stale { age },
-        Rejected::InFuture { ahead } => ReportRejection::Ahead { ahead },
+        PolledFileError::Missing => ReportRejection::Missing,
+        PolledFileError::Unreadable(error) => ReportRejection::Unreadable(error),
+        PolledFileError::WrongOwner { uid } => ReportRejection::NotRoots(uid),
+        PolledFileError::WritableByOthers { mode } => ReportRejection::Writable(mode),
+        PolledFileError::TooLarge => ReportRejection::TooLong,
+        PolledFileError::Malformed(error) => ReportRejection::Malformed(error.to_string()),
+        PolledFileError::Stale { age } => ReportRejection::Stale { age },
+        PolledFileError::InFuture { ahead } => ReportRejection::Ahead { ahead },
     }
 }
 
 /// Rejects `content` if it is too old. It may be dated a little after `now`, because its file was read after `now`.
 fn check_age(content: &impl Dated, now: Timestamp) -> Result<(), ReportRejection> {
     match content.check_age(now) {
-        Err(Rejected::InFuture { ahead }) if ahead <= FRESH => Ok(()),
+        Err(PolledFileError::InFuture { ahead }) if ahead <= FRESH => Ok(()),
         checked => checked.map_err(to_report_rejection),
     }
 }

@@ -3,7 +3,7 @@
 use super::FILE_CHECK_INTERVAL;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::{InvocationId, Timestamp};
-use zeta_bft_host::backoff::doubled;
+use zeta_bft_host::backoff::exponential_delay;
 
 /// After k3s starts or exits, systemd's journal is queried again after each of these delays, because journald can lag.
 const REPEAT_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -92,7 +92,7 @@ impl CheckSchedule {
 
     /// The delay before retrying, if the last query failed.
     fn retry_delay(&self) -> Option<Duration> {
-        Some(doubled(FILE_CHECK_INTERVAL, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
+        Some(exponential_delay(FILE_CHECK_INTERVAL, self.failures.checked_sub(1)?, MAX_RETRY_DELAY))
     }
 }
 

@@ -18,7 +18,7 @@ use std::io::{self, BufRead};
 use std::sync::LazyLock;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::InvocationId;
-use zeta_bft_untrusted::{self as untrusted, plain};
+use zeta_bft_untrusted::{self as untrusted, strip_controls};
 
 /// How many ended invocations of k3s are kept.
 const MAX_RUNS: usize = 8;
@@ -244,7 +244,7 @@ impl SavedLogParser {
         if text.starts_with(r#"{"log":"#)
             && let Ok(entry) = serde_json::from_str::<serde_json::Value>(text)
         {
-            let message = plain(entry["log"].as_str().unwrap_or_default());
+            let message = strip_controls(entry["log"].as_str().unwrap_or_default());
             self.handle_text_line(message.split(['\n', '\r']).next().unwrap_or_default());
             return true;
         }

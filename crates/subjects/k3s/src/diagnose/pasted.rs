@@ -1,6 +1,6 @@
 //! Undoes what a browser, a chat or a word processor does to a log that is pasted from it.
 
-use zeta_bft_untrusted::{is_invisible, plain};
+use zeta_bft_untrusted::{is_invisible, strip_controls};
 
 /// A no-break space in Latin-1 and Windows-1252.
 const LATIN_1_NO_BREAK_SPACE: u8 = 0xa0;
@@ -10,7 +10,7 @@ const ENTITIES: [(&str, &str); 7] =
 
 /// The text of a line as k3s wrote it, without control characters.
 pub(super) fn restore_line(bytes: &[u8]) -> String {
-    let mut text = plain(&decode_lossily(bytes));
+    let mut text = strip_controls(&decode_lossily(bytes));
 
     // Leave the entities in a line that still has quotation marks. It may be JSON, which another mark would break.
     if !text.contains('"') {

@@ -22,7 +22,7 @@ use std::io::{self, BufRead};
 use std::str::FromStr;
 use zeta_bft_core::protocol::types::InvocationId;
 use zeta_bft_untrusted::mask::mask;
-use zeta_bft_untrusted::plain;
+use zeta_bft_untrusted::strip_controls;
 
 /// Maximum bytes of a fatal line that are kept.
 pub const FATAL_MAX: usize = 1024;
@@ -133,7 +133,7 @@ pub fn last_fatal(journal: impl BufRead, unit: &str, present: Option<InvocationI
 
         // Match only the message's first line, and keep its indentation. Later or indented lines may quote another
         // program's error.
-        let message = plain(&message);
+        let message = strip_controls(&message);
         let line = message.split(['\n', '\r']).next().unwrap_or_default().trim_end();
         if is_shutdown_request(line) {
             match &shutdown {
@@ -181,7 +181,7 @@ fn read_panic_announcement(journal: &mut impl BufRead, line: &str, process: u32)
         }
 
         let Some(message) = decode_text_field(&entry.message) else { continue };
-        let message = plain(&message);
+        let message = strip_controls(&message);
         if let Some(first_line) = message.lines().next()
             && let Some(record) = panic::announcing_record(line, first_line)
         {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::io::{self, BufRead};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::InvocationId;
-use zeta_bft_untrusted::{cut, plain};
+use zeta_bft_untrusted::{strip_controls, truncate_at_word};
 
 /// Maximum entries read by one poll. If k3s logs more between two polls, the older ones are lost.
 const MAX_ENTRIES: usize = 2000;
@@ -29,11 +29,11 @@ impl JournalctlEntry {
     pub(crate) fn parse(json: &[u8]) -> Option<Self> {
         let entry: Value = serde_json::from_slice(json).ok()?;
         // Treat a null message as empty, because journalctl prints null in place of a long message.
-        let message = plain(&decode_text_field(entry.get("MESSAGE")?).unwrap_or_default());
+        let message = strip_controls(&decode_text_field(entry.get("MESSAGE")?).unwrap_or_default());
         let line = message.split(['\n', '\r']).next().unwrap_or_default();
         let string = |field: &str| entry[field].as_str().map(str::to_owned);
         Some(Self {
-            line: cut(line, MAX_LINE).to_owned(),
+            line: truncate_at_word(line, MAX_LINE).to_owned(),
             time: parse_number_field(&entry["__REALTIME_TIMESTAMP"]).map(Duration::from_micros),
             pid: parse_number_field(&entry["_PID"]),
             run: entry["_SYSTEMD_INVOCATION_ID"].as_str().and_then(parse_invocation_id),

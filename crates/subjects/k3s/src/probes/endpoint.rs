@@ -284,7 +284,8 @@ impl ReusableConnection {
             (Some(ours), Some(wanted)) => Arc::ptr_eq(ours, wanted),
             _ => false,
         };
-        let is_unexpired = self.leaf_ends.is_none_or(|end| clock::unix().as_secs() <= end) && clock::now() < self.until;
+        let is_unexpired =
+            self.leaf_ends.is_none_or(|end| clock::since_unix_epoch().as_secs() <= end) && clock::now() < self.until;
         has_same_identity && is_unexpired && !self.http.is_closed()
     }
 

@@ -50,7 +50,7 @@ impl ClusterIdentity {
         let metadata = &services["items"][0]["metadata"];
         Some(Self {
             uid: metadata["uid"].as_str().filter(|uid| uid.len() <= MAX_UID)?.to_owned(),
-            founded_ms: dates::unix_ms(metadata["creationTimestamp"].as_str()?)?,
+            founded_ms: dates::parse_unix_ms(metadata["creationTimestamp"].as_str()?)?,
         })
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use zeta_bft_untrusted::plain;
+use zeta_bft_untrusted::strip_controls;
 
 /// Maximum bytes read from a health endpoint's body.
 const MAX_BODY_BYTES: usize = 16 * 1024;
@@ -74,7 +74,7 @@ fn to_probe(answer: Result<ProbeResponse, Probe>) -> Probe {
 /// Prepares a response body for display: removes control characters and cuts it to [`Sample::SAID_MAX`] bytes. If the
 /// body is too long, the lines of passing checks are dropped first.
 fn printable_body(body: &[u8]) -> String {
-    let mut text = plain(&String::from_utf8_lossy(body)).trim().to_owned();
+    let mut text = strip_controls(&String::from_utf8_lossy(body)).trim().to_owned();
     if text.len() > Sample::SAID_MAX {
         text = text.lines().filter(|line| !line.starts_with("[+]")).collect::<Vec<_>>().join("\n");
     }

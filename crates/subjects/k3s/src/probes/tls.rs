@@ -75,7 +75,7 @@ impl TlsIdentity {
         let leaf = presented.and_then(|leaf| certificates::parse_der(leaf, &format!("https://{address}")));
         match leaf {
             None => Err(TlsRefusal::Stranger(None)),
-            Some(leaf) if leaf.not_after < zeta_bft_host::clock::unix().as_secs() => {
+            Some(leaf) if leaf.not_after < zeta_bft_host::clock::since_unix_epoch().as_secs() => {
                 Err(TlsRefusal::Stranger(Some(leaf)))
             }
             Some(leaf) => Ok((stream, leaf)),

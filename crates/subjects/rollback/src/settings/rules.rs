@@ -59,7 +59,7 @@ impl RuleFiles {
 
 fn stamp_if_any_exists(paths: &[PathBuf]) -> Option<u64> {
     let any_exists = paths.iter().any(|path| path.exists());
-    any_exists.then(|| files::stamp(paths.to_vec()))
+    any_exists.then(|| files::metadata_hash(paths.to_vec()))
 }
 
 fn have_deny_rules(paths: &[PathBuf]) -> bool {

@@ -7,7 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use zeta_bft_host::lock::Lock;
+use zeta_bft_host::lock::FileLock;
 
 const PROGRAMS: [&str; 7] = ["systemd-nspawn", "debootstrap", "ip", "nsenter", "dpkg-deb", "gzip", "strip"];
 /// The name prefix of a test run's cgroup, network namespaces and directory.
@@ -149,7 +149,7 @@ fn clear_dead_runs(runs: &Path, cgroups: &Path) -> Result<(), Unavailable> {
         let Some(id) = directory.file_name().and_then(|name| name.to_str()) else { continue };
         // Skip a directory without a lock file: its test run is just starting.
         let Ok(lock) = File::open(directory.join("lock")) else { continue };
-        match Lock::try_take(lock) {
+        match FileLock::try_acquire(lock) {
             Ok(_held) => clear(&directory, &cgroups.join(format!("{NAME}-{id}")), id),
             Err(TryLockError::WouldBlock) => {}
             Err(TryLockError::Error(error)) => return Err(error.into()),

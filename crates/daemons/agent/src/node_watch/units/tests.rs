@@ -24,11 +24,11 @@ fn checks(samples: &str, has_timer: bool) -> Vec<CheckedWarnings> {
         }
 
         let (phase, result) = match letter {
-            'F' => (Phase::Failed, "exit-code"),
-            'a' => (Phase::AwaitsRestart, "exit-code"),
-            'z' | 'n' => (Phase::AwaitsRestart, "success"),
-            'c' => (Phase::Changing, "success"),
-            'r' | 'R' | 'X' | 'Z' => (Phase::Running, "success"),
+            'F' => (OtherUnitPhase::Failed, "exit-code"),
+            'a' => (OtherUnitPhase::AwaitsRestart, "exit-code"),
+            'z' | 'n' => (OtherUnitPhase::AwaitsRestart, "success"),
+            'c' => (OtherUnitPhase::Changing, "success"),
+            'r' | 'R' | 'X' | 'Z' => (OtherUnitPhase::Running, "success"),
             _ => return failures.check(at(minute), minute * 60_000, Vec::new(), &subjects),
         };
 
@@ -108,7 +108,7 @@ fn a_new_agent_reports_an_old_failure_at_once_but_no_old_restart() {
         let details = OtherDetails { result: "signal".into(), ..OtherDetails::default() };
         OtherUnit { name: name.into(), phase, restarts: 5, details: Some(details) }
     };
-    let sample = vec![old("failed.service", Phase::Failed), old("recovered.service", Phase::Running)];
+    let sample = vec![old("failed.service", OtherUnitPhase::Failed), old("recovered.service", OtherUnitPhase::Running)];
 
     let checked = UnitFailureTracker::new(at(0), WAIT).check(at(0), 0, sample, &BTreeMap::new());
     assert_eq!(Vec::from_iter(checked.warnings.iter().map(|it| it.key.as_str())), ["failed.service"]);

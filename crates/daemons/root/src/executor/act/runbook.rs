@@ -15,7 +15,7 @@ use crate::step::runbook::NOT_RUN;
 use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::systemd::request::ActionRequest;
-use zeta_bft_host::systemd::{ActReport, BackendError, Job, Live, Order, bus, is_lost};
+use zeta_bft_host::systemd::{ActReport, BackendError, JobKind, JobOrder, SystemdConnection, bus, is_outcome_unknown};
 use zeta_bft_policy::action::Action;
 use zeta_bft_policy::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
 use zeta_bft_policy::steps::{FollowUp, RunbookStep, StepId, UNIT_PATTERNS};
@@ -29,7 +29,7 @@ const LOOP_RESTARTS: u32 = 3;
 
 /// Runs the requested step or undo of a runbook, and then starts the subject's unit if needed.
 pub(super) async fn perform_runbook_step(
-    live: Live,
+    live: SystemdConnection,
     executor: &Executor,
     request: &ActionRequest,
     step: RunbookStep,
@@ -67,7 +67,7 @@ pub(super) async fn perform_runbook_step(
             }
         }
         // The command may have changed nothing, so leave a running unit alone.
-        Err(error) if is_lost(error) => drop(execution.start_subject(false, ended_at).await),
+        Err(error) if is_outcome_unknown(error) => drop(execution.start_subject(false, ended_at).await),
         Err(_) => {}
     }
     result
@@ -78,8 +78,8 @@ pub(super) async fn perform_runbook_step(
 pub(in crate::executor) async fn resume_interrupted(executor: &Executor) -> Option<Result<(), BackendError>> {
     // A request that arrives first starts the subject itself.
     let lock = executor.runbook_lock.try_lock().ok()?;
-    let live = executor.systemd.wait_until_live(JOB_LIMIT).await.ok()?;
-    let manager = bus::manager(&live.connection).await.ok()?;
+    let live = executor.systemd.wait_for_connection(JOB_LIMIT).await.ok()?;
+    let manager = bus::manager_proxy(&live.connection).await.ok()?;
     let running = manager.list_units_by_patterns(&["activating"], &UNIT_PATTERNS).await.ok()?;
     let runbooks = executor.policy.runbooks.iter();
     let mut units = runbooks.flat_map(|runbook| runbook.unit_names().map(|unit| (runbook, unit)));
@@ -119,7 +119,7 @@ impl ActionExecution<'_> {
     /// The last check before a step. In a crash loop the invocation that was voted on may last only milliseconds, so
     /// any later one will do.
     async fn check_before_step(&self) -> Result<(), BackendError> {
-        let state = self.live.read(&self.request.subject).await.map_err(untouched_if_unreachable)?;
+        let state = self.live.read_state(&self.request.subject).await.map_err(untouched_if_unreachable)?;
         let is_crash_loop = self.request.class == FaultClass::Crash
             && self.subject.kind != RootSubjectKind::K3s
             && state.incarnation.boot == self.request.run.boot
@@ -135,7 +135,7 @@ impl ActionExecution<'_> {
     async fn start_subject(&mut self, restart: bool, ended_at: Timestamp) -> Result<(), BackendError> {
         let deadline = clock::deadline(SETTLE_LIMIT);
         while let Err(error) = self.try_start_subject(restart, ended_at).await {
-            let is_transient = is_lost(&error) || matches!(error, BackendError::Untouched(_));
+            let is_transient = is_outcome_unknown(&error) || matches!(error, BackendError::Untouched(_));
             if !is_transient || clock::is_past(deadline) {
                 return Err(error);
             }
@@ -170,7 +170,7 @@ impl ActionExecution<'_> {
         let changing = || BackendError::Untouched("its state kept changing".into());
         let decide = move |state: &UnitState| FollowUp::of(state, exit_zero, restart, ended_at);
 
-        let state = self.live.read(name).await.map_err(untouched_if_unreachable)?;
+        let state = self.live.read_state(name).await.map_err(untouched_if_unreachable)?;
         let run = state.incarnation;
         let wanted = decide(&state);
         let hangs =
@@ -189,7 +189,8 @@ impl ActionExecution<'_> {
             let is_same = current.incarnation == run && decide(current) == wanted;
             if is_same { Ok(()) } else { Err(changing()) }
         });
-        let job = self.queue_order(Order { subject: name.clone(), run, check, job: Job::ResetAndRestart }).await?;
+        let job =
+            self.queue_order(JobOrder { subject: name.clone(), run, check, job: JobKind::ResetAndRestart }).await?;
 
         // Wait only until the unit's new invocation begins. systemd's restart job lasts until the unit is ready, which
         // may never happen.

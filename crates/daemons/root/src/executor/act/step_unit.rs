@@ -5,9 +5,9 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
-use zeta_bft_host::systemd::bus::{is_from_systemd, manager};
-use zeta_bft_host::systemd::proxy::FAIL;
-use zeta_bft_host::systemd::{ActReport, BackendError, is_lost, refused};
+use zeta_bft_host::systemd::bus::{is_from_systemd, manager_proxy};
+use zeta_bft_host::systemd::proxy::JOB_MODE_FAIL;
+use zeta_bft_host::systemd::{ActReport, BackendError, failed_call_error, is_outcome_unknown};
 use zeta_bft_host::{clock, files};
 use zeta_bft_policy::types::Timestamp;
 
@@ -35,7 +35,7 @@ impl ActionExecution<'_> {
         let deadline = clock::deadline(limit);
 
         let mut ended = self.run_job(unit, limit).await;
-        if ended.as_ref().is_err_and(is_lost) {
+        if ended.as_ref().is_err_and(is_outcome_unknown) {
             let progress = self.wait_until_down(unit, deadline).await;
             // A step saves its output last. Without new output, it was stopped or it never started.
             if progress.is_some() && written_at().is_some_and(|at| Some(at) != earlier_output) {
@@ -54,11 +54,11 @@ impl ActionExecution<'_> {
 
     /// Queues the unit's start job, and waits up to `limit` for it to succeed.
     async fn run_job(&mut self, unit: &str, limit: Duration) -> Result<(), BackendError> {
-        let manager = manager(&self.live.connection).await.map_err(refused)?;
-        let job = manager.start_unit(unit, FAIL).await;
+        let manager = manager_proxy(&self.live.connection).await.map_err(failed_call_error)?;
+        let job = manager.start_unit(unit, JOB_MODE_FAIL).await;
         self.was_start_rejected = job.as_ref().is_err_and(is_from_systemd);
 
-        let job = job.map_err(refused)?;
+        let job = job.map_err(failed_call_error)?;
         self.begun = true;
 
         match self.wait_for_success(job.to_string(), limit, || unit.to_owned()).await {
@@ -82,7 +82,7 @@ impl ActionExecution<'_> {
     /// How far a unit's latest run has come, or `None` while systemd is unreachable.
     async fn read_progress(&mut self, unit: &str) -> Option<UnitProgress> {
         self.reconnect();
-        let manager = manager(&self.live.connection).await.ok()?;
+        let manager = manager_proxy(&self.live.connection).await.ok()?;
         let (_, _, _, state, _, _, _, job, ..) = manager.list_units_by_names(&[unit]).await.ok()?.pop()?;
         Some(match (state.as_str(), job) {
             ("inactive", 0) => UnitProgress::Succeeded,
@@ -105,14 +105,14 @@ pub(super) fn step_end_time(output: &Path, began_at: Timestamp) -> Timestamp {
 /// The time since the file was last written, or `None` if that time is unknown or in the future.
 fn file_age(path: &Path) -> Option<Duration> {
     let written = path.metadata().ok()?.modified().ok()?;
-    clock::unix().checked_sub(written.duration_since(UNIX_EPOCH).ok()?)
+    clock::since_unix_epoch().checked_sub(written.duration_since(UNIX_EPOCH).ok()?)
 }
 
 /// Reads a step's saved output, which may be missing.
 pub(super) fn read_step_output(path: &Path) -> String {
     let mut bytes = Vec::new();
     match files::open_plain(path).and_then(|file| file.take(OUTPUT_MAX as u64 + 1).read_to_end(&mut bytes)) {
-        Ok(_) => zeta_bft_host::text::cut(&String::from_utf8_lossy(&bytes), OUTPUT_MAX).to_owned(),
+        Ok(_) => zeta_bft_host::text::truncate_at_word(&String::from_utf8_lossy(&bytes), OUTPUT_MAX).to_owned(),
         Err(error) => format!("(no output: {error})"),
     }
 }

@@ -34,7 +34,7 @@ pub(crate) async fn stamp(name: &str, working_dir: Option<&Path>) -> Option<CliF
 
         // A version manager renews its shims after each installation.
         let shims = program.path.parent().filter(|dir| dir.ends_with("shims")).map(Path::to_owned);
-        Some(CliFilesStamp(files::stamp(listed.into_iter().chain(shims))))
+        Some(CliFilesStamp(files::metadata_hash(listed.into_iter().chain(shims))))
     };
     tokio::task::spawn_blocking(read).await.ok()?
 }

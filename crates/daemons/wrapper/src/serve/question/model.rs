@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::question::{self, CliQuestion};
 use zeta_bft_harness::{Classifier, Harness, ProcessEnd, TokenUsage};
-use zeta_bft_host::paths::Manager;
+use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_host::{clock, files};
 use zeta_bft_published::opinion::{MAX_ANSWER, ModelReply, Opinion};
 use zeta_bft_untrusted as untrusted;
@@ -30,7 +30,7 @@ pub struct ModelClient {
     name: PersonaId,
     vendor: String,
     launch: LaunchSpec,
-    manager: Manager,
+    manager: ServiceManager,
 }
 
 /// The result of asking a model one question.
@@ -48,7 +48,7 @@ impl ModelClient {
             PersonaId::new(cli.map_or("command", Harness::name)).expect("a preset's name is a valid persona name");
         let vendor = cli.map_or("custom", Harness::vendor).to_owned();
         let launch = LaunchSpec { cli, command, working_dir: None, scratch: std::env::temp_dir(), search_path: None };
-        Self { name, vendor, launch, manager: Manager::Up }
+        Self { name, vendor, launch, manager: ServiceManager::Up }
     }
 
     /// The model of the wrapper's persona, or why it cannot be asked.
@@ -77,7 +77,12 @@ impl ModelClient {
             scratch: paths.wrapper_socket(persona).with_file_name(""),
             search_path: None,
         };
-        Ok(Self { name: persona.clone(), vendor: settings.vendor.to_string(), launch, manager: Manager::of(paths) })
+        Ok(Self {
+            name: persona.clone(),
+            vendor: settings.vendor.to_string(),
+            launch,
+            manager: ServiceManager::for_paths(paths),
+        })
     }
 
     pub fn name(&self) -> &PersonaId {

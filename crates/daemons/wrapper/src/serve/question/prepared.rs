@@ -161,7 +161,7 @@ impl ScratchDir {
 
     fn with_question_file(parent: &Path, question: &CliQuestion) -> io::Result<Self> {
         let scratch = Self::new(parent)?;
-        files::make_anew(&scratch.0.join(QUESTION_FILE), 0o600)?.write_all_at(question.to_json().as_bytes(), 0)?;
+        files::create_fresh(&scratch.0.join(QUESTION_FILE), 0o600)?.write_all_at(question.to_json().as_bytes(), 0)?;
         Ok(scratch)
     }
 }

@@ -1,17 +1,17 @@
-//! What one unit's properties say about its past runs and its kind, for [`crate::systemd::graph`]. They apply to units of
-//! any type. Times are monotonic microseconds.
+//! What one unit's properties say about its past runs and its kind, for [`crate::systemd::graph`]. These methods apply
+//! to units of any type. Times are monotonic microseconds.
 
-use super::{CLD_EXITED, Clocks, Exits, Facts};
+use super::{CLD_EXITED, ClockReadings, ExitStatusSet, UnitProperties};
 use zeta_bft_policy::evidence::{ActiveState, Enablement, Pending, RunLimit, RunResult, SubState};
 use zeta_bft_policy::types::Timestamp;
 
 /// Two units that left `active` within this many microseconds are taken to have been stopped together.
-const NEAR: u64 = 1_000_000;
+const SAME_STOP_WINDOW_US: u64 = 1_000_000;
 /// SIGHUP, SIGINT, SIGPIPE and SIGTERM, with which a daemon may end without a failure: systemd.service(5).
 const CLEAN_SIGNALS: [i32; 4] = [1, 2, 13, 15];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::systemd) enum Phase {
+pub(in crate::systemd) enum UnitPhase {
     Starting,
     Up,
     Stopping,
@@ -21,21 +21,21 @@ pub(in crate::systemd) enum Phase {
     Down,
 }
 
-impl Facts {
-    pub(in crate::systemd) fn phase(&self) -> Phase {
-        let is_waiting = matches!(self.sub(), Some(SubState::AutoRestart | SubState::AutoRestartQueued));
-        match self.active() {
-            Some(ActiveState::Active | ActiveState::Reloading | ActiveState::Refreshing) => Phase::Up,
-            _ if self.restart_was_refused() => Phase::Down,
-            Some(ActiveState::Activating) if is_waiting => Phase::Waiting,
-            Some(ActiveState::Activating) => Phase::Starting,
-            Some(ActiveState::Deactivating | ActiveState::Maintenance) => Phase::Stopping,
-            Some(ActiveState::Inactive | ActiveState::Failed) | None => Phase::Down,
+impl UnitProperties {
+    pub(in crate::systemd) fn phase(&self) -> UnitPhase {
+        let is_waiting = matches!(self.sub_state(), Some(SubState::AutoRestart | SubState::AutoRestartQueued));
+        match self.active_state() {
+            Some(ActiveState::Active | ActiveState::Reloading | ActiveState::Refreshing) => UnitPhase::Up,
+            _ if self.restart_was_refused() => UnitPhase::Down,
+            Some(ActiveState::Activating) if is_waiting => UnitPhase::Waiting,
+            Some(ActiveState::Activating) => UnitPhase::Starting,
+            Some(ActiveState::Deactivating | ActiveState::Maintenance) => UnitPhase::Stopping,
+            Some(ActiveState::Inactive | ActiveState::Failed) | None => UnitPhase::Down,
         }
     }
 
     /// The ID of the unit's job, or 0.
-    pub(in crate::systemd) fn job(&self) -> u32 {
+    pub(in crate::systemd) fn job_id(&self) -> u32 {
         self.job
     }
 
@@ -52,16 +52,18 @@ impl Facts {
         self.inactive_exit_at
     }
 
+    /// When the unit's state last changed, in monotonic microseconds.
     pub(in crate::systemd) fn last_change_at(&self) -> u64 {
         self.state_changed_at
     }
 
-    pub(in crate::systemd) fn changed_at(&self, clocks: Clocks) -> Timestamp {
+    /// When the unit's state last changed, on `CLOCK_BOOTTIME`.
+    pub(in crate::systemd) fn changed_at(&self, clocks: ClockReadings) -> Timestamp {
         clocks.boot_time(self.state_changed_at)
     }
 
     /// When the unit's last run ended. `None` if it has had none in this boot.
-    pub(in crate::systemd) fn went_down_at(&self, clocks: Clocks) -> Option<Timestamp> {
+    pub(in crate::systemd) fn went_down_at(&self, clocks: ClockReadings) -> Option<Timestamp> {
         (self.inactive_enter_at != 0).then(|| clocks.boot_time(self.inactive_enter_at))
     }
 
@@ -73,17 +75,17 @@ impl Facts {
 
     /// Whether the unit was stopping at about that time.
     pub(in crate::systemd) fn stopped_near(&self, at: u64) -> bool {
-        at != 0 && at + NEAR >= self.active_exit_at && at <= self.state_changed_at + NEAR
+        at != 0 && at + SAME_STOP_WINDOW_US >= self.active_exit_at && at <= self.state_changed_at + SAME_STOP_WINDOW_US
     }
 
     /// Whether the last run failed. A device has no result: its absence is the failure.
     pub(in crate::systemd) fn has_failed(&self, name: &str) -> bool {
         let is_failed =
-            (self.active() == Some(ActiveState::Failed) || self.has_bad_result()) && !self.only_cleanup_failed();
+            (self.active_state() == Some(ActiveState::Failed) || self.has_bad_result()) && !self.only_cleanup_failed();
         is_failed || (name.ends_with(".device") && self.is_down())
     }
 
-    /// An unknown result counts as a failure, as it does for systemd.
+    /// Whether the unit's `Result` is a failure. An unknown result counts as a failure, as it does for systemd.
     pub(super) fn has_bad_result(&self) -> bool {
         !self.result.is_empty() && !matches!(self.result(), Some(RunResult::Success | RunResult::ExecCondition))
     }
@@ -92,11 +94,12 @@ impl Facts {
     pub(super) fn only_cleanup_failed(&self) -> bool {
         let ended_while_active = self.active_enter_at < self.main_exit_at && self.main_exit_at <= self.active_exit_at;
 
-        matches!(
+        let a_command_failed = matches!(
             self.result(),
             Some(RunResult::ExitCode | RunResult::Signal | RunResult::CoreDump | RunResult::Timeout)
-        ) && ended_while_active
-            && self.has_clean_exit_status()
+        );
+
+        a_command_failed && ended_while_active && self.has_clean_exit_status()
     }
 
     fn has_clean_exit_status(&self) -> bool {
@@ -109,7 +112,7 @@ impl Facts {
 
     /// Whether the main process failed without having been told to stop. This does not rely on the unit's result.
     pub(super) fn main_process_crashed(&self) -> bool {
-        self.main_code != 0 && !self.has_clean_exit_status() && !self.left_before_exit()
+        self.main_code != 0 && !self.has_clean_exit_status() && !self.left_active_before_exit()
     }
 
     pub(super) fn exited_cleanly(&self) -> bool {
@@ -118,8 +121,8 @@ impl Facts {
 
     /// Whether systemd ended the last run because of `RuntimeMaxSec=`.
     pub(in crate::systemd) fn ran_out_of_time(&self) -> bool {
-        let ran = self.active_exit_at.saturating_sub(self.active_enter_at);
-        let has_exceeded = self.runtime_limit.is_some_and(|limit| ran >= limit);
+        let runtime = self.active_exit_at.saturating_sub(self.active_enter_at);
+        let has_exceeded = self.runtime_limit.is_some_and(|limit| runtime >= limit);
         self.result() == Some(RunResult::Timeout) && (has_exceeded || self.timed_out_at == Some(self.active_exit_at))
     }
 
@@ -130,37 +133,41 @@ impl Facts {
     }
 
     pub(in crate::systemd) fn is_reloading(&self) -> bool {
-        matches!(self.active(), Some(ActiveState::Reloading | ActiveState::Refreshing))
+        matches!(self.active_state(), Some(ActiveState::Reloading | ActiveState::Refreshing))
     }
 
-    pub(in crate::systemd) fn pending(&self) -> Option<Pending> {
+    /// The reload or queued job that is under way, for a unit that is otherwise steadily up or down.
+    pub(in crate::systemd) fn pending_operation(&self) -> Option<Pending> {
         match self.phase() {
-            Phase::Up if self.is_reloading() => Some(Pending::Reload),
-            Phase::Up | Phase::Down => (self.job != 0).then_some(Pending::QueuedJob),
-            Phase::Starting | Phase::Stopping | Phase::Waiting => None,
+            UnitPhase::Up if self.is_reloading() => Some(Pending::Reload),
+            UnitPhase::Up | UnitPhase::Down => (self.job != 0).then_some(Pending::QueuedJob),
+            UnitPhase::Starting | UnitPhase::Stopping | UnitPhase::Waiting => None,
         }
     }
 
     /// Whether the unit is active although its process has ended, or it never had one.
     pub(in crate::systemd) fn remains_without_process(&self) -> bool {
-        self.phase() == Phase::Up && self.remain_after_exit && self.main_pid == 0
+        self.phase() == UnitPhase::Up && self.remain_after_exit && self.main_pid == 0
     }
 
     /// Whether the timestamps suggest that a stop job ended the last run.
     pub(in crate::systemd) fn looks_stopped(&self, name: &str) -> bool {
         let left_cleanly = self.active_exit_at >= self.last_attempt_at() && !self.has_failed(name);
         match name.rsplit('.').next() {
-            Some("service") => !self.check_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly),
+            Some("service") => {
+                !self.start_check_failed() && (self.was_stopped() || self.remain_after_exit && left_cleanly)
+            }
             // These also go away without a job.
             Some("mount" | "swap" | "device" | "scope") => false,
             _ => left_cleanly,
         }
     }
 
+    /// Whether the unit is inactive because its main process ran to a successful exit.
     pub(in crate::systemd) fn has_succeeded(&self) -> bool {
         // `reset-failed` also gives the result "success", but changes the state after the run has ended.
         let was_reset = self.state_changed_at != self.inactive_enter_at;
-        self.active() == Some(ActiveState::Inactive)
+        self.active_state() == Some(ActiveState::Inactive)
             && self.result() == Some(RunResult::Success)
             && self.main_code == CLD_EXITED
             && !was_reset
@@ -177,7 +184,7 @@ impl Facts {
     }
 
     /// Whether a condition or an `Assert...=` refused the last start.
-    pub(in crate::systemd) fn check_failed(&self) -> bool {
+    pub(in crate::systemd) fn start_check_failed(&self) -> bool {
         self.condition_failed() || (self.is_down() && self.assert_at != 0 && !self.assert_result)
     }
 
@@ -195,7 +202,7 @@ impl Facts {
         self.exit_is_in(&self.prevent_restart)
     }
 
-    fn exit_is_in(&self, exits: &Exits) -> bool {
+    fn exit_is_in(&self, exits: &ExitStatusSet) -> bool {
         let listed = if self.main_code == CLD_EXITED { &exits.statuses } else { &exits.signals };
         self.main_code != 0 && listed.contains(&self.main_status)
     }
@@ -216,12 +223,12 @@ impl Facts {
     }
 
     /// The setting that would end the present stage of a run, if it is `infinity`.
-    pub(in crate::systemd) fn missing_limit(&self) -> Option<RunLimit> {
+    pub(in crate::systemd) fn missing_time_limit(&self) -> Option<RunLimit> {
         let (setting, limit) = match self.phase() {
-            Phase::Starting => (RunLimit::Start, self.start_limit),
-            Phase::Up => (RunLimit::Runtime, self.runtime_limit),
-            Phase::Stopping => (RunLimit::Stop, self.stop_limit),
-            Phase::Waiting | Phase::Down => return None,
+            UnitPhase::Starting => (RunLimit::Start, self.start_limit),
+            UnitPhase::Up => (RunLimit::Runtime, self.runtime_limit),
+            UnitPhase::Stopping => (RunLimit::Stop, self.stop_limit),
+            UnitPhase::Waiting | UnitPhase::Down => return None,
         };
         limit.is_none().then_some(setting)
     }
@@ -244,7 +251,8 @@ impl Facts {
     }
 
     /// The units that may trigger the service `name`. systemd lists only those that are loaded, and it unloads a timer
-    /// that is stopped and disabled. So those with the service's own name are added, unless it is enabled itself.
+    /// that is stopped and disabled. So the timer, socket and path unit with the service's own name are added, unless
+    /// the service itself is enabled.
     pub(in crate::systemd) fn possible_triggers(&self, name: &str) -> impl Iterator<Item = String> {
         let stem = name.strip_suffix(".service").filter(|_| self.links.wanted_by.is_empty());
         let siblings =

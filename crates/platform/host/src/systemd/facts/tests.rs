@@ -30,48 +30,48 @@ fn numbered(name: &str, value: u64) -> Variant<'static> {
     }
 }
 
-fn recorded(situation: &str) -> Facts {
+fn recorded(situation: &str) -> UnitProperties {
     recorded_in(SYSTEMD_252, situation)
 }
 
-fn recorded_in(recordings: &str, situation: &str) -> Facts {
+fn recorded_in(recordings: &str, situation: &str) -> UnitProperties {
     let section = recordings.split("\n[").find(|section| section.starts_with(&format!("{situation}]")));
-    let mut facts = Facts::default();
+    let mut facts = UnitProperties::default();
     for line in section.unwrap_or_else(|| panic!("no recording of {situation}")).lines().skip(1) {
         let Some((name, value)) = line.split_once('=') else { continue };
         let value: serde_json::Value = serde_json::from_str(value).unwrap();
         match value.as_u64() {
-            Some(number) => facts.set(name, &numbered(name, number)),
+            Some(number) => facts.set_property(name, &numbered(name, number)),
             None if name == "JobType" => facts.set_job_type(facts.job, value.as_str().unwrap()),
-            None => facts.set(name, &variant(&value)),
+            None => facts.set_property(name, &variant(&value)),
         }
     }
     facts
 }
 
 /// Clock readings from shortly after the properties were recorded, on a node that was suspended for a second.
-fn clocks() -> Clocks {
+fn clocks() -> ClockReadings {
     let monotonic = Timestamp::from_nanos(14_707_000_000_000);
-    Clocks { boot: monotonic + Duration::from_secs(1), monotonic }
+    ClockReadings { boot: monotonic + Duration::from_secs(1), monotonic }
 }
 
-fn state(facts: &Facts, memory: Memory) -> UnitState {
-    facts.state(memory, BOOT, clocks()).expect("the properties are complete")
+fn state(facts: &UnitProperties, memory: UnitMemory) -> UnitState {
+    facts.unit_state(memory, BOOT, clocks()).expect("the properties are complete")
 }
 
 /// Clock readings from one second after the unit's last change of state.
-fn soon_after(facts: &Facts) -> Clocks {
+fn soon_after(facts: &UnitProperties) -> ClockReadings {
     let now = Timestamp::from_nanos(facts.state_changed_at * 1000) + Duration::from_secs(1);
-    Clocks { boot: now, monotonic: now }
+    ClockReadings { boot: now, monotonic: now }
 }
 
 /// Classifies recorded unit properties as if the unit were enabled. The unit recorded on systemd 252 was disabled, and
 /// would otherwise always be classified as `Disabled`.
 fn reading(recordings: &str, situation: &str, exit_zero: ExitZero) -> UnitReading {
     let mut facts = recorded_in(recordings, situation);
-    facts.set("UnitFileState", &Variant::from("enabled"));
+    facts.set_property("UnitFileState", &Variant::from("enabled"));
     let clocks = soon_after(&facts);
-    classify_unit(&facts.state(Memory::default(), BOOT, clocks).unwrap(), exit_zero, clocks.boot)
+    classify_unit(&facts.unit_state(UnitMemory::default(), BOOT, clocks).unwrap(), exit_zero, clocks.boot)
 }
 
 #[test]
@@ -112,22 +112,22 @@ fn unit_properties_recorded_from_real_systemd_are_classified_correctly() {
         }
     }
 
-    let disabled = classify_unit(&state(&recorded("killed"), Memory::default()), ExitZero::Operator, clocks().boot);
+    let disabled = classify_unit(&state(&recorded("killed"), UnitMemory::default()), ExitZero::Operator, clocks().boot);
     assert_eq!(disabled, Operator(Reason::Disabled));
 }
 
 #[test]
 fn stopping_an_already_failed_unit_is_detected_only_from_the_stop_jobs_result() {
     let mut facts = recorded("killed_then_stopped");
-    facts.set("UnitFileState", &Variant::from("enabled"));
+    facts.set_property("UnitFileState", &Variant::from("enabled"));
     let run = facts.invocation();
     let read = |memory| classify_unit(&state(&facts, memory), ExitZero::Operator, clocks().boot);
-    assert_eq!(read(Memory::default()), UnitReading::Crashed(Reason::Killed));
-    let stopped = Memory { stopped: Some(run), ..Memory::default() };
+    assert_eq!(read(UnitMemory::default()), UnitReading::Crashed(Reason::Killed));
+    let stopped = UnitMemory { stopped: Some(run), ..UnitMemory::default() };
     assert_eq!(read(stopped), UnitReading::Operator(Reason::Stopped));
-    let of_another_run = Memory { stopped: Some(InvocationId([7; 16])), ..Memory::default() };
+    let of_another_run = UnitMemory { stopped: Some(InvocationId([7; 16])), ..UnitMemory::default() };
     assert_eq!(read(of_another_run), UnitReading::Crashed(Reason::Killed));
-    let dependency = Memory { dependency: Some(run), ..Memory::default() };
+    let dependency = UnitMemory { dependency: Some(run), ..UnitMemory::default() };
     assert_eq!(read(dependency), UnitReading::Operator(Reason::Dependency));
 }
 
@@ -135,8 +135,8 @@ fn stopping_an_already_failed_unit_is_detected_only_from_the_stop_jobs_result() 
 fn a_stopped_unit_whose_start_was_then_refused_is_reported_as_a_dependency_failure() {
     for situation in ["stopped_by_term", "dependency_failed"] {
         let mut facts = recorded(situation);
-        facts.set("UnitFileState", &Variant::from("enabled"));
-        let memory = Memory { dependency: Some(facts.invocation()), ..Memory::default() };
+        facts.set_property("UnitFileState", &Variant::from("enabled"));
+        let memory = UnitMemory { dependency: Some(facts.invocation()), ..UnitMemory::default() };
         let read = classify_unit(&state(&facts, memory), ExitZero::Operator, clocks().boot);
         assert_eq!(read, UnitReading::Operator(Reason::Dependency), "{situation}");
     }
@@ -144,80 +144,88 @@ fn a_stopped_unit_whose_start_was_then_refused_is_reported_as_a_dependency_failu
 
 #[test]
 fn a_units_invocation_pid_and_start_time_come_from_systemd() {
-    let running = state(&recorded("running"), Memory::default());
+    let running = state(&recorded("running"), UnitMemory::default());
     assert_eq!(running.incarnation.boot, BOOT);
     assert_eq!(running.incarnation.invocation.0[..3], [121, 77, 193]);
     assert_eq!((running.main_pid, running.restarts), (Some(612), 0));
     let since = running.active_since.expect("it is active");
     assert_eq!(since, Timestamp::from_nanos(14_693_121_445_000) + Duration::from_secs(1), "in boot time");
-    assert_eq!(state(&recorded("never_started"), Memory::default()).incarnation.invocation, InvocationId::default());
+    assert_eq!(
+        state(&recorded("never_started"), UnitMemory::default()).incarnation.invocation,
+        InvocationId::default()
+    );
 }
 
 #[test]
 fn the_time_of_an_automatic_restart_is_computed() {
-    let waiting = state(&recorded("long_auto_restart"), Memory::default());
+    let waiting = state(&recorded("long_auto_restart"), UnitMemory::default());
     let Activity::AutoRestart { due, wait } = waiting.activity else { panic!("{waiting:?}") };
     assert_eq!(wait, Duration::from_secs(30));
     assert_eq!(due, Timestamp::from_nanos(14_727_121_268_000) + Duration::from_secs(1));
     let mut unknown = recorded("long_auto_restart");
     unknown.restart_sec = None;
-    assert_eq!(unknown.state(Memory::default(), BOOT, clocks()), None, "an unknown delay gives no state");
+    assert_eq!(unknown.unit_state(UnitMemory::default(), BOOT, clocks()), None, "an unknown delay gives no state");
     let mut never = recorded("long_auto_restart");
-    never.set("RestartUSec", &Variant::from(u64::MAX));
-    assert!(matches!(state(&never, Memory::default()).activity, Activity::AutoRestart { .. }));
+    never.set_property("RestartUSec", &Variant::from(u64::MAX));
+    assert!(matches!(state(&never, UnitMemory::default()).activity, Activity::AutoRestart { .. }));
 }
 
 #[test]
 fn a_running_repair_step_counts_as_a_pending_job_of_the_unit() {
     let facts = recorded("running");
-    assert!(!state(&facts, Memory::default()).job_pending);
-    assert!(state(&facts, Memory { rung_runs: true, ..Memory::default() }).job_pending);
+    assert!(!state(&facts, UnitMemory::default()).job_pending);
+    assert!(state(&facts, UnitMemory { rung_runs: true, ..UnitMemory::default() }).job_pending);
     let mut queued = facts;
-    queued.set("Job", &Variant::from(zbus::wire::Structure::from((7u32, "/job/7"))));
-    assert!(state(&queued, Memory::default()).job_pending);
+    queued.set_property("Job", &Variant::from(zbus::wire::Structure::from((7u32, "/job/7"))));
+    assert!(state(&queued, UnitMemory::default()).job_pending);
 }
 
 #[test]
 fn unknown_or_mistyped_properties_are_ignored() {
     let before = recorded("running");
     let mut after = before.clone();
-    after.set("MainPID", &Variant::from("612"));
-    after.set("ActiveState", &Variant::from(3u32));
-    after.set("InvocationID", &Variant::from("xyz"));
-    after.set("NoSuchThing", &Variant::from(1u8));
+    after.set_property("MainPID", &Variant::from("612"));
+    after.set_property("ActiveState", &Variant::from(3u32));
+    after.set_property("InvocationID", &Variant::from("xyz"));
+    after.set_property("NoSuchThing", &Variant::from(1u8));
     assert_eq!(after, before);
-    assert_eq!(Facts::default().state(Memory::default(), BOOT, clocks()), None, "no properties give no state");
-    after.set("ActiveState", &Variant::from("dancing"));
-    assert_eq!(after.state(Memory::default(), BOOT, clocks()), None);
+    assert_eq!(
+        UnitProperties::default().unit_state(UnitMemory::default(), BOOT, clocks()),
+        None,
+        "no properties give no state"
+    );
+    after.set_property("ActiveState", &Variant::from("dancing"));
+    assert_eq!(after.unit_state(UnitMemory::default(), BOOT, clocks()), None);
 }
 
 #[test]
 fn an_inactive_unit_with_a_pending_job_does_not_count_as_stopped() {
     let mut facts = recorded("killed");
-    facts.set("UnitFileState", &Variant::from("enabled"));
-    facts.set("ActiveState", &Variant::from("inactive"));
-    let read = |facts: &Facts| classify_unit(&state(facts, Memory::default()), ExitZero::Operator, clocks().boot);
+    facts.set_property("UnitFileState", &Variant::from("enabled"));
+    facts.set_property("ActiveState", &Variant::from("inactive"));
+    let read =
+        |facts: &UnitProperties| classify_unit(&state(facts, UnitMemory::default()), ExitZero::Operator, clocks().boot);
     assert_eq!(read(&facts), UnitReading::Operator(Reason::Stopped));
-    facts.set("Job", &Variant::from(zbus::wire::Structure::from((7u32, "/job/7"))));
+    facts.set_property("Job", &Variant::from(zbus::wire::Structure::from((7u32, "/job/7"))));
     assert_eq!(read(&facts), UnitReading::Unknown(Reason::JobPending));
 }
 
 #[test]
 fn a_brief_failed_state_before_an_automatic_restart_is_not_a_crash() {
     let mut facts = recorded("killed");
-    facts.set("UnitFileState", &Variant::from("enabled"));
+    facts.set_property("UnitFileState", &Variant::from("enabled"));
     let died = Timestamp::from_nanos(14_693_488_815_000);
-    let read = |facts: &Facts, after: Duration| {
-        let clocks = Clocks { boot: died + after, monotonic: died + after };
-        let state = facts.state(Memory::default(), BOOT, clocks).unwrap();
-        (classify_unit(&state, ExitZero::Operator, clocks.boot), facts.settles_in(clocks))
+    let read = |facts: &UnitProperties, after: Duration| {
+        let clocks = ClockReadings { boot: died + after, monotonic: died + after };
+        let state = facts.unit_state(UnitMemory::default(), BOOT, clocks).unwrap();
+        (classify_unit(&state, ExitZero::Operator, clocks.boot), facts.restart_grace_left(clocks))
     };
     let soon = Duration::from_millis(10);
-    let later = SETTLES;
+    let later = AUTO_RESTART_GRACE;
     assert_eq!(read(&facts, soon), (UnitReading::Crashed(Reason::Killed), None), "it has no Restart=");
-    facts.set("Restart", &Variant::from("always"));
-    assert_eq!(read(&facts, soon), (UnitReading::Unknown(Reason::Stopping), Some(SETTLES - soon)));
+    facts.set_property("Restart", &Variant::from("always"));
+    assert_eq!(read(&facts, soon), (UnitReading::Unknown(Reason::Stopping), Some(AUTO_RESTART_GRACE - soon)));
     assert_eq!(read(&facts, later), (UnitReading::Crashed(Reason::Killed), None), "systemd gave up on it");
-    facts.set("SubState", &Variant::from("failed-before-auto-restart"));
+    facts.set_property("SubState", &Variant::from("failed-before-auto-restart"));
     assert_eq!(read(&facts, later).0, UnitReading::Unknown(Reason::Stopping));
 }

@@ -1,12 +1,12 @@
 //! What a timer's properties say about its next run.
 
-use super::{Facts, limit};
+use super::{UnitProperties, finite_limit};
 use zbus::Variant;
 use zeta_bft_policy::evidence::SubState;
 
 /// The entries of a timer that are meant to fire more than once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Schedule {
+pub(super) struct TimerSchedule {
     /// `OnUnitActiveSec=` or `OnUnitInactiveSec=`.
     follows_runs: bool,
     /// `OnCalendar=` with a wildcard or a step.
@@ -15,26 +15,30 @@ pub(super) struct Schedule {
     has_next_date: bool,
 }
 
-impl Schedule {
-    pub(super) fn set(&mut self, name: &str, value: &Variant<'_>) {
+impl TimerSchedule {
+    pub(super) fn set_property(&mut self, name: &str, value: &Variant<'_>) {
         match name {
-            "TimersMonotonic" => self.follows_runs = repeats(value),
-            "TimersCalendar" => self.follows_calendar = repeats(value),
+            "TimersMonotonic" => self.follows_runs = has_repeating_entry(value),
+            "TimersCalendar" => self.follows_calendar = has_repeating_entry(value),
             // `NextElapseUSecRealtime` is 0 without a date, and infinite unless the timer waits.
-            _ => self.has_next_date = limit(value).map_or(self.has_next_date, |date| date != 0),
+            _ => {
+                if let Some(date) = finite_limit(value) {
+                    self.has_next_date = date != 0;
+                }
+            }
         }
     }
 }
 
-impl Facts {
+impl UnitProperties {
     /// Whether this is a timer without a next run.
     pub(in crate::systemd) fn has_elapsed(&self) -> bool {
-        self.sub() == Some(SubState::Elapsed)
+        self.sub_state() == Some(SubState::Elapsed)
     }
 
     /// Whether this is a timer that has fired. It plans its next run, or elapses, only when its unit is down again.
     pub(in crate::systemd) fn awaits_end_of_run(&self) -> bool {
-        self.sub() == Some(SubState::Running)
+        self.sub_state() == Some(SubState::Running)
     }
 
     /// Whether this service stays active after its run, so that no timer can start it again.
@@ -47,9 +51,10 @@ impl Facts {
         self.schedule.follows_runs || self.schedule.follows_calendar
     }
 
-    /// Whether a repeating entry of this timer will start `job` again. A timer also waits for a one-time entry.
+    /// Whether a repeating entry of this timer will start `job` again. It is not enough that the timer waits, because
+    /// it may be waiting for a one-time entry.
     pub(in crate::systemd) fn will_repeat(&self, job: &Self) -> bool {
-        let Schedule { follows_runs, follows_calendar, has_next_date } = self.schedule;
+        let TimerSchedule { follows_runs, follows_calendar, has_next_date } = self.schedule;
         let has_next_run = (follows_runs && job.start_began_at() != 0) || (follows_calendar && has_next_date);
         has_next_run && !self.has_elapsed()
     }
@@ -57,7 +62,7 @@ impl Facts {
 
 /// Whether `TimersMonotonic` or `TimersCalendar` has an entry that is meant to fire more than once. Each entry starts
 /// with the name of its setting and that setting's value.
-fn repeats(entries: &Variant<'_>) -> bool {
+fn has_repeating_entry(entries: &Variant<'_>) -> bool {
     let Variant::Array(entries) = entries else { return false };
     entries.iter().any(|entry| {
         let Variant::Structure(entry) = entry else { return false };

@@ -3,8 +3,8 @@
 //! systemd lists a conflict only while it has the other unit loaded. If that unit runs briefly, its job is the only
 //! sign that it stopped a subject.
 
-use super::{Event, Graph};
-use crate::systemd::facts::Facts;
+use super::{EndingEvent, UnitGraph};
+use crate::systemd::facts::UnitProperties;
 use std::collections::BTreeMap;
 
 /// How many jobs are kept.
@@ -24,16 +24,16 @@ struct OtherJob {
 }
 
 impl OtherJobs {
-    pub(super) fn end(&mut self, id: u32, newest_job: u32) {
+    pub(super) fn mark_ended(&mut self, id: u32, newest_job: u32) {
         if let Some(job) = self.0.get_mut(&id) {
             job.ended_at = Some(newest_job);
         }
     }
 }
 
-impl Graph {
+impl UnitGraph {
     /// Applies a `JobNew` D-Bus signal. For a unit that is followed, another signal has already shown the job.
-    pub(in crate::systemd) fn job_began(&mut self, name: &str, id: u32) {
+    pub(in crate::systemd) fn apply_job_new(&mut self, name: &str, id: u32) {
         if self.units.get(name).is_some_and(|unit| unit.has_signals) || !name.ends_with(".service") {
             return;
         }
@@ -46,9 +46,12 @@ impl Graph {
     }
 
     /// The services whose job may have caused the unit's unexplained stop: it came first, and had not ended yet.
-    pub(in crate::systemd) fn suspects(&self, name: &str) -> Vec<String> {
-        let unit = self.units.get(name).filter(|unit| unit.has_unexplained_stop(name));
-        let Some(stop) = unit.and_then(|unit| unit.job.as_ref()) else { return Vec::new() };
+    pub(in crate::systemd) fn stop_suspects(&self, name: &str) -> Vec<String> {
+        let Some(unit) = self.units.get(name) else { return Vec::new() };
+        let Some(stop) = &unit.job else { return Vec::new() };
+        if !unit.has_unexplained_stop(name) {
+            return Vec::new();
+        }
 
         let earlier = self.other_jobs.0.range(..stop.id).rev().map(|(_, job)| job);
         let overlapping = earlier.filter(|job| job.ended_at.is_none_or(|newest| newest >= stop.id));
@@ -56,25 +59,26 @@ impl Graph {
     }
 
     /// Applies the properties of a suspect. Returns whether it explains the unit's stop, or puts it in doubt.
-    pub(in crate::systemd) fn judge_suspect(&mut self, name: &str, suspect: &str, facts: &Facts) -> bool {
+    pub(in crate::systemd) fn judge_suspect(&mut self, name: &str, suspect: &str, facts: &UnitProperties) -> bool {
         let event = if facts.is_gone() {
-            Event::Vanished
+            EndingEvent::Vanished
         } else if facts.links.conflicts.iter().any(|rival| rival == name) {
-            Event::Started
+            EndingEvent::Started
         } else {
             return false;
         };
 
         if self.units.get(name).is_some_and(|unit| unit.has_unexplained_stop(name)) {
-            self.revise(name, (suspect.to_owned(), event));
+            self.revise_ending(name, (suspect.to_owned(), event));
         }
         true
     }
 
-    /// Whether the operator may have stopped the unit, or one that took it along. No repair may start it then.
+    /// Whether the operator may have stopped the unit, or another unit whose stop spread to it. If so, no repair may
+    /// start the unit.
     pub(super) fn is_stop_in_doubt(&self, name: &str) -> bool {
-        let own = self.ending(name);
-        let of_origin = own.and_then(|ending| self.ending(&ending.origin));
-        own.into_iter().chain(of_origin).any(|ending| ending.event == Event::Vanished)
+        let Some(own) = self.ending(name) else { return false };
+        own.event == EndingEvent::Vanished
+            || self.ending(&own.origin).is_some_and(|ending| ending.event == EndingEvent::Vanished)
     }
 }

@@ -1,7 +1,7 @@
 //! The signals here are constructed, in the order in which systemd sends them. The outcome test has the real ones.
 
 use super::*;
-use crate::systemd::facts::{Clocks, Memory};
+use crate::systemd::facts::{ClockReadings, UnitMemory};
 use zeta_bft_policy::evidence::{Activity, DownCause, ExitZero, Reason, UnitReading, read_unit};
 use zeta_bft_policy::types::{BootId, Timestamp};
 
@@ -14,25 +14,26 @@ const EXITED: UnitReading = UnitReading::Operator(Reason::Exited);
 const BLOCKED: UnitReading = UnitReading::Operator(Reason::Dependency);
 
 struct Systemd {
-    graph: Graph,
+    graph: UnitGraph,
     /// Monotonic microseconds.
     now: u64,
     jobs: u32,
-    expected: Expectations,
+    expected: UnitExpectations,
 }
 
 impl Systemd {
     /// Both units run, and `app` has this dependency on `db`.
     fn with(dependency: &str) -> Self {
-        let mut systemd = Self { graph: Graph::default(), now: 1_000_000, jobs: 0, expected: Expectations::default() };
-        systemd.graph.watch(APP, &SubjectName::new("app").unwrap(), None);
+        let mut systemd =
+            Self { graph: UnitGraph::default(), now: 1_000_000, jobs: 0, expected: UnitExpectations::default() };
+        systemd.graph.add_subject(APP, &SubjectName::new("app").unwrap(), None);
         for unit in [DB, APP] {
-            let mut facts = Facts::default();
-            facts.set("LoadState", &"loaded".into());
+            let mut facts = UnitProperties::default();
+            facts.set_property("LoadState", &"loaded".into());
             if unit == APP {
-                facts.set(dependency, &vec![DB].into());
+                facts.set_property(dependency, &vec![DB].into());
             }
-            systemd.graph.set(unit, facts);
+            systemd.graph.set_properties(unit, facts);
             systemd.start(unit);
         }
         systemd
@@ -56,7 +57,7 @@ impl Systemd {
     }
 
     fn finish(&mut self, unit: &str, id: u32, result: &str) {
-        self.graph.job_ended(unit, id, result);
+        self.graph.apply_job_removed(unit, id, result);
         self.set_job(unit, 0);
     }
 
@@ -86,7 +87,7 @@ impl Systemd {
             ("ExecMainStatus", status.into()),
             ("ExecMainExitTimestampMonotonic", self.now.into()),
         ];
-        if self.graph.units[unit].phase == Phase::Up {
+        if self.graph.units[unit].phase == UnitPhase::Up {
             changed.push(("ActiveExitTimestampMonotonic", self.now.into()));
         }
         self.signal(unit, changed);
@@ -110,17 +111,17 @@ impl Systemd {
         self.run_stop(DB, jobs[0]);
     }
 
-    fn judge(&mut self) -> Reading {
+    fn judge(&mut self) -> JudgedUnit {
         self.now += 10_000_000;
         let now = Timestamp::from_nanos(self.now * 1000);
-        let clocks = Clocks { boot: now, monotonic: now };
+        let clocks = ClockReadings { boot: now, monotonic: now };
         self.graph.guess_endings(clocks);
-        let state = self.graph.units[APP].facts.state(Memory::default(), BootId::default(), clocks).unwrap();
+        let state = self.graph.units[APP].facts.unit_state(UnitMemory::default(), BootId::default(), clocks).unwrap();
         self.graph.judge(APP, state, false, self.expected, clocks)
     }
 
     fn read(&mut self) -> (UnitReading, Option<DownCause>) {
-        let Reading { state, context, .. } = self.judge();
+        let JudgedUnit { state, context, .. } = self.judge();
         (read_unit(&state, ExitZero::Operator, Timestamp::ZERO), context.cause)
     }
 
@@ -137,7 +138,7 @@ fn only_a_stop_job_of_the_unit_itself_shows_the_operators_intent() {
     assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)));
 
     // `try-restart` of a unit that is down ends with `done`, but never shows as its job.
-    systemd.graph.job_ended(APP, 99, "done");
+    systemd.graph.apply_job_removed(APP, 99, "done");
     assert_eq!(systemd.read().0, EXITED);
     let job = systemd.queue(APP);
     systemd.finish(APP, job, "done");
@@ -226,10 +227,10 @@ fn read_ahead_of_signals(events: impl Fn(&mut Systemd)) -> (UnitReading, Option<
     events(&mut ahead);
     systemd.graph = systemd.graph.for_new_connection();
     for unit in [APP, DB] {
-        systemd.graph.set(unit, systemd.graph.units[unit].facts.clone());
-        systemd.graph.set(unit, ahead.graph.units[unit].facts.clone());
+        systemd.graph.set_properties(unit, systemd.graph.units[unit].facts.clone());
+        systemd.graph.set_properties(unit, ahead.graph.units[unit].facts.clone());
     }
-    systemd.graph.guess_endings(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
+    systemd.graph.guess_endings(ClockReadings { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO });
 
     events(&mut systemd);
     systemd.read()
@@ -241,11 +242,11 @@ fn the_start_of_a_rival_that_was_not_known_explains_a_stop() {
     systemd.stop(APP);
     assert_eq!(systemd.graph.take_unexplained_stop().as_deref(), Some(APP));
 
-    let mut rival = Facts::default();
-    rival.set("ActiveState", &"active".into());
-    rival.set("InactiveExitTimestampMonotonic", &systemd.now.into());
-    systemd.graph.set("rival.service", rival);
-    systemd.graph.add_rival(APP, "rival.service");
+    let mut rival = UnitProperties::default();
+    rival.set_property("ActiveState", &"active".into());
+    rival.set_property("InactiveExitTimestampMonotonic", &systemd.now.into());
+    systemd.graph.set_properties("rival.service", rival);
+    systemd.graph.add_conflict(APP, "rival.service");
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
 }
 
@@ -254,20 +255,20 @@ fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
     let mut systemd = Systemd::with("Wants");
     for unit in ["earlier.service", "rival.service", "pod.scope"] {
         systemd.jobs += 1;
-        systemd.graph.job_began(unit, systemd.jobs);
+        systemd.graph.apply_job_new(unit, systemd.jobs);
     }
-    systemd.graph.job_ended("earlier.service", systemd.jobs - 2, "done");
+    systemd.graph.apply_job_removed("earlier.service", systemd.jobs - 2, "done");
     let stop = systemd.queue(APP);
-    systemd.graph.job_began("later.service", stop + 1);
-    systemd.graph.job_ended("rival.service", stop - 2, "done");
+    systemd.graph.apply_job_new("later.service", stop + 1);
+    systemd.graph.apply_job_removed("rival.service", stop - 2, "done");
     systemd.run_stop(APP, stop);
-    assert_eq!(systemd.graph.suspects(APP), ["rival.service"]);
+    assert_eq!(systemd.graph.stop_suspects(APP), ["rival.service"]);
 
-    let mut rival = Facts::default();
+    let mut rival = UnitProperties::default();
     assert!(!systemd.graph.judge_suspect(APP, "rival.service", &rival));
     assert_eq!(systemd.read(), (STOPPED, None));
 
-    rival.set("Conflicts", &vec![APP].into());
+    rival.set_property("Conflicts", &vec![APP].into());
     assert!(systemd.graph.judge_suspect(APP, "rival.service", &rival));
     assert_eq!(systemd.read(), (BLOCKED, Some(DownCause::DisplacedBy("rival.service".into()))));
 }
@@ -275,20 +276,20 @@ fn a_service_whose_job_overlapped_a_stop_is_suspected_of_causing_it() {
 #[test]
 fn a_rival_that_was_first_read_after_its_job_is_still_suspected() {
     let mut systemd = Systemd::with("Wants");
-    systemd.graph.set("rival.service", Facts::default());
+    systemd.graph.set_properties("rival.service", UnitProperties::default());
 
     for unit in ["rival.service", DB] {
         systemd.jobs += 1;
-        systemd.graph.job_began(unit, systemd.jobs);
+        systemd.graph.apply_job_new(unit, systemd.jobs);
     }
     systemd.stop(APP);
-    assert_eq!(systemd.graph.suspects(APP), ["rival.service"]);
+    assert_eq!(systemd.graph.stop_suspects(APP), ["rival.service"]);
 }
 
 #[test]
 fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
-    let mut gone = Facts::default();
-    gone.set("LoadState", &"not-found".into());
+    let mut gone = UnitProperties::default();
+    gone.set_property("LoadState", &"not-found".into());
 
     let mut systemd = Systemd::with("Wants");
     systemd.stop(APP);
@@ -306,11 +307,11 @@ fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
 fn the_exit_of_a_service_is_a_fault_once_its_timer_will_not_fire_again() {
     const TIMER: &str = "app.timer";
     let mut systemd = Systemd::with("Wants");
-    let mut timer = Facts::default();
-    timer.set("ActiveState", &"active".into());
-    timer.set("SubState", &"waiting".into());
-    timer.set("Triggers", &vec![APP].into());
-    systemd.graph.set(TIMER, timer);
+    let mut timer = UnitProperties::default();
+    timer.set_property("ActiveState", &"active".into());
+    timer.set_property("SubState", &"waiting".into());
+    timer.set_property("Triggers", &vec![APP].into());
+    systemd.graph.set_properties(TIMER, timer);
 
     systemd.exit(APP, 0);
     assert_eq!(systemd.judge().state.activity, Activity::Active, "an idle job");
@@ -335,11 +336,11 @@ fn a_crashed_unit_is_left_down_once_the_operator_has_stopped_what_it_is_part_of(
 fn a_unit_that_systemd_has_unloaded_keeps_its_cause() {
     let mut systemd = Systemd::with("Wants");
     systemd.exit(APP, 0);
-    let mut blank = Facts::default();
+    let mut blank = UnitProperties::default();
     for (name, value) in [("LoadState", "loaded"), ("ActiveState", "inactive"), ("Result", "success")] {
-        blank.set(name, &value.into());
+        blank.set_property(name, &value.into());
     }
-    systemd.graph.set(APP, blank);
+    systemd.graph.set_properties(APP, blank);
     assert_eq!(systemd.read(), (EXITED, Some(DownCause::CleanExit)));
 }
 
@@ -389,13 +390,13 @@ fn a_restart_spreads_to_running_dependants_and_a_start_does_not() {
         // `web` depends on `app`, and wants `db`, which the operator stops.
         let mut systemd = Systemd::with("Documentation");
         systemd.signal(APP, vec![(dependant, vec![WEB].into())]);
-        assert!(systemd.graph.related().contains(WEB));
-        let mut web = Facts::default();
-        web.set("Wants", &vec![DB].into());
-        systemd.graph.set(WEB, web);
+        assert!(systemd.graph.related_units().contains(WEB));
+        let mut web = UnitProperties::default();
+        web.set_property("Wants", &vec![DB].into());
+        systemd.graph.set_properties(WEB, web);
         systemd.start(WEB);
         systemd.stop(DB);
-        assert!(systemd.graph.related().contains(DB));
+        assert!(systemd.graph.related_units().contains(DB));
         assert!(systemd.judge().context.side_effect().unwrap().contains("would start db.service"), "{dependant}");
 
         systemd.exit(APP, 1);
@@ -497,9 +498,9 @@ fn a_run_that_exceeds_its_time_limit_has_crashed() {
 
     let earlier = &systemd.graph.units[APP].facts;
     let mut raised = earlier.clone();
-    raised.set("RuntimeMaxUSec", &u64::MAX.into());
+    raised.set_property("RuntimeMaxUSec", &u64::MAX.into());
     raised.remember_time_out(earlier);
-    systemd.graph.set(APP, raised);
+    systemd.graph.set_properties(APP, raised);
     assert_eq!(systemd.read(), (UnitReading::Crashed(Reason::Killed), None));
 }
 

@@ -1,7 +1,7 @@
 //! Subscribes to units' D-Bus signals, and reads the units that the subjects depend on.
 
-use super::super::bus::{self, Lost};
-use super::Observer;
+use super::super::bus::{self, BusError};
+use super::UnitObserver;
 use std::collections::{BTreeMap, BTreeSet};
 use zbus::fdo::DBusProxy;
 
@@ -17,9 +17,11 @@ impl Subscriptions {
         Self { bus, names: BTreeMap::new() }
     }
 
-    async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
+    /// Subscribes to a unit's signals. Beyond [`bus::MAX_FOLLOWED`] units, one subscription covers all units.
+    async fn follow(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
         let followed = self.names.len();
-        if self.names.insert(path.to_owned(), unit.to_owned()).is_some() || followed > bus::MAX_FOLLOWED {
+        let was_followed = self.names.insert(path.to_owned(), unit.to_owned()).is_some();
+        if was_followed || followed > bus::MAX_FOLLOWED {
             return Ok(());
         }
         if followed == bus::MAX_FOLLOWED {
@@ -28,21 +30,21 @@ impl Subscriptions {
         bus::follow_unit(&self.bus, path).await
     }
 
-    pub(super) fn name(&self, path: &str) -> Option<&str> {
+    pub(super) fn unit_name(&self, path: &str) -> Option<&str> {
         self.names.get(path).map(String::as_str)
     }
 }
 
-impl Observer {
-    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), Lost> {
-        self.inbox.setting_aside(self.subscriptions.follow(path, unit)).await?
+impl UnitObserver {
+    pub(super) async fn follow(&mut self, path: &str, unit: &str) -> Result<(), BusError> {
+        self.inbox.await_deferring_signals(self.subscriptions.follow(path, unit)).await?
     }
 
     /// Reads the related units, and then those that their dependencies lead to.
-    pub(super) async fn fetch_related(&mut self) -> Result<(), Lost> {
+    pub(super) async fn read_related_units(&mut self) -> Result<(), BusError> {
         let mut read = BTreeSet::new();
         loop {
-            let related = self.graph.related();
+            let related = self.graph.related_units();
             let unread: Vec<_> = related.difference(&read).cloned().collect();
             if unread.is_empty() {
                 self.graph.keep_only(&related);
@@ -50,51 +52,56 @@ impl Observer {
             }
 
             for unit in unread {
-                self.fetch_related_unit(&unit).await?;
+                self.read_related_unit(&unit).await?;
                 read.insert(unit);
             }
         }
     }
 
-    async fn fetch_related_unit(&mut self, unit: &str) -> Result<(), Lost> {
-        let path = bus::object_of(unit);
+    async fn read_related_unit(&mut self, unit: &str) -> Result<(), BusError> {
+        let path = bus::unit_object_path(unit);
         self.follow(&path, unit).await?;
-        match self.inbox.setting_aside(bus::properties(self.connection.clone(), path)).await? {
-            Ok(facts) => self.graph.set(unit, facts),
-            // One odd dependency must not blind the observer to every subject.
-            Err(Lost::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
+        match self.inbox.await_deferring_signals(bus::read_properties(self.connection.clone(), path)).await? {
+            Ok(facts) => self.graph.set_properties(unit, facts),
+            // One unreadable dependency must not make every subject's state unknown.
+            Err(BusError::Call(error)) => tracing::debug!(unit, %error, "cannot read a related unit"),
             Err(lost) => return Err(lost),
         }
         Ok(())
     }
 
-    /// Checks whether a stop that no known unit explains was caused by a conflicting unit. systemd lists a conflict only
-    /// once it has loaded the other unit, and sends no D-Bus signal about that.
-    pub(super) async fn look_for_new_rivals(&mut self) -> Result<(), Lost> {
+    /// Checks whether a stop that no known unit explains was caused by a conflicting unit. systemd lists a conflict
+    /// only once it has loaded the other unit, and sends no D-Bus signal about that.
+    pub(super) async fn look_for_new_conflicts(&mut self) -> Result<(), BusError> {
         while let Some(unit) = self.graph.take_unexplained_stop() {
-            let facts = self.attend(bus::properties(self.connection.clone(), bus::object_of(&unit))).await??;
+            let facts =
+                self.await_reply(bus::read_properties(self.connection.clone(), bus::unit_object_path(&unit))).await??;
             for rival in facts.links.conflicts {
-                if !self.graph.knows_rival(&unit, &rival) {
-                    self.fetch_related_unit(&rival).await?;
-                    self.graph.add_rival(&unit, &rival);
-                    self.form_all();
+                if !self.graph.knows_conflict(&unit, &rival) {
+                    self.read_related_unit(&rival).await?;
+                    self.graph.add_conflict(&unit, &rival);
+                    self.recompute_all_states();
                 }
             }
-            self.look_for_finished_rival(&unit).await?;
+            self.look_for_finished_conflict(&unit).await?;
         }
         Ok(())
     }
 
-    /// Reading a unit loads it again, and so shows its conflicts.
-    async fn look_for_finished_rival(&mut self, unit: &str) -> Result<(), Lost> {
-        for suspect in self.graph.suspects(unit) {
-            let facts = match self.attend(bus::properties(self.connection.clone(), bus::object_of(&suspect))).await? {
+    /// Checks whether a conflicting unit that has already finished caused the stop of `unit`. Reading a suspect makes
+    /// systemd load it again, which shows its conflicts.
+    async fn look_for_finished_conflict(&mut self, unit: &str) -> Result<(), BusError> {
+        for suspect in self.graph.stop_suspects(unit) {
+            let facts = match self
+                .await_reply(bus::read_properties(self.connection.clone(), bus::unit_object_path(&suspect)))
+                .await?
+            {
                 Ok(facts) => facts,
-                Err(Lost::Call(_)) => continue,
+                Err(BusError::Call(_)) => continue,
                 Err(lost) => return Err(lost),
             };
             if self.graph.judge_suspect(unit, &suspect, &facts) {
-                self.form_all();
+                self.recompute_all_states();
                 break;
             }
         }

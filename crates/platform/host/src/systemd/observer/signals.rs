@@ -6,21 +6,21 @@
 //!   is recomputed only after the second signal, so that it never mixes old and new values.
 
 use super::super::bus;
-use super::super::facts::Facts;
-use super::super::filter::BUS;
+use super::super::facts::UnitProperties;
+use super::super::filter::BUS_DAEMON;
 use super::super::proxy::{SYSTEMD, UNIT};
-use super::Observer;
-use crate::systemd::bus::Lost;
+use super::UnitObserver;
+use crate::systemd::bus::BusError;
 use std::collections::BTreeMap;
 use zbus::message::Type;
 use zbus::{Message, Variant};
 
 /// How many job results, of any unit, are kept for callers that ask after the job has finished.
-const ENDED_JOBS: usize = 512;
+const MAX_ENDED_JOBS: usize = 512;
 
-impl Observer {
+impl UnitObserver {
     /// Applies one message. Returns true if all units must be read again.
-    pub(super) fn take(&mut self, message: &Message) -> Result<bool, Lost> {
+    pub(super) fn apply_message(&mut self, message: &Message) -> Result<bool, BusError> {
         if message.message_type() != Type::Signal {
             return Ok(false);
         }
@@ -28,10 +28,10 @@ impl Observer {
         let header = message.header();
         let sender = header.sender().map(|name| name.as_str()).unwrap_or_default();
         let member = header.member().map(|name| name.as_str()).unwrap_or_default();
-        if sender == BUS && member == "NameOwnerChanged" {
+        if sender == BUS_DAEMON && member == "NameOwnerChanged" {
             let body = message.body();
             let (name, _, _): (&str, &str, &str) = body.deserialize()?;
-            return if name == SYSTEMD { Err(Lost::OwnerChanged) } else { Ok(false) };
+            return if name == SYSTEMD { Err(BusError::OwnerChanged) } else { Ok(false) };
         }
         if sender != self.owner {
             return Ok(false);
@@ -41,25 +41,25 @@ impl Observer {
         match member {
             "PropertiesChanged" => {
                 if let Some(path) = path {
-                    self.properties_changed(&path, message)?;
+                    self.on_properties_changed(&path, message)?;
                 }
             }
             "JobNew" => {
                 let body = message.body();
                 let (id, _, unit): (u32, zbus::ObjectPath<'_>, &str) = body.deserialize()?;
-                self.ask_whether_stopping |= unit == bus::SHUTDOWN;
-                self.graph.job_began(unit, id);
+                self.ask_whether_stopping |= unit == bus::SHUTDOWN_TARGET;
+                self.graph.apply_job_new(unit, id);
             }
             "JobRemoved" => {
                 let body = message.body();
                 let (id, job, unit, result): (u32, zbus::ObjectPath<'_>, &str, &str) = body.deserialize()?;
-                self.ask_whether_stopping |= unit == bus::SHUTDOWN;
-                self.job_removed(id, job.as_str(), unit, result);
+                self.ask_whether_stopping |= unit == bus::SHUTDOWN_TARGET;
+                self.on_job_removed(id, job.as_str(), unit, result);
             }
             "Reloading" => {
                 let body = message.body();
                 self.reloading = body.deserialize()?;
-                self.form_all();
+                self.recompute_all_states();
                 return Ok(!self.reloading);
             }
             "UnitFilesChanged" => return Ok(true),
@@ -69,23 +69,24 @@ impl Observer {
         Ok(false)
     }
 
-    fn properties_changed(&mut self, path: &str, message: &Message) -> Result<(), Lost> {
+    fn on_properties_changed(&mut self, path: &str, message: &Message) -> Result<(), BusError> {
         let body = message.body();
         let (interface, changed, _): (&str, BTreeMap<&str, Variant<'_>>, Vec<&str>) = body.deserialize()?;
         if let Some((subject, runs)) = self.rungs.get_mut(path) {
             if interface == UNIT {
-                let mut facts = Facts::default();
-                changed.iter().for_each(|(name, value)| facts.set(name, value));
+                let mut facts = UnitProperties::default();
+                changed.iter().for_each(|(name, value)| facts.set_property(name, value));
                 *runs = facts.is_busy();
                 let subject = subject.clone();
-                let of_subject = self.units.iter().find(|(_, watched)| watched.subject == subject);
-                if let Some(path) = of_subject.map(|(path, _)| path.clone()) {
-                    self.form(&path);
+                let subject_unit = self.units.iter().find(|(_, watched)| watched.subject == subject);
+                if let Some(path) = subject_unit.map(|(path, _)| path.clone()) {
+                    self.recompute_state(&path);
                 }
             }
             return Ok(());
         }
-        let Some(unit) = self.subscriptions.name(path) else { return Ok(()) };
+
+        let Some(unit) = self.subscriptions.unit_name(path) else { return Ok(()) };
         let is_complete = interface == UNIT;
         let affects_others = self.graph.apply_signal(unit, &changed, is_complete);
         if let Some(watched) = self.units.get_mut(path) {
@@ -94,27 +95,29 @@ impl Observer {
         }
 
         if affects_others {
-            self.form_all();
+            self.recompute_all_states();
         } else if is_complete {
-            self.form(path);
+            self.recompute_state(path);
         }
         Ok(())
     }
 
-    fn job_removed(&mut self, id: u32, job: &str, unit: &str, result: &str) {
-        if let Some(end) = self.graph.job_ended(unit, id, result) {
-            self.units.values_mut().filter(|watched| watched.unit == unit).for_each(|watched| watched.job_ended(end));
-            self.form_all();
+    fn on_job_removed(&mut self, id: u32, job: &str, unit: &str, result: &str) {
+        if let Some(end) = self.graph.apply_job_removed(unit, id, result) {
+            self.units
+                .values_mut()
+                .filter(|watched| watched.unit == unit)
+                .for_each(|watched| watched.remember_job_end(end));
+            self.recompute_all_states();
         }
 
-        let (asked, waiting) = std::mem::take(&mut self.waiting).into_iter().partition(|(wanted, _)| wanted == job);
-        self.waiting = waiting;
-        for (_, caller) in Vec::from_iter(asked) {
+        for (_, caller) in self.waiting.extract_if(.., |(awaited_job, _)| awaited_job.as_str() == job) {
             // Ignore the error if the caller has stopped waiting.
             let _ = caller.send(result.to_owned());
         }
+
         self.ended_jobs.push_back((job.to_owned(), result.to_owned()));
-        if self.ended_jobs.len() > ENDED_JOBS {
+        if self.ended_jobs.len() > MAX_ENDED_JOBS {
             self.ended_jobs.pop_front();
         }
     }

@@ -197,7 +197,7 @@ impl TlsMaterial {
     pub fn check_vouched(&self) -> Result<(), rustls::Error> {
         let clients = super::judge::client_verifier(&self.roots)?;
         let leaf = self.chain.first().ok_or(rustls::Error::NoCertificatesPresented)?;
-        let now = rustls::pki_types::UnixTime::since_unix_epoch(zeta_bft_host::clock::unix());
+        let now = rustls::pki_types::UnixTime::since_unix_epoch(zeta_bft_host::clock::since_unix_epoch());
         clients.verify_client_cert(leaf, self.chain.get(1..).unwrap_or_default(), now).map(drop)
     }
 

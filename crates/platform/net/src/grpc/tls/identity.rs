@@ -191,7 +191,7 @@ impl TlsConfig {
     /// The holder of a certificate chain, if the chain is accepted now.
     pub(super) fn verified_holder(&self, chain: &[CertificateDer<'_>]) -> Option<KeyHolder> {
         let (leaf, rest) = chain.split_first()?;
-        let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::unix());
+        let now = UnixTime::since_unix_epoch(zeta_bft_host::clock::since_unix_epoch());
         self.verifier.verify_client(leaf, rest, now).ok().cloned()
     }
 }

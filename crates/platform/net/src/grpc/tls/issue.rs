@@ -36,7 +36,7 @@ pub struct Validity {
 impl Validity {
     /// Valid from a day ago until `life` from now.
     pub fn lasting(life: Duration) -> Self {
-        let now = zeta_bft_host::clock::unix();
+        let now = zeta_bft_host::clock::since_unix_epoch();
         Self { from: now.saturating_sub(CLOCK_SKEW), to: now + life }
     }
 }

@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::service::Routes;
 use zeta_bft_host::clock;
-use zeta_bft_host::rate::Sparing;
+use zeta_bft_host::rate::LogThrottle;
 
 /// Retry interval for an address that cannot be bound yet.
 const BIND_RETRY: Duration = Duration::from_secs(5);
@@ -97,13 +97,13 @@ struct Acceptor {
     phases: watch::Receiver<ServerPhase>,
     guests: Arc<ClientLimits<KeyHolder>>,
     report: Box<dyn Fn(HandshakeOutcome) + Send + Sync>,
-    refusals: std::sync::Mutex<Sparing>,
+    refusals: std::sync::Mutex<LogThrottle>,
 }
 
 impl Acceptor {
     /// Binds `address`, sends the bound address to `binds`, and then starts a handshake for each new connection.
     async fn listen(self: Arc<Self>, address: SocketAddr, binds: watch::Sender<Option<SocketAddr>>) {
-        let mut failed = Sparing::default();
+        let mut failed = LogThrottle::default();
         let listener = loop {
             match TcpListener::bind(address).await {
                 Ok(listener) => break listener,
@@ -125,7 +125,7 @@ impl Acceptor {
         tracing::info!(%address, "listening with mutual TLS");
 
         let mut handshakes = OpenHandshakes::default();
-        let mut crowded = Sparing::default();
+        let mut crowded = LogThrottle::default();
         loop {
             let next = tokio::select! {
                 Some(done) = handshakes.tasks.join_next_with_id() => {

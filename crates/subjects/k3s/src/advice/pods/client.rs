@@ -311,6 +311,6 @@ fn invalid_response() -> PodReadError {
 }
 
 fn current_times() -> ClockTimes {
-    let now = clock::unix().as_secs();
+    let now = clock::since_unix_epoch().as_secs();
     ClockTimes { now, boot: now.saturating_sub(clock::now().saturating_since(Timestamp::ZERO).as_secs()) }
 }

@@ -178,7 +178,7 @@ impl ControllerWatch {
         let mut listed = creation::CreationEvents::default();
         list_events(target, &self.namespace, "reason%3DFailedCreate", |event| listed.add_failure(&event)).await?;
 
-        let now = clock::unix().as_secs();
+        let now = clock::since_unix_epoch().as_secs();
         if self.creation.needs_success_events(&listed, now) {
             let on_event = |event| listed.add_success(&event);
             list_events(target, &self.namespace, "reason%3DSuccessfulCreate", on_event).await?;

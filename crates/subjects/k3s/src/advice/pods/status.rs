@@ -12,7 +12,7 @@ use crate::settings::pods::{is_alphanumeric_word, is_cron_suffix, is_object_name
 use readiness::UnreadyPeriod;
 use serde::{Deserialize, Deserializer};
 use std::ops::Range;
-use zeta_bft_host::dates::unix_ms;
+use zeta_bft_host::dates::parse_unix_ms;
 use zeta_bft_published::sentence;
 use zeta_bft_published::sentence::{Figure, Sentence};
 use zeta_bft_published::warnings::{self, ContainerRun};
@@ -177,7 +177,7 @@ pub(super) struct UnixSeconds(pub(super) u64);
 impl<'de> Deserialize<'de> for UnixSeconds {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;
-        Ok(Self(text.as_deref().and_then(unix_ms).unwrap_or(0) / 1000))
+        Ok(Self(text.as_deref().and_then(parse_unix_ms).unwrap_or(0) / 1000))
     }
 }
 

@@ -2,15 +2,15 @@
 
 use super::*;
 
-fn of_257(situation: &str) -> Facts {
+fn of_257(situation: &str) -> UnitProperties {
     recorded_in(SYSTEMD_257, situation)
 }
 
-fn state_soon_after(facts: &Facts) -> UnitState {
-    facts.state(Memory::default(), BOOT, soon_after(facts)).unwrap()
+fn state_soon_after(facts: &UnitProperties) -> UnitState {
+    facts.unit_state(UnitMemory::default(), BOOT, soon_after(facts)).unwrap()
 }
 
-fn read(facts: &Facts) -> UnitReading {
+fn read(facts: &UnitProperties) -> UnitReading {
     classify_unit(&state_soon_after(facts), ExitZero::Operator, soon_after(facts).boot)
 }
 
@@ -83,11 +83,11 @@ fn a_crash_loop_keeps_its_exit_status_if_its_result_is_the_start_limit() {
         let exit = facts.last_exit();
         assert!(matches!(exit, LastExit::Code(1..)), "{exit:?}");
 
-        facts.set("Result", &"start-limit-hit".into());
+        facts.set_property("Result", &"start-limit-hit".into());
         assert_eq!(facts.last_exit(), exit);
         assert!(facts.hit_start_limit() && !state_soon_after(&facts).stop_requested);
 
-        facts.set("ExecMainStatus", &0.into());
+        facts.set_property("ExecMainStatus", &0.into());
         assert_eq!(facts.last_exit(), LastExit::StartLimit, "nothing but the limit has failed");
     }
 }

@@ -18,17 +18,17 @@ impl Systemd {
 
     /// `app` is an idle oneshot job, and its timer is in this state.
     fn with_timer(sub_state: &str, setting: &str, calendar: Option<&str>) -> Self {
-        let mut timer = Facts::default();
-        timer.set("ActiveState", &"active".into());
-        timer.set("SubState", &sub_state.into());
-        timer.set("Triggers", &vec![APP].into());
+        let mut timer = UnitProperties::default();
+        timer.set_property("ActiveState", &"active".into());
+        timer.set_property("SubState", &sub_state.into());
+        timer.set_property("Triggers", &vec![APP].into());
         match calendar {
-            Some(calendar) => timer.set("TimersCalendar", &vec![(setting, calendar, 0_u64)].into()),
-            None => timer.set("TimersMonotonic", &vec![(setting, MINUTE, 0_u64)].into()),
+            Some(calendar) => timer.set_property("TimersCalendar", &vec![(setting, calendar, 0_u64)].into()),
+            None => timer.set_property("TimersMonotonic", &vec![(setting, MINUTE, 0_u64)].into()),
         }
 
         let mut systemd = Self::with("Wants");
-        systemd.graph.set(TIMER, timer);
+        systemd.graph.set_properties(TIMER, timer);
         systemd.signal(APP, vec![("Type", "oneshot".into())]);
         systemd.exit(APP, 0);
         systemd
@@ -37,7 +37,7 @@ impl Systemd {
     /// Whether `app` counts as working after this many microseconds, and its trouble.
     fn job_after(&mut self, time: u64) -> (bool, Option<JobTrouble>) {
         self.now += time;
-        let Reading { state, context, .. } = self.judge();
+        let JudgedUnit { state, context, .. } = self.judge();
         (state.is_running(), context.job_trouble)
     }
 }
@@ -149,7 +149,7 @@ fn a_declared_daemon_leaves_its_timer_in_no_doubt() {
     systemd.start(APP);
     assert!(systemd.judge().context.is_timer_in_doubt, "no date has been seen");
 
-    systemd.expected = Expectations { exit_zero: Some(ExitZero::Fault) };
+    systemd.expected = UnitExpectations { exit_zero: Some(ExitZero::Fault) };
     assert!(!systemd.judge().context.is_timer_in_doubt);
 }
 
@@ -192,7 +192,7 @@ fn a_simple_job_is_trouble_after_an_hour_unless_it_has_a_time_limit_or_may_be_a_
         ("exit0 = fault", u64::MAX, Some(ExitZero::Fault), false),
     ] {
         let mut systemd = Systemd::with_timer("running", "OnUnitActiveUSec", None);
-        systemd.expected = Expectations { exit_zero };
+        systemd.expected = UnitExpectations { exit_zero };
         let limits = [("RuntimeMaxUSec", limit.into()), ("TimeoutStartUSec", MINUTE.into())];
         systemd.signal(APP, limits.into_iter().chain([("Type", "simple".into())]).collect());
         systemd.start(APP);
@@ -280,9 +280,9 @@ fn a_slow_stop_is_noted_with_its_stage_and_the_end_of_that_stages_timeout() {
 #[test]
 fn every_failure_is_noted_by_its_result_and_an_unknown_value_by_its_own_name() {
     let note = |properties: &[(&str, &str)]| {
-        let mut facts = Facts::default();
-        properties.iter().for_each(|(name, value)| facts.set(name, &(*value).into()));
-        facts.note(Clocks { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO })
+        let mut facts = UnitProperties::default();
+        properties.iter().for_each(|(name, value)| facts.set_property(name, &(*value).into()));
+        facts.note(ClockReadings { boot: Timestamp::ZERO, monotonic: Timestamp::ZERO })
     };
     for &result in RunResult::ALL {
         let is_failure = !matches!(result, RunResult::Success | RunResult::ExecCondition);
