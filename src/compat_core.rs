@@ -23,6 +23,6 @@ released! {
 }
 
 pub mod rate {
-    pub use zeta_bft_core::rate::{Admission, STATEMENTS_AT_ONCE, STATEMENTS_PER_SECOND};
+    pub use zeta_bft_core::rate::{STATEMENTS_AT_ONCE, STATEMENTS_PER_SECOND, TokenBucket as Admission};
     pub use zeta_bft_host::rate::LogThrottle as Sparing;
 }

@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use tonic::Streaming;
 use trail::{HistoryEvent, HistoryReader};
 use zeta_bft_cli::error::with_default_hint;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::wire::Known;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -320,7 +320,7 @@ pub(super) fn detail_text(entry: &HistoryEntry) -> String {
     // Earlier releases stored the detail unmasked.
     let detail = zeta_bft_untrusted::mask::mask_lines(&entry.detail);
     let mut lines = detail.lines().map(str::trim).filter(|line| !line.is_empty());
-    if entry.outcome != Some(Known(Outcome::Failed)) {
+    if entry.outcome != Some(Known(ActionOutcome::Failed)) {
         return lines.next().unwrap_or_default().to_owned();
     }
 

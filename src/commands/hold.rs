@@ -4,7 +4,7 @@ use super::ask::{Target, ask_view, block_on, operator_client, plain, send_order}
 use crate::commands::error::Failure;
 use std::process::ExitCode;
 use std::time::Duration;
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::HoldRequest;
 use zeta_bft_posts::commands::hold::{self, HeldTicks};
@@ -88,7 +88,8 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
 fn print_hold_end(paths: &Paths, subject: Option<&str>, release: &str) {
     let Ok(Some(view)) = block_on(async { Ok(ask_view(paths).await.ok()) }) else { return };
     let mut holds = view.holds.into_iter();
-    let Some(hold) = holds.find(|hold| hold.subject.as_deref() == subject && Holder::decode(hold.uid) != Holder::Fleet)
+    let Some(hold) =
+        holds.find(|hold| hold.subject.as_deref() == subject && HoldOwner::decode(hold.uid) != HoldOwner::Fleet)
     else {
         return;
     };

@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumRequest, QuorumView};
-use zeta_bft_status::Status;
+use zeta_bft_status::OverallStatus;
 use zeta_bft_status::overview::NodeOverview;
 
 /// Asks this node's warden for the committee's status. If the warden does not answer, uses the first agent that does,
@@ -64,9 +64,9 @@ pub(super) fn exit_code(view: &QuorumView) -> u8 {
         return 3;
     }
     match view.status.known() {
-        Some(Status::Healthy) => 0,
-        Some(Status::Degraded) => 1,
-        Some(Status::Lost) => 2,
+        Some(OverallStatus::Healthy) => 0,
+        Some(OverallStatus::Degraded) => 1,
+        Some(OverallStatus::Lost) => 2,
         None => 3,
     }
 }

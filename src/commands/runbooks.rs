@@ -6,7 +6,7 @@ mod order;
 use super::ask::{Silence, ask_view, block_on};
 use super::error::Failure;
 use std::process::ExitCode;
-use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumView;
 
@@ -61,5 +61,5 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
 struct WardenSnapshot<'a> {
     paths: &'a Paths,
     view: QuorumView,
-    status: Status,
+    status: RunbookOverview,
 }

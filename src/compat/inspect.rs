@@ -1,7 +1,7 @@
 //! Keeps the public API `zeta_bft::inspect` of earlier releases working.
 
 pub use zeta_bft_host::dates::{rfc3339_ms, rfc3339_s};
-pub use zeta_bft_status::{Status, votes_missing};
+pub use zeta_bft_status::{OverallStatus as Status, votes_missing};
 pub mod receipts {
     pub use zeta_bft_status::receipts::Receipts;
 }

@@ -29,7 +29,7 @@ const VIEWS: [&str; 12] = [
 const JSON_ENUMS: [&str; 3] = ["Severity", "Attention", "Finding"];
 /// The string fields that are an `OpenEnum` in Rust: message, field, and the enum's path in `protocol`.
 const OPEN_ENUMS: [(&str, &str, &str); 16] = [
-    ("QuorumView", "status", "view::Status"),
+    ("QuorumView", "status", "view::OverallStatus"),
     ("QuorumView", "mode", "policy::Mode"),
     ("SubjectView", "kind", "policy::KindName"),
     ("SubjectView", "state", "statement::StateName"),
@@ -40,11 +40,11 @@ const OPEN_ENUMS: [(&str, &str, &str); 16] = [
     ("VerdictView", "evidence", "evidence::Evidence"),
     ("VerdictView", "reason", "evidence::Reason"),
     ("VoteView", "fault_class", "evidence::FaultClass"),
-    ("ActionView", "outcome", "statement::Outcome"),
+    ("ActionView", "outcome", "statement::ActionOutcome"),
     ("LookView", "fault_class", "evidence::FaultClass"),
     ("HistoryEntry", "kind", "statement::ReceiptKind"),
     ("HistoryEntry", "fault_class", "evidence::FaultClass"),
-    ("HistoryEntry", "outcome", "statement::Outcome"),
+    ("HistoryEntry", "outcome", "statement::ActionOutcome"),
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -3,7 +3,7 @@
 use crate::commands::history::detail_text;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::wire::Known;
 use zeta_bft_net::v1::HistoryEntry;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord, to_repair_entry};
@@ -36,7 +36,7 @@ fn collect_attempts(entries: &[HistoryEntry]) -> Vec<HistoryEntry> {
         let is_verdict = record
             .as_ref()
             .is_some_and(|record| matches!(record.event, RunbookEventKind::Kept | RunbookEventKind::Left));
-        let is_unconfirmed = entry.outcome == Some(Known(Outcome::Unconfirmed)) && entry.voters.is_empty();
+        let is_unconfirmed = entry.outcome == Some(Known(ActionOutcome::Unconfirmed)) && entry.voters.is_empty();
         if record.is_some_and(|record| record.operator.is_some()) {
             repair.voters.push("the operator".to_owned());
         }
@@ -64,7 +64,7 @@ fn series_line(series: &[HistoryEntry]) -> String {
     if series.len() > 1 {
         text += &format!(", {} times until {}", series.len(), truncate_to_second(&last.at));
     }
-    if matches!(last.outcome, Some(Known(Outcome::Failed | Outcome::Aborted))) {
+    if matches!(last.outcome, Some(Known(ActionOutcome::Failed | ActionOutcome::Aborted))) {
         text += &format!(": {}", untrusted::safe_line(&detail_text(last)));
     }
     text

@@ -5,7 +5,7 @@ use crate::commands::status::fold;
 use crate::commands::terminal::Terminal;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS};
 use zeta_bft_net::grpc::tls::KeyHolder;
 use zeta_bft_net::v1::{QuorumView, SubjectView};
@@ -178,7 +178,7 @@ pub(crate) fn detail_lines(subject: &SubjectView) -> Vec<String> {
 
 fn last_repair_line(subject: &SubjectView, results: &RepairResults) -> Option<String> {
     let last = subject.last_action.as_ref()?;
-    let why = if last.outcome == Outcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
+    let why = if last.outcome == ActionOutcome::Failed { "; `zeta-bft history` gives the reason" } else { "" };
     let outcome = wording::outcome_text(results.last_outcome_text(last));
     Some(format!("last repair: {}, {outcome}, at {} (episode {}){why}", last.action, last.at, last.episode))
 }

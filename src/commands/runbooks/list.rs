@@ -6,7 +6,7 @@ use crate::commands::error::Failure;
 use crate::commands::terminal::{Terminal, Tone};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
-use zeta_bft_core::protocol::runbook::entry::Mark;
+use zeta_bft_core::protocol::runbook::entry::RunbookMark;
 use zeta_bft_core::protocol::runbook::status::RunbookStatus;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Timestamp;
@@ -94,7 +94,7 @@ pub(super) fn print(node: &WardenSnapshot<'_>, json: bool) -> Result<(), Failure
         let as_root =
             configured.iter().any(|settings| settings.runbook.name == current.runbook.name && settings.check_as_root);
         let (state, mut why) = assess(node, current, as_root);
-        if current.mark == Some(Mark::Undone) {
+        if current.mark == Some(RunbookMark::Undone) {
             why += ". The operator undid it, so it does not start by itself";
         }
         rows.push(RunbookRow::new(&current.runbook, (state, why), Some(current)));
@@ -172,7 +172,7 @@ fn assess_applicable(node: &WardenSnapshot<'_>, current: &RunbookStatus) -> (Run
     let blocked = current.blocker.as_ref().map(|blocker| format!("it cannot start by itself now: {blocker}"));
     if node.view.mode == Mode::Observe {
         (RunbookState::Applies, "its precondition holds, but this node is in observe mode".to_owned())
-    } else if current.mark == Some(Mark::Tried) {
+    } else if current.mark == Some(RunbookMark::Tried) {
         (RunbookState::Tried, format!("it was already tried in this episode. To repeat it, run {run}"))
     } else if current.needs_operator {
         let why = blocked.as_deref().unwrap_or("its precondition holds");

@@ -9,7 +9,7 @@ use crate::commands::names::NameResolver;
 use crate::commands::terminal::Terminal;
 use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{Runbook, to_json};
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::trusted_command::trusted_part;
@@ -171,14 +171,14 @@ fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failu
     let Runbook { name, subject, .. } = runbook;
     let line = plain(&record.line());
     let next = match (record.receipt.outcome, record.event) {
-        (Some(Outcome::Ok), RunbookEventKind::Undo) => {
+        (Some(ActionOutcome::Ok), RunbookEventKind::Undo) => {
             format!("It will not start by itself until you run `zeta-bft runbooks run {name}`.")
         }
-        (Some(Outcome::Ok), _) => {
+        (Some(ActionOutcome::Ok), _) => {
             let otherwise = if runbook.undo.is_empty() { "you are paged" } else { "it is undone" };
             format!("It is kept once {subject} has been healthy for {}; otherwise {otherwise}.", span(runbook.verify))
         }
-        (Some(Outcome::Aborted), _) => return Err(Failure::new(line).hint("nothing was changed")),
+        (Some(ActionOutcome::Aborted), _) => return Err(Failure::new(line).hint("nothing was changed")),
         _ => return Err(Failure::new(line).hint(format!("`zeta-bft explain {subject}` shows what follows"))),
     };
     print(&Terminal::stdout().wrap_lines(&format!("{line}\n{next}\n")))

@@ -9,8 +9,8 @@ use zeta_bft_core::protocol::record::{CompactedHead, Record};
 use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::roster::fixture::{self, key, persona, roster, session_key, subject};
 use zeta_bft_core::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Header, JournalHead,
-    Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote,
+    ActionCertificate, ActionKind, ActionOutcome, Codec, Envelope, EpisodeStatement, EquivocationProof, Header,
+    JournalHead, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::*;
 use zeta_bft_core::wire::encode_envelope;
@@ -104,7 +104,7 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
             incarnation: run,
             rung: Rung(0),
             class: FaultClass::Crash,
-            choice: Choice::Approve,
+            choice: VoteChoice::Approve,
             challenge: None,
             attestation,
         };
@@ -145,7 +145,7 @@ fn outcome(intent: &Receipt, head: JournalHead) -> Receipt {
         seq: head.seq + 1,
         previous: head.hash,
         kind: ReceiptKind::Outcome,
-        outcome: Some(Outcome::Ok),
+        outcome: Some(ActionOutcome::Ok),
         certificate: None,
         intent: Some(intent.seq),
         ..intent.clone()

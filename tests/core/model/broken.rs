@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::scope::{CODEC, Scope};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::signing::Domain;
-use zeta_bft_core::protocol::statement::{Choice, Codec, Envelope, EpisodeStatement, Header, Vote};
+use zeta_bft_core::protocol::statement::{Codec, Envelope, EpisodeStatement, Header, Vote, VoteChoice};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 
 /// The rule that is disabled.
@@ -44,7 +44,7 @@ impl Broken {
             Self::HearsNoWithdraw if envelope.domain == Domain::Heartbeat => None,
             Self::HearsNoWithdraw => {
                 let vote: Vote = CODEC.decode(&envelope.payload).ok()?;
-                (vote.choice == Choice::Approve).then(|| envelope.clone())
+                (vote.choice == VoteChoice::Approve).then(|| envelope.clone())
             }
             Self::EpochPerSubject if envelope.domain == Domain::Vote => {
                 let mut vote: Vote = CODEC.decode(&envelope.payload).ok()?;

@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::evidence::{Evidence, FaultClass, UnitState};
 use zeta_bft_core::protocol::policy::{Consent, SubjectKind};
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::{
-    Choice, Codec, Envelope, EpisodeStatement, Heartbeat, Receipt, ReceiptKind, Vote,
+    Codec, Envelope, EpisodeStatement, Heartbeat, Receipt, ReceiptKind, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::{
     Incarnation, Nonce, PersonaId, Rung, SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId,
@@ -96,7 +96,7 @@ impl History {
         match envelope.domain {
             Domain::Vote => {
                 let Ok(vote) = Codec::<Vote>::decode(&CODEC, &envelope.payload) else { return };
-                let cast = (vote.choice == Choice::Approve).then_some((vote.nonce, vote.set_epoch, vote.class));
+                let cast = (vote.choice == VoteChoice::Approve).then_some((vote.nonce, vote.set_epoch, vote.class));
                 let session = vote.header.incarnation;
                 let seq = vote.header.seq;
                 if let Some(latest) = self.latest_of(&vote.header.persona, &vote.subject, session)

@@ -8,7 +8,9 @@ use crate::scope::{BOOT, CODEC, S, Scope};
 use testkit::protocol::words;
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
-use zeta_bft_core::protocol::statement::{Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote};
+use zeta_bft_core::protocol::statement::{
+    Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Vote, VoteChoice,
+};
 use zeta_bft_core::protocol::types::{PersonaId, Round, Rung, SetEpoch, SubjectName, Timestamp};
 
 impl Node {
@@ -16,7 +18,7 @@ impl Node {
         let key = self.agents[persona].session_key();
         match lie {
             Lie::Approve(subject, class) => {
-                let vote = self.vote(scope, persona, subject, *class, Choice::Approve)?;
+                let vote = self.vote(scope, persona, subject, *class, VoteChoice::Approve)?;
                 let envelope = Envelope::seal(&vote, &key, &CODEC);
                 if self.left.replays > 0 {
                     self.seen.push(envelope.clone());
@@ -24,7 +26,7 @@ impl Node {
                 self.arrives(scope, persona, Message::Statement(envelope));
             }
             Lie::Withdraw(subject, class) => {
-                let vote = self.vote(scope, persona, subject, *class, Choice::Withdraw)?;
+                let vote = self.vote(scope, persona, subject, *class, VoteChoice::Withdraw)?;
                 self.arrives(scope, persona, Message::Statement(Envelope::seal(&vote, &key, &CODEC)));
             }
             Lie::Accuse(subject, class) => {
@@ -48,7 +50,7 @@ impl Node {
                 }
             }
             Lie::Forge(subject, class, binding) => {
-                let mut vote = self.vote(scope, persona, subject, *class, Choice::Approve)?;
+                let mut vote = self.vote(scope, persona, subject, *class, VoteChoice::Approve)?;
                 let ttl = scope.truth.policy.timing.class(*class, scope.kind(subject))?.vote_ttl;
                 match binding {
                     Binding::Round => vote.round = Round(vote.round.0 + 1),
@@ -116,7 +118,7 @@ impl Node {
         persona: &PersonaId,
         subject: &SubjectName,
         class: FaultClass,
-        choice: Choice,
+        choice: VoteChoice,
     ) -> Option<Vote> {
         let Role::Liar(liar) = &self.agents[persona].role else { return None };
         let episode = liar.episodes.get(subject)?.clone();

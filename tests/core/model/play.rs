@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::{Answer, NotDone, Recovered, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::warden::{ActionError, RecoveredJournal, ReplyTo, WardenAnswer, WardenInput};
 
 /// How many delivered votes are kept for replay.
 const SEEN: usize = 3;
@@ -22,7 +22,7 @@ const BEGINS: u64 = 1000;
 impl Node {
     /// A healthy node: every unit runs, and every agent has a session and has seen the wrappers answer for a while.
     pub fn at_rest(scope: &Scope) -> Self {
-        let (warden, effects) = boot(scope, Recovered::default(), 1, BEGINS);
+        let (warden, effects) = boot(scope, RecoveredJournal::default(), 1, BEGINS);
         let present = scope.roster.members().filter(|member| scope.absent.as_ref() != Some(&member.persona));
         let agents = present.map(|member| {
             let agent = AgentProcess::new(scope, &member.persona, 1, None);
@@ -243,7 +243,7 @@ impl Node {
             }
             ActionResult::Untouched => {
                 self.history.untouched(subject);
-                Err(NotDone::Untouched("PID 1 would not".to_owned()))
+                Err(ActionError::Untouched("PID 1 would not".to_owned()))
             }
         };
 
@@ -280,7 +280,7 @@ impl Node {
 
         let before = self.disk.end().seq;
         let input = WardenInput::Ordered { uid: 0, order: said, reason: String::new(), reply: ReplyTo(0) };
-        if let Some(Answer::Refused { .. }) = self.step_warden(scope, input) {
+        if let Some(WardenAnswer::Refused { .. }) = self.step_warden(scope, input) {
             return None;
         }
 

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use zeta_bft_core::protocol::agent::{AgentEffect, AgentInput};
-use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
+use zeta_bft_core::protocol::cpu::{CpuReading, SchedulerState};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
 use zeta_bft_core::protocol::statement::{Codec, Envelope, Heartbeat, Receipt, Session, SessionRequest};
 use zeta_bft_core::protocol::types::{InvocationId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::facts::{JournalFault, Next};
+use zeta_bft_core::protocol::warden::facts::{JournalFault, NextAction};
 use zeta_bft_core::protocol::warden::{
-    Answer, PeerFacts, PeerUnit, Recovered, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput,
+    PeerFacts, PeerUnit, RecoveredJournal, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenEvent,
+    WardenInput,
 };
 use zeta_bft_journal::recover;
 
@@ -27,7 +28,7 @@ use zeta_bft_journal::recover;
 const IN_FLIGHT: usize = 3;
 
 /// Starts a warden from a recovered journal.
-pub fn boot(scope: &Scope, recovered: Recovered, run: u8, now: u64) -> (Warden<Scheme>, Vec<WardenEffect>) {
+pub fn boot(scope: &Scope, recovered: RecoveredJournal, run: u8, now: u64) -> (Warden<Scheme>, Vec<WardenEffect>) {
     let config = WardenConfig {
         key: key("warden"),
         roster: scope.roster.clone(),
@@ -43,7 +44,7 @@ pub fn boot(scope: &Scope, recovered: Recovered, run: u8, now: u64) -> (Warden<S
 }
 
 impl Node {
-    pub fn step_warden(&mut self, scope: &Scope, input: WardenInput) -> Option<Answer> {
+    pub fn step_warden(&mut self, scope: &Scope, input: WardenInput) -> Option<WardenAnswer> {
         let mut inputs = VecDeque::from([input]);
         let mut answer = None;
         while let Some(input) = inputs.pop_front() {
@@ -69,7 +70,7 @@ impl Node {
     fn note_published_facts(&mut self) {
         let facts = self.warden.facts();
         let is_paused =
-            |wanted| facts.subjects.iter().any(|it| matches!(it.next, Next::Paused { by, .. } if by == wanted));
+            |wanted| facts.subjects.iter().any(|it| matches!(it.next, NextAction::Paused { by, .. } if by == wanted));
         let published = [
             (is_paused(HeldBy::Budget), "published spent budget"),
             (is_paused(HeldBy::Ladder), "published spent ladder"),
@@ -86,7 +87,7 @@ impl Node {
         effects: Vec<WardenEffect>,
         looked: Option<Option<UnitState>>,
         inputs: &mut VecDeque<WardenInput>,
-        answer: &mut Option<Answer>,
+        answer: &mut Option<WardenAnswer>,
     ) {
         for effect in effects {
             match effect {
@@ -128,7 +129,8 @@ impl Node {
                     inputs.push_back(WardenInput::ChallengeLeft { pid, nonce });
                 }
                 WardenEffect::ReadCpu { nonce, .. } => {
-                    let idle = CpuReading { standing: Standing::Still, ran: Duration::ZERO, waited: Duration::ZERO };
+                    let idle =
+                        CpuReading { standing: SchedulerState::Still, ran: Duration::ZERO, waited: Duration::ZERO };
                     inputs.push_back(WardenInput::CpuRead { nonce, reading: Some(idle) });
                 }
                 WardenEffect::Reread { attempt, subject } => self.rereads.push((attempt, subject)),
@@ -345,7 +347,7 @@ impl Node {
         let session_key = agent.session_key().public();
 
         let asked = self.step_warden(scope, WardenInput::NonceWanted { peer, reply: ReplyTo(0) });
-        let Some(Answer::Nonce(nonce)) = asked else { return };
+        let Some(WardenAnswer::Nonce(nonce)) = asked else { return };
         if honest {
             self.step_agent(scope, persona, AgentInput::WardenConnected { nonce });
         } else {
@@ -370,7 +372,7 @@ impl Node {
     fn ask_session(&mut self, scope: &Scope, persona: &PersonaId, request: Envelope) {
         let peer = Self::facts_of(persona, self.agents[persona].run);
         let answer = self.step_warden(scope, WardenInput::SessionWanted { peer, request, reply: ReplyTo(0) });
-        let Some(Answer::Session(envelope)) = answer else { return };
+        let Some(WardenAnswer::Session(envelope)) = answer else { return };
         let Some(agent) = self.agents.get_mut(persona) else { return };
         agent.connected = true;
         match &mut agent.role {

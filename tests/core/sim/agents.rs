@@ -91,7 +91,7 @@ impl AgentProcess {
     /// Answers a peer's request for a statement. A faulty agent never answers.
     pub fn fetch(&self, author: &PersonaId, key: &PublicKey, seq: u64) -> Option<(Envelope, Envelope)> {
         match &self.role {
-            Role::Correct(machine) => machine.held(author, key, seq),
+            Role::Correct(machine) => machine.stored_statement(author, key, seq),
             Role::Liar(_) => None,
         }
     }

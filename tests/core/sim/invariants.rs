@@ -28,10 +28,10 @@ use zeta_bft_core::protocol::policy::{Action, Consent, Mode, Policy, SubjectKind
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::VerifyingKey;
-use zeta_bft_core::protocol::statement::{Choice, Heartbeat, Receipt, ReceiptKind, StateName, Verified};
+use zeta_bft_core::protocol::statement::{Heartbeat, Receipt, ReceiptKind, StateName, Verified, VoteChoice};
 use zeta_bft_core::protocol::types::{EpisodeId, Incarnation, Nonce, PersonaId, PublicKey, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HeldBy, WardenView};
-use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, PageCause, Recovered};
+use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, PageCause, RecoveredJournal};
 use zeta_bft_core::protocol::why;
 
 const SECOND: u64 = 1_000_000_000;
@@ -84,7 +84,7 @@ pub struct Checker {
     /// The keys seen on votes and heartbeats.
     voters: BTreeMap<PublicKey, VerifyingKey>,
     /// The sequence number and choice of the newest delivered vote, per key and subject.
-    latest: BTreeMap<(PublicKey, SubjectName), (u64, Choice)>,
+    latest: BTreeMap<(PublicKey, SubjectName), (u64, VoteChoice)>,
     /// For each signing key, the newest heartbeat that reached the warden.
     heartbeats: BTreeMap<PublicKey, Verified<Heartbeat>>,
     early_pages: EarlyPages,
@@ -285,7 +285,7 @@ impl Checker {
     }
 
     /// Records a warden crash, and forgets the repairs and quarantines whose journal records had not reached the disk.
-    pub fn warden_died(&mut self, on_disk: impl Fn(Attempt) -> bool, journal: &Recovered) {
+    pub fn warden_died(&mut self, on_disk: impl Fn(Attempt) -> bool, journal: &RecoveredJournal) {
         self.quarantined = journal.quarantined.iter().map(|(persona, _)| persona.clone()).collect();
         let forgiven = journal.readmitted.iter().filter_map(|(_, forgiven)| forgiven.burnt);
         self.burnt = journal.quarantined.iter().map(|(_, proof)| proof.first.key).chain(forgiven).collect();
@@ -443,8 +443,8 @@ impl Checker {
     }
 
     /// Records the start or end of a retry.
-    pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: why::Why) {
-        if reason == why::Why::Retry {
+    pub fn state_changed(&mut self, subject: &SubjectName, to: StateName, reason: why::StateReason) {
+        if reason == why::StateReason::Retry {
             self.retrying.insert(subject.clone());
         } else if matches!(to, StateName::Healthy | StateName::Held) {
             self.retrying.remove(subject);

@@ -11,7 +11,7 @@ use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::signing::VerifyingKey;
 use zeta_bft_core::protocol::statement::{Codec, JournalHead, Receipt, ReceiptKind};
 use zeta_bft_core::protocol::types::{Digest, PublicKey, SubjectName};
-use zeta_bft_core::protocol::warden::{Attempt, Recovered};
+use zeta_bft_core::protocol::warden::{Attempt, RecoveredJournal};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_journal::{Disk, Journal, JournalDamage, Salt, Scan, recover, scan};
 
@@ -169,7 +169,7 @@ impl VirtualJournal {
     }
 
     /// Recovers the state from the disk, without opening the journal.
-    pub fn read(&self, warden: &PublicKey, codec: &Scheme) -> Recovered {
+    pub fn read(&self, warden: &PublicKey, codec: &Scheme) -> RecoveredJournal {
         let Scan { records, damage, .. } = self.scan();
         let key = VerifyingKey::new(*warden).expect("the plan's warden has a usable key");
         recover(&records, damage.as_ref(), &key, codec)
@@ -180,7 +180,7 @@ impl VirtualJournal {
     }
 
     /// Opens the journal as a starting warden does. `None` if the disk failed.
-    pub fn open(&mut self, warden: &PublicKey, codec: &Scheme) -> Option<Recovered> {
+    pub fn open(&mut self, warden: &PublicKey, codec: &Scheme) -> Option<RecoveredJournal> {
         let opened = Journal::open_on(self.disk.clone()).ok()?;
         let key = VerifyingKey::new(*warden).expect("the plan's warden has a usable key");
         let damage: Option<JournalDamage> = opened.damage;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use testkit::rng::Rng;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::rate::Admission;
+use zeta_bft_core::rate::TokenBucket;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
@@ -37,7 +37,7 @@ pub struct Network {
     /// time, unless the simulation reorders them.
     last: BTreeMap<(End, End), u64>,
     /// The rate limit of each sender at each receiver.
-    admissions: BTreeMap<(End, End), Admission>,
+    admissions: BTreeMap<(End, End), TokenBucket>,
 }
 
 fn pair(a: End, b: End) -> (End, End) {
@@ -91,7 +91,7 @@ impl Network {
 
     /// Applies the receiver's rate limit to one statement, as the real daemons do.
     pub fn admits(&mut self, from: End, to: End, now: u64) -> bool {
-        let admission = self.admissions.entry((from, to)).or_insert_with(Admission::for_statements);
+        let admission = self.admissions.entry((from, to)).or_insert_with(TokenBucket::for_statements);
         admission.admit(Timestamp::from_nanos(now))
     }
 

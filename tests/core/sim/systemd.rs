@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use testkit::rng::Rng;
-use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
+use zeta_bft_core::protocol::cpu::{CpuReading, SchedulerState};
 use zeta_bft_core::protocol::evidence::{Activity, Enablement, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::types::{BootId, Incarnation, InvocationId, Nonce, SubjectName, Timestamp};
@@ -100,10 +100,10 @@ impl Unit {
     /// The process's scheduler statistics.
     pub fn cpu(&self, world: u64) -> CpuReading {
         let standing = match self.breath {
-            Responsiveness::Well if world < self.answers_until => Standing::Runnable,
-            Responsiveness::Well | Responsiveness::Silent => Standing::Still,
-            Responsiveness::Starved => Standing::Runnable,
-            Responsiveness::Blocked => Standing::Blocked,
+            Responsiveness::Well if world < self.answers_until => SchedulerState::Runnable,
+            Responsiveness::Well | Responsiveness::Silent => SchedulerState::Still,
+            Responsiveness::Starved => SchedulerState::Runnable,
+            Responsiveness::Blocked => SchedulerState::Blocked,
         };
         CpuReading { standing, ran: Duration::ZERO, waited: self.waited }
     }

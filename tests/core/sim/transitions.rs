@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 
 /// The old state, the new state, and the warden's reason.
-type Transition = (StateName, StateName, Why);
+type Transition = (StateName, StateName, StateReason);
 
 /// How often each transition occurred.
 #[derive(Clone, Debug, Default)]

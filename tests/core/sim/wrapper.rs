@@ -74,7 +74,7 @@ impl Wrapper {
             resume_at: None,
         });
         if blames_update {
-            end.set_cli(markers::Cli::OnTrial);
+            end.set_cli(markers::CliSuspicion::OnTrial);
         }
     }
 }

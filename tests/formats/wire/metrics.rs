@@ -7,7 +7,7 @@ use zeta_bft_agent::metrics::AgentMetrics;
 use zeta_bft_core::compat::warden::WardenEvent;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, Reason, TickEnd};
 use zeta_bft_core::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
-use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
+use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Digest, EpisodeId, PersonaId, SubjectName};
 use zeta_bft_net::exposition::ExpositionFormat;
 use zeta_bft_warden::metrics::WardenMetrics;
@@ -205,7 +205,7 @@ fn warden_events_and_status_views_update_the_metrics() {
     metrics.on_event(&WardenEvent::Repaired {
         subject: otto(),
         action: ActionKind::Restart,
-        outcome: Outcome::Ok,
+        outcome: ActionOutcome::Ok,
         took: Duration::from_millis(30),
         detection: Duration::from_millis(4),
     });

@@ -11,7 +11,7 @@ use zeta_bft::journal::Journal;
 use zeta_bft::protocol::record::{OperatorOrder, Record};
 use zeta_bft::protocol::statement::Codec as _;
 use zeta_bft::wire::Proto;
-use zeta_bft_core::protocol::runbook::entry::Entry;
+use zeta_bft_core::protocol::runbook::entry::RunbookEntry;
 use zeta_bft_core::wire::decode_envelope;
 
 fn append(node: &Node, record: &[u8]) {
@@ -51,7 +51,7 @@ fn the_counts_of_preventive_runs_are_carried_into_the_next_receipt() {
     node.wait_for("a new receipt", |_| newest(&node)["seq"] != released["seq"]);
 
     let receipt = BASE64.decode(newest(&node)["receipt"].as_str().unwrap().as_bytes()).unwrap();
-    let runs = Entry::of(&decode_envelope(&receipt).unwrap()).unwrap().saved.preventive_runs;
+    let runs = RunbookEntry::from_receipt(&decode_envelope(&receipt).unwrap()).unwrap().saved.preventive_runs;
     assert_eq!(json!(runs.counts), json!({ "prune-images": 1, "vacuum-journal": 3 }));
     assert_eq!(runs.day_began.as_secs(), 2);
 }

@@ -5,7 +5,7 @@ use crate::node::{JOURNAL, Node, subject};
 use crate::state::new_history;
 use std::fs;
 use testkit::whole::contains;
-use zeta_bft_core::protocol::runbook::entry::Mark;
+use zeta_bft_core::protocol::runbook::entry::RunbookMark;
 use zeta_bft_host::paths::Paths;
 
 const PHASES: [&str; 2] = ["running", "verifying"];
@@ -88,7 +88,7 @@ fn a_kept_runbook_can_still_be_undone_and_an_undone_one_stays_off() {
 
     let status = zeta_bft_published::runbooks::read(&Paths::below(&node.path(""))).unwrap();
     let undone = status.runbooks.iter().find(|it| it.runbook.name == "unlock-vera").unwrap();
-    assert_eq!((undone.mark, undone.can_undo), (Some(Mark::Undone), false));
+    assert_eq!((undone.mark, undone.can_undo), (Some(RunbookMark::Undone), false));
 
     node.stdout("runbooks undo unlock-lior --reason upgraded");
     assert_eq!(node.read("commands"), "undo lior\n");

@@ -109,7 +109,7 @@ fn an_upgraded_node_keeps_its_history_and_hold_and_continues_to_repair() {
 fn the_released_ledger_records_still_count_their_retries() {
     let journal = fs::read(Node::with_outage(V0_7).path(JOURNAL)).unwrap();
     let records = zeta_bft::journal::scan(&journal).records;
-    assert_eq!(records.iter().rev().find_map(|record| RetriesToday::of(&record.encoded)), Some(RetriesToday(0)));
+    assert_eq!(records.iter().rev().find_map(|record| RetriesToday::decode(&record.encoded)), Some(RetriesToday(0)));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::permissions::shell_quote_path;
 use zeta_bft_net::v1::QuorumView;
-use zeta_bft_status::Status;
+use zeta_bft_status::OverallStatus;
 
 /// The banner. `view` is the warden's last answer, if it gave one.
 pub(super) fn lines(directory: &LockedDirectory, dir: &Path, view: Option<&QuorumView>) -> Vec<String> {
@@ -46,7 +46,7 @@ fn ready_line(directory: &LockedDirectory, dir: &Path, view: Option<&QuorumView>
     let q = directory.settings.q;
     let limit = READY_LIMIT.as_secs();
     let vendors = match view {
-        Some(view) if view.status == Status::Healthy => format!("{} vendors", view.vendors_live),
+        Some(view) if view.status == OverallStatus::Healthy => format!("{} vendors", view.vendors_live),
         Some(view) => {
             format!(
                 "{} vendors can vote, but {} after {limit} s (see `zeta-bft quorum`)",

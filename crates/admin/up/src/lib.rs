@@ -36,7 +36,7 @@ use zeta_bft_core::protocol::evidence::LastExit;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts as posts;
-use zeta_bft_status::Status;
+use zeta_bft_status::OverallStatus;
 
 /// How long to wait for a healthy committee before printing the banner anyway.
 const READY_LIMIT: Duration = Duration::from_secs(15);
@@ -201,7 +201,7 @@ async fn wait_until_ready(directory: &LockedDirectory) -> Option<QuorumView> {
     let watch = async {
         loop {
             if let Some(view) = zeta_bft_report::client::fetch_quorum(&directory.paths).await {
-                let healthy = view.status == Status::Healthy;
+                let healthy = view.status == OverallStatus::Healthy;
                 last = Some(view);
                 let count = posts::layout::count_posts(&directory.settings.policy);
                 if healthy && (count == 0 || !posts::status::read_summary(&directory.paths, count).is_understaffed()) {

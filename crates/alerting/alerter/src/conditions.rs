@@ -36,7 +36,7 @@ impl<'a> StepContext<'a> {
 
     /// Whether a subject that works has run this long without a crash.
     pub(super) fn has_run_for(self, subject: &SubjectFacts, time: Duration) -> bool {
-        subject.runs.since().is_none_or(|since| self.now.since_boot_time(since) >= time)
+        subject.runs.running_since().is_none_or(|since| self.now.since_boot_time(since) >= time)
     }
 
     /// Limits a wait to `page_interval`, so that a first page never takes longer than a repeat.

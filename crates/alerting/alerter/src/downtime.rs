@@ -10,8 +10,8 @@ use super::rules::DEFAULT_CALM;
 use super::spells::{BadSpells, SpellTally};
 use super::time::Moment;
 use std::time::Duration;
-use zeta_bft_core::protocol::policy::page_after;
-use zeta_bft_core::protocol::warden::facts::{Fault, Health, Outage, SubjectFacts};
+use zeta_bft_core::protocol::policy::paging_delay;
+use zeta_bft_core::protocol::warden::facts::{Fault, Outage, SubjectFacts, SubjectHealth};
 
 /// How long agents get to report, after the warden has started or the missing voters have returned.
 pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(60);
@@ -99,29 +99,29 @@ impl Downtime {
         if !outage.is_inherited && self.present.is_some_and(|spell| spell.began.is_before(began)) {
             self.end_spell(began, subject, has_paged);
         }
-        let new = CurrentSpell::new(began, outage.since_ms, subject.health == Health::Unseen);
+        let new = CurrentSpell::new(began, outage.since_ms, subject.health == SubjectHealth::Unseen);
         let spell = self.present.get_or_insert(CurrentSpell { is_only_noticed: outage.is_only_noticed, ..new });
         spell.fault = spell.fault.or(subject.fault);
         spell.up_since = if subject.health.is_up() { Some(spell.up_since.unwrap_or(now)) } else { None };
 
         // If the subject was only unseen before it crashed, pages show the crash's time. The paging delay still runs
         // from `began`.
-        let is_blind_crash = subject.health == Health::Down && context.facts.warden.blindness.is_some();
+        let is_blind_crash = subject.health == SubjectHealth::Down && context.facts.warden.blindness.is_some();
         let is_now_dated = spell.is_only_noticed && !outage.is_only_noticed && outage.since_ms <= spell.shown_ms;
         if !outage.is_inherited || is_now_dated || (is_blind_crash && spell.was_only_unseen) {
             spell.shown_ms = outage.since_ms;
             spell.is_only_noticed = outage.is_only_noticed;
         }
 
-        let is_long = now.since(spell.began) >= page_after(&context.settings.timing);
+        let is_long = now.since(spell.began) >= paging_delay(&context.settings.timing);
         match subject.health {
-            Health::Unseen => {
+            SubjectHealth::Unseen => {
                 spell.reports_due =
                     now.plus(context.cap_wait(if is_long { CATCH_UP_TIME } else { SHORT_CATCH_UP_TIME }))
             }
             // A fix often ends with a reload of systemd, which hides every unit for a moment.
-            Health::Recovering if has_paged => spell.reports_due = now.plus(context.cap_wait(CATCH_UP_TIME)),
-            Health::Unproven if now.is_before(spell.reports_due) => {}
+            SubjectHealth::Recovering if has_paged => spell.reports_due = now.plus(context.cap_wait(CATCH_UP_TIME)),
+            SubjectHealth::Unproven if now.is_before(spell.reports_due) => {}
             _ => spell.was_only_unseen = false,
         }
     }
@@ -137,7 +137,7 @@ impl Downtime {
         }
         self.past.drain(..self.past.len().saturating_sub(MAX_SPELLS));
 
-        let is_excused = subject.is_held || matches!(subject.health, Health::Stopped { .. });
+        let is_excused = subject.is_held || matches!(subject.health, SubjectHealth::Stopped { .. });
         if is_excused || carried_downtime(&self.past, ended).is_zero() {
             self.past.clear();
         }
@@ -175,15 +175,16 @@ impl Downtime {
     /// the subject may be about to work.
     pub(super) fn is_overdue(&self, context: StepContext<'_>, subject: &SubjectFacts) -> bool {
         let Some(spell) = self.present else { return false };
-        let full_wait = page_after(&context.settings.timing);
-        let awaits_quorum = subject.health == Health::Unproven && self.tally.is_some_and(|tally| tally.fault.is_some());
+        let full_wait = paging_delay(&context.settings.timing);
+        let awaits_quorum =
+            subject.health == SubjectHealth::Unproven && self.tally.is_some_and(|tally| tally.fault.is_some());
         let earlier = if awaits_quorum || subject.is_fault_past { &[] } else { &self.past[..] };
         let carried_over = carried_downtime(earlier, spell.began);
 
         let min_wait = MIN_WAIT.min(full_wait).min(MAX_CARRIED - carried_over);
         let wait = full_wait.saturating_sub(carried_over).max(min_wait).max(subject.start_grace.unwrap_or_default());
-        let is_failing = subject.health == Health::Down
-            || (subject.health == Health::Unproven && spell.have_agents_reported(context));
+        let is_failing = subject.health == SubjectHealth::Down
+            || (subject.health == SubjectHealth::Unproven && spell.have_agents_reported(context));
         is_failing && context.now.since(spell.began) >= wait
     }
 

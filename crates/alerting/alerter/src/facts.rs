@@ -22,7 +22,7 @@ pub struct AlerterSettings {
 
 #[derive(Clone, Copy, Debug)]
 pub struct AlerterFacts<'a> {
-    pub warden: &'a core::Facts,
+    pub warden: &'a core::WardenFacts,
     pub node: &'a NodeFacts,
 }
 

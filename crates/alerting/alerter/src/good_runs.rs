@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use zeta_bft_core::protocol::types::InvocationId;
-use zeta_bft_core::protocol::warden::facts::{Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{SubjectFacts, SubjectHealth};
 
 /// How many runs in a row must succeed once a job has failed again.
 const RUNS_AFTER_RELAPSE: u32 = 3;
@@ -30,9 +30,9 @@ impl GoodRuns {
 
     /// Counts the job's latest good run once, or starts over if the job is down.
     pub(super) fn update(&mut self, subject: &SubjectFacts) {
-        if subject.health == Health::Down {
+        if subject.health == SubjectHealth::Down {
             *self = Self::new(self.has_relapsed || self.count > 0);
-        } else if let Some(InvocationId(run)) = subject.runs.good_run()
+        } else if let Some(InvocationId(run)) = subject.runs.last_good_run()
             && self.count < RUNS_AFTER_RELAPSE
             && self.last.replace(run) != Some(run)
         {

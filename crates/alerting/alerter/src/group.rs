@@ -16,7 +16,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Health, Next, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{NextAction, SubjectFacts, SubjectHealth};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -153,7 +153,7 @@ impl AlertGroup {
         }
 
         let is_outage = subject.is_some_and(|subject| {
-            subject.health == Health::Down
+            subject.health == SubjectHealth::Down
                 || subject.failing_agent_restarts().is_some()
                 || self.downtime.is_overdue(context, subject)
         });
@@ -175,11 +175,11 @@ impl AlertGroup {
         // After a boot, a broken unit may run for a moment before the core has seen any fault.
         let has_worked =
             (subject.recoveries > 0 || context.has_run_for(subject, DEFAULT_CALM)) && !subject.runs.awaits_good_run();
-        if subject.health == Health::Works && has_worked && self.since.take().is_some() {
+        if subject.health == SubjectHealth::Works && has_worked && self.since.take().is_some() {
             self.history.end_outage();
         }
 
-        self.calm.loop_run = match subject.runs.loop_run() {
+        self.calm.loop_run = match subject.runs.crash_loop_run_time() {
             Some(loop_run) => loop_run,
             None if self.is_open() => self.calm.loop_run,
             None => Duration::ZERO,
@@ -189,7 +189,8 @@ impl AlertGroup {
         }
 
         let start = self.downtime.spell_start();
-        let is_stopped_by_repair = matches!(subject.health, Health::Stopped { .. }) && subject.next != Next::Nothing;
+        let is_stopped_by_repair =
+            matches!(subject.health, SubjectHealth::Stopped { .. }) && subject.next != NextAction::Nothing;
         self.since = if self.is_open() || is_stopped_by_repair { self.since.or(start) } else { start };
     }
 
@@ -254,7 +255,7 @@ impl AlertGroup {
                 && self.calm.has_passed(context, since, subject)
         };
         let ended_ms = ended_alerts().map(|(since, _)| since.unix_ms).max()?;
-        if !ended_alerts().all(is_calm) || subject.is_some_and(|subject| subject.health != Health::Works) {
+        if !ended_alerts().all(is_calm) || subject.is_some_and(|subject| subject.health != SubjectHealth::Works) {
             return None;
         }
 
@@ -316,7 +317,7 @@ impl AlertGroup {
             Some(_) => self.downtime.present.map_or(self.since.is_none(), |spell| spell.is_only_noticed),
             None => !condition.is_start_known,
         };
-        if subject.is_none_or(|subject| !matches!(subject.health, Health::Works | Health::Recovering)) {
+        if subject.is_none_or(|subject| !matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)) {
             self.since = Some(since);
         }
         let earlier = self.downtime.spells_before(since);

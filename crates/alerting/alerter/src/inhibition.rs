@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Runs;
+use zeta_bft_core::protocol::warden::facts::RunHistory;
 
 /// An eviction is listed for 30 minutes.
 const EVICTIONS_AFTERMATH: Duration = Duration::from_mins(30);
@@ -120,7 +120,7 @@ fn inhibition_time(
         (PageCause::NoQuorum, PageCause::NoVote) if source.subject.is_none() => {}
         (_, PageCause::TicksFail | PageCause::Credential | PageCause::CheckFails) if is_outage => {}
         (PageCause::Environment, PageCause::Settings) if is_outage && is_about_damage => {}
-        (_, PageCause::CrashesOften) if is_outage => return Some(Runs::WINDOW),
+        (_, PageCause::CrashesOften) if is_outage => return Some(RunHistory::CRASH_WINDOW),
         (PageCause::FleetStale, PageCause::K3sPeer) if may_be_missing_node(context, target) => {
             return Some(K3S_AFTERMATH);
         }

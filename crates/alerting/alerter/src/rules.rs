@@ -7,7 +7,7 @@ use super::notice::{PageSeverity, Topic};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Runs;
+use zeta_bft_core::protocol::warden::facts::RunHistory;
 
 /// No error waits longer than this for its page.
 pub const ERROR_WAIT: Duration = Duration::from_mins(5);
@@ -172,7 +172,7 @@ impl RuleSelector<'_> {
             // A new warden needs up to 40 s to find that the executor keeps exiting.
             PageCause::ExecutorDown => Duration::from_mins(1),
             // A new warden needs this long to count them again.
-            PageCause::CrashesOften => Runs::WINDOW,
+            PageCause::CrashesOften => RunHistory::CRASH_WINDOW,
             _ => DEFAULT_CALM,
         }
     }

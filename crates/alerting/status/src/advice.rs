@@ -2,7 +2,7 @@
 
 use super::rollout;
 use super::site::LocalSetup;
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView};
 use zeta_bft_settings::platform::platform;
@@ -14,7 +14,7 @@ pub(crate) const RESET_DAILY_LIMITS: &str =
 /// The command that ends a hold, so that repairs resume.
 pub(crate) fn release_command(hold: &HoldView) -> String {
     match &hold.subject {
-        _ if Holder::decode(hold.uid) == Holder::Fleet => "`zeta-bft fleet release`".to_owned(),
+        _ if HoldOwner::decode(hold.uid) == HoldOwner::Fleet => "`zeta-bft fleet release`".to_owned(),
         Some(subject) => format!("`zeta-bft release {subject}`"),
         None => "`zeta-bft release --all`".to_owned(),
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::facts::{self, Facts};
+use zeta_bft_core::protocol::warden::facts::{self, WardenFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 use zeta_bft_settings::platform::platform;
@@ -29,7 +29,7 @@ const MAX_AGENT_STEPS: usize = 2;
 /// What the warden knows besides its view.
 #[derive(Clone, Copy)]
 pub(crate) struct WardenKnowledge<'a> {
-    pub(crate) facts: &'a Facts,
+    pub(crate) facts: &'a WardenFacts,
     pub(crate) site: &'a LocalSetup,
     /// The problems that were found outside the protocol core.
     pub(crate) others: &'a [Problem],
@@ -143,11 +143,11 @@ fn no_quorum_problem(view: &QuorumView, down: &[Problem], next_step: String) -> 
 
 /// The problem of a subject that the service manager shows to be down, which takes no quorum. An agent is listed for
 /// its vote instead.
-fn problem_without_quorum(scene: SubjectContext<'_>, facts: &Facts, next_step: &str) -> Option<Problem> {
+fn problem_without_quorum(scene: SubjectContext<'_>, facts: &WardenFacts, next_step: &str) -> Option<Problem> {
     let subject = scene.subject;
     let name = &subject.name;
     let facts = facts.subject(name)?;
-    if facts.health != facts::Health::Down || subject.kind == KindName::Agent {
+    if facts.health != facts::SubjectHealth::Down || subject.kind == KindName::Agent {
         return None;
     }
 
@@ -182,7 +182,7 @@ fn too_few_votes_problem(view: &QuorumView, next_step: String) -> Option<Problem
 }
 
 /// One problem for each reason why the persona's agent cannot vote.
-fn agent_problems(persona: &PersonaView, facts: &Facts, site: &LocalSetup) -> Vec<Problem> {
+fn agent_problems(persona: &PersonaView, facts: &WardenFacts, site: &LocalSetup) -> Vec<Problem> {
     let name = &persona.persona;
     let mut problems = Vec::new();
     let problem = |text: String, next_step: String| Problem {
@@ -227,7 +227,7 @@ fn agent_problems(persona: &PersonaView, facts: &Facts, site: &LocalSetup) -> Ve
     let was_never_heard = persona.heartbeat_age_ms.is_none();
     let agent = format!("{name}/agent");
     let next_step = match facts.subject(&agent) {
-        Some(unit) if unit.health == (facts::Health::Stopped { is_own_stop: true }) => {
+        Some(unit) if unit.health == (facts::SubjectHealth::Stopped { is_own_stop: true }) => {
             advice::stopped_agent_advice(name, site)
         }
         Some(unit) if unit.failing_agent_restarts().is_some() => advice::restarting_agent_advice(&agent, site),

@@ -1,13 +1,13 @@
 //! The health of a subject as it is shown, with its cause.
 //!
 //! Health is independent of the repair state, the mode and holds. Every output takes it from [`assess`], which applies
-//! the warden's own rule, [`Reported::by_quorum`], to the verdicts of the live agents.
+//! the warden's own rule, [`ReportedHealth::by_quorum`], to the verdicts of the live agents.
 
 use super::agreement;
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::evidence::{Reason, Verdict, closed_set};
-use zeta_bft_core::protocol::health::Reported;
-use zeta_bft_core::protocol::meaning::Meaning;
+use zeta_bft_core::protocol::health::ReportedHealth;
+use zeta_bft_core::protocol::meaning::VerdictMeaning;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::wire::OpenEnum;
@@ -146,14 +146,14 @@ pub fn tally_verdicts(
 ) -> HealthAssessment {
     let counted = subject.verdicts.iter().filter(|verdict| counts(verdict));
     let reports: Vec<_> = counted.map(|verdict| (decode_verdict(subject, verdict), verdict)).collect();
-    let vendors_where = |test: &dyn Fn(Reported, &VerdictView) -> bool| {
+    let vendors_where = |test: &dyn Fn(ReportedHealth, &VerdictView) -> bool| {
         let matching = reports.iter().filter(|(health, verdict)| test(*health, verdict));
         matching.map(|(_, verdict)| &verdict.vendor).collect::<Vec<_>>()
     };
     let quorum_finds =
-        |test: &dyn Fn(Reported, &VerdictView) -> bool| agreement::is_quorum(vendors_where(test), threshold);
+        |test: &dyn Fn(ReportedHealth, &VerdictView) -> bool| agreement::is_quorum(vendors_where(test), threshold);
 
-    let agreed = Reported::by_quorum(|test| quorum_finds(&|report, _| test(report)));
+    let agreed = ReportedHealth::agreed_by_quorum(|test| quorum_finds(&|report, _| test(report)));
     let health = Health::from_reported(agreed);
     let quorum_names = |reason: &Reason| {
         quorum_finds(&|report, verdict| Health::from_reported(report) == health && verdict.reason == *reason)
@@ -162,8 +162,8 @@ pub fn tally_verdicts(
     let vendors = agreement::count_vendors(vendors_where(&|report, _| Health::from_reported(report) == health));
 
     let first_tick = match agreed {
-        Reported::FirstTickRuns => FirstTick::Running,
-        Reported::FirstTickFailed => FirstTick::Failed,
+        ReportedHealth::FirstTickRuns => FirstTick::Running,
+        ReportedHealth::FirstTickFailed => FirstTick::Failed,
         _ => return HealthAssessment { health, reason, vendors, first_tick: None },
     };
     HealthAssessment { health: Health::Unknown, reason, vendors, first_tick: Some(first_tick) }
@@ -175,24 +175,27 @@ pub fn reported_health(subject: &SubjectView, verdict: &VerdictView) -> Health {
 }
 
 /// Decodes what one verdict says about the subject. A value that only a later version knows gets a neutral default.
-fn decode_verdict(subject: &SubjectView, verdict: &VerdictView) -> Reported {
-    let meaning = Meaning::decode(
+fn decode_verdict(subject: &SubjectView, verdict: &VerdictView) -> ReportedHealth {
+    let meaning = VerdictMeaning::decode(
         subject.kind.known().unwrap_or(KindName::Unit),
         verdict.verdict.known().unwrap_or(Verdict::Unknown),
         verdict.fault_class.as_ref().and_then(OpenEnum::known),
         verdict.reason.known().unwrap_or(Reason::Running),
     );
-    Reported::by_one(meaning, subject.pid.is_some())
+    ReportedHealth::from_meaning(meaning, subject.pid.is_some())
 }
 
 impl Health {
-    const fn from_reported(report: Reported) -> Self {
+    const fn from_reported(report: ReportedHealth) -> Self {
         match report {
-            Reported::Works | Reported::Runs | Reported::FirstTickRuns | Reported::FirstTickFailed => Self::Ok,
-            Reported::Failing => Self::Failing,
-            Reported::Blocked => Self::Blocked,
-            Reported::Stopped => Self::Stopped,
-            Reported::Unverified | Reported::Unknown => Self::Unknown,
+            ReportedHealth::Works
+            | ReportedHealth::Runs
+            | ReportedHealth::FirstTickRuns
+            | ReportedHealth::FirstTickFailed => Self::Ok,
+            ReportedHealth::Failing => Self::Failing,
+            ReportedHealth::Blocked => Self::Blocked,
+            ReportedHealth::Stopped => Self::Stopped,
+            ReportedHealth::Unverified | ReportedHealth::Unknown => Self::Unknown,
         }
     }
 }

@@ -31,7 +31,7 @@ pub mod warnings;
 pub mod wording;
 
 pub use wording::votes_missing;
-pub use zeta_bft_core::protocol::view::Status;
+pub use zeta_bft_core::protocol::view::OverallStatus;
 
 use committee::WardenKnowledge;
 use overview::NodeOverview;
@@ -43,7 +43,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::Vote;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::{HoldStatus, PersonaStatus, SubjectStatus, WardenView};
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_core::wire::v1;
 use zeta_bft_core::wire::{Known, OpenEnum};
 use zeta_bft_host::dates::rfc3339_s;
@@ -84,7 +84,7 @@ pub fn quorum_view(
 ) -> v1::QuorumView {
     let shown = view_without_status(view, background, last_action);
     let known = WardenKnowledge {
-        facts: &Facts::default(),
+        facts: &WardenFacts::default(),
         site: &site::LocalSetup::default(),
         others: &[],
         span_of: &|_| None,
@@ -166,7 +166,7 @@ pub fn subject_view(
     let policy = background.policy.subject(&status.subject);
     v1::SubjectView {
         name: status.subject.to_string(),
-        kind: Known(policy.map_or(KindName::Unit, |policy| KindName::of(&policy.kind))),
+        kind: Known(policy.map_or(KindName::Unit, |policy| KindName::from_kind(&policy.kind))),
         vendor: policy.and_then(|policy| policy.vendor.as_ref()).map(ToString::to_string),
         state: Known(status.state),
         incarnation: status.incarnation.to_string(),

@@ -2,7 +2,7 @@
 
 mod headline;
 
-use super::Status;
+use super::OverallStatus;
 use super::health::{self, Health};
 use super::problems::{self, Problem, ProblemKind, Severity};
 use super::results::RepairResults;
@@ -27,9 +27,9 @@ impl NodeOverview {
     pub fn new(mut view: QuorumView, mut problems: Vec<Problem>, results: RepairResults) -> Self {
         problems::sort_by_importance(&mut problems);
         let status = match problems.first() {
-            _ if view.vendors_live < view.threshold => Status::Lost,
-            Some(worst) if worst.severity > Severity::Notice => Status::Degraded,
-            _ => Status::Healthy,
+            _ if view.vendors_live < view.threshold => OverallStatus::Lost,
+            Some(worst) if worst.severity > Severity::Notice => OverallStatus::Degraded,
+            _ => OverallStatus::Healthy,
         };
         view.status = Known(status);
         view.notes = problems.iter().flat_map(problem_notes).chain(settings_notes(&view).map(str::to_owned)).collect();
@@ -100,7 +100,7 @@ impl NodeOverview {
     /// Whether the node is degraded, but only by warnings that leave every subject working.
     pub fn has_only_warnings(&self) -> bool {
         let mut degrading = self.problems.iter().filter(|problem| problem.severity > Severity::Notice).peekable();
-        self.view.status == Status::Degraded && degrading.peek().is_some() && degrading.all(is_mere_warning)
+        self.view.status == OverallStatus::Degraded && degrading.peek().is_some() && degrading.all(is_mere_warning)
     }
 
     /// Whether the node or a persona is starting, and nothing else degrades the node.
@@ -154,7 +154,7 @@ impl NodeOverview {
 
 fn problems_from_notes(view: &QuorumView) -> Vec<Problem> {
     let is_setting = |note: &str| settings_notes(view).any(|setting| setting == note);
-    let notes = view.notes.iter().filter(|note| view.status != Status::Healthy && !is_setting(note));
+    let notes = view.notes.iter().filter(|note| view.status != OverallStatus::Healthy && !is_setting(note));
     notes.map(|note| Problem::new(ProblemKind::Other, Severity::Warning, note, "See the warden's log.")).collect()
 }
 

@@ -18,10 +18,10 @@ use crate::span::OutageSpan;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::facts::{self, Next, Plan, SetbackKind, SubjectFacts, Undo};
+use zeta_bft_core::protocol::warden::facts::{self, NextAction, PlannedRepair, SetbackKind, SubjectFacts, UndoResult};
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::prospect::Instruction;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
@@ -85,7 +85,7 @@ impl SubjectContext<'_> {
         let is_judged = matches!(self.subject.state, Known(StateName::Settling | StateName::Unconfirmed));
         let is_first = self.subject.rung == 0 && span.earlier.is_none();
 
-        is_in_span && last.outcome != Outcome::Aborted && !(is_judged && is_first)
+        is_in_span && last.outcome != ActionOutcome::Aborted && !(is_judged && is_first)
     }
 
     fn is_repair_overdue(self) -> bool {
@@ -96,7 +96,9 @@ impl SubjectContext<'_> {
 impl RepairProspect {
     pub(crate) fn from_facts(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Self {
         let Self { explanation, repair, instruction, .. } = match &facts.plan {
-            Some(plan) if !matches!(facts.next, Next::Step | Next::Slot { .. } | Next::Votes { .. }) => {
+            Some(plan)
+                if !matches!(facts.next, NextAction::Step | NextAction::Slot { .. } | NextAction::Votes { .. }) =>
+            {
                 plan::plan_prospect(scene, facts, plan)
             }
             _ => unit_note::explain_restarting_agent(scene, facts)
@@ -150,17 +152,17 @@ impl RepairProspect {
 fn next_action_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> RepairProspect {
     let name = &facts.name;
     match &facts.next {
-        Next::Nothing => no_repair_prospect(scene, facts),
-        Next::Step => ladder::step_prospect(scene, facts.cool_down_left),
-        Next::Approval(_) => ladder::approval_prospect(scene),
-        Next::Paused { by, outlook } => ladder::pause_prospect(scene, facts, *by, *outlook),
-        Next::Votes { lacks_voters: true, .. } => ladder::state_prospect(scene),
-        Next::Votes { .. } => ladder::state_prospect(scene).with_sole_step(format!(
+        NextAction::Nothing => no_repair_prospect(scene, facts),
+        NextAction::Step => ladder::step_prospect(scene, facts.cool_down_left),
+        NextAction::Approval(_) => ladder::approval_prospect(scene),
+        NextAction::Paused { by, outlook } => ladder::pause_prospect(scene, facts, *by, *outlook),
+        NextAction::Votes { lacks_voters: true, .. } => ladder::state_prospect(scene),
+        NextAction::Votes { .. } => ladder::state_prospect(scene).with_sole_step(format!(
             "If this lasts, repair it yourself. Compare the agents' reports in `zeta-bft explain {name}`."
         )),
-        Next::Unconfirmed => ladder::state_prospect(scene)
+        NextAction::Unconfirmed => ladder::state_prospect(scene)
             .with_sole_step(format!("See the agents' reports in `zeta-bft explain {name}`.")),
-        Next::Slot { blocker } => {
+        NextAction::Slot { blocker } => {
             let renews = facts.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
             let what = if renews { "a certificate expires soon, and the restart that renews it" } else { "its repair" };
             let why = blocker.as_deref().unwrap_or("the fleet process has given no reason");
@@ -168,14 +170,16 @@ fn next_action_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Repa
                 "See `zeta-bft fleet`. To restart without a slot, run `zeta-bft fleet override --reason TEXT`.",
             )
         }
-        Next::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => ladder::state_prospect(scene),
-        Next::Runbook => {
+        NextAction::Runbook if facts.health.is_up() || progress::is_under_way(scene.subject) => {
+            ladder::state_prospect(scene)
+        }
+        NextAction::Runbook => {
             let coming = progress::activity_text(&scene.site.runbooks, scene.subject);
             RepairProspect::from_repair_text(coming.unwrap_or_else(|| "a runbook is being chosen".to_owned()))
                 .with_sole_step(progress::history_hint(name.as_str()))
         }
-        Next::RunbookApproval { names, because } => runbook_offer_prospect(scene, names, because.as_deref()),
-        Next::NoRepair(obstacle) => obstacles::obstacle_prospect(scene, obstacle),
+        NextAction::RunbookApproval { names, because } => runbook_offer_prospect(scene, names, because.as_deref()),
+        NextAction::NoRepair(obstacle) => obstacles::obstacle_prospect(scene, obstacle),
     }
 }
 
@@ -184,7 +188,7 @@ fn no_repair_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Repair
         return RepairProspect::from_repair_text(format!("systemd has restarted it {} times", restarts.count));
     }
 
-    let is_own_stop = facts.health == (facts::Health::Stopped { is_own_stop: true }) && !facts.is_held;
+    let is_own_stop = facts.health == (facts::SubjectHealth::Stopped { is_own_stop: true }) && !facts.is_held;
     let keep_down = is_own_stop.then(|| "If it should stay down for over an hour, hold it or disable its unit.".into());
     ladder::state_prospect(scene).with_step_after_cause(keep_down)
 }
@@ -249,19 +253,19 @@ fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
         SetbackKind::PageStep => "its ladder has reached a page step".to_owned(),
         // The unit's state already shows the stop.
         SetbackKind::Stopped => return None,
-        SetbackKind::Copied { outcome: Outcome::Ok, detail } => format!("its datastore was copied: {detail}"),
-        SetbackKind::Copied { outcome: Outcome::Unconfirmed, detail } => {
+        SetbackKind::Copied { outcome: ActionOutcome::Ok, detail } => format!("its datastore was copied: {detail}"),
+        SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail } => {
             format!("its datastore may not have been copied: {detail}")
         }
         SetbackKind::Copied { detail, .. } => format!("copying its datastore failed: {detail}"),
         SetbackKind::RunbookFailed { name, why, undo } => {
             let result = match undo {
-                Undo::Done => "It was undone".to_owned(),
-                Undo::Skipped(because) => format!("It was not undone, because {because}"),
-                Undo::Interrupted(because) => {
+                UndoResult::Done => "It was undone".to_owned(),
+                UndoResult::Skipped(because) => format!("It was not undone, because {because}"),
+                UndoResult::Interrupted(because) => {
                     format!("Its undo was interrupted, and is not run again because {because}")
                 }
-                Undo::Failed(error) => format!("Its undo failed, so {} is held: {error}", facts.name),
+                UndoResult::Failed(error) => format!("Its undo failed, so {} is held: {error}", facts.name),
             };
             format!("runbook {name} did not help: {why}. {result}")
         }
@@ -271,11 +275,13 @@ fn setback_text(facts: &SubjectFacts, setback: &SetbackKind) -> Option<String> {
 fn needed_attention(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Attention {
     match (&facts.next, facts.health) {
         _ if facts.needs_person() => Attention::Needed,
-        _ if facts.plan.as_ref().is_some_and(Plan::is_known_fix) => Attention::NotYet,
-        (Next::Runbook, _) => Attention::NotYet,
-        (Next::Nothing | Next::Step | Next::Paused { .. }, health) if health.is_up() => Attention::NotNeeded,
-        (Next::Step, _) if !scene.is_repair_overdue() => Attention::NotYet,
-        (_, facts::Health::Stopped { .. }) => Attention::IfUnintended,
+        _ if facts.plan.as_ref().is_some_and(PlannedRepair::is_known_fix) => Attention::NotYet,
+        (NextAction::Runbook, _) => Attention::NotYet,
+        (NextAction::Nothing | NextAction::Step | NextAction::Paused { .. }, health) if health.is_up() => {
+            Attention::NotNeeded
+        }
+        (NextAction::Step, _) if !scene.is_repair_overdue() => Attention::NotYet,
+        (_, facts::SubjectHealth::Stopped { .. }) => Attention::IfUnintended,
         _ => Attention::IfItLasts,
     }
 }

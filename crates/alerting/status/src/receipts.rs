@@ -197,7 +197,7 @@ pub fn history_entry(end: &Receipt, sealed: &Envelope, intent: Option<&(Receipt,
 /// Whether the entry is that of a retry, which only its start receipt (INTENT) says.
 pub fn is_retry(entry: &v1::HistoryEntry) -> bool {
     let intent = entry.intent.as_deref().and_then(decode_receipt);
-    intent.is_some_and(|intent| intent.detail == StepKind::Retry.detail())
+    intent.is_some_and(|intent| intent.detail == StepKind::Retry.receipt_detail())
 }
 
 fn voter_name(vote: &Envelope) -> Option<String> {

@@ -4,11 +4,11 @@
 use crate::{history_fields, runbooks};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::WardenEvent;
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::v1::{ActionView, EpisodeResult, Finding, HistoryEntry, QuorumView};
 use zeta_bft_core::wire::{Known, OpenEnum};
 use zeta_bft_host::paths::Paths;
@@ -65,10 +65,12 @@ impl RepairResults {
                 Some(Finding::Pending)
             }
             (Settling, Unconfirmed, _) => return false,
-            (Settling | Unconfirmed, _, Why::Recovered) => Some(Finding::Helped),
-            (Settling | Unconfirmed, _, Why::NotHelped | Why::CrashedWhileSettling | Why::NotActive) => {
-                Some(Finding::DidNotHelp)
-            }
+            (Settling | Unconfirmed, _, StateReason::Recovered) => Some(Finding::Helped),
+            (
+                Settling | Unconfirmed,
+                _,
+                StateReason::NotHelped | StateReason::CrashedWhileSettling | StateReason::NotActive,
+            ) => Some(Finding::DidNotHelp),
             (Settling | Unconfirmed, ..) => None,
             _ => return false,
         };
@@ -109,7 +111,7 @@ impl RepairResults {
     }
 
     /// The display text for the outcome of the last step of `episode`.
-    pub fn outcome_text<'a>(&self, episode: &str, outcome: &'a OpenEnum<Outcome>) -> &'a str {
+    pub fn outcome_text<'a>(&self, episode: &str, outcome: &'a OpenEnum<ActionOutcome>) -> &'a str {
         outcome_with_finding(outcome, self.finding(episode))
     }
 
@@ -137,9 +139,9 @@ impl RepairResults {
     }
 }
 
-fn outcome_with_finding(outcome: &OpenEnum<Outcome>, finding: Option<Finding>) -> &str {
+fn outcome_with_finding(outcome: &OpenEnum<ActionOutcome>, finding: Option<Finding>) -> &str {
     match finding {
-        _ if *outcome != Outcome::Ok => history_fields::outcome_text(outcome),
+        _ if *outcome != ActionOutcome::Ok => history_fields::outcome_text(outcome),
         Some(Finding::Helped) => "ran and helped",
         Some(Finding::DidNotHelp) => "ran but did not help",
         Some(Finding::Pending) => "ran, result pending",
@@ -162,7 +164,7 @@ impl SupersededSteps {
             let HistoryEntry { subject, episode, seq, outcome, rung, voters, .. } = entry.borrow();
             // Skip an `Unconfirmed` record, because it is not a new step. It only says that no quorum confirmed the
             // previous step's result.
-            if *outcome == Some(Known(Outcome::Unconfirmed)) {
+            if *outcome == Some(Known(ActionOutcome::Unconfirmed)) {
                 continue;
             }
             // A later step is taken as evidence that the previous one did not help. A runbook entry is such evidence

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::policy::{KindName, Policy, SubjectKind, SubjectPolicy};
-use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::wire::v1::SubjectView;
 use zeta_bft_host::paths::{Paths, ServiceManager, stopped_persona_marker};
 use zeta_bft_settings::platform::platform;
@@ -35,7 +35,7 @@ pub fn is_declared_stop(persona: &str, reason: Reason) -> bool {
 pub struct LocalSetup {
     /// Whether systemd runs the node. False under `zeta-bft up`.
     pub on_systemd: bool,
-    pub runbooks: Status,
+    pub runbooks: RunbookOverview,
     pub steps: StepNames,
     subjects: BTreeMap<String, UnitAndUser>,
 }
@@ -66,7 +66,7 @@ impl LocalSetup {
         let subjects = policy.into_iter().flat_map(|policy| &policy.subjects);
         let subjects = subjects.map(|(name, subject)| (name.to_string(), describe(subject))).collect();
         let steps = policy.map(StepNames::new).unwrap_or_default();
-        Self { on_systemd, runbooks: Status::default(), steps, subjects }
+        Self { on_systemd, runbooks: RunbookOverview::default(), steps, subjects }
     }
 
     /// The subject's systemd unit. `None` under `zeta-bft up`, or if the subject is not configured.

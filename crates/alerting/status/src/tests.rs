@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::roster::fixture::{persona, roster, subject};
 use zeta_bft_core::protocol::statement::{Receipt, ReceiptKind, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{self, Next, Obstacle, Restraint, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{self, NextAction, RepairObstacle, Restraint, SubjectFacts};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 use zeta_bft_core::wire::decode_envelope;
 use zeta_bft_host::dates::rfc3339_ms;
@@ -64,11 +64,11 @@ fn with_otto(verdict: Verdict, class: Option<FaultClass>, reason: Reason) -> War
 }
 
 /// Otto has crashed, and this is what the protocol core says will happen.
-fn facts_with(next: Next) -> Facts {
+fn facts_with(next: NextAction) -> WardenFacts {
     let otto = SubjectFacts {
         name: subject("otto"),
         kind: SubjectKind::Wrapper(persona("otto")),
-        health: facts::Health::Down,
+        health: facts::SubjectHealth::Down,
         is_held: false,
         outage: Some(facts::Outage { since: now(), since_ms: 5000, is_inherited: false, is_only_noticed: false }),
         recoveries: 0,
@@ -87,7 +87,7 @@ fn facts_with(next: Next) -> Facts {
         needs_runbook: false,
         vote: None,
     };
-    Facts { subjects: vec![otto], ..Facts::default() }
+    WardenFacts { subjects: vec![otto], ..WardenFacts::default() }
 }
 
 /// Lists the problems of a warden that has finished starting.

@@ -15,10 +15,10 @@ use std::time::Duration;
 use zeta_bft_alerter::{DiskUse, ProblemStarts, Topic};
 use zeta_bft_core::protocol::evidence::{DownCause, Part};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
-use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::facts::{Facts, Health, Next, Obstacle, Plan};
+use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth, WardenFacts};
 use zeta_bft_core::protocol::warden::{PageCause, WardenEvent};
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_published::warnings::Warning;
@@ -40,7 +40,7 @@ struct TrackerState {
     surveyed: Option<Vec<Problem>>,
     disks: Option<DiskUse>,
     daily_limits: BTreeMap<String, BudgetSpent>,
-    facts: Facts,
+    facts: WardenFacts,
     warnings: Vec<Problem>,
     node_warnings: Vec<(PageCause, Warning)>,
     unchecked: Vec<Problem>,
@@ -90,7 +90,7 @@ impl ProblemTracker {
         self.lock_state().daily_limits = daily.map(|(name, spent)| (name.to_string(), spent)).collect();
     }
 
-    pub fn set_facts(&self, facts: Facts) {
+    pub fn set_facts(&self, facts: WardenFacts) {
         self.lock_state().facts = facts;
     }
 
@@ -129,7 +129,7 @@ impl ProblemTracker {
         self.lock_state().acks = acks;
     }
 
-    pub fn set_runbooks(&self, runbooks: Status) {
+    pub fn set_runbooks(&self, runbooks: RunbookOverview) {
         self.lock_state().site.runbooks = runbooks;
     }
 
@@ -205,7 +205,9 @@ impl TrackerState {
 
     fn open_page<'a>(&'a self, subject: &'a str) -> OpenPage<'a> {
         let failed_unit = match self.facts.subject(subject).map(|facts| &facts.next) {
-            Some(Next::NoRepair(Obstacle::LeftDown { cause: Some(DownCause::FailureOf(unit)), .. })) => Some(unit),
+            Some(NextAction::NoRepair(RepairObstacle::LeftDown {
+                cause: Some(DownCause::FailureOf(unit)), ..
+            })) => Some(unit),
             _ => None,
         };
         OpenPage { subject, failed_unit: failed_unit.map(String::as_str) }
@@ -213,7 +215,8 @@ impl TrackerState {
 
     fn budget_problem(&self, view: &QuorumView, subject: &SubjectView, at: ViewContext<'_>) -> Option<Problem> {
         // The response to k3s's fault says what is in the way of its restart.
-        if self.facts.subject(&subject.name).is_some_and(|facts| matches!(facts.plan, Some(Plan::Blocked(_)))) {
+        if self.facts.subject(&subject.name).is_some_and(|facts| matches!(facts.plan, Some(PlannedRepair::Blocked(_))))
+        {
             return None;
         }
         let spent = spent_budget(subject, at).or_else(|| self.daily_limits.get(&subject.name).copied())?;
@@ -279,7 +282,8 @@ impl TrackerState {
 
         let persona = problem.key.as_ref()?;
         // The outage of an unseen unit is the loss of the quorum, which may be older than this agent's silence.
-        let unit = self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != Health::Unseen)?;
+        let unit =
+            self.facts.subject(&format!("{persona}/agent")).filter(|unit| unit.health != SubjectHealth::Unseen)?;
         self.starts.outages.get(unit.name.as_str()).copied()
     }
 

@@ -6,11 +6,11 @@ use super::health::{FirstTick, Health, HealthAssessment};
 use super::runbooks::progress;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::policy::{Action, KindName};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView, VerdictView};
 use zeta_bft_settings::duration::span;
@@ -178,7 +178,7 @@ pub fn repair_text(
     let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
     let outlook = match subject.deadline_ms {
         Some(ms) => format!("The next try is in {}", span(Duration::from_millis(ms))),
-        None if matches!(subject.why(), Some(Why::BudgetNode | Why::BudgetVendor)) => {
+        None if matches!(subject.state_reason(), Some(StateReason::BudgetNode | StateReason::BudgetVendor)) => {
             "A person must act: fix the cause, then run `zeta-bft release --all`".to_owned()
         }
         None => format!("A person must act: fix the cause, then run `zeta-bft release {name}`"),
@@ -189,7 +189,7 @@ pub fn repair_text(
         StateName::Healthy | StateName::Operator => return None,
         StateName::Suspect => format!("collecting votes for {class}: {} cast, {threshold} needed", subject.votes.len()),
         StateName::Challenged => format!("checking {class} again before a repair"),
-        StateName::Certified if subject.why() == Some(Why::FleetSlot) => {
+        StateName::Certified if subject.state_reason() == Some(StateReason::FleetSlot) => {
             format!("{class} confirmed; waiting for a fleet slot. See `zeta-bft fleet`")
         }
         StateName::Certified => format!("{class} confirmed"),
@@ -248,7 +248,7 @@ pub fn summary_line(headline: &str, repair: Option<String>) -> String {
 }
 
 pub fn is_fleet_hold(hold: &HoldView) -> bool {
-    Holder::decode(hold.uid) == Holder::Fleet
+    HoldOwner::decode(hold.uid) == HoldOwner::Fleet
 }
 
 /// Whether a person has placed the hold on this node. The warden places one too, and only its reason shows that.
@@ -258,5 +258,5 @@ pub(crate) fn is_operators_hold(hold: &HoldView) -> bool {
 
 /// The display name of the user that placed a hold.
 pub fn holder_name(hold: &HoldView) -> String {
-    Holder::decode(hold.uid).to_string()
+    HoldOwner::decode(hold.uid).to_string()
 }

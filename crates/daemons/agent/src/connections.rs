@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use zeta_bft_core::protocol::types::{PersonaId, Timestamp};
-use zeta_bft_core::rate::Admission;
+use zeta_bft_core::rate::TokenBucket;
 
 /// A peer connected or disconnected.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl Drop for ChangeReceiver {
 
 /// Rate-limits log lines about each peer's connection.
 #[derive(Debug, Default)]
-pub(super) struct ConnectionLogLimiter(BTreeMap<PersonaId, (Option<Admission>, u64)>);
+pub(super) struct ConnectionLogLimiter(BTreeMap<PersonaId, (Option<TokenBucket>, u64)>);
 
 impl ConnectionLogLimiter {
     /// How many log lines about one peer are allowed in a burst. This is enough for a normal day's disconnects.
@@ -125,7 +125,7 @@ impl ConnectionLogLimiter {
     /// one.
     pub(super) fn admit(&mut self, peer: &PersonaId, now: Timestamp) -> Option<u64> {
         let (budget, suppressed) = self.0.entry(peer.clone()).or_default();
-        if budget.get_or_insert_with(|| Admission::each(Self::PAUSE, Self::BURST)).admit(now) {
+        if budget.get_or_insert_with(|| TokenBucket::each(Self::PAUSE, Self::BURST)).admit(now) {
             return Some(std::mem::take(suppressed));
         }
         *suppressed += 1;

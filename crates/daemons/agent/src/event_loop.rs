@@ -131,7 +131,7 @@ impl<C: StatementCodec> EventLoop<C> {
                 }
             }
             LoopMessage::Fetch { author, session_key, seq, answer } => {
-                answer.send(|| self.machine.held(&author, &session_key, seq));
+                answer.send(|| self.machine.stored_statement(&author, &session_key, seq));
             }
             LoopMessage::View(answer) => answer.send(|| self.machine.view()),
         }
@@ -308,7 +308,7 @@ impl<C: StatementCodec> EventLoop<C> {
             return;
         }
 
-        set_status(|| match (self.warden.is_some(), self.machine.abstention()) {
+        set_status(|| match (self.warden.is_some(), self.machine.abstention_reason()) {
             (false, _) | (_, Some("no_session")) => "not voting: no session with the warden".to_owned(),
             (true, Some(reason)) => format!("not voting: {}", reason.replace('_', " ")),
             (true, None) if self.peers.len() == 1 => "voting; 1 peer connected".to_owned(),
@@ -317,7 +317,7 @@ impl<C: StatementCodec> EventLoop<C> {
         self.gauges_updated_at = now;
         self.lateness.publish(now, self.machine.is_slow());
 
-        let (health, alive) = self.machine.gauges();
+        let (health, alive) = self.machine.health_and_last_seen();
         self.context.metrics.set_overload_score(health);
         for (persona, at) in alive {
             if self.last_heartbeats.insert(persona.clone(), at) != Some(at) {

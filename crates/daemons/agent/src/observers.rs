@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::policy::page_after;
+use zeta_bft_core::protocol::policy::paging_delay;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::ServiceManager;
@@ -71,7 +71,7 @@ impl Observers {
             let boot = if is_under_systemd { clock::boot_id().ok() } else { None };
             let record =
                 boot.map(|boot| StabilityRecord::open(StabilityRecord::path(paths, &agent.me, subject), paths, boot));
-            let wait = page_after(&settings.policy.timing);
+            let wait = paging_delay(&settings.policy.timing);
             let restart = restart_trial::TrialRestartPolicy { wait, has_fleet: settings.fleet.is_some() };
             let sampler = K3sSampler::new(subject.clone(), configured.exit_zero, config, collector, record, restart)?;
 

@@ -27,7 +27,7 @@ use zeta_bft_core::protocol::rejection::Rejection;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::statement::DecodeError;
 use zeta_bft_core::protocol::types::{PersonaId, PublicKey, SubjectName};
-use zeta_bft_core::rate::Admission;
+use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::grpc::client::{JitteredBackoff, UnixConnectError, UnixConnection, connect_quietly};
@@ -104,7 +104,7 @@ pub(super) struct AgentContext {
     pub(super) metrics: AgentMetrics,
     pub(super) fetches: FetchLimits,
     /// Each peer's rate limit. Reconnecting does not reset it.
-    pub(super) admissions: Mutex<BTreeMap<PersonaId, Admission>>,
+    pub(super) admissions: Mutex<BTreeMap<PersonaId, TokenBucket>>,
 }
 
 impl AgentContext {
@@ -228,7 +228,7 @@ impl AgentContext {
     /// roster, or the map could grow without limit.
     fn admit_message(&self, peer: &PersonaId) -> bool {
         let mut admissions = self.admissions.lock().unwrap_or_else(PoisonError::into_inner);
-        admissions.entry(peer.clone()).or_insert_with(Admission::for_statements).admit(clock::now())
+        admissions.entry(peer.clone()).or_insert_with(TokenBucket::for_statements).admit(clock::now())
     }
 
     fn count_rejection(&self, reason: Rejection, from: &PersonaId) {

@@ -6,7 +6,7 @@ use super::status_page::TickLog;
 use std::sync::Arc;
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::Attestation;
-use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
+use zeta_bft_core::protocol::runbook::question::{EvidenceNote, NoteKind};
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_evidence::service::fetch_for_runbook;
 use zeta_bft_k3s::advice::observation::Observation;
@@ -48,14 +48,14 @@ impl ObservationSource for AgentObservations {
         }
     }
 
-    fn notes(&self, subject: &SubjectName) -> Vec<Note> {
+    fn notes(&self, subject: &SubjectName) -> Vec<EvidenceNote> {
         let mut notes = Vec::new();
         if let Some((_, Observation { finding, changes, facts })) = self.results.lock_latest().get(subject).cloned() {
-            notes.extend(changes.map(|changes| Note { kind: NoteKind::Change, text: changes.what }));
+            notes.extend(changes.map(|changes| EvidenceNote { kind: NoteKind::Change, text: changes.what }));
             let probed = facts.into_iter().chain([finding.says, finding.seen]);
-            notes.extend(probed.map(|text| Note { kind: NoteKind::Probe, text }));
+            notes.extend(probed.map(|text| EvidenceNote { kind: NoteKind::Probe, text }));
         }
-        notes.extend(self.ticks.error_line(subject).map(|text| Note { kind: NoteKind::Log, text }));
+        notes.extend(self.ticks.error_line(subject).map(|text| EvidenceNote { kind: NoteKind::Log, text }));
         notes
     }
 }

@@ -24,8 +24,8 @@ use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
 use zeta_bft_core::protocol::rejection::Rejection;
 use zeta_bft_core::protocol::statement::{DecodeError, Envelope};
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
-use zeta_bft_core::protocol::warden::{Answer, PeerFacts, PeerUnit, WardenEvent, WardenInput};
-use zeta_bft_core::rate::Admission;
+use zeta_bft_core::protocol::warden::{PeerFacts, PeerUnit, WardenAnswer, WardenEvent, WardenInput};
+use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::InboxLane;
 use zeta_bft_net::grpc::server::calling_process;
@@ -61,19 +61,19 @@ struct RateLimiters(Mutex<BTreeMap<SubjectName, UnitRateLimiters>>);
 
 #[derive(Debug)]
 struct UnitRateLimiters {
-    answers: Admission,
-    requests: Admission,
-    statements: Admission,
+    answers: TokenBucket,
+    requests: TokenBucket,
+    statements: TokenBucket,
 }
 
 impl RateLimiters {
     /// Charges one message to the unit's rate limiter that `select` picks. Returns whether it is within the limit.
-    fn admits(&self, unit: &SubjectName, select: impl FnOnce(&mut UnitRateLimiters) -> &mut Admission) -> bool {
+    fn admits(&self, unit: &SubjectName, select: impl FnOnce(&mut UnitRateLimiters) -> &mut TokenBucket) -> bool {
         let mut allowances = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let allowance = allowances.entry(unit.clone()).or_insert_with(|| UnitRateLimiters {
-            answers: Admission::new(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND),
-            requests: Admission::new(REQUESTS_PER_SECOND, REQUEST_BURST),
-            statements: Admission::for_statements(),
+            answers: TokenBucket::new(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND),
+            requests: TokenBucket::new(REQUESTS_PER_SECOND, REQUEST_BURST),
+            statements: TokenBucket::for_statements(),
         });
         select(allowance).admit(clock::now())
     }
@@ -192,9 +192,9 @@ impl From<WardenStopping> for Status {
 }
 
 /// Converts a refusal, or an answer of an unexpected kind, to a gRPC error.
-pub(super) fn refusal_status(answer: Answer) -> Status {
+pub(super) fn refusal_status(answer: WardenAnswer) -> Status {
     match answer {
-        Answer::Refused { reason, text } => Status::failed_precondition(format!("{text} ({reason})")),
+        WardenAnswer::Refused { reason, text } => Status::failed_precondition(format!("{text} ({reason})")),
         other => Status::internal(format!("unexpected response {other:?}")),
     }
 }
@@ -259,7 +259,7 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
     async fn nonce(&self, request: Request<v1::NonceRequest>) -> Result<Response<v1::NonceResponse>, Status> {
         let peer = self.collect_peer_facts(calling_process(&request)?).await?;
         match self.mailbox.request(|reply| WardenInput::NonceWanted { peer, reply }).await? {
-            Answer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
+            WardenAnswer::Nonce(nonce) => Ok(Response::new(v1::NonceResponse { nonce: nonce.0.to_vec() })),
             other => Err(refusal_status(other)),
         }
     }
@@ -274,7 +274,9 @@ impl<B: Backend> WardenService for AgentsSocket<B> {
         let request = Envelope::try_from(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let peer = self.collect_peer_facts(from).await?;
         match self.mailbox.request(|reply| WardenInput::SessionWanted { peer, request, reply }).await? {
-            Answer::Session(session) => Ok(Response::new(v1::OpenSessionResponse { session: Some((&session).into()) })),
+            WardenAnswer::Session(session) => {
+                Ok(Response::new(v1::OpenSessionResponse { session: Some((&session).into()) }))
+            }
             other => Err(refusal_status(other)),
         }
     }

@@ -27,7 +27,7 @@ use zeta_bft_core::protocol::statement::{JournalHead, StateName};
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::facts;
 use zeta_bft_core::protocol::warden::{
-    ActionPermit, Answer, Attempt, NotDone, ReplyTo, Warden, WardenEffect, WardenEvent, WardenInput,
+    ActionError, ActionPermit, Attempt, ReplyTo, Warden, WardenAnswer, WardenEffect, WardenEvent, WardenInput,
 };
 use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
@@ -96,7 +96,7 @@ pub(super) struct Engine<B> {
     /// The event in the newest receipt, if that receipt is about a runbook.
     runbook_event: Option<RunbookEventKind>,
     /// The callers that wait for an answer from the core.
-    waiting: BTreeMap<ReplyTo, oneshot::Sender<Answer>>,
+    waiting: BTreeMap<ReplyTo, oneshot::Sender<WardenAnswer>>,
     suspend: SuspendWatch,
     /// The sequence number of the journal record of this warden's start, until that record is on disk.
     boot_record: Option<u64>,
@@ -225,7 +225,7 @@ impl<B: Backend> Engine<B> {
     /// Passes each subject's health to the record of outages. This runs after every change, because an outage can be
     /// over before the next update of the status.
     fn record_health(&mut self) {
-        let facts = self.core.facts_with(self.parts.forecasts.latest());
+        let facts = self.core.facts_with_forecasts(self.parts.forecasts.latest());
         self.parts.outages.recorder.observe(self.stepped_ms, &facts);
     }
 
@@ -281,9 +281,9 @@ impl<B: Backend> Engine<B> {
             }
 
             let is_routine = matches!(input, WardenInput::Submitted(_) | WardenInput::Timer);
-            let news_before = self.core.heartbeat_news();
+            let news_before = self.core.status_version();
             let effects = self.core.step(self.stepped_at, self.stepped_ms, input);
-            self.has_changed |= !is_routine || !effects.is_empty() || news_before != self.core.heartbeat_news();
+            self.has_changed |= !is_routine || !effects.is_empty() || news_before != self.core.status_version();
             next.extend(self.carry_out_all(effects));
         }
     }
@@ -518,7 +518,7 @@ impl<B: Backend> Engine<B> {
                 return Some(input);
             }
             EngineCall::Query(query) => {
-                self.parts.tracker.set_facts(self.core.facts_with(self.parts.forecasts.latest()));
+                self.parts.tracker.set_facts(self.core.facts_with_forecasts(self.parts.forecasts.latest()));
                 let now = clock::now();
                 query(&WardenSnapshot {
                     view: self.core.view(now),
@@ -547,7 +547,7 @@ impl<B: Backend> Engine<B> {
     }
 
     /// Builds the problem list.
-    fn build_overview(&self, facts: &facts::Facts) -> NodeOverview {
+    fn build_overview(&self, facts: &facts::WardenFacts) -> NodeOverview {
         let now = clock::now();
         let EngineParts { committee, tracker, .. } = &self.parts;
         tracker.set_spent_budgets(self.core.spent_budgets());
@@ -603,9 +603,9 @@ fn action_result_to_input(attempt: Attempt, result: Result<ActReport, BackendErr
     let not_done = match result {
         Ok(ActReport { output }) => return WardenInput::Acted { attempt, result: Ok(()), output: mask_lines(&output) },
         Err(error) if is_outcome_unknown(&error) => return WardenInput::ResultLost { attempt, why: masked(error) },
-        Err(error @ BackendError::Untouched(_)) => NotDone::Untouched(masked(error)),
-        Err(error @ BackendError::NotAsked(_)) => NotDone::NotAsked(masked(error)),
-        Err(error) => NotDone::Failed(masked(error)),
+        Err(error @ BackendError::Untouched(_)) => ActionError::Untouched(masked(error)),
+        Err(error @ BackendError::NotAsked(_)) => ActionError::NotAsked(masked(error)),
+        Err(error) => ActionError::Failed(masked(error)),
     };
     WardenInput::Acted { attempt, result: Err(not_done), output: String::new() }
 }

@@ -14,9 +14,9 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::types::{EpisodeId, Timestamp};
 use zeta_bft_core::protocol::warden::gate::{
-    Absence, FleetAlert, FleetHold, FleetOptions, FleetReport, Grant, last_restart,
+    FleetAlert, FleetHold, FleetOptions, FleetReport, NodeAbsence, SlotGrant, last_restart_seq,
 };
-use zeta_bft_core::protocol::warden::{Answer, PageCause, Recovered, WardenInput};
+use zeta_bft_core::protocol::warden::{PageCause, RecoveredJournal, WardenAnswer, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
@@ -61,9 +61,9 @@ pub(super) fn listen(fleet: &FleetGateSettings, paths: &Paths, mailbox: Mailbox)
 }
 
 /// The fleet's settings for the core, with the saved fleet hold.
-pub(super) fn load_core_options(fleet: &FleetGateSettings, recovered: &Recovered) -> FleetOptions {
+pub(super) fn load_core_options(fleet: &FleetGateSettings, recovered: &RecoveredJournal) -> FleetOptions {
     FleetOptions {
-        last_restart: fleet.k3s.as_ref().map_or(0, |k3s| last_restart(recovered, k3s, &Proto)),
+        last_restart: fleet.k3s.as_ref().map_or(0, |k3s| last_restart_seq(recovered, k3s, &Proto)),
         hold: active_hold(&read_hold(&fleet.hold_file)),
     }
 }
@@ -95,9 +95,9 @@ fn is_outdated(reported: &v1::FleetHold, saved: &v1::FleetHold) -> bool {
     saved.on && reported.serial < saved.serial && (!reported.on || reported.until.is_some())
 }
 
-fn decode_absence(reported: &v1::FleetAbsence) -> Absence {
+fn decode_absence(reported: &v1::FleetAbsence) -> NodeAbsence {
     let v1::FleetAbsence { node, since_ms, first_ms, count } = reported;
-    Absence { node: untrusted::safe_line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
+    NodeAbsence { node: untrusted::safe_line(node), since_ms: *since_ms, first_ms: *first_ms, count: *count }
 }
 
 impl FleetSocket {
@@ -144,15 +144,17 @@ impl FleetGateService for FleetSocket {
             })
         };
         let report = FleetReport {
-            grant: grant
-                .map(|grant| Grant { episode: EpisodeId(grant.episode), until: Timestamp::from_nanos(grant.until_ns) }),
+            grant: grant.map(|grant| SlotGrant {
+                episode: EpisodeId(grant.episode),
+                until: Timestamp::from_nanos(grant.until_ns),
+            }),
             blocker: blocker.as_deref().map(untrusted::safe_line),
             alerts: alerts.iter().filter_map(alert).collect(),
             cleared: cleared.iter().filter_map(|cause| allowed(cause)).collect(),
         };
 
         let answer = self.mailbox.request(|reply| WardenInput::FleetReported { report, reply }).await?;
-        let Answer::Gate(Some(status)) = answer else {
+        let WardenAnswer::Gate(Some(status)) = answer else {
             return Err(Status::unavailable("it is starting, or its journal is unusable"));
         };
         Ok(Response::new(v1::FleetGate {

@@ -7,7 +7,7 @@ use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::Warden;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::warnings::WarningReports;
@@ -28,7 +28,7 @@ impl Forecasts {
 
     /// Rereads the forecasts, and returns the core's facts with them for the alerter. With an older forecast, a page
     /// could be sent before its repair plan is known.
-    pub(super) fn fresh_facts(&mut self, core: &Warden<Proto>, roster: &Roster) -> Facts {
+    pub(super) fn fresh_facts(&mut self, core: &Warden<Proto>, roster: &Roster) -> WardenFacts {
         let facts = core.facts();
         let failing =
             facts.subjects.iter().filter(|subject| subject.kind == SubjectKind::K3s && !subject.health.is_up());
@@ -36,6 +36,6 @@ impl Forecasts {
             .map(|k3s| (k3s.name.clone(), WarningReports::read(&self.paths, roster, &k3s.name).forecast()))
             .collect();
 
-        if self.latest.is_empty() { facts } else { core.facts_with(&self.latest) }
+        if self.latest.is_empty() { facts } else { core.facts_with_forecasts(&self.latest) }
     }
 }

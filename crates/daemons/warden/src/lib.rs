@@ -64,7 +64,9 @@ use zeta_bft_backend::Backend;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{KeyError, SigningKey};
 use zeta_bft_core::protocol::types::{BootId, PersonaId, PublicKey, SubjectName};
-use zeta_bft_core::protocol::warden::{Recovered, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions};
+use zeta_bft_core::protocol::warden::{
+    RecoveredJournal, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
+};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_diagnosis::coordinator;
 use zeta_bft_host::clock;
@@ -274,7 +276,7 @@ fn start_journal(
         .map_err(|source| WardenError::System { what: "start a thread", source })
 }
 
-fn recent_receipts(recovered: &Recovered) -> Receipts {
+fn recent_receipts(recovered: &RecoveredJournal) -> Receipts {
     let mut receipts = Receipts::default();
     for receipt in &recovered.receipts {
         receipts.insert(receipt.clone());
@@ -287,7 +289,7 @@ fn start_core(
     settings: &WardenSettings,
     roster: Arc<Roster>,
     key: SigningKey,
-    mut recovered: Recovered,
+    mut recovered: RecoveredJournal,
     stored_retries: BTreeMap<SubjectName, u32>,
 ) -> Result<(Warden<Proto>, Vec<WardenEffect>), WardenError> {
     drill::relax_limits(&mut recovered.ledgers, &settings.policy);

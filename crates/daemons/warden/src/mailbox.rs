@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use zeta_bft_core::protocol::statement::Envelope;
 use zeta_bft_core::protocol::types::{Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
-use zeta_bft_core::protocol::warden::{Answer, ReplyTo, Warden, WardenInput};
+use zeta_bft_core::protocol::warden::{ReplyTo, Warden, WardenAnswer, WardenInput};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::limits::QueryLimiter;
@@ -52,7 +52,7 @@ type CoreCall = Box<dyn FnOnce(&Warden<Proto>) + Send>;
 /// A request to the warden's event loop (`Engine`).
 pub(super) enum EngineCall {
     /// An input that the core replies to.
-    Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<Answer> },
+    Ask { to: ReplyTo, input: WardenInput, answer: oneshot::Sender<WardenAnswer> },
     /// A read-only query.
     Query(Query),
     /// A query of the warden's own tasks, which may read more of the core than [`WardenSnapshot`] has.
@@ -126,7 +126,10 @@ impl Mailbox {
     }
 
     /// Sends an input to the core and waits for its reply.
-    pub(super) async fn request(&self, input: impl FnOnce(ReplyTo) -> WardenInput) -> Result<Answer, WardenStopping> {
+    pub(super) async fn request(
+        &self,
+        input: impl FnOnce(ReplyTo) -> WardenInput,
+    ) -> Result<WardenAnswer, WardenStopping> {
         let to = ReplyTo(self.next_reply.fetch_add(1, Ordering::Relaxed));
         let (answer, answered) = oneshot::channel();
         self.calls.send(EngineCall::Ask { to, input: input(to), answer }).await.map_err(|_| WardenStopping)?;

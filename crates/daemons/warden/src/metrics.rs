@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::{Mode, Policy};
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::WardenEvent;
 use zeta_bft_net::exposition::{Exposition, expose};
@@ -22,7 +22,7 @@ use zeta_bft_net::metrics::committee::{CommitteeMetrics, MetricHelpTexts};
 use zeta_bft_net::metrics::{FixedFamily, new_registry, register, seconds_histogram};
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_published::outages::RepairResult;
-use zeta_bft_status::Status;
+use zeta_bft_status::OverallStatus;
 use zeta_bft_status::health::{Health, assess};
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::problems::Severity;
@@ -86,7 +86,7 @@ impl WardenMetrics {
         FixedFamily::<Gauge, 1>::with_label(&mut r, "zeta_bft_mode", help, "mode", &modes)
             .set([policy.mode.as_str()], 1);
         let help = "1 for the node's status, as in `zeta-bft status --json`, 0 for all others";
-        let status = FixedFamily::with_label(&mut r, "zeta_bft_status", help, "status", Status::ALL);
+        let status = FixedFamily::with_label(&mut r, "zeta_bft_status", help, "status", OverallStatus::ALL);
         let help = "Problems that the warden lists, by severity; a notice does not degrade the node";
         let severities = Severity::ALL.iter().map(|severity| [severity.as_str()]);
         let problems = FixedFamily::new(&mut r, "zeta_bft_problems", help, ["severity"], severities);
@@ -98,7 +98,8 @@ impl WardenMetrics {
         let steps = policy.subjects.iter().flat_map(|(name, subject)| {
             subject.ladder.iter().map(move |step| (name.as_str(), step.action.kind().as_str()))
         });
-        let series = steps.flat_map(|(name, action)| Outcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
+        let series =
+            steps.flat_map(|(name, action)| ActionOutcome::ALL.iter().map(move |end| [name, action, end.as_str()]));
         let help = "Finished repairs, by outcome; ok means that the step ran, whether or not it helped";
         let labels = ["subject", "action", "result"];
         let repairs = FixedFamily::new(&mut r, "zeta_bft_repairs", help, labels, series);
@@ -182,7 +183,7 @@ impl WardenMetrics {
 
     /// Registers the repair counters for this subject's runbooks. Runbooks are counted under the action label `run`.
     pub(crate) fn add_runbook_series(&self, subject: &SubjectName) {
-        for outcome in Outcome::ALL {
+        for outcome in ActionOutcome::ALL {
             self.repairs.add_series([subject.as_str(), "run", outcome.as_str()]);
         }
     }
@@ -227,7 +228,7 @@ impl WardenMetrics {
     }
 
     pub(crate) fn set_view_gauges(&self, view: &QuorumView) {
-        for status in Status::ALL {
+        for status in OverallStatus::ALL {
             self.status.set([status.as_str()], (view.status == *status).into());
         }
         self.vendors_live.set(view.vendors_live.into());

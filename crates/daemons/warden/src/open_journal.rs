@@ -11,7 +11,7 @@ use tracing::{error, warn};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
 use zeta_bft_core::protocol::types::{BootId, SubjectName};
-use zeta_bft_core::protocol::warden::Recovered;
+use zeta_bft_core::protocol::warden::RecoveredJournal;
 use zeta_bft_core::wire::Proto;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::Paths;
@@ -40,7 +40,7 @@ pub struct OpenJournal {
     /// `None` if the journal is damaged or its disk has a problem.
     pub(crate) journal: Option<Journal>,
     pub(crate) disk: Option<DiskTrouble>,
-    pub(crate) recovered: Recovered,
+    pub(crate) recovered: RecoveredJournal,
     pub(crate) retries: BTreeMap<SubjectName, u32>,
     /// The roster that the previous warden used.
     roster: Option<Roster>,
@@ -52,7 +52,7 @@ impl OpenJournal {
     ///
     /// # Errors
     /// [`JournalError`] if it is missing, too large, or in use by another warden. Damage and disk errors are reported
-    /// in [`Recovered::damage`] instead.
+    /// in [`RecoveredJournal::damage`] instead.
     pub fn open(paths: &Paths, key: &SigningKey) -> Result<Self, WardenError> {
         let marker = paths.journal_failure();
         let failure = match read_failure_marker(&marker, read_boot_id()?) {
@@ -75,7 +75,7 @@ impl OpenJournal {
 
     /// The state of a journal that is not used because of a disk problem. `damage` is the message for the operator.
     fn unwritable(disk: DiskTrouble, damage: String) -> Self {
-        let recovered = Recovered { damage: Some(damage), ..Recovered::default() };
+        let recovered = RecoveredJournal { damage: Some(damage), ..RecoveredJournal::default() };
         Self { journal: None, disk: Some(disk), recovered, retries: BTreeMap::new(), roster: None }
     }
 

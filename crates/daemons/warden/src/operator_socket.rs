@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::record::OperatorOrder;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
-use zeta_bft_core::protocol::warden::{Answer, WardenInput};
+use zeta_bft_core::protocol::warden::{WardenAnswer, WardenInput};
 use zeta_bft_host::clock;
 use zeta_bft_net::grpc::server::calling_process;
 use zeta_bft_net::grpc::{MAX_MESSAGE, PeerProcess};
@@ -83,18 +83,18 @@ impl OperatorSocket {
         let reason = checked_reason(reason)?;
         tracing::info!(uid = peer.uid, ?order, reason, "operator command received");
         match self.mailbox.request(|reply| WardenInput::Ordered { uid: peer.uid, order, reason, reply }).await? {
-            Answer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
-            Answer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
+            WardenAnswer::Done(text) => Ok(Response::new(v1::OperatorResponse { text })),
+            WardenAnswer::Refused { reason: "unknown_subject", text } => Err(Status::not_found(text)),
             other => Err(refusal_status(other)),
         }
     }
 }
 
 /// The journal position at which the core accepted a request.
-pub(super) fn accepted_seq(answer: Answer) -> Result<u64, Status> {
+pub(super) fn accepted_seq(answer: WardenAnswer) -> Result<u64, Status> {
     match answer {
-        Answer::Accepted { seq } => Ok(seq),
-        Answer::Refused { text, .. } => Err(Status::failed_precondition(text)),
+        WardenAnswer::Accepted { seq } => Ok(seq),
+        WardenAnswer::Refused { text, .. } => Err(Status::failed_precondition(text)),
         other => Err(refusal_status(other)),
     }
 }

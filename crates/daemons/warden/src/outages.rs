@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 use zeta_bft_alerter::Topic;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::BootId;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
@@ -90,7 +90,7 @@ impl OutageKeeper {
 
         match record.event {
             RunbookEventKind::Step => self.recorder.add_repair(now_ms, subject, &action, outcome, None),
-            RunbookEventKind::Kept if outcome == Outcome::Ok => {
+            RunbookEventKind::Kept if outcome == ActionOutcome::Ok => {
                 self.recorder.judge_runbook(subject, &action, RepairResult::Helped)
             }
             RunbookEventKind::Undo => self.recorder.judge_runbook(subject, &action, RepairResult::DidNotHelp),

@@ -28,7 +28,7 @@ pub(crate) struct PagerLink {
 
 impl WardenLink for PagerLink {
     async fn outage(&self) -> Option<&'static str> {
-        self.mailbox.with_core(|core| core.outage()).await.unwrap_or(Some("the warden is stopping"))
+        self.mailbox.with_core(|core| core.unavailable_reason()).await.unwrap_or(Some("the warden is stopping"))
     }
 
     fn paged(&self, topic: &Topic, headline: &str) {

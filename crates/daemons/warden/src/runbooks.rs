@@ -10,10 +10,10 @@ use std::time::Duration;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use zeta_bft_core::protocol::policy::{Policy, SubjectKind};
-use zeta_bft_core::protocol::runbook::ballot::Report;
-use zeta_bft_core::protocol::runbook::entry::Order;
+use zeta_bft_core::protocol::runbook::ballot::BallotReport;
+use zeta_bft_core::protocol::runbook::entry::RunbookOrder;
 use zeta_bft_core::protocol::warden::WardenInput;
-use zeta_bft_core::rate::Admission;
+use zeta_bft_core::rate::TokenBucket;
 use zeta_bft_host::clock;
 use zeta_bft_host::rate::LogThrottle;
 use zeta_bft_net::grpc::server::calling_process;
@@ -29,14 +29,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum AllowedCallers {
     /// Only agents may call. The map holds a rate limiter for each agent's uid. Agents without a Unix user of their own
     /// share the entry `None`.
-    Agents(Mutex<BTreeMap<Option<u32>, Admission>>),
+    Agents(Mutex<BTreeMap<Option<u32>, TokenBucket>>),
     Operator(AllowedOperators),
 }
 
 impl AllowedCallers {
     pub(super) fn for_agents(policy: &Policy) -> Self {
         let agents = policy.subjects.values().filter(|subject| matches!(subject.kind, SubjectKind::Agent(_)));
-        Self::Agents(Mutex::new(agents.map(|agent| (agent.uid, Admission::for_statements())).collect()))
+        Self::Agents(Mutex::new(agents.map(|agent| (agent.uid, TokenBucket::for_statements())).collect()))
     }
 
     /// Whether `uid` belongs to an agent that is within its rate limit. The call counts against that limit.
@@ -66,7 +66,7 @@ impl RunbookService for RunbookSocket {
         }
 
         let report = serde_json::from_str(&request.get_ref().report);
-        let mut report: Report = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let mut report: BallotReport = report.map_err(|error| Status::invalid_argument(error.to_string()))?;
         for note in &mut report.notes {
             note.text = zeta_bft_untrusted::safe_line(&note.text);
         }
@@ -84,7 +84,7 @@ impl RunbookService for RunbookSocket {
         operators.check(peer)?;
 
         let v1::OrderRequest { runbook, undo, dry_run, reason } = request.into_inner();
-        let order = Order { runbook, undo, uid: peer.uid, reason: checked_reason(&reason)? };
+        let order = RunbookOrder { runbook, undo, uid: peer.uid, reason: checked_reason(&reason)? };
         tracing::info!(?order, dry_run, "operator command received");
         let answer = self.mailbox.request(|reply| WardenInput::RunbookOrdered { order, dry_run, reply }).await?;
         Ok(Response::new(v1::OrderResponse { after: accepted_seq(answer)? }))

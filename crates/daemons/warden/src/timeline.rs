@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::{EpisodeId, PersonaId, SubjectName};
 use zeta_bft_core::protocol::warden::{Refusal, WardenEvent};
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_host::dates::rfc3339_ms;
 use zeta_bft_net::v1;
 use zeta_bft_status::runbooks::record::RunbookRecord;
@@ -188,16 +188,16 @@ fn state_text(state: StateName) -> &'static str {
 }
 
 fn reason_text(label: &str) -> String {
-    let text = match Why::from_word(label) {
-        Some(Why::Quorum) => "quorum reached",
-        Some(Why::Intent) => "repair started",
-        Some(Why::Acted) => "repair step finished",
-        Some(Why::NewIncarnation) => "the unit has restarted",
-        Some(Why::LadderSpent) => "no repair step left",
-        Some(Why::FutileStep) => "skipped a step that cannot change anything",
-        Some(Why::WellAgain) => "recovered",
-        Some(Why::Blocked) => "an outside cause hides whether the repair helped",
-        Some(Why::WouldAct) => "observe mode: repair recorded but not run",
+    let text = match StateReason::from_word(label) {
+        Some(StateReason::Quorum) => "quorum reached",
+        Some(StateReason::Intent) => "repair started",
+        Some(StateReason::Acted) => "repair step finished",
+        Some(StateReason::NewIncarnation) => "the unit has restarted",
+        Some(StateReason::LadderSpent) => "no repair step left",
+        Some(StateReason::FutileStep) => "skipped a step that cannot change anything",
+        Some(StateReason::WellAgain) => "recovered",
+        Some(StateReason::Blocked) => "an outside cause hides whether the repair helped",
+        Some(StateReason::WouldAct) => "observe mode: repair recorded but not run",
         _ => label,
     };
     text.replace('_', " ")
@@ -235,7 +235,7 @@ mod tests {
 
     fn changed(counter: u32, from: StateName, to: StateName) -> WardenEvent {
         let episode = EpisodeId::new(WardenInstance(1), counter);
-        WardenEvent::StateChanged { subject: otto(), from, to, episode, reason: Why::Accused }
+        WardenEvent::StateChanged { subject: otto(), from, to, episode, reason: StateReason::Accused }
     }
 
     #[test]

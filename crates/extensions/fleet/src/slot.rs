@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, GateStatus, Grant};
+use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, GateStatus, SlotGrant};
 
 closed_set!(
     /// A group of nodes that take turns to restart k3s, by sharing one set of locks (repair slots).
@@ -257,10 +257,10 @@ impl SlotKeeper {
 
     /// Issues a short-lived permission for the warden to restart k3s. Call it once a [`SlotStep::Take`] has succeeded;
     /// `sent_at` is when that write was sent.
-    pub(crate) fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Grant {
+    pub(crate) fn grant(&mut self, gate: &GateStatus, sent_at: Timestamp) -> SlotGrant {
         let until = sent_at + GRANT_LIFE;
         self.grants_end = self.grants_end.max(until);
-        Grant { episode: gate.episode, until }
+        SlotGrant { episode: gate.episode, until }
     }
 
     fn find_free_slot(&self, taken: &[HeldSlot]) -> Option<SlotId> {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy};
-use zeta_bft_core::protocol::runbook::question::Note;
+use zeta_bft_core::protocol::runbook::question::EvidenceNote;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_untrusted::mask::KnownSecrets;
@@ -58,7 +58,7 @@ pub async fn recent_log(settings: &Settings, subject: &str) -> Result<Vec<String
     let subject = SubjectCollector::for_subject(settings, subject, None)?;
     let (entries, configuration) =
         tokio::join!(journal::read_last_entries(subject.policy, RECENT_ENTRIES), subject.read_configuration());
-    Ok(ParsedLog::new(&entries?, None).excerpt(&configuration.secrets, Note::MAX_PER_AGENT * 2 / 3, None))
+    Ok(ParsedLog::new(&entries?, None).excerpt(&configuration.secrets, EvidenceNote::MAX_PER_AGENT * 2 / 3, None))
 }
 
 /// Collects the evidence about one subject, or about one of its workloads.

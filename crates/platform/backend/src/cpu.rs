@@ -4,7 +4,7 @@ use procfs_core::FromRead as _;
 use procfs_core::process::{Schedstat, Stat};
 use std::path::Path;
 use std::time::Duration;
-use zeta_bft_core::protocol::cpu::{CpuReading, Standing};
+use zeta_bft_core::protocol::cpu::{CpuReading, SchedulerState};
 
 /// Reads the main thread of process `pid`, in which our daemons answer the warden's challenges. Returns `None` if its
 /// `/proc` files are unreadable or its state is unknown.
@@ -22,12 +22,12 @@ pub(crate) fn read_thread(directory: &Path) -> Option<(char, CpuReading)> {
     Some((stat.state, CpuReading { standing: scheduler_standing(&stat)?, ran, waited }))
 }
 
-fn scheduler_standing(stat: &Stat) -> Option<Standing> {
+fn scheduler_standing(stat: &Stat) -> Option<SchedulerState> {
     match stat.state {
-        'R' => Some(Standing::Runnable),
-        'D' => Some(Standing::Blocked),
-        't' => Some(Standing::Traced),
-        'S' | 'I' | 'T' | 'Z' | 'X' => Some(Standing::Still),
+        'R' => Some(SchedulerState::Runnable),
+        'D' => Some(SchedulerState::Blocked),
+        't' => Some(SchedulerState::Traced),
+        'S' | 'I' | 'T' | 'Z' | 'X' => Some(SchedulerState::Still),
         _ => None,
     }
 }
@@ -36,16 +36,16 @@ fn scheduler_standing(stat: &Stat) -> Option<Standing> {
 mod tests {
     use super::*;
 
-    fn standing_of(name: &[u8], state: char) -> Option<Standing> {
+    fn standing_of(name: &[u8], state: char) -> Option<SchedulerState> {
         let line = [b"7 (", name, format!(") {state}{}\n", " 1".repeat(49)).as_bytes()].concat();
         scheduler_standing(&Stat::from_read(line.as_slice()).unwrap())
     }
 
     #[test]
     fn a_process_name_cannot_forge_the_scheduler_state() {
-        assert_eq!(standing_of(b"x) D 1 (y", 'S'), Some(Standing::Still));
-        assert_eq!(standing_of(b") R", 'D'), Some(Standing::Blocked));
-        assert_eq!(standing_of(b"a\nb\xff", 'R'), Some(Standing::Runnable));
+        assert_eq!(standing_of(b"x) D 1 (y", 'S'), Some(SchedulerState::Still));
+        assert_eq!(standing_of(b") R", 'D'), Some(SchedulerState::Blocked));
+        assert_eq!(standing_of(b"a\nb\xff", 'R'), Some(SchedulerState::Runnable));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use rustix::process::{Pid, test_kill_process};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_core::protocol::cpu::{CpuReading, Kept, Standing};
+use zeta_bft_core::protocol::cpu::{CpuReading, SchedulerState, SilenceExcuse};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 
@@ -45,7 +45,7 @@ pub enum ProcessCondition {
     /// One thread has stayed in uninterruptible sleep, as it does on a dead disk or network mount.
     Stuck,
     /// The service could not run, because it waited for a CPU or for the disk.
-    Kept(Kept),
+    Kept(SilenceExcuse),
 }
 
 /// Compares each sample of a service with the one before. Start a new one whenever the service answers or restarts.
@@ -110,7 +110,7 @@ impl ThreadSample {
     }
 
     fn blocked_threads(&self) -> impl Iterator<Item = (&PathBuf, &CpuReading)> {
-        self.threads.iter().filter(|(_, reading)| reading.standing == Standing::Blocked)
+        self.threads.iter().filter(|(_, reading)| reading.standing == SchedulerState::Blocked)
     }
 
     /// Whether some thread is blocked, and its reading has not changed at all since the `earlier` sample.
@@ -119,12 +119,12 @@ impl ThreadSample {
     }
 
     /// What has kept the service from running since the `earlier` sample, if anything.
-    fn obstacle_since(&self, earlier: &Self) -> Option<Kept> {
+    fn obstacle_since(&self, earlier: &Self) -> Option<SilenceExcuse> {
         let time = self.at.saturating_since(earlier.at);
         let pairs = || self.threads.iter().filter_map(|(thread, now)| Some((*earlier.threads.get(thread)?, *now)));
 
         let single_thread = pairs().find_map(|(before, now)| {
-            let standing = if before.standing == Standing::Still { Standing::Still } else { now.standing };
+            let standing = if before.standing == SchedulerState::Still { SchedulerState::Still } else { now.standing };
             CpuReading { standing, ..now }.kept_since(before, time)
         });
         let waited: Duration = pairs().map(|(before, now)| now.waited.saturating_sub(before.waited)).sum();
@@ -133,9 +133,9 @@ impl ThreadSample {
         if single_thread.is_some() {
             single_thread
         } else if waited >= time {
-            Some(Kept::Starved)
+            Some(SilenceExcuse::Starved)
         } else if waits_for_disk {
-            Some(Kept::Blocked)
+            Some(SilenceExcuse::Blocked)
         } else {
             None
         }
@@ -163,17 +163,17 @@ fn is_gone(pid: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Standing::{Blocked, Runnable, Still};
+    use SchedulerState::{Blocked, Runnable, Still};
     use rustix::process::{Signal, kill_process};
     use std::io::{BufRead as _, BufReader};
     use std::process::{Command, Stdio};
 
-    const STARVED: ProcessCondition = ProcessCondition::Kept(Kept::Starved);
+    const STARVED: ProcessCondition = ProcessCondition::Kept(SilenceExcuse::Starved);
 
     /// A thread's standing at two samples that are 4 s apart, and the milliseconds that it ran and waited in between.
-    type Thread = (Standing, Standing, u64, u64);
+    type Thread = (SchedulerState, SchedulerState, u64, u64);
 
-    fn sample(at_ms: u64, threads: impl Iterator<Item = (Standing, u64, u64)>) -> ThreadSample {
+    fn sample(at_ms: u64, threads: impl Iterator<Item = (SchedulerState, u64, u64)>) -> ThreadSample {
         let reading = |(standing, ran, waited)| CpuReading {
             standing,
             ran: Duration::from_millis(ran),
@@ -201,11 +201,11 @@ mod tests {
             ("a worker that never gets a CPU", vec![idle, (Runnable, Runnable, 0, 0)], STARVED),
             ("a worker that waits half of the time", vec![idle, (Still, Still, 100, 2000)], STARVED),
             ("a pool that passes its work around", vec![(Still, Still, 20, 500); 8], STARVED),
-            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], ProcessCondition::Kept(Kept::Blocked)),
+            ("a slow disk", vec![idle, (Blocked, Blocked, 10, 0)], ProcessCondition::Kept(SilenceExcuse::Blocked)),
             (
                 "a pool that takes turns at the disk",
                 vec![(Blocked, Still, 10, 0), (Still, Blocked, 10, 0)],
-                ProcessCondition::Kept(Kept::Blocked),
+                ProcessCondition::Kept(SilenceExcuse::Blocked),
             ),
             ("a dead mount", vec![idle, (Blocked, Blocked, 0, 0)], ProcessCondition::Stuck),
             ("a deadlock with one write to its log", vec![idle, (Still, Blocked, 1, 0)], ProcessCondition::Running),

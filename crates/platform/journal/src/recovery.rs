@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::statement::{
     Codec, Envelope, EquivocationProof, JournalHead, Receipt, ReceiptKind, Verified,
 };
 use zeta_bft_core::protocol::types::{BootId, Digest, PersonaId, SubjectName, WardenInstance};
-use zeta_bft_core::protocol::warden::{PlacedHold, Recovered};
+use zeta_bft_core::protocol::warden::{PlacedHold, RecoveredJournal};
 
 /// The state accumulated while replaying the journal. Each `usize` is the index of the record that the item came from,
 /// so that compaction knows which records to keep.
@@ -45,9 +45,9 @@ pub fn recover<C: StatementCodec + Codec<CompactedHead>>(
     damage: Option<&JournalDamage>,
     warden: &VerifyingKey,
     codec: &C,
-) -> Recovered {
+) -> RecoveredJournal {
     let replay = Replay::from_records(records, damage, warden, codec);
-    Recovered {
+    RecoveredJournal {
         head: replay.head,
         instance: replay.boot.map(|(_, instance, _)| instance).unwrap_or_default(),
         boot: replay.boot.map(|(_, _, boot)| boot),
@@ -112,7 +112,7 @@ pub fn last_roster<C: StatementCodec + Codec<CompactedHead>>(records: &[StoredRe
 /// such count.
 pub fn stored_retries<C: StatementCodec>(records: &[StoredRecord], codec: &C) -> BTreeMap<SubjectName, u32> {
     let ledgers = records.iter().filter_map(|stored| match codec.decode(&stored.encoded) {
-        Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::of(&stored.encoded))),
+        Ok(Record::Ledger(entry)) => Some((entry.subject?, RetriesToday::decode(&stored.encoded))),
         _ => None,
     });
 
@@ -230,7 +230,7 @@ impl Replay {
         }
 
         self.receipts.push_back((at, envelope));
-        if self.receipts.len() > Recovered::RECEIPTS {
+        if self.receipts.len() > RecoveredJournal::RECEIPTS {
             self.receipts.pop_front();
         }
         Ok(())

@@ -3,7 +3,7 @@
 use crate::protocol::evidence::{Attestation, Evidence, ExitZero, FaultClass, Reason, Verdict};
 use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject, vendor};
-use crate::protocol::statement::{ActionKind, Envelope, Outcome, Receipt, ReceiptKind, StateName};
+use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, Receipt, ReceiptKind, StateName};
 use crate::protocol::types::{
     BootId, Digest, EpisodeId, Incarnation, Round, Rung, SessionIncarnation, Timestamp, WardenInstance,
 };
@@ -128,7 +128,7 @@ pub fn detailed_receipt(seq: u64, kind: ReceiptKind, intent: Option<u64>, detail
         class: FaultClass::Crash,
         before: Incarnation::default(),
         after: None,
-        outcome: (kind == ReceiptKind::Outcome).then_some(Outcome::Ok),
+        outcome: (kind == ReceiptKind::Outcome).then_some(ActionOutcome::Ok),
         detail: detail.to_owned(),
         certificate: None,
         intent,

@@ -14,16 +14,18 @@ const SECOND: u64 = 1_000_000_000;
 
 /// A token bucket.
 #[derive(Clone, Debug)]
-pub struct Admission {
+pub struct TokenBucket {
     /// Nanoseconds needed to earn one token.
     cost: u64,
     /// The maximum `credit`, in nanoseconds: `cost` times the burst size.
     capacity: u64,
+    /// The earned time that has not been spent on tokens, in nanoseconds.
     credit: u64,
+    /// When `credit` was last updated.
     last: Option<Timestamp>,
 }
 
-impl Admission {
+impl TokenBucket {
     /// Creates a full bucket that holds `burst` tokens and earns `rate` tokens a second. A zero for either counts as 1.
     pub fn new(rate: u32, burst: u32) -> Self {
         Self::each(Duration::from_nanos(SECOND / u64::from(rate.max(1))), burst)
@@ -47,6 +49,7 @@ impl Admission {
         let earned = now.as_nanos().saturating_sub(last.as_nanos());
         self.credit = self.credit.saturating_add(earned).min(self.capacity);
         self.last = Some(last.max(now));
+
         let admitted = self.credit >= self.cost;
         if admitted {
             self.credit -= self.cost;
@@ -61,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_burst_is_admitted_and_a_flood_is_limited_to_the_rate() {
-        let mut admission = Admission::new(10, 5);
+        let mut admission = TokenBucket::new(10, 5);
         let start = Timestamp::from_nanos(SECOND);
         assert_eq!((0..100).filter(|_| admission.admit(start)).count(), 5);
         assert!(!admission.admit(start + Duration::from_millis(99)));
@@ -72,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_rate_limiter_gains_no_tokens_when_the_clock_goes_backwards() {
-        let mut admission = Admission::new(1, 1);
+        let mut admission = TokenBucket::new(1, 1);
         assert!(admission.admit(Timestamp::from_nanos(5 * SECOND)));
         assert!(!admission.admit(Timestamp::ZERO));
         assert!(!admission.admit(Timestamp::from_nanos(5 * SECOND + 1)));

@@ -4,7 +4,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_host::paths::Paths;
@@ -105,7 +105,7 @@ pub fn format_section(title: &str, lines: &[String]) -> String {
 
 fn hold_lines(view: &QuorumView) -> Vec<String> {
     let holds = view.holds.iter().map(|hold| {
-        if Holder::decode(hold.uid) == Holder::Fleet {
+        if HoldOwner::decode(hold.uid) == HoldOwner::Fleet {
             // Omit the reason of a fleet-wide hold. This text goes to a model, and the reason is untrusted because it
             // comes unsigned from etcd.
             return "- repairs: paused by a fleet hold".to_owned();

@@ -62,7 +62,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use supervisor::SupervisorProber;
 use tls::{IdentityLoader, TlsIdentity};
-use zeta_bft_core::protocol::forecast::Objection;
+use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_host::clock;
 
@@ -185,7 +185,7 @@ pub struct K3sObserver {
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The mistakes in k3s's configuration files, from the same report.
     pub(crate) mistakes: Option<Vec<ConfigMistake>>,
-    restartable: Result<RestartFacts, Objection>,
+    restartable: Result<RestartFacts, RestartObjection>,
     has_lost_cni_file: bool,
     /// The sources that the last sample could not read, each with its error.
     pub(crate) unreadable: BTreeMap<FactSource, String>,
@@ -240,7 +240,7 @@ impl K3sObserver {
             setup_run: None,
             fingerprint: None,
             mistakes: None,
-            restartable: Err(Objection::Unseen),
+            restartable: Err(RestartObjection::Unseen),
             has_lost_cni_file: false,
             unreadable: BTreeMap::new(),
             node_names: BTreeSet::new(),
@@ -366,7 +366,7 @@ impl K3sObserver {
         let interface = self.setup.as_ref().and_then(|setup| setup.flannel_interface.as_deref());
         RestartProspects {
             restartable: if network_obstacle(interface).is_some() {
-                Err(Objection::NoNetwork)
+                Err(RestartObjection::NoNetwork)
             } else {
                 self.restartable
             },
@@ -516,8 +516,11 @@ impl K3sObserver {
         self.needs_others |= sample.node_ready == Some(false) || sample.missing_pause_image().is_some();
 
         let is_reported = details.setup.is_some() && is_report_current;
-        self.restartable =
-            if is_reported { details.restartable.ok_or(Objection::Edited) } else { Err(Objection::Unseen) };
+        self.restartable = if is_reported {
+            details.restartable.ok_or(RestartObjection::Edited)
+        } else {
+            Err(RestartObjection::Unseen)
+        };
         self.has_lost_cni_file = is_reported && details.has_lost_cni_file;
         self.is_api_ready = matches!(sample.readiness_probe(), Some(Probe::Status { code: 200 | 404, .. }));
         Sample { cut_off: self.detect_cut_off(&sample, server.and_then(Result::ok)), ..sample }

@@ -44,7 +44,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use zeta_bft_backend::starvation::{ProcessCondition, ServiceProcesses, StarvationDetector};
 use zeta_bft_backend::suspend::SuspendWatch;
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::{Activity, ExitZero, FaultClass, LastExit, ServiceReading, UnitState};
 use zeta_bft_core::protocol::types::{Incarnation, Nonce, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::PageCause;
@@ -321,7 +321,7 @@ impl K3sSampler {
 
     /// If a probe timed out, finds out whether k3s was kept from running, and why. For other samples, this does not
     /// read `/proc`.
-    async fn detect_starvation(&mut self, sample: &Sample) -> Option<Kept> {
+    async fn detect_starvation(&mut self, sample: &Sample) -> Option<SilenceExcuse> {
         let main_pid = match self.unit.and_then(|unit| unit.main_pid) {
             Some(main_pid) if sample.has_time_out() => main_pid,
             _ => {
@@ -332,7 +332,7 @@ impl K3sSampler {
 
         match self.starvation.observe(ServiceProcesses::Main(main_pid)).await {
             ProcessCondition::Kept(kept) => Some(kept),
-            ProcessCondition::Stuck => Some(Kept::Blocked),
+            ProcessCondition::Stuck => Some(SilenceExcuse::Blocked),
             ProcessCondition::Running | ProcessCondition::Stopped => None,
         }
     }

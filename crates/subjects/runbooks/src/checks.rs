@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use zeta_bft_core::protocol::runbook::ballot::Call;
+use zeta_bft_core::protocol::runbook::ballot::BallotRequest;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_host::backoff::exponential_delay;
 use zeta_bft_host::clock;
@@ -82,7 +82,7 @@ impl Dated for CheckRound {
 
 impl CheckRound {
     /// Whether these results were produced for `call`, and are still recent enough to use.
-    pub(crate) fn is_valid_for(&self, call: &Call, now: Timestamp) -> bool {
+    pub(crate) fn is_valid_for(&self, call: &BallotRequest, now: Timestamp) -> bool {
         self.nonce == call.nonce && self.open == call.open && self.check_age(now).is_ok()
     }
 }
@@ -91,7 +91,7 @@ impl CheckRound {
 /// its index in `all`.
 pub(crate) fn runbooks_for_call<'a>(
     all: &'a [RunbookSettings],
-    call: &Call,
+    call: &BallotRequest,
 ) -> impl Iterator<Item = (usize, &'a RunbookSettings)> {
     all.iter().enumerate().filter(|(_, settings)| {
         let runbook = &settings.runbook;
@@ -102,7 +102,7 @@ pub(crate) fn runbooks_for_call<'a>(
 /// Keeps rerunning a subject's runbook preconditions, for one request for ballots from the warden (`call`). Dropping it
 /// kills any running check.
 pub(crate) struct PreconditionChecker {
-    call: Call,
+    call: BallotRequest,
     pub(crate) started_at: Timestamp,
     rounds: watch::Receiver<Option<CheckRound>>,
     _task: JoinSet<()>,
@@ -112,7 +112,7 @@ impl PreconditionChecker {
     /// Starts the checks in the background. With a `reader`, each round of checks also reads the subject's log.
     pub(crate) fn start(
         all: &[RunbookSettings],
-        call: &Call,
+        call: &BallotRequest,
         runner: CheckRunner,
         reader: Option<Arc<LogReader>>,
     ) -> Self {
@@ -126,7 +126,7 @@ impl PreconditionChecker {
         Self { call: call.clone(), started_at: clock::now(), rounds, _task }
     }
 
-    pub(crate) fn is_for(&self, call: &Call) -> bool {
+    pub(crate) fn is_for(&self, call: &BallotRequest) -> bool {
         self.call.subject == call.subject && self.call.nonce == call.nonce && self.call.open == call.open
     }
 
@@ -139,7 +139,7 @@ impl PreconditionChecker {
 /// Checks the preconditions of `runbooks` again and again, and sends the results of each round to `rounds`.
 async fn run_check_rounds(
     runbooks: Vec<(usize, RunbookSettings)>,
-    call: Call,
+    call: BallotRequest,
     runner: CheckRunner,
     reader: Option<Arc<LogReader>>,
     rounds: watch::Sender<Option<CheckRound>>,

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::runbook::ballot::Call;
-use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::protocol::runbook::ballot::BallotRequest;
+use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -43,7 +43,7 @@ pub(crate) fn results_file(paths: &Paths) -> PolledFile<Vec<CheckRound>> {
 }
 
 /// Reads the precondition results that the collector has published for `call`, the warden's request for runbook votes.
-pub(crate) fn read_results(paths: &Paths, call: &Call) -> Option<CheckRound> {
+pub(crate) fn read_results(paths: &Paths, call: &BallotRequest) -> Option<CheckRound> {
     results_file(paths).read().ok()?.into_iter().find(|round| round.is_valid_for(call, clock::now()))
 }
 
@@ -94,7 +94,7 @@ pub async fn run(node: RunbookContext, log_reader: Option<Arc<LogReader>>) -> In
 }
 
 /// Whether the warden is asking for ballots now, about a subject that has a runbook which models choose.
-fn asks_models(node: &RunbookContext, call: &Call) -> bool {
+fn asks_models(node: &RunbookContext, call: &BallotRequest) -> bool {
     call.open
         && checks::runbooks_for_call(&node.runbooks, call)
             .any(|(_, settings)| settings.runbook.chosen_by == ChosenBy::Models)
@@ -108,7 +108,7 @@ pub(crate) struct RememberSchedule(BTreeMap<usize, Timestamp>);
 
 impl RememberSchedule {
     /// Schedules the `remember` command of each runbook whose subject is healthy, and cancels the others.
-    pub(crate) fn update(&mut self, runbooks: &[RunbookSettings], status: &Status, now: Timestamp) {
+    pub(crate) fn update(&mut self, runbooks: &[RunbookSettings], status: &RunbookOverview, now: Timestamp) {
         for (index, RunbookSettings { runbook, remember, .. }) in runbooks.iter().enumerate() {
             let is_healthy = status.calls.iter().any(|call| call.subject == runbook.subject && call.healthy);
             if is_healthy && !remember.is_empty() {

@@ -8,7 +8,7 @@
 use crate::catalogue::{CatalogueEntry, ENTRIES};
 use crate::settings::RunbookSettings;
 use zeta_bft_core::protocol::evidence::{Attestation, Reason};
-use zeta_bft_core::protocol::runbook::ballot::Ballot;
+use zeta_bft_core::protocol::runbook::ballot::RunbookBallot;
 use zeta_bft_core::protocol::types::Incarnation;
 
 /// What an agent concluded from its latest sample of k3s.
@@ -23,7 +23,12 @@ pub struct SampleDiagnosis {
 
 impl SampleDiagnosis {
     /// Withdraws from `ballot` whatever this diagnosis does not support, by the rules at the top of this module.
-    pub(crate) fn restrict_ballot(&self, ballot: &mut Ballot, verdict: &Attestation, runbooks: &[RunbookSettings]) {
+    pub(crate) fn restrict_ballot(
+        &self,
+        ballot: &mut RunbookBallot,
+        verdict: &Attestation,
+        runbooks: &[RunbookSettings],
+    ) {
         if ballot.fault.is_none() {
             return;
         }

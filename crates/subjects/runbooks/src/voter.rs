@@ -5,7 +5,7 @@
 //! * It votes only once every runbook's precondition check has ended, so that a slow check cannot change which runbook
 //!   goes first.
 //! * Each ballot has the agent's current verdict, and is renewed every second.
-//! * If [`Call::open`] is false, the agent votes only when the precondition of a preventive runbook (one that needs no
+//! * If [`BallotRequest::open`] is false, the agent votes only when the precondition of a preventive runbook (one that needs no
 //!   fault) holds.
 
 mod consultation;
@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::transport::Channel;
 use zeta_bft_core::protocol::evidence::Attestation;
-use zeta_bft_core::protocol::runbook::ballot::{BALLOT_TTL, Ballot, Call, Report};
-use zeta_bft_core::protocol::runbook::question::{Note, NoteKind};
+use zeta_bft_core::protocol::runbook::ballot::{BALLOT_TTL, BallotReport, BallotRequest, RunbookBallot};
+use zeta_bft_core::protocol::runbook::question::{EvidenceNote, NoteKind};
 use zeta_bft_core::protocol::runbook::{ChosenBy, to_json};
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName, VendorId};
@@ -48,7 +48,7 @@ pub trait ObservationSource: Send + Sync {
     /// The latest diagnosis of a k3s subject. `None` for other subjects.
     fn diagnosis(&self, subject: &SubjectName) -> Option<SampleDiagnosis>;
     /// Evidence to show to the models that choose a runbook, the most important first.
-    fn notes(&self, subject: &SubjectName) -> Vec<Note>;
+    fn notes(&self, subject: &SubjectName) -> Vec<EvidenceNote>;
     /// The evidence document for the question with this digest. Only the agent's own model gets it. Empty without
     /// `[diagnosis]`.
     fn document(&self, subject: SubjectName, digest: String) -> impl Future<Output = String> + Send + 'static;
@@ -121,13 +121,13 @@ impl<O: ObservationSource> RunbookVoter<O> {
         }
     }
 
-    fn start_vote(&self, call: &Call) -> OpenVote {
+    fn start_vote(&self, call: &BallotRequest) -> OpenVote {
         let checker = PreconditionChecker::start(&self.node.runbooks, call, self.runner(), None);
         OpenVote { checker, consultation: None, lacks_collector: false, refusals: 0 }
     }
 
     /// Builds this agent's reply to `call`, the warden's request for ballots. `None` if the agent does not vote now.
-    async fn build_report(&self, call: &Call, case: &mut OpenVote) -> Option<Report> {
+    async fn build_report(&self, call: &BallotRequest, case: &mut OpenVote) -> Option<BallotReport> {
         self.update_consultation(call, case);
 
         let CheckRound { checks: results, mut due, log, .. } = self.merged_round(call, case)?;
@@ -151,23 +151,23 @@ impl<O: ObservationSource> RunbookVoter<O> {
         due.retain(|index, _| preconditions.contains_key(index));
 
         let verdict = self.observer.verdict(&call.subject).await?;
-        let mut ballot = Ballot {
+        let mut ballot = RunbookBallot {
             checks: preconditions,
             due,
             answer: case.consultation.as_ref().and_then(ModelConsultation::answer),
-            ..Ballot::new(call, self.node.policy.digest, &verdict, clock::now())
+            ..RunbookBallot::new(call, self.node.policy.digest, &verdict, clock::now())
         };
         if let Some(diagnosis) = self.observer.diagnosis(&call.subject) {
             diagnosis.restrict_ballot(&mut ballot, &verdict, &self.node.runbooks);
         }
 
         let notes = if is_for_models { evidence_notes(self.observer.notes(&call.subject), log) } else { Vec::new() };
-        Some(Report { ballot: ballot.sign(&self.persona, &self.key), notes })
+        Some(BallotReport { ballot: ballot.sign(&self.persona, &self.key), notes })
     }
 
     /// Keeps the agent's model working on the question in `call`. A new question replaces the running consultation, and
     /// a call that does not ask this persona ends it.
-    fn update_consultation(&self, call: &Call, case: &mut OpenVote) {
+    fn update_consultation(&self, call: &BallotRequest, case: &mut OpenVote) {
         let is_asked = call.asked.iter().any(|name| name == self.persona.as_str());
         let digest = match &call.question {
             Some(question) if is_asked => question.digest(),
@@ -188,7 +188,7 @@ impl<O: ObservationSource> RunbookVoter<O> {
     }
 
     /// Merges the agent's check results with the collector's. `None` while still waiting for either.
-    fn merged_round(&self, call: &Call, case: &mut OpenVote) -> Option<CheckRound> {
+    fn merged_round(&self, call: &BallotRequest, case: &mut OpenVote) -> Option<CheckRound> {
         let mut round = case.checker.latest_round()?;
         let needs_collector = self.runner() != CheckRunner::Up
             && checks::runbooks_for_call(&self.node.runbooks, call)
@@ -220,7 +220,7 @@ impl<O: ObservationSource> RunbookVoter<O> {
     }
 
     /// Sends a ballot to the warden. `warden` caches the connection, which is kept only if the ballot is accepted.
-    async fn send_ballot(&self, warden: &mut Option<Channel>, report: &Report) -> Result<(), String> {
+    async fn send_ballot(&self, warden: &mut Option<Channel>, report: &BallotReport) -> Result<(), String> {
         let channel = match warden.take() {
             Some(channel) => channel,
             None => connect_quietly(&self.node.paths.warden_socket()).await.map_err(|error| error.to_string())?.channel,
@@ -234,11 +234,12 @@ impl<O: ObservationSource> RunbookVoter<O> {
 }
 
 /// Builds the evidence for the models: the agent's notes, then as many of the newest log lines as fit the size limit.
-fn evidence_notes(notes: Vec<Note>, log: Vec<String>) -> Vec<Note> {
-    let notes = notes.into_iter().map(|note| Note { text: untrusted::safe_line(&note.text), ..note });
-    let mut notes = Note::fitting(notes.filter(|note| !note.text.is_empty()), Note::MAX_PER_AGENT / 2);
-    let newest_first = log.into_iter().rev().map(|text| Note { kind: NoteKind::Log, text });
-    let log = Note::fitting(newest_first, Note::MAX_PER_AGENT - to_json(&notes).len());
+fn evidence_notes(notes: Vec<EvidenceNote>, log: Vec<String>) -> Vec<EvidenceNote> {
+    let notes = notes.into_iter().map(|note| EvidenceNote { text: untrusted::safe_line(&note.text), ..note });
+    let mut notes =
+        EvidenceNote::select_within_limit(notes.filter(|note| !note.text.is_empty()), EvidenceNote::MAX_PER_AGENT / 2);
+    let newest_first = log.into_iter().rev().map(|text| EvidenceNote { kind: NoteKind::Log, text });
+    let log = EvidenceNote::select_within_limit(newest_first, EvidenceNote::MAX_PER_AGENT - to_json(&notes).len());
     notes.extend(log.into_iter().rev());
     notes
 }

@@ -4,7 +4,7 @@ use super::{Actor, Context, Lie, Signer};
 use crate::schedule;
 use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::statement::Choice;
+use zeta_bft_core::protocol::statement::VoteChoice;
 
 /// A faulty agent that signs two heartbeats with the same sequence number: UP for one peer, DOWN for the rest.
 /// Sometimes it then opens a new session with the same key. It behaves honestly between attacks, so the committee must
@@ -58,7 +58,7 @@ impl Actor for Twins {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             if let Some(class) = (context.truth)(&episode.subject) {
-                let vote = signer.vote(context.now, &episode, class, Choice::Approve);
+                let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
                 lies.extend(context.to_all(&signer.seal(&vote)));
             }
         }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::signing::{Domain, SigningKey};
 use zeta_bft_core::protocol::statement::{
-    Choice, Codec as _, Envelope, EpisodeStatement, EquivocationProof, Head, JournalHead, Receipt, Session,
+    Codec as _, Envelope, EpisodeStatement, EquivocationProof, Head, JournalHead, Receipt, Session, VoteChoice,
 };
 use zeta_bft_core::protocol::types::{
     BootId, Digest, EpisodeId, InvocationId, Nonce, Round, Rung, SessionIncarnation, SetEpoch, SubjectName,
@@ -28,7 +28,7 @@ impl Actor for Impersonator {
         lies.extend(context.to_all(&signer.seal(&beat)));
 
         for episode in signer.episodes() {
-            let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, Choice::Approve);
+            let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, VoteChoice::Approve);
             vote.header.persona = victim.clone();
             lies.push(Lie::ToWarden(signer.seal(&vote)));
         }
@@ -88,7 +88,7 @@ impl Actor for KeyThief {
         beat.header.session_key = signer.stolen.1.public();
         lies.extend(context.to_all(&Envelope::seal(&beat, &signer.stolen.1, &signer.codec)));
         for episode in signer.episodes() {
-            let vote = signer.vote(context.now, &episode, FaultClass::Hang, Choice::Approve);
+            let vote = signer.vote(context.now, &episode, FaultClass::Hang, VoteChoice::Approve);
             lies.push(Lie::ToWarden(signer.seal(&vote)));
         }
         lies.extend(rng.chance(20).then_some(Lie::HangUp));
@@ -127,7 +127,7 @@ impl Actor for PoisonRoster {
         lies.extend(context.to_all(&signer.seal(&beat)));
 
         for mut episode in signer.episodes() {
-            let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, Choice::Approve);
+            let mut vote = signer.vote(context.now, &episode, FaultClass::Crash, VoteChoice::Approve);
             if rng.chance(50) {
                 vote.header.roster = roster.digest();
             } else {
@@ -168,7 +168,7 @@ pub struct Mutator;
 impl Mutator {
     fn vote(signer: &mut Signer, context: &Context<'_>, rng: &mut Rng, episode: &EpisodeStatement) -> Envelope {
         let class = (context.truth)(&episode.subject).unwrap_or(FaultClass::Crash);
-        let mut vote = signer.vote(context.now, episode, class, Choice::Approve);
+        let mut vote = signer.vote(context.now, episode, class, VoteChoice::Approve);
         match rng.below(22) {
             0 => vote.header.boot = BootId(rng.bytes()),
             1 => vote.round = Round(vote.round.0 + 1),

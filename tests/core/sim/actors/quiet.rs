@@ -2,7 +2,7 @@
 
 use super::{Actor, Context, Lie, Signer};
 use testkit::rng::Rng;
-use zeta_bft_core::protocol::statement::{Choice, Envelope};
+use zeta_bft_core::protocol::statement::{Envelope, VoteChoice};
 use zeta_bft_core::protocol::types::{Digest, Timestamp};
 
 /// A faulty agent that keeps its session with the warden but sends no statements.
@@ -32,7 +32,7 @@ impl Actor for SelectivelySilent {
         for episode in signer.episodes() {
             let chosen = u64::from(Digest::of(episode.subject.as_str().as_bytes()).0[0]) ^ favour;
             if let Some(class) = (context.truth)(&episode.subject).filter(|_| chosen.is_multiple_of(2)) {
-                let vote = signer.vote(context.now, &episode, class, Choice::Approve);
+                let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
                 all.extend(context.to_all(&signer.seal(&vote)));
             }
         }
@@ -56,7 +56,7 @@ impl Actor for Hoarder {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             let Some(class) = (context.truth)(&episode.subject) else { continue };
-            let vote = signer.vote(context.now, &episode, class, Choice::Approve);
+            let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
             let due = context.now + rng.ms(300, 6000);
             self.kept.push((due, signer.seal(&vote)));
         }

@@ -3,7 +3,7 @@
 use super::{Actor, Context, Lie, Signer};
 use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::statement::{Choice, Header};
+use zeta_bft_core::protocol::statement::{Header, VoteChoice};
 use zeta_bft_core::protocol::types::{BootId, ClusterId, NodeId};
 
 /// A faulty agent that resends old votes, heartbeats, sessions and episodes, whoever signed them.
@@ -16,7 +16,7 @@ impl Actor for Stale {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             if let Some(class) = (context.truth)(&episode.subject) {
-                let vote = signer.vote(context.now, &episode, class, Choice::Approve);
+                let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
                 lies.insert(0, Lie::ToWarden(signer.seal(&vote)));
             }
         }
@@ -49,7 +49,7 @@ impl Actor for Cross {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             let class = (context.truth)(&episode.subject).unwrap_or(FaultClass::Hang);
-            let mut vote = signer.vote(context.now, &episode, class, Choice::Approve);
+            let mut vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
             Self::carry(rng, &mut vote.header);
             lies.extend(context.to_all(&signer.seal(&vote)));
         }

@@ -10,7 +10,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::signing::{Signatures as _, SigningKey};
 use zeta_bft_core::protocol::statement::{
-    Choice, Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Session, SessionRequest, Statement, Vote,
+    Envelope, EpisodeStatement, Header, Heartbeat, JournalHead, Session, SessionRequest, Statement, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::{
     BootId, Digest, Nonce, PersonaId, PublicKey, SessionIncarnation, SubjectName, Timestamp,
@@ -160,7 +160,7 @@ impl Signer {
         Heartbeat { header, attestations, health: 0, heads: Vec::new(), receipt: JournalHead::default() }
     }
 
-    pub fn vote(&mut self, now: Timestamp, episode: &EpisodeStatement, class: FaultClass, choice: Choice) -> Vote {
+    pub fn vote(&mut self, now: Timestamp, episode: &EpisodeStatement, class: FaultClass, choice: VoteChoice) -> Vote {
         words::vote(self.header(now), episode, class, choice)
     }
 

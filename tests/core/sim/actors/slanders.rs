@@ -3,7 +3,7 @@
 use super::{Actor, Context, Lie, Signer};
 use testkit::rng::Rng;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_core::protocol::statement::{Choice, StateName};
+use zeta_bft_core::protocol::statement::{StateName, VoteChoice};
 use zeta_bft_core::protocol::types::SubjectName;
 
 const CLASSES: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, FaultClass::Broken];
@@ -18,7 +18,7 @@ impl Actor for Down {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             let class = if rng.chance(50) { class } else { (context.truth)(&episode.subject).unwrap_or(class) };
-            let mut vote = signer.vote(context.now, &episode, class, Choice::Approve);
+            let mut vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
             if rng.chance(30) {
                 // The reason in a vote selects the repair step, so try to steer the repair with a false reason.
                 vote.attestation.reason = *rng.pick(&[Reason::EmptyFile, Reason::Datastore, Reason::WantsHuman]);
@@ -37,7 +37,7 @@ impl Actor for Up {
         let beat = signer.heartbeat(context.now, &|_| None);
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
-            let vote = signer.vote(context.now, &episode, *rng.pick(&CLASSES), Choice::Withdraw);
+            let vote = signer.vote(context.now, &episode, *rng.pick(&CLASSES), VoteChoice::Withdraw);
             lies.push(Lie::ToWarden(signer.seal(&vote)));
         }
         lies
@@ -58,7 +58,7 @@ impl Actor for BothSides {
         let mut lies = vec![Lie::ToWarden(down.clone())];
         lies.extend((0..context.personas).map(|i| Lie::ToPeer(i, if i % 2 == 0 { down.clone() } else { up.clone() })));
         for episode in signer.episodes() {
-            for choice in [Choice::Approve, Choice::Withdraw, Choice::Approve] {
+            for choice in [VoteChoice::Approve, VoteChoice::Withdraw, VoteChoice::Approve] {
                 let vote = signer.vote(context.now, &episode, class, choice);
                 lies.push(Lie::ToWarden(signer.seal(&vote)));
             }
@@ -76,7 +76,7 @@ impl Actor for VoteThenWithdraw {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             let Some(class) = (context.truth)(&episode.subject) else { continue };
-            for choice in [Choice::Approve, Choice::Withdraw] {
+            for choice in [VoteChoice::Approve, VoteChoice::Withdraw] {
                 let vote = signer.vote(context.now, &episode, class, choice);
                 lies.extend(context.to_all(&signer.seal(&vote)));
             }
@@ -101,10 +101,10 @@ impl Actor for Starver {
         for (place, episode) in signer.episodes().into_iter().enumerate() {
             let brink = matches!(episode.state, StateName::Certified | StateName::Challenged | StateName::Acting);
             let (class, choice) = match truth(&episode.subject) {
-                Some(class) if brink => (class, Choice::Withdraw),
-                Some(class) => (class, Choice::Approve),
-                None if (self.turn + place).is_multiple_of(2) => (FaultClass::Hang, Choice::Approve),
-                None => (FaultClass::Broken, Choice::Approve),
+                Some(class) if brink => (class, VoteChoice::Withdraw),
+                Some(class) => (class, VoteChoice::Approve),
+                None if (self.turn + place).is_multiple_of(2) => (FaultClass::Hang, VoteChoice::Approve),
+                None => (FaultClass::Broken, VoteChoice::Approve),
             };
             let vote = signer.vote(context.now, &episode, class, choice);
             lies.push(Lie::ToWarden(signer.seal(&vote)));
@@ -122,7 +122,7 @@ impl Actor for Accomplice {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in signer.episodes() {
             if let Some(class) = (context.truth)(&episode.subject) {
-                let vote = signer.vote(context.now, &episode, class, Choice::Approve);
+                let vote = signer.vote(context.now, &episode, class, VoteChoice::Approve);
                 lies.extend(context.to_all(&signer.seal(&vote)));
             }
         }
@@ -149,7 +149,7 @@ impl Actor for Conspirator {
         let mut lies = context.to_all(&signer.seal(&beat));
         for episode in &episodes {
             if let Some(class) = says(&episode.subject) {
-                let vote = signer.vote(context.now, episode, class, Choice::Approve);
+                let vote = signer.vote(context.now, episode, class, VoteChoice::Approve);
                 lies.extend(context.to_all(&signer.seal(&vote)));
             }
         }

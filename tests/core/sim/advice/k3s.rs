@@ -69,7 +69,7 @@ impl Run {
         let forecasts = BTreeMap::from([(self.name.clone(), Forecast { restart, failing_since_ns: None })]);
 
         let node = page::Node { roster, policy: &setup.policy, unix_ms: 0 };
-        node.page(&warden.0.view(*now), warden.0.facts_with(&forecasts), &self.name).expect("k3s is down")
+        node.page(&warden.0.view(*now), warden.0.facts_with_forecasts(&forecasts), &self.name).expect("k3s is down")
     }
 }
 

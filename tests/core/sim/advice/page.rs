@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_status::page_text::PageText;
 use zeta_bft_status::site::LocalSetup;
 use zeta_bft_status::tracker::ProblemTracker;
@@ -25,7 +25,7 @@ pub struct Node<'a> {
 
 impl Node<'_> {
     /// The page about a subject's outage. `None` if it has none.
-    pub fn page(&self, view: &WardenView, facts: Facts, subject: &SubjectName) -> Option<String> {
+    pub fn page(&self, view: &WardenView, facts: WardenFacts, subject: &SubjectName) -> Option<String> {
         let since_ms = facts.subject(subject.as_str())?.outage?.since_ms;
         let tracker = ProblemTracker::new(LocalSetup::default(), Timestamp::ZERO);
         tracker.set_surveyed(Vec::new());

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::signing::{Domain, VerifyingKey};
 use zeta_bft_core::protocol::statement::{
-    ActionCertificate, Choice, Envelope, EpisodeStatement, Heartbeat, Receipt, Session, Vote,
+    ActionCertificate, Envelope, EpisodeStatement, Heartbeat, Receipt, Session, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::{Digest, PersonaId, PublicKey};
 
@@ -84,7 +84,7 @@ impl Checker {
                 return Err(format!("{persona} voted on its own vendor's {}", receipt.subject));
             }
 
-            let fits = vote.choice == Choice::Approve
+            let fits = vote.choice == VoteChoice::Approve
                 && vote.episode == episode.id
                 && vote.round == episode.round
                 && vote.nonce == episode.nonce
@@ -108,7 +108,7 @@ impl Checker {
             }
 
             let latest = self.latest.get(&(envelope.key, vote.subject.clone()));
-            if let Some((seq, Choice::Withdraw)) = latest
+            if let Some((seq, VoteChoice::Withdraw)) = latest
                 && !self.equivocators.contains(persona)
             {
                 return Err(format!("{persona} withdrew its vote on {} (number {seq})", receipt.subject));

@@ -8,9 +8,10 @@ use zeta_bft_core::fixture::{self, said};
 use zeta_bft_core::protocol::certificate::check_receipt;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, subject};
-use zeta_bft_core::protocol::runbook::ballot::{Ballot, Call, SignedBallot, Terms};
+use zeta_bft_core::protocol::runbook::ballot::{BallotRequest, BallotTerms, RunbookBallot, SignedBallot};
 use zeta_bft_core::protocol::runbook::entry::{
-    Authority, Entry, Event, MAX_OPEN_BYTES, Mark, Phase, PreventiveRuns, Saved, Transaction, VERSION,
+    MAX_OPEN_BYTES, PreventiveRuns, RunbookAuthority, RunbookEntry, RunbookEvent, RunbookMark, RunbookTransaction,
+    SavedRunbookState, TransactionPhase, VERSION,
 };
 use zeta_bft_core::protocol::runbook::question::ModelAnswer;
 use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json};
@@ -28,27 +29,28 @@ fn runbook() -> Runbook {
     Runbook { subject: subject("otto"), ..Setup::new(ChosenBy::Models, &[Effect::Fixes]).runbooks.remove(0).0 }
 }
 
-fn ballot(voter: &str, change: impl Fn(&mut Ballot)) -> SignedBallot {
+fn ballot(voter: &str, change: impl Fn(&mut RunbookBallot)) -> SignedBallot {
     let Receipt { subject, episode, class, at, .. } = intent();
     let episode = episode.to_string();
     let nonce = "nonce".to_owned();
-    let call = Call { subject, episode, nonce, open: true, healthy: false, question: None, asked: Vec::new() };
-    let mut ballot = Ballot::new(&call, Digest::default(), &said("otto", Verdict::Down, Some(class)), at);
+    let call = BallotRequest { subject, episode, nonce, open: true, healthy: false, question: None, asked: Vec::new() };
+    let mut ballot = RunbookBallot::new(&call, Digest::default(), &said("otto", Verdict::Down, Some(class)), at);
     ballot.checks.insert(0, true);
     ballot.answer = Some(ModelAnswer { question: "digest".into(), runbook: Some("r0".into()), why: String::new() });
     change(&mut ballot);
     ballot.sign(&persona(voter), &key(voter))
 }
 
-fn sealed(runbook: Runbook, ballots: Vec<SignedBallot>, saved: Saved) -> Envelope {
-    let terms = Terms {
+fn sealed(runbook: Runbook, ballots: Vec<SignedBallot>, saved: SavedRunbookState) -> Envelope {
+    let terms = BallotTerms {
         policy: Digest::default().to_string(),
         nonce: "nonce".into(),
         question: Some("digest".into()),
         crash_loop: false,
     };
-    let event = Event::Started { runbook: Box::new(runbook), authority: Authority::Quorum { terms, ballots } };
-    let entry = Entry { version: VERSION, runbook: Some("r0".into()), event, saved };
+    let event =
+        RunbookEvent::Started { runbook: Box::new(runbook), authority: RunbookAuthority::Quorum { terms, ballots } };
+    let entry = RunbookEntry { version: VERSION, runbook: Some("r0".into()), event, saved };
     let payload = [entry.encode(), Proto.encode(&intent())].concat();
     let warden = key("warden");
     let signature = warden.sign(Domain::Receipt, &payload);
@@ -56,7 +58,7 @@ fn sealed(runbook: Runbook, ballots: Vec<SignedBallot>, saved: Saved) -> Envelop
 }
 
 fn with_second(second: SignedBallot) -> Envelope {
-    sealed(runbook(), vec![ballot("lior", |_| {}), second], Saved::default())
+    sealed(runbook(), vec![ballot("lior", |_| {}), second], SavedRunbookState::default())
 }
 
 #[test]
@@ -95,18 +97,27 @@ fn the_largest_runbook_receipt_fits_the_size_limit() {
     let undo = vec!["x".repeat(Runbook::MAX_UNDO)];
     let runbook = Runbook { description, undo, ..runbook() };
     let healthy_before = names(MAX_ATTESTATIONS).collect();
-    let transaction =
-        Transaction { runbook: runbook.clone(), phase: Phase::Running, healthy_before, charged: true, failure: None };
-    let marks = names(MAX_RUNBOOKS).map(|name| (name, Mark::Declined)).collect();
+    let transaction = RunbookTransaction {
+        runbook: runbook.clone(),
+        phase: TransactionPhase::Running,
+        healthy_before,
+        charged: true,
+        failure: None,
+    };
+    let marks = names(MAX_RUNBOOKS).map(|name| (name, RunbookMark::Declined)).collect();
     let counts = names(MAX_RUNBOOKS).map(|name| (name, 3)).collect();
     let preventive_runs = PreventiveRuns { day_began: Duration::MAX, counts };
-    let saved =
-        Saved { marks, applied: names(MAX_RUNBOOKS).collect(), transactions: vec![transaction], preventive_runs };
+    let saved = SavedRunbookState {
+        marks,
+        applied: names(MAX_RUNBOOKS).collect(),
+        transactions: vec![transaction],
+        preventive_runs,
+    };
     assert!(!saved.has_space_for(&runbook, []));
     let unused = MAX_OPEN_BYTES - to_json(&saved.transactions).len();
     let receipt = sealed(runbook, vec![largest; MAX_AGENTS], saved.clone());
     assert!(receipt.payload.len() + unused + Receipt::MAX_DETAIL < MAX_PAYLOAD, "{} bytes", receipt.payload.len());
-    assert_eq!(Entry::of(&receipt).unwrap().saved, saved);
+    assert_eq!(RunbookEntry::from_receipt(&receipt).unwrap().saved, saved);
 }
 
 #[test]
@@ -118,7 +129,7 @@ fn a_damaged_runbook_entry_is_refused_or_reads_back_the_same() {
         let within = *rng.pick(&[6, bytes.len()]);
         (0..=rng.below(3)).for_each(|_| bytes[rng.index(within)] = rng.next_u64() as u8);
         bytes.truncate(if rng.chance(20) { rng.index(within) } else { usize::MAX });
-        let read = |bytes: Vec<u8>| Entry::of(&Envelope { payload: bytes.into(), ..valid.clone() });
+        let read = |bytes: Vec<u8>| RunbookEntry::from_receipt(&Envelope { payload: bytes.into(), ..valid.clone() });
         let entry = read(bytes);
         assert_eq!(entry.as_ref().and_then(|entry| read(entry.encode())), entry, "seed {seed}");
     }

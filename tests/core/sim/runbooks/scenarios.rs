@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, subject, vendor};
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, Grant};
+use zeta_bft_core::protocol::warden::gate::{GRANT_LIFE, SlotGrant};
 
 pub(super) fn by_check(effects: &[Effect]) -> Setup {
     Setup::new(ChosenBy::Check, effects).quick()
@@ -169,7 +169,7 @@ fn a_runbook_on_a_running_k3s_needs_a_fleet_slot_and_keeps_it_for_the_undo() {
     let mut node = Node::new(setup);
     let gate = node.expect(&[Break, Run(40)], &[]).gate(None);
     assert!(gate.wants_slot && node.page("fleet_wait").contains("next: Slot"));
-    node.gate(Some(Grant { episode: gate.episode, until: node.now + GRANT_LIFE }));
+    node.gate(Some(SlotGrant { episode: gate.episode, until: node.now + GRANT_LIFE }));
     assert!(node.expect(&[Run(2), KillWarden], &["run r0"]).gate(None).acting);
     let gate = node.expect(&[Run(20)], &["undo r0"]).gate(None);
     assert!(!gate.acting && !gate.wants_slot && gate.last_restart > 0);

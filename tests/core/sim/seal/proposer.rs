@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use testkit::protocol::signatures::Scheme;
 use testkit::rng::Rng;
-use zeta_bft_core::protocol::episode::{Certified, State};
+use zeta_bft_core::protocol::episode::{CertifiedFault, EpisodeState};
 use zeta_bft_core::protocol::evidence::FaultClass;
-use zeta_bft_core::protocol::kernel::{Denial, Kernel, ModelChoice, Proposal, StepKind, VOTABLE};
-use zeta_bft_core::protocol::runbook::entry::{Event, Phase};
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::kernel::{Kernel, ModelChoice, ProposalDenial, RunbookProposal, StepKind, VOTABLE};
+use zeta_bft_core::protocol::runbook::entry::{RunbookEvent, TransactionPhase};
+use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Rung, SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::{Warden, WardenEffect, WardenInput};
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 
 struct Proposer {
     rng: Rng,
@@ -50,7 +50,7 @@ impl Proposer {
         let is_in_doubt = self.rng.chance(1);
         kernel.refill_budgets(|_| is_in_doubt);
         kernel.extend_approvals();
-        kernel.save_clock();
+        kernel.save_uptime_if_due();
 
         for name in &Vec::from_iter(kernel.subjects().keys().cloned()) {
             if self.rng.below(self.calm) == 0 {
@@ -64,7 +64,7 @@ impl Proposer {
             if self.rng.chance(70) {
                 let state =
                     if self.rng.below(self.calm) == 0 { *self.rng.pick(StateName::ALL) } else { StateName::Healthy };
-                kernel.publish(name, state, None);
+                kernel.publish_episode(name, state, None);
             }
         }
 
@@ -73,23 +73,31 @@ impl Proposer {
         }
     }
 
-    fn count<T>(&mut self, authorised: &str, answer: Result<T, Denial>) {
+    fn count<T>(&mut self, authorised: &str, answer: Result<T, ProposalDenial>) {
         let name = answer.map_or_else(|denial| format!("{denial:?}"), |_| authorised.to_owned());
         *self.answers.entry(name.split('(').next().unwrap().to_owned()).or_default() += 1;
     }
 
     fn propose_step<P>(&mut self, kernel: &mut Kernel<Scheme, P>, name: &SubjectName, class: FaultClass) {
-        let (kind, why, reason) =
-            *self.rng.pick(&[(StepKind::Ladder, Why::Quorum, "step"), (StepKind::Retry, Why::Retry, "retry")]);
+        let (kind, why, reason) = *self
+            .rng
+            .pick(&[(StepKind::Ladder, StateReason::Quorum, "step"), (StepKind::Retry, StateReason::Retry, "retry")]);
         let now = kernel.now();
         let deadline = now + Duration::from_secs(5);
-        let certified =
-            Certified { class, at: now, order: 0, place: None, challenge: None, detection: Duration::ZERO, deadline };
+        let certified = CertifiedFault {
+            class,
+            at: now,
+            order: 0,
+            place: None,
+            challenge: None,
+            detection: Duration::ZERO,
+            deadline,
+        };
 
         // The checker learns of a retry from these two changes of state.
-        kernel.enter(name, State::Held(HeldBy::Ladder), Why::Accused);
+        kernel.enter_state(name, EpisodeState::Held(HeldBy::Ladder), StateReason::Accused);
         if self.rng.chance(95) {
-            kernel.enter(name, State::Certified(certified), why);
+            kernel.enter_state(name, EpisodeState::Certified(certified), why);
         }
 
         let answer = kernel.authorise_step(name, kind);
@@ -97,8 +105,8 @@ impl Proposer {
         if self.rng.chance(10) {
             self.count("would act", kernel.record_would_act(name));
         }
-        if answer == Err(Denial::NotApproved) {
-            kernel.enter(name, State::AwaitingApproval { class, until: deadline }, Why::Accused);
+        if answer == Err(ProposalDenial::NotApproved) {
+            kernel.enter_state(name, EpisodeState::AwaitingApproval { class, until: deadline }, StateReason::Accused);
         }
     }
 
@@ -111,27 +119,31 @@ impl Proposer {
         let until = kernel.now();
 
         match self.rng.below(16) {
-            0 => kernel.new_round(name),
-            1 => kernel.new_episode(name),
-            2 => kernel.ask_for_step(name, step),
+            0 => kernel.start_round(name),
+            1 => kernel.start_episode(name),
+            2 => kernel.request_votes_on_step(name, step),
             3 => kernel.go_to_step(name, step),
             4 => kernel.restart_ladder(name),
-            5 => kernel.forget_steps(name, &[step]),
+            5 => kernel.mark_steps_untried(name, &[step]),
             6 => kernel.pass_page_step(name),
             7 => kernel.forget_verdicts(name),
             8 => kernel.request_reread(name),
-            9 => _ = kernel.next_round(name),
-            10 => _ = kernel.close_if_complete(name),
-            11 => _ = kernel.follow_step(name),
+            9 => _ = kernel.start_round_after_step(name),
+            10 => _ = kernel.end_step_if_complete(name),
+            11 => _ = kernel.handle_overdue_step(name),
             12 => self.propose_step(kernel, name, class),
             13 => {
-                kernel.enter(name, State::Unconfirmed { attempt, class, until, incarnation }, Why::Accused);
+                kernel.enter_state(
+                    name,
+                    EpisodeState::Unconfirmed { attempt, class, until, incarnation },
+                    StateReason::Accused,
+                );
                 kernel.record_unconfirmed(name);
             }
             _ => {
                 // Another subject's state may be one of a step that is under way.
                 let states = Vec::from_iter(kernel.subjects().values().map(|other| other.state.clone()));
-                kernel.enter(name, self.rng.pick(&states).clone(), Why::Accused);
+                kernel.enter_state(name, self.rng.pick(&states).clone(), StateReason::Accused);
             }
         }
     }
@@ -143,7 +155,7 @@ impl Proposer {
         let class = *self.rng.pick(FaultClass::ALL);
         let personas = kernel.agents().keys().map(ToString::to_string).collect();
         let choice = self.rng.chance(10).then(|| ModelChoice { question: "made up".into(), personas });
-        let proposal = Proposal { index, class, choice };
+        let proposal = RunbookProposal { index, class, choice };
 
         self.count("runbook", kernel.authorise_runbook(&proposal, Vec::new()));
         match self.rng.below(24) {
@@ -151,15 +163,21 @@ impl Proposer {
             4..=7 => self.count("order", kernel.authorise_order(class, Vec::new())),
             8 => self.count("would run", kernel.record_would_run(&proposal)),
             9..=11 => {
-                let phases = [Phase::Running, Phase::Verifying, Phase::UndoDue, Phase::Undoing, Phase::UndoLost];
-                kernel.judge_runbook(&runbook.name, *self.rng.pick(&phases), None);
+                let phases = [
+                    TransactionPhase::Running,
+                    TransactionPhase::Verifying,
+                    TransactionPhase::UndoDue,
+                    TransactionPhase::Undoing,
+                    TransactionPhase::UndoLost,
+                ];
+                kernel.record_judgement(&runbook.name, *self.rng.pick(&phases), None);
             }
             // The judge learns from the event that the transaction has ended.
             12 if kernel.journal().is_usable() && kernel.close_runbook(&runbook.name).is_some() => {
-                kernel.record_event(&runbook.subject, name, Event::Left, Outcome::Unconfirmed, "");
+                kernel.record_runbook_event(&runbook.subject, name, RunbookEvent::Left, ActionOutcome::Unconfirmed, "");
             }
             13 => _ = kernel.permit_command(),
-            14 => _ = kernel.time_out_command(),
+            14 => _ = kernel.end_command_if_overdue(),
             15 => kernel.marks_mut().clear(),
             16 => kernel.healthy_before_mut(&runbook.name).into_iter().for_each(Vec::clear),
             17 => kernel.save_runbooks(),

@@ -178,7 +178,7 @@ impl World {
             })
             .collect();
         let differ = |author: &PersonaId, key: &PublicKey, number: u64| {
-            let mut held = agents.iter().filter_map(|machine| machine.held(author, key, number));
+            let mut held = agents.iter().filter_map(|machine| machine.stored_statement(author, key, number));
             held.next().is_some_and(|(_, first)| held.any(|(_, other)| other != first))
         };
         let mut lies = BTreeSet::new();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, LastExit};
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
-use zeta_bft_core::protocol::warden::{ActionPermit, NotDone, WardenInput};
+use zeta_bft_core::protocol::warden::{ActionError, ActionPermit, WardenInput};
 
 /// A step that the executor carried out.
 pub struct Repair {
@@ -144,7 +144,7 @@ impl World {
         self.note(|| format!("{subject}: {}", rollback.as_str()));
 
         let output = rollback.as_str().to_owned();
-        let result = if rollback == Rollback::NoCopy { Err(NotDone::Failed(output.clone())) } else { Ok(()) };
+        let result = if rollback == Rollback::NoCopy { Err(ActionError::Failed(output.clone())) } else { Ok(()) };
         if result.is_ok() && permit.action().starts_anew(permit.class()) {
             return self.restart_for(run, attempt, subject);
         }

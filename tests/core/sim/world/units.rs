@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::agent::AgentInput;
 use zeta_bft_core::protocol::evidence::{FaultClass, LastExit, UnitState};
 use zeta_bft_core::protocol::policy::{Action, SubjectKind};
 use zeta_bft_core::protocol::types::{Nonce, SubjectName};
-use zeta_bft_core::protocol::warden::{ActionPermit, Attempt, NotDone, WardenInput};
+use zeta_bft_core::protocol::warden::{ActionError, ActionPermit, Attempt, WardenInput};
 
 /// How long systemd's D-Bus signals about unit changes take to reach `to`. The delay is constant per receiver, which
 /// keeps the signals in order.
@@ -116,7 +116,7 @@ impl World {
             self.agent_ends(index);
         }
         if let Some((_, attempt, run)) = self.acting.remove(subject) {
-            self.acted(run, attempt, Err(NotDone::Failed("the job was cancelled".into())), String::new());
+            self.acted(run, attempt, Err(ActionError::Failed("the job was cancelled".into())), String::new());
         }
     }
 
@@ -339,15 +339,19 @@ impl World {
         let state = self.systemd.unit(&subject).state;
         let refusals = self.refuse.entry(subject.clone()).or_default();
         let refused = if state.incarnation != permit.incarnation() {
-            Some(NotDone::Untouched("another run".into()))
+            Some(ActionError::Untouched("another run".into()))
         } else if state.job_pending {
-            Some(NotDone::Untouched("a job is queued".into()))
+            Some(ActionError::Untouched("a job is queued".into()))
         } else if state.stop_requested {
-            Some(NotDone::Untouched("the operator stopped it".into()))
+            Some(ActionError::Untouched("the operator stopped it".into()))
         } else if *refusals > 0 {
             *refusals -= 1;
             let asked = self.rng.chance(60);
-            Some(if asked { NotDone::Untouched("refused".into()) } else { NotDone::NotAsked("nobody acts".into()) })
+            Some(if asked {
+                ActionError::Untouched("refused".into())
+            } else {
+                ActionError::NotAsked("nobody acts".into())
+            })
         } else {
             None
         };
@@ -388,7 +392,7 @@ impl World {
         self.acting.insert(subject, (job, attempt, run));
     }
 
-    pub(super) fn acted(&mut self, run: u32, attempt: Attempt, result: Result<(), NotDone>, output: String) {
+    pub(super) fn acted(&mut self, run: u32, attempt: Attempt, result: Result<(), ActionError>, output: String) {
         self.checker.returned(attempt);
         if self.now < self.deaf_until {
             return;

@@ -17,7 +17,8 @@ use zeta_bft_core::protocol::record::{OperatorOrder, Record};
 use zeta_bft_core::protocol::statement::{Codec, Receipt, ReceiptKind, Session};
 use zeta_bft_core::protocol::types::{EpisodeId, Nonce};
 use zeta_bft_core::protocol::warden::{
-    Answer, PeerFacts, PeerUnit, ReplyTo, Warden, WardenConfig, WardenEffect, WardenEvent, WardenInput, WardenOptions,
+    PeerFacts, PeerUnit, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenEvent, WardenInput,
+    WardenOptions,
 };
 use zeta_bft_core::wire::Proto;
 
@@ -408,9 +409,9 @@ impl World {
         PeerFacts { uid: 1000, pid, before: unit.clone(), after: unit }
     }
 
-    pub(super) fn answered(&mut self, to: ReplyTo, answer: Answer) {
+    pub(super) fn answered(&mut self, to: ReplyTo, answer: WardenAnswer) {
         match (self.waiting.remove(&to.0), answer) {
-            (Some(Waiting::Nonce { pid }), Answer::Nonce(nonce)) => {
+            (Some(Waiting::Nonce { pid }), WardenAnswer::Nonce(nonce)) => {
                 let Some(index) = self.index_of(pid) else { return };
                 if !self.network.link(End::Agent(index), End::Warden).up {
                     self.network.connect(End::Agent(index), End::Warden);
@@ -420,7 +421,7 @@ impl World {
                     self.replay_episodes(index);
                 }
             }
-            (Some(Waiting::Session { pid, via }), Answer::Session(envelope)) => {
+            (Some(Waiting::Session { pid, via }), WardenAnswer::Session(envelope)) => {
                 let Some(index) = self.index_of(pid) else { return };
                 let session = Codec::<Session>::decode(&Proto, &envelope.payload).expect("the warden made it");
                 if session.persona != schedule::persona(index) {
@@ -433,20 +434,20 @@ impl World {
                     self.replay_episodes(index);
                 }
             }
-            (Some(Waiting::Order { order, .. }), Answer::Done(text)) => {
+            (Some(Waiting::Order { order, .. }), WardenAnswer::Done(text)) => {
                 self.note(|| format!("{order:?}: {text}"));
                 self.checker.ordered(&order);
                 if let OperatorOrder::Approve { episode } = order {
                     self.approved(episode);
                 }
             }
-            (Some(Waiting::Order { order, tries }), Answer::Refused { text, .. }) => {
+            (Some(Waiting::Order { order, tries }), WardenAnswer::Refused { text, .. }) => {
                 self.note(|| format!("{order:?} refused: {text}"));
                 if tries < 3 {
                     self.soon(200_000, 500_000, Event::Order { order, tries: tries + 1 });
                 }
             }
-            (Some(Waiting::Session { pid, .. }), Answer::Refused { reason, text }) => {
+            (Some(Waiting::Session { pid, .. }), WardenAnswer::Refused { reason, text }) => {
                 self.note(|| format!("no session for {pid}: {text}"));
                 let Some(index) = self.index_of(pid) else { return };
                 if let Some(actor) = self.actor_at(End::Agent(index)) {

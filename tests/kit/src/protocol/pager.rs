@@ -16,7 +16,7 @@ use zeta_bft_alerter::{
 use zeta_bft_core::protocol::policy::Timing;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{self, Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{self, SubjectFacts, SubjectHealth};
 
 const CALM: Duration = Duration::from_secs(10);
 /// Each page with one of these causes asks for something of its own.
@@ -122,7 +122,7 @@ impl Pager {
     }
 
     /// Steps the alerter, and returns its pages.
-    pub fn poll(&mut self, now: ClockReading, elapsed: Duration, warden: &facts::Facts) -> Vec<Sent> {
+    pub fn poll(&mut self, now: ClockReading, elapsed: Duration, warden: &facts::WardenFacts) -> Vec<Sent> {
         let mut pages = Vec::new();
         for notice in self.alerter.step(now, AlerterFacts { warden, node: &NodeFacts::default() }) {
             self.notices.iter_mut().for_each(|all| all.push(notice.clone()));
@@ -141,7 +141,7 @@ impl Pager {
         page: DuePage,
         now: ClockReading,
         elapsed: Duration,
-        warden: &facts::Facts,
+        warden: &facts::WardenFacts,
     ) -> Result<Sent, String> {
         let mut new = Sent {
             cause: page.topic.known_cause().expect("the alerter has paged with it"),
@@ -183,7 +183,7 @@ impl Pager {
         }
     }
 
-    fn resolve(&mut self, topics: &[Topic], elapsed: Duration, warden: &facts::Facts) -> Result<(), String> {
+    fn resolve(&mut self, topics: &[Topic], elapsed: Duration, warden: &facts::WardenFacts) -> Result<(), String> {
         let closed: Vec<_> = self.open.extract_if(.., |sent| topics.contains(&sent.page.topic)).collect();
         let last = closed.last().filter(|_| closed.len() == topics.len());
         let last = last.ok_or_else(|| format!("P2: {topics:?} are resolved, but were not all open"))?.clone();
@@ -193,12 +193,12 @@ impl Pager {
 
         let Some(subject) = last.subject.as_ref().filter(|_| last.is_of_outage()) else { return Ok(()) };
         let subject = warden.subject(subject.name.as_str()).expect("the policy does not change");
-        if subject.health != Health::Works {
+        if subject.health != SubjectHealth::Works {
             return Err(format!("P2: {topics:?} are resolved while {subject:?}"));
         }
 
-        let was_down = |sent: &&Sent| sent.subject.as_ref().is_some_and(|it| it.health == Health::Down);
-        let may_outlast = |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next != facts::Next::Nothing;
+        let was_down = |sent: &&Sent| sent.subject.as_ref().is_some_and(|it| it.health == SubjectHealth::Down);
+        let may_outlast = |sent: &Sent| REQUESTS.contains(&sent.cause) || subject.next != facts::NextAction::Nothing;
         match self
             .open(&subject.name)
             .filter(was_down)
@@ -224,10 +224,11 @@ fn check_further_page(last: &Sent, new: &Sent, interval: Duration) -> Result<(),
     };
 
     let is_same_warden = new.instance == last.instance;
-    let may_have_recovered = !is_same_warden || now.recoveries != before.recoveries || before.health != Health::Down;
-    let is_other_fault = now.fault != before.fault || (before.health != Health::Down && now.outage.is_some());
+    let may_have_recovered =
+        !is_same_warden || now.recoveries != before.recoveries || before.health != SubjectHealth::Down;
+    let is_other_fault = now.fault != before.fault || (before.health != SubjectHealth::Down && now.outage.is_some());
     let is_asked_for_more = new.page.needs_person && (!last.page.needs_person || now.orders != before.orders);
-    let is_halted = matches!(now.next, facts::Next::Paused { .. } | facts::Next::NoRepair(_));
+    let is_halted = matches!(now.next, facts::NextAction::Paused { .. } | facts::NextAction::NoRepair(_));
     let is_asked_for_more = is_asked_for_more || (before.next.is_repair() && is_halted);
     if !(is_due || is_worse || is_other_fault || is_asked_for_more || REQUESTS.contains(&new.cause)) {
         return Err(format!("P1: {:?} follows {:?} with no news: {now:?}, and before {before:?}", new.page, last.page));

@@ -19,12 +19,12 @@ use zeta_bft_core::protocol::policy::{Action, Consent, DefaultLimits, Policy, Ru
 use zeta_bft_core::protocol::record::{OperatorOrder, chain_hash};
 use zeta_bft_core::protocol::roster::Roster;
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, key, persona, roster, subject};
-use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook, entry::Order};
+use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook, entry::RunbookOrder};
 use zeta_bft_core::protocol::statement::{Codec, EpisodeStatement, JournalHead};
 use zeta_bft_core::protocol::types::{BootId, Digest, Incarnation, InvocationId, SubjectName, Timestamp};
 use zeta_bft_core::protocol::warden::gate::FleetOptions;
 use zeta_bft_core::protocol::warden::{
-    Answer, Attempt, NotDone, ReplyTo, Warden, WardenConfig, WardenEffect, WardenInput, WardenOptions,
+    ActionError, Attempt, ReplyTo, Warden, WardenAnswer, WardenConfig, WardenEffect, WardenInput, WardenOptions,
 };
 use zeta_bft_journal::{StoredRecord, recover};
 use zeta_bft_policy::steps::{RunbookStep, StepId};
@@ -196,7 +196,7 @@ pub struct Node {
     records: Vec<Arc<StoredRecord>>,
     synced: usize,
     requests: Vec<(Attempt, Incarnation)>,
-    pub reply: Option<Answer>,
+    pub reply: Option<WardenAnswer>,
 }
 
 impl Node {
@@ -255,7 +255,7 @@ impl Node {
             Move::SyncOne => self.sync_first(self.records.len().min(self.synced + 1)),
             Move::Execute | Move::Refuse => {
                 for (attempt, incarnation) in std::mem::take(&mut self.requests) {
-                    let refusal = Err(NotDone::NotAsked("the executor is down".into()));
+                    let refusal = Err(ActionError::NotAsked("the executor is down".into()));
                     let result = if next == Move::Execute { self.execute(attempt, incarnation) } else { refusal };
                     self.step(WardenInput::Acted { attempt, result, output: String::new() });
                 }
@@ -310,13 +310,13 @@ impl Node {
             Move::Silence => self.truth.is_silent ^= true,
             Move::OrderRun(index) | Move::OrderUndo(index) => {
                 let undo = matches!(next, Move::OrderUndo(_));
-                let order = Order { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
+                let order = RunbookOrder { runbook: format!("r{index}"), undo, uid: 0, reason: "test".into() };
                 let input = WardenInput::RunbookOrdered { order, dry_run: false, reply: ReplyTo(0) };
                 let effects = (self.step_machine)(&mut self.warden.0, self.now, both_clocks(self.now).unix_ms, input);
 
                 // Count the order first, because the same step may already start its runbook.
                 let is_accepted =
-                    matches!(effects.first(), Some(WardenEffect::Reply { answer: Answer::Accepted { .. }, .. }));
+                    matches!(effects.first(), Some(WardenEffect::Reply { answer: WardenAnswer::Accepted { .. }, .. }));
                 self.history.orders += u32::from(is_accepted);
                 self.carry_out(effects);
             }
@@ -394,13 +394,13 @@ impl Node {
         }
     }
 
-    fn execute(&mut self, attempt: Attempt, incarnation: Incarnation) -> Result<(), NotDone> {
+    fn execute(&mut self, attempt: Attempt, incarnation: Incarnation) -> Result<(), ActionError> {
         let step = StepId::decode(attempt.rung.0 as usize).runbook();
         let name = step.map_or(subject("tunnel"), |step| self.setup.runbooks[step.index].0.subject.clone());
         let unit = self.units[&name];
         let is_as_voted = unit.incarnation == incarnation && !self.truth.is_stopped;
         if !step.map_or(is_as_voted, |step| step.undo || (is_as_voted && self.precondition(step.index))) {
-            return Err(NotDone::Untouched("the final check failed".into()));
+            return Err(ActionError::Untouched("the final check failed".into()));
         }
 
         self.history.steps.extend(step.is_none().then_some(attempt.rung.0));
@@ -408,13 +408,13 @@ impl Node {
             let effect = self.setup.runbooks[index].1;
             self.history.executed.push(format!("{} r{index}", if undo { "undo" } else { "run" }));
             if (effect, undo) == (Effect::Sticks, true) {
-                return Err(NotDone::Failed("exit status 1".into()));
+                return Err(ActionError::Failed("exit status 1".into()));
             }
 
             self.truth.in_place.retain(|other| *other != index);
             self.truth.in_place.extend((!undo).then_some(index));
             match effect {
-                Effect::Fails if !undo => return Err(NotDone::Failed("exit status 1".into())),
+                Effect::Fails if !undo => return Err(ActionError::Failed("exit status 1".into())),
                 Effect::Fixes => self.truth.is_broken = undo,
                 Effect::Half => {
                     let halves = self.truth.in_place.iter().filter(|at| self.setup.runbooks[**at].1 == Effect::Half);

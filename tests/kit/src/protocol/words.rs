@@ -2,7 +2,7 @@
 //! this module too.
 
 use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::statement::{Choice, EpisodeStatement, Header, Vote};
+use zeta_bft_core::protocol::statement::{EpisodeStatement, Header, Vote, VoteChoice};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, SubjectName, Timestamp};
 
 /// Builds an attestation: DOWN if a fault class is given, otherwise UP.
@@ -31,7 +31,7 @@ pub fn attest(
 }
 
 /// Builds a vote that matches `episode`. Its made-up attestation reports `class` and is dated `header.observed_at`.
-pub fn vote(header: Header, episode: &EpisodeStatement, class: FaultClass, choice: Choice) -> Vote {
+pub fn vote(header: Header, episode: &EpisodeStatement, class: FaultClass, choice: VoteChoice) -> Vote {
     let attestation = attest(&episode.subject, episode.incarnation, Some(class), header.observed_at);
     Vote {
         header,

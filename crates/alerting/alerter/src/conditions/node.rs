@@ -8,8 +8,10 @@ use super::{Condition, Readiness, StepContext};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Blindness, Fleet, Health, JournalFault, SubjectFacts, Vote};
-use zeta_bft_core::protocol::warden::gate::{Absence, FleetAlert};
+use zeta_bft_core::protocol::warden::facts::{
+    Blindness, FleetFacts, JournalFault, SubjectFacts, SubjectHealth, VoteStatus,
+};
+use zeta_bft_core::protocol::warden::gate::{FleetAlert, NodeAbsence};
 
 /// How long the fleet process may be silent. After that, its last report no longer counts.
 const FLEET_SILENCE: Duration = Duration::from_secs(60);
@@ -70,7 +72,7 @@ fn warden_conditions(context: StepContext<'_>) -> Vec<Condition> {
 
 fn is_left_stopped(subject: &SubjectFacts) -> bool {
     let is_by_repair = subject.needs_person() || subject.next.is_repair();
-    subject.health == Health::Stopped { is_own_stop: true } && !subject.is_held && !is_by_repair
+    subject.health == SubjectHealth::Stopped { is_own_stop: true } && !subject.is_held && !is_by_repair
 }
 
 fn stop_condition(context: StepContext<'_>, subject: &SubjectFacts) -> Option<Condition> {
@@ -80,11 +82,11 @@ fn stop_condition(context: StepContext<'_>, subject: &SubjectFacts) -> Option<Co
     Some(condition_about_subject(context, PageCause::StillStopped, &subject.name))
 }
 
-fn is_fleet_silent(context: StepContext<'_>, fleet: &Fleet) -> bool {
+fn is_fleet_silent(context: StepContext<'_>, fleet: &FleetFacts) -> bool {
     context.now.since_boot_time(fleet.reported_at) >= FLEET_SILENCE
 }
 
-fn fleet_conditions(context: StepContext<'_>, fleet: &Fleet) -> Vec<Condition> {
+fn fleet_conditions(context: StepContext<'_>, fleet: &FleetFacts) -> Vec<Condition> {
     if !is_fleet_silent(context, fleet) {
         return fleet.alerts.iter().filter_map(|alert| fleet_alert_condition(context, alert)).collect();
     }
@@ -97,7 +99,7 @@ fn fleet_conditions(context: StepContext<'_>, fleet: &Fleet) -> Vec<Condition> {
 /// The condition for an alert of the fleet process. `None` if the alert is only about nodes that may be back soon.
 fn fleet_alert_condition(context: StepContext<'_>, alert: &FleetAlert) -> Option<Condition> {
     let moment = |unix_ms| context.now.at_unix_ms(unix_ms);
-    let is_worth_paging = |absence: &&Absence| {
+    let is_worth_paging = |absence: &&NodeAbsence| {
         absence.count >= FREQUENT_ABSENCES || context.now.since(moment(absence.since_ms)) >= context.settings.fleet_wait
     };
     let missing: Vec<_> = alert.absences.iter().filter(is_worth_paging).collect();
@@ -155,7 +157,7 @@ pub(in super::super) fn has_ended(context: StepContext<'_>, topic: &Topic) -> bo
     let node = context.facts.node;
     let subject = find_subject(context, topic);
     let cause = topic.known_cause().unwrap_or(PageCause::Other);
-    let would_be_listed = !node.is_starting && subject.is_none_or(|subject| subject.health == Health::Works);
+    let would_be_listed = !node.is_starting && subject.is_none_or(|subject| subject.health == SubjectHealth::Works);
 
     match RuleSelector::new(cause, topic.subject.is_some()).end_evidence() {
         EndEvidence::SubjectWorks => subject.is_none_or(|subject| works_again(subject, cause)),
@@ -186,7 +188,7 @@ fn works_again(subject: &SubjectFacts, cause: PageCause) -> bool {
     };
     !is_runbook_unresolved
         && !subject.runs.awaits_good_run()
-        && matches!(subject.health, Health::Works | Health::Recovering)
+        && matches!(subject.health, SubjectHealth::Works | SubjectHealth::Recovering)
 }
 
 fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: Option<&SubjectFacts>) -> bool {
@@ -199,11 +201,12 @@ fn is_ruled_out_by_warden(context: StepContext<'_>, cause: PageCause, subject: O
         PageCause::Dissent => {
             warden.blindness.is_none()
                 && !warden.is_in_grace
-                && subject.is_none_or(|agent| agent.vote == Some(Vote::Counts))
+                && subject.is_none_or(|agent| agent.vote == Some(VoteStatus::Counts))
         }
         // A unit's state is unknown for a moment whenever systemd reloads.
-        PageCause::StillStopped => subject
-            .is_none_or(|subject| subject.is_held || !matches!(subject.health, Health::Unseen | Health::Unproven)),
+        PageCause::StillStopped => subject.is_none_or(|subject| {
+            subject.is_held || !matches!(subject.health, SubjectHealth::Unseen | SubjectHealth::Unproven)
+        }),
         _ => {
             let Some(fleet) = &warden.fleet else { return true };
             let Some(cleared) = &fleet.cleared else { return false };

@@ -6,14 +6,15 @@ use super::super::time::Moment;
 use super::{Condition, Readiness, RepairState, StepContext};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{DownCause, FaultClass, Reason};
-use zeta_bft_core::protocol::meaning::Meaning;
+use zeta_bft_core::protocol::meaning::VerdictMeaning;
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
-    Fault, Health, Next, Obstacle, Plan, Restraint, Setback, SetbackKind, SubjectFacts, Undo, Vote,
+    Fault, NextAction, PlannedRepair, RepairObstacle, Restraint, Setback, SetbackKind, SubjectFacts, SubjectHealth,
+    UndoResult, VoteStatus,
 };
 
 /// How long systemd's own restarts may try to fix a unit.
@@ -48,7 +49,7 @@ pub(in super::super) fn subject_conditions(
         .collect();
 
     // A known fix is likely to end the outage before a person could.
-    if subject.plan.as_ref().is_some_and(Plan::is_known_fix) {
+    if subject.plan.as_ref().is_some_and(PlannedRepair::is_known_fix) {
         states.iter_mut().for_each(|state| state.readiness = Readiness::NotYet);
     }
     if is_overdue {
@@ -86,7 +87,7 @@ impl ConditionFinder<'_> {
             needs_person: self.subject.needs_person(),
             repair: match &self.subject.next {
                 next if next.is_repair() => RepairState::UnderWay,
-                Next::Paused { .. } | Next::NoRepair(_) => RepairState::Halted,
+                NextAction::Paused { .. } | NextAction::NoRepair(_) => RepairState::Halted,
                 _ => RepairState::Undecided,
             },
             round: self.subject.orders,
@@ -112,7 +113,7 @@ impl ConditionFinder<'_> {
             SetbackKind::PageStep => PageCause::LadderPage,
             SetbackKind::Stopped => PageCause::LeftStopped,
             SetbackKind::Copied { .. } => PageCause::CopiedAside,
-            SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => PageCause::RunbookUndoFailed,
+            SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => PageCause::RunbookUndoFailed,
             // Another repair may still help.
             SetbackKind::RunbookFailed { .. } if self.subject.next.is_repair() => return None,
             SetbackKind::RunbookFailed { .. } => PageCause::RunbookFailed,
@@ -127,9 +128,11 @@ impl ConditionFinder<'_> {
     /// The condition of an agent whose vote does not count.
     fn vote_condition(&self) -> Option<Condition> {
         let (cause, request) = match self.subject.vote? {
-            Vote::Quarantined => (PageCause::Equivocation, Some(PageCause::Equivocation.to_string())),
-            Vote::Missing if !matches!(self.subject.health, Health::Stopped { .. }) => (PageCause::NoVote, None),
-            Vote::Missing | Vote::Counts => return None,
+            VoteStatus::Quarantined => (PageCause::Equivocation, Some(PageCause::Equivocation.to_string())),
+            VoteStatus::Missing if !matches!(self.subject.health, SubjectHealth::Stopped { .. }) => {
+                (PageCause::NoVote, None)
+            }
+            VoteStatus::Missing | VoteStatus::Counts => return None,
         };
         let readiness = if self.keeps_failing_to_start() { Readiness::Due } else { Readiness::AfterWait };
         Some(Condition { request, readiness, needs_person: true, ..self.plain_condition(cause) })
@@ -152,27 +155,27 @@ impl ConditionFinder<'_> {
     fn next_action_condition(&self) -> Option<Condition> {
         let subject = self.subject;
         match &subject.next {
-            Next::Nothing | Next::Step | Next::Runbook => None,
+            NextAction::Nothing | NextAction::Step | NextAction::Runbook => None,
             // Dissent pages as a warning about the dissenting agent instead.
-            Next::Votes { .. } if subject.has_dissent() => None,
-            Next::Votes { delay, .. } => {
+            NextAction::Votes { .. } if subject.has_dissent() => None,
+            NextAction::Votes { delay, .. } => {
                 let mut condition = self.plain_condition(PageCause::NoQuorum);
                 condition.rule.wait += *delay;
                 Some(condition)
             }
-            Next::Unconfirmed if subject.health.is_up() => Some(self.plain_condition(PageCause::Unconfirmed)),
+            NextAction::Unconfirmed if subject.health.is_up() => Some(self.plain_condition(PageCause::Unconfirmed)),
             // A subject that is not up pages for being down instead.
-            Next::Unconfirmed => None,
-            Next::Slot { .. } => {
+            NextAction::Unconfirmed => None,
+            NextAction::Slot { .. } => {
                 let renews = subject.fault.is_some_and(|fault| fault.reason == Reason::CertificateEnds);
                 Some(self.plain_condition(if renews { PageCause::FleetCertificate } else { PageCause::FleetWait }))
             }
             // A restart of the warden changes the episode that the operator must name.
-            Next::Approval(step) => {
+            NextAction::Approval(step) => {
                 let request = format!("approve {} {} {}", self.context.facts.warden.instance.0, subject.orders, step.0);
                 Some(Condition { request: Some(request), ..self.plain_condition(PageCause::ApprovalWanted) })
             }
-            Next::RunbookApproval { names, .. } => {
+            NextAction::RunbookApproval { names, .. } => {
                 let mut condition = self.plain_condition(PageCause::RunbookApproval);
                 condition.request = Some(format!("approve {}", names.join(" ")));
                 if subject.kind == SubjectKind::K3s {
@@ -180,14 +183,15 @@ impl ConditionFinder<'_> {
                 }
                 Some(condition)
             }
-            Next::Paused { by, .. } => self.pause_condition(*by),
-            Next::NoRepair(obstacle) => self.obstacle_condition(obstacle),
+            NextAction::Paused { by, .. } => self.pause_condition(*by),
+            NextAction::NoRepair(obstacle) => self.obstacle_condition(obstacle),
         }
     }
 
     fn pause_condition(&self, by: HeldBy) -> Option<Condition> {
         let subject = self.subject;
-        let has_fault = subject.health == Health::Down || (subject.health == Health::Works && subject.fault.is_some());
+        let has_fault = subject.health == SubjectHealth::Down
+            || (subject.health == SubjectHealth::Works && subject.fault.is_some());
         if !has_fault && subject.health.is_up() {
             return None;
         }
@@ -201,10 +205,10 @@ impl ConditionFinder<'_> {
 
     /// The condition of a subject that gets no repair. `None` if the obstacle is likely to pass, or if only the
     /// operator has caused it.
-    fn obstacle_condition(&self, obstacle: &Obstacle) -> Option<Condition> {
+    fn obstacle_condition(&self, obstacle: &RepairObstacle) -> Option<Condition> {
         let cause = match obstacle {
             // While the cause appears or changes, the agents disagree for a moment.
-            Obstacle::Environment { reason, .. } => {
+            RepairObstacle::Environment { reason, .. } => {
                 let reason = reason.or(self.blocking_reason());
                 let mut condition = self.condition(PageCause::Environment, reason);
                 if reason.is_none() {
@@ -212,35 +216,35 @@ impl ConditionFinder<'_> {
                 }
                 return Some(condition);
             }
-            Obstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
+            RepairObstacle::NoStep(reason) => return Some(self.condition(PageCause::WantsHuman, Some(*reason))),
             // k3s's fault table may ask for a person at once.
-            Obstacle::LeftDown { .. } => {
+            RepairObstacle::LeftDown { .. } => {
                 let is_k3s = self.subject.kind == SubjectKind::K3s;
                 let fault = self.subject.fault.filter(|fault| is_k3s && fault.reason.calls_human())?;
                 return Some(self.condition(PageCause::WantsHuman, Some(fault.reason)));
             }
             // systemd restarts an agent, and one that stays down has no vote.
-            Obstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
-            Obstacle::Restrained { restraint, .. } => match restraint {
+            RepairObstacle::ObserveMode { is_confirmed: true } if self.subject.vote.is_none() => PageCause::Failing,
+            RepairObstacle::Restrained { restraint, .. } => match restraint {
                 Restraint::SlowStart { .. } | Restraint::Unavailable | Restraint::Unclear { .. } => return None,
                 _ => PageCause::WantsHuman,
             },
-            Obstacle::StoppedByStep(ActionKind::CopyAside) => PageCause::CopiedAside,
-            Obstacle::StoppedByStep(_) => PageCause::LeftStopped,
-            Obstacle::NoExecutor(_) => PageCause::NotAsked,
-            Obstacle::Aborted => PageCause::Aborted,
-            Obstacle::Unheard => PageCause::Unheard,
-            Obstacle::ConnectionRefused | Obstacle::KeptFromAnswering(_) => PageCause::KeptFromAnswering,
-            Obstacle::CpuTimeUnknown => PageCause::CpuTimeUnknown,
-            Obstacle::ObserveMode { .. }
-            | Obstacle::Hold
-            | Obstacle::FleetHold
-            | Obstacle::Journal
-            | Obstacle::Freeze
-            | Obstacle::UnitNotFound
-            | Obstacle::JobRuns
-            | Obstacle::Starved
-            | Obstacle::StepHangs { .. } => return None,
+            RepairObstacle::StoppedByStep(ActionKind::CopyAside) => PageCause::CopiedAside,
+            RepairObstacle::StoppedByStep(_) => PageCause::LeftStopped,
+            RepairObstacle::NoExecutor(_) => PageCause::NotAsked,
+            RepairObstacle::Aborted => PageCause::Aborted,
+            RepairObstacle::Unheard => PageCause::Unheard,
+            RepairObstacle::ConnectionRefused | RepairObstacle::KeptFromAnswering(_) => PageCause::KeptFromAnswering,
+            RepairObstacle::CpuTimeUnknown => PageCause::CpuTimeUnknown,
+            RepairObstacle::ObserveMode { .. }
+            | RepairObstacle::Hold
+            | RepairObstacle::FleetHold
+            | RepairObstacle::Journal
+            | RepairObstacle::Freeze
+            | RepairObstacle::UnitNotFound
+            | RepairObstacle::JobRuns
+            | RepairObstacle::Starved
+            | RepairObstacle::StepHangs { .. } => return None,
         };
 
         let mut condition = self.plain_condition(cause);
@@ -253,12 +257,14 @@ impl ConditionFinder<'_> {
     /// The condition for an unexplained fault or a crash loop. These page although a repair may be under way.
     fn fault_condition(&self) -> Option<Condition> {
         let subject = self.subject;
-        if subject.health != Health::Down || matches!(subject.next, Next::Runbook | Next::Paused { .. }) {
+        if subject.health != SubjectHealth::Down
+            || matches!(subject.next, NextAction::Runbook | NextAction::Paused { .. })
+        {
             return None;
         }
 
         // The restart of a k3s that is broken for an unknown reason is only a guess.
-        if subject.fault.is_some_and(|fault| fault.meaning(&subject.kind) == Meaning::Unexplained) {
+        if subject.fault.is_some_and(|fault| fault.meaning(&subject.kind) == VerdictMeaning::Unexplained) {
             return Some(self.condition(PageCause::WantsHuman, Some(Reason::WantsHuman)));
         }
 
@@ -282,7 +288,7 @@ impl ConditionFinder<'_> {
         let needs_start = self.subject.kind == SubjectKind::K3s
             && matches!(
                 self.subject.next,
-                Next::NoRepair(Obstacle::LeftDown { cause: Some(DownCause::CleanExit), .. })
+                NextAction::NoRepair(RepairObstacle::LeftDown { cause: Some(DownCause::CleanExit), .. })
             );
         Condition { request: needs_start.then(|| "start".to_owned()), ..self.condition(cause, reason) }
     }

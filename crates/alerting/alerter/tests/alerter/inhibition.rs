@@ -14,7 +14,7 @@ fn an_outage_of_k3s_stands_for_its_warnings_unless_they_outlast_it() {
 #[test]
 fn a_request_to_approve_a_runbook_stands_only_for_the_warnings_before_it() {
     let offer =
-        |k3s: &mut SubjectFacts| k3s.next = Next::RunbookApproval { names: vec!["prune".into()], because: None };
+        |k3s: &mut SubjectFacts| k3s.next = NextAction::RunbookApproval { names: vec!["prune".into()], because: None };
     let disk =
         |since_ms| [ListedProblem { since_ms: Some(since_ms), ..listed("eviction_near", Some("k3s"), Some("/")) }];
     assert_eq!(Bench::new().list(disk(0)).run(20).with("k3s", offer).run(600).sent, ["30 runbook_approval"]);
@@ -179,7 +179,10 @@ fn evictions_that_begin_well_after_that_reboot_page() {
 #[test]
 fn a_pause_image_that_the_full_disk_has_cost_pages_before_any_all_clear() {
     let mut bench = after_disk_pressure();
-    bench.run(60).fails("k3s", "UNKNOWN wants_human", Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman))).run(600);
+    bench
+        .run(60)
+        .fails("k3s", "UNKNOWN wants_human", NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)))
+        .run(600);
     assert_eq!(bench.sent, ["0 environment", "463 wants_human"]);
 }
 
@@ -204,10 +207,10 @@ fn a_lost_quorum_is_one_page_for_its_agents_and_for_the_subjects_that_they_canno
     let mut bench = Bench::new();
     bench.warden.blindness = Some(Blindness::TooFewVoters);
     for subject in &mut bench.warden.subjects {
-        subject.health = Health::Unseen;
+        subject.health = SubjectHealth::Unseen;
         subject.outage =
             Some(Outage { since: Timestamp::ZERO, since_ms: 0, is_inherited: false, is_only_noticed: false });
-        subject.vote = subject.vote.map(|_| Vote::Missing);
+        subject.vote = subject.vote.map(|_| VoteStatus::Missing);
     }
     assert_eq!(bench.run(HOUR).sent, ["300 no_quorum"]);
 }
@@ -222,8 +225,8 @@ fn agents_that_fail_one_after_the_other_are_one_page_unless_the_first_has_paged(
     ];
     for (gap, pages) in expected {
         let mut bench = Bench::new();
-        bench.fails("otto/agent", EXIT_1, Next::Nothing).run(1);
-        bench.with("otto/agent", |agent| agent.vote = Some(Vote::Missing)).run(gap - 1);
+        bench.fails("otto/agent", EXIT_1, NextAction::Nothing).run(1);
+        bench.with("otto/agent", |agent| agent.vote = Some(VoteStatus::Missing)).run(gap - 1);
 
         bench.warden.blindness = Some(Blindness::TooFewVoters);
         assert_eq!(bench.run(1000).sent, pages, "{gap} s apart");
@@ -243,13 +246,13 @@ fn a_damaged_datastore_is_one_page_whether_or_not_k3s_exits() {
     let mut bench = Bench::new();
     assert_eq!(bench.is_blocked("k3s", Reason::Datastore).run(600).sent, ["30 environment"]);
 
-    let kind = SetbackKind::Copied { outcome: Outcome::Ok, detail: "/copy".into() };
+    let kind = SetbackKind::Copied { outcome: ActionOutcome::Ok, detail: "/copy".into() };
     let mut bench = Bench::new();
-    bench.is_blocked("k3s", Reason::Datastore).run(3).fails("k3s", "CRASH datastore", Next::Step).run(2);
+    bench.is_blocked("k3s", Reason::Datastore).run(3).fails("k3s", "CRASH datastore", NextAction::Step).run(2);
     bench.with("k3s", |k3s| {
-        k3s.health = Health::Stopped { is_own_stop: true };
+        k3s.health = SubjectHealth::Stopped { is_own_stop: true };
         k3s.outage = None;
-        k3s.next = Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.next = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
         k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
     });
     assert_eq!(bench.run(600).sent, ["5 copied_aside"]);

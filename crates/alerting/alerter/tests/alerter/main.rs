@@ -18,28 +18,28 @@ use zeta_bft_alerter::{
 use zeta_bft_core::protocol::evidence::{Activity, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::policy::SubjectKind;
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
-use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
+use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome};
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{
-    self as core, Blindness, Fault, Fleet, Health, JournalFault, Next, Obstacle, Outage, Outlook, Restarts, Runs,
-    Setback, SetbackKind, SubjectFacts, Vote,
+    self as core, AutoRestarts, Blindness, Fault, FleetFacts, JournalFault, NextAction, Outage, RepairObstacle,
+    RetryOutlook, RunHistory, Setback, SetbackKind, SubjectFacts, SubjectHealth, VoteStatus,
 };
-use zeta_bft_core::protocol::warden::gate::{Absence, FleetAlert};
+use zeta_bft_core::protocol::warden::gate::{FleetAlert, NodeAbsence};
 
 const HOUR: u64 = 3600;
 const EXIT_1: &str = "CRASH exited code 1";
 const EXIT_2: &str = "CRASH exited code 2";
-const RETRYING: Next = Next::Paused { by: HeldBy::Ladder, outlook: Outlook::Retry(Timestamp::ZERO) };
-const GIVEN_UP: Next = Next::Paused { by: HeldBy::Ladder, outlook: Outlook::NeedsOperator };
+const RETRYING: NextAction = NextAction::Paused { by: HeldBy::Ladder, outlook: RetryOutlook::Retry(Timestamp::ZERO) };
+const GIVEN_UP: NextAction = NextAction::Paused { by: HeldBy::Ladder, outlook: RetryOutlook::NeedsOperator };
 const NOTHING: [&str; 0] = [];
 
 /// An alerter with default timings, which gets the facts once a second.
 struct Bench {
     settings: AlerterSettings,
     alerter: Alerter,
-    warden: core::Facts,
+    warden: core::WardenFacts,
     node: NodeFacts,
     second: u64,
     /// Each notice as `SECOND CAUSE`, `SECOND diagnosis` or `SECOND end of CAUSES`.
@@ -64,15 +64,15 @@ fn at(second: u64) -> ClockReading {
 fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
     SubjectFacts {
         name: subject(name),
-        vote: matches!(kind, SubjectKind::Agent(_)).then_some(Vote::Counts),
+        vote: matches!(kind, SubjectKind::Agent(_)).then_some(VoteStatus::Counts),
         kind,
-        health: Health::Works,
+        health: SubjectHealth::Works,
         is_held: false,
         outage: None,
         recoveries: 0,
         fault: None,
         is_fault_past: false,
-        next: Next::Nothing,
+        next: NextAction::Nothing,
         cool_down_left: Duration::ZERO,
         is_at_shared_limit: false,
         has_approval_step: false,
@@ -80,15 +80,15 @@ fn working(name: &str, kind: SubjectKind) -> SubjectFacts {
         setbacks: Vec::new(),
         orders: 0,
         restarts: None,
-        runs: Runs::default(),
+        runs: RunHistory::default(),
         start_grace: None,
         needs_runbook: false,
     }
 }
 
-fn blocked(reason: Reason) -> (String, Next) {
-    let obstacle = Obstacle::Environment { reason: Some(reason), stays_down: false };
-    (format!("ENVIRONMENT {reason}"), Next::NoRepair(obstacle))
+fn blocked(reason: Reason) -> (String, NextAction) {
+    let obstacle = RepairObstacle::Environment { reason: Some(reason), stays_down: false };
+    (format!("ENVIRONMENT {reason}"), NextAction::NoRepair(obstacle))
 }
 
 fn listed(cause: &str, about: Option<&str>, key: Option<&str>) -> ListedProblem {
@@ -133,7 +133,7 @@ impl Bench {
         Self {
             settings: settings(),
             alerter: Alerter::new(settings(), at(0)),
-            warden: core::Facts { subjects, ..core::Facts::default() },
+            warden: core::WardenFacts { subjects, ..core::WardenFacts::default() },
             node: NodeFacts { has_severities: true, disks: Some(one_disk()), ..NodeFacts::default() },
             second: 0,
             sent: Vec::new(),
@@ -177,11 +177,11 @@ impl Bench {
         self
     }
 
-    fn fails(&mut self, name: &str, fault: &str, next: Next) -> &mut Self {
+    fn fails(&mut self, name: &str, fault: &str, next: NextAction) -> &mut Self {
         let ClockReading { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
             subject.outage.get_or_insert(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
-            subject.health = Health::Down;
+            subject.health = SubjectHealth::Down;
             subject.fault = Some(Fault::parse(fault).unwrap());
             subject.next = next;
         })
@@ -256,7 +256,7 @@ impl Bench {
 
     /// Reports these nodes of the fleet as missing, each with the second of its last report and its count.
     fn misses(&mut self, nodes: &[(&str, u64, u32)]) -> &mut Self {
-        let absence = |&(node, since, count): &(&str, u64, u32)| Absence {
+        let absence = |&(node, since, count): &(&str, u64, u32)| NodeAbsence {
             node: node.into(),
             since_ms: since * 1000,
             first_ms: 0,
@@ -266,7 +266,7 @@ impl Bench {
         let alert = FleetAlert { cause: PageCause::FleetStale, text: String::new(), since_ms: None, absences };
 
         let (alerts, cleared) = if nodes.is_empty() { (vec![], vec![alert.cause]) } else { (vec![alert], vec![]) };
-        self.warden.fleet = Some(Fleet { alerts, cleared: Some(cleared), ..Fleet::default() });
+        self.warden.fleet = Some(FleetFacts { alerts, cleared: Some(cleared), ..FleetFacts::default() });
         self
     }
 }

@@ -6,9 +6,9 @@ use super::*;
 fn a_repair_that_turns_into_a_need_for_a_person_is_one_update() {
     for halted in [RETRYING, GIVEN_UP] {
         let mut bench = Bench::new();
-        bench.fails("db", EXIT_1, Next::Step).run(500).restart_warden();
+        bench.fails("db", EXIT_1, NextAction::Step).run(500).restart_warden();
         for _ in 0..5 {
-            bench.fails("db", EXIT_1, halted.clone()).run(50).fails("db", EXIT_1, Next::Step).run(50);
+            bench.fails("db", EXIT_1, halted.clone()).run(50).fails("db", EXIT_1, NextAction::Step).run(50);
         }
         assert_eq!(bench.last_since(), 0);
 
@@ -21,7 +21,7 @@ fn a_repair_that_turns_into_a_need_for_a_person_is_one_update() {
 fn a_lost_quorum_is_no_news_for_an_outage_that_has_paged() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, RETRYING).run(100).warden.blindness = Some(Blindness::TooFewVoters);
-    bench.fails("db", EXIT_1, Next::Votes { delay: Duration::ZERO, lacks_voters: true }).run(600);
+    bench.fails("db", EXIT_1, NextAction::Votes { delay: Duration::ZERO, lacks_voters: true }).run(600);
     assert_eq!(bench.sent, ["0 ladder_spent", "400 no_quorum"]);
 }
 
@@ -37,7 +37,7 @@ fn after_a_release_a_person_is_asked_again_only_if_the_ladder_is_spent_again() {
 #[test]
 fn a_blocked_persona_stays_a_warning_while_no_quorum_reports_and_pages_again_if_it_gets_worse() {
     let mut bench = Bench::new();
-    bench.is_blocked("otto", Reason::Quota).run(400).with("otto", |otto| otto.next = Next::Nothing).run(100);
+    bench.is_blocked("otto", Reason::Quota).run(400).with("otto", |otto| otto.next = NextAction::Nothing).run(100);
     bench.is_blocked("otto", Reason::Auth).run(100).recovers("otto").run(20);
     assert_eq!(bench.sent, ["0 environment", "503 environment", "610 end of environment and environment"]);
 }
@@ -76,7 +76,7 @@ fn a_line_that_the_page_about_a_changed_fault_has_quoted_is_no_news() {
 #[test]
 fn a_diagnosis_is_one_update_even_with_two_alerts_and_a_restart() {
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(301).fails("db", EXIT_1, GIVEN_UP).run(19);
+    bench.fails("db", EXIT_1, NextAction::Step).run(301).fails("db", EXIT_1, GIVEN_UP).run(19);
     bench.node.diagnoses = bench.open.iter().map(|(page, _)| (page.topic.clone(), 7)).collect();
     bench.run(10).restart_warden().run(100);
     assert_eq!(bench.sent, ["300 still_down", "311 ladder_spent", "320 diagnosis"]);

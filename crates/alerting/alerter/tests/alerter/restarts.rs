@@ -4,9 +4,9 @@ use super::*;
 
 #[test]
 fn a_crash_loop_waits_for_the_result_of_its_step_and_keeps_its_wait_across_a_restart() {
-    let looping = Some(Restarts { count: 20, latest: Some(at(61).boot), is_crash_loop: true });
+    let looping = Some(AutoRestarts { count: 20, latest: Some(at(61).boot), is_crash_loop: true });
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(61).with("db", |db| db.restarts = looping).run(9).restart_warden();
+    bench.fails("db", EXIT_1, NextAction::Step).run(61).with("db", |db| db.restarts = looping).run(9).restart_warden();
     assert_eq!(bench.fails("db", EXIT_1, RETRYING).run(600).sent, ["80 ladder_spent"]);
 }
 
@@ -24,7 +24,7 @@ fn neither_a_hold_nor_a_restart_resolves_or_repeats_a_page() {
 #[test]
 fn a_restarted_warden_continues_the_wait_and_repeats_a_page_only_when_that_is_due() {
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(200).restart_warden().run(200);
+    bench.fails("db", EXIT_1, NextAction::Step).run(200).restart_warden().run(200);
     bench.restart_warden().run(HOUR);
     assert_eq!(bench.sent, ["300 still_down", "3900 still_down"]);
     assert_eq!(bench.last_since(), 0);
@@ -52,8 +52,8 @@ fn a_listed_problems_wait_outlasts_a_restart_but_leaves_a_minute() {
 
 #[test]
 fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts() {
-    let lacks_voters = Next::Votes { delay: Duration::ZERO, lacks_voters: true };
-    let unseen = |db: &mut SubjectFacts| db.health = Health::Unseen;
+    let lacks_voters = NextAction::Votes { delay: Duration::ZERO, lacks_voters: true };
+    let unseen = |db: &mut SubjectFacts| db.health = SubjectHealth::Unseen;
     let mut bench = Bench::new();
     bench.warden.blindness = Some(Blindness::TooFewVoters);
     bench.with("db", |db| {
@@ -72,9 +72,9 @@ fn a_crash_without_a_quorum_is_dated_from_the_crash_whenever_the_warden_restarts
 #[test]
 fn a_crash_that_has_not_paged_keeps_its_start_while_the_next_warden_waits_for_its_agents() {
     let mut bench = Bench::new();
-    bench.run(50).fails("db", EXIT_1, Next::Step).run(100).restart_warden();
+    bench.run(50).fails("db", EXIT_1, NextAction::Step).run(100).restart_warden();
     bench.warden.blindness = Some(Blindness::Starting);
-    bench.with("db", |db| db.health = Health::Unseen).run(2).fails("db", EXIT_1, Next::Step).run(2);
+    bench.with("db", |db| db.health = SubjectHealth::Unseen).run(2).fails("db", EXIT_1, NextAction::Step).run(2);
     assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
 }
 
@@ -92,7 +92,12 @@ fn a_problem_of_the_node_keeps_its_start_across_a_restart_until_it_is_over() {
 #[test]
 fn a_stop_keeps_its_start_across_a_restart() {
     let mut bench = Bench::new();
-    bench.run(50).with("db", |db| db.health = Health::Stopped { is_own_stop: true }).run(100).restart_warden().run(5);
+    bench
+        .run(50)
+        .with("db", |db| db.health = SubjectHealth::Stopped { is_own_stop: true })
+        .run(100)
+        .restart_warden()
+        .run(5);
     assert_eq!(bench.alerter.problem_starts().outages["db"], 50_000);
 }
 
@@ -100,7 +105,7 @@ fn a_stop_keeps_its_start_across_a_restart() {
 fn the_wait_runs_backwards_in_a_good_spell_and_the_end_must_outlast_it_although_the_warden_restarts() {
     let mut bench = Bench::new();
     for _ in 0..5 {
-        bench.fails("db", EXIT_1, Next::Step).run(150).recovers("db").run(5).restart_warden().run(25);
+        bench.fails("db", EXIT_1, NextAction::Step).run(150).recovers("db").run(5).restart_warden().run(25);
     }
     assert_eq!(bench.run(600).sent, ["450 still_down", "955 end of still_down"]);
 }
@@ -116,7 +121,9 @@ fn a_failing_executor_is_not_resolved_while_the_next_warden_takes_its_samples() 
 #[test]
 fn the_warning_about_a_timer_stays_open_until_that_is_seen_to_repeat() {
     let timer = |is_timer_in_doubt| {
-        move |db: &mut SubjectFacts| db.runs.describe(&UnitContext { is_timer_in_doubt, ..UnitContext::default() })
+        move |db: &mut SubjectFacts| {
+            db.runs.update_from_context(&UnitContext { is_timer_in_doubt, ..UnitContext::default() })
+        }
     };
     let mut bench = Bench::new();
     bench.with("db", timer(true)).list([listed("stalled", Some("db"), None)]).run(100).reboot().run(100);
@@ -145,8 +152,8 @@ fn a_personas_page_outlasts_its_stop_but_ends_when_it_is_turned_off() {
     let mut bench = Bench::new();
     bench.is_blocked("otto", Reason::Quota).run(100);
     bench.with("otto", |otto| {
-        otto.health = Health::Stopped { is_own_stop: false };
-        (otto.outage, otto.fault, otto.next) = (None, None, Next::Nothing);
+        otto.health = SubjectHealth::Stopped { is_own_stop: false };
+        (otto.outage, otto.fault, otto.next) = (None, None, NextAction::Nothing);
     });
     assert_eq!(bench.run(100).sent, ["0 environment"]);
 

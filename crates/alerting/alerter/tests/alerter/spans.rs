@@ -2,7 +2,8 @@
 
 use super::*;
 
-const UNAVAILABLE: Next = Next::NoRepair(Obstacle::Restrained { restraint: core::Restraint::Unavailable, exit: None });
+const UNAVAILABLE: NextAction =
+    NextAction::NoRepair(RepairObstacle::Restrained { restraint: core::Restraint::Unavailable, exit: None });
 
 impl Bench {
     /// Its probe has begun to fail, and no quorum reports a fault yet.
@@ -10,7 +11,7 @@ impl Bench {
         let ClockReading { boot: since, unix_ms: since_ms } = at(self.second);
         self.with(name, |subject| {
             subject.outage = Some(Outage { since, since_ms, is_inherited: false, is_only_noticed: false });
-            subject.health = Health::Unproven;
+            subject.health = SubjectHealth::Unproven;
         })
     }
 
@@ -40,7 +41,7 @@ fn a_service_that_fails_for_45_s_of_every_minute_gets_one_page_with_its_cause() 
 #[test]
 fn a_service_whose_fault_no_quorum_ever_confirms_is_still_paged() {
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(25).recovers("db").run(5);
+    bench.fails("db", EXIT_1, NextAction::Step).run(25).recovers("db").run(5);
     for _ in 0..40 {
         bench.is_unproven("db").run(25).recovers("db").run(5);
     }
@@ -52,7 +53,7 @@ fn a_service_whose_fault_no_quorum_ever_confirms_is_still_paged() {
 fn the_span_begins_with_the_first_of_the_same_faults() {
     for (first_fault, works_for, expected) in [(EXIT_1, 60, seconds(0, 5)), (EXIT_2, 60, None), (EXIT_1, 600, None)] {
         let mut bench = Bench::new();
-        bench.fails("db", first_fault, Next::Step).run(5).recovers("db").run(works_for);
+        bench.fails("db", first_fault, NextAction::Step).run(5).recovers("db").run(works_for);
         bench.fails("db", EXIT_1, GIVEN_UP).run(1);
 
         assert_eq!(bench.earlier(), expected, "{first_fault} after {works_for} s");
@@ -76,8 +77,8 @@ fn the_resolved_notice_adds_up_the_spells_across_a_restart_and_the_next_outage_h
 fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_running() {
     for (tick_takes, expected) in [(100, 0), (300, 1)] {
         let mut bench = Bench::new();
-        bench.fails("otto", "BROKEN tick_failed", Next::Step).run(240).recovers("otto").run(20);
-        bench.fails("otto", "BROKEN tick_failed", Next::Step).run(30);
+        bench.fails("otto", "BROKEN tick_failed", NextAction::Step).run(240).recovers("otto").run(20);
+        bench.fails("otto", "BROKEN tick_failed", NextAction::Step).run(30);
         bench.with("otto", |otto| otto.is_fault_past = true).run(tick_takes);
 
         assert_eq!(bench.sent.len(), expected, "{:?}", bench.sent);
@@ -88,7 +89,11 @@ fn earlier_spells_do_not_page_a_persona_whose_first_tick_after_a_repair_is_runni
 fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
     let mut bench = Bench::new();
     let open_page = |bench: &mut Bench| bench.alerter.problem_starts().open_pages.remove("db");
-    assert_eq!(open_page(bench.fails("db", EXIT_1, Next::Step).run(5).recovers("db").run(700)), None, "not paged");
+    assert_eq!(
+        open_page(bench.fails("db", EXIT_1, NextAction::Step).run(5).recovers("db").run(700)),
+        None,
+        "not paged"
+    );
 
     assert_eq!(open_page(bench.fails("db", EXIT_1, GIVEN_UP).run(100).recovers("db").run(5)), Some(seconds(705, 100)));
     assert_eq!(open_page(bench.restart_warden().run(1)), Some(seconds(705, 100)));
@@ -100,7 +105,7 @@ fn an_open_page_is_reported_with_its_spells_until_it_is_resolved() {
 fn an_outage_from_before_the_warden_is_only_noticed_unless_systemd_dates_it() {
     for (dated_ms, expected) in [(None, (1000, true)), (Some(820_000), (820, false))] {
         let mut bench = Bench::new();
-        bench.run(1000).fails("db", EXIT_1, Next::Nothing).restart_warden().run(2);
+        bench.run(1000).fails("db", EXIT_1, NextAction::Nothing).restart_warden().run(2);
         if let Some(since_ms) = dated_ms {
             bench.with("db", |db| db.outage = db.outage.map(|it| Outage { since_ms, is_only_noticed: false, ..it }));
         }

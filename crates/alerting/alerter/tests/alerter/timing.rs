@@ -5,10 +5,16 @@ use zeta_bft_core::protocol::evidence::DownCause;
 
 #[test]
 fn a_crash_loop_that_then_spends_the_ladder_is_one_page_with_one_repeat_and_one_end() {
-    let looping = |second| Some(Restarts { count: 20, latest: Some(at(second).boot), is_crash_loop: true });
+    let looping = |second| Some(AutoRestarts { count: 20, latest: Some(at(second).boot), is_crash_loop: true });
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Nothing).run(61).with("db", |db| db.restarts = looping(61)).run(1);
-    bench.fails("db", EXIT_1, Next::Step).run(1).fails("db", EXIT_1, RETRYING).run(HOUR + 37).recovers("db").run(60);
+    bench.fails("db", EXIT_1, NextAction::Nothing).run(61).with("db", |db| db.restarts = looping(61)).run(1);
+    bench
+        .fails("db", EXIT_1, NextAction::Step)
+        .run(1)
+        .fails("db", EXIT_1, RETRYING)
+        .run(HOUR + 37)
+        .recovers("db")
+        .run(60);
     assert_eq!(bench.sent, ["61 crash_loop", "3661 crash_loop", "3710 end of crash_loop"]);
 }
 
@@ -16,8 +22,8 @@ fn a_crash_loop_that_then_spends_the_ladder_is_one_page_with_one_repeat_and_one_
 fn a_fault_that_needs_a_person_from_the_start_is_one_page_whatever_the_ladder_does() {
     let mut bench = Bench::new();
     bench.is_blocked("k3s", Reason::Setup).run(30);
-    let lacks_votes = Next::Votes { delay: Duration::ZERO, lacks_voters: false };
-    for next in [Next::Step, lacks_votes, RETRYING, GIVEN_UP] {
+    let lacks_votes = NextAction::Votes { delay: Duration::ZERO, lacks_voters: false };
+    for next in [NextAction::Step, lacks_votes, RETRYING, GIVEN_UP] {
         bench.with("k3s", |k3s| k3s.next = next).run(200);
     }
     assert_eq!(bench.sent, ["0 environment"]);
@@ -26,7 +32,7 @@ fn a_fault_that_needs_a_person_from_the_start_is_one_page_whatever_the_ladder_do
 #[test]
 fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute() {
     let disagree = |bench: &mut Bench| {
-        let next = Next::NoRepair(Obstacle::Environment { reason: None, stays_down: false });
+        let next = NextAction::NoRepair(RepairObstacle::Environment { reason: None, stays_down: false });
         bench.fails("k3s", EXIT_1, next).with("k3s", |k3s| k3s.fault = None);
     };
 
@@ -44,7 +50,7 @@ fn a_blocked_subject_pages_once_the_agents_agree_on_the_cause_or_after_a_minute(
 #[test]
 fn a_planned_runbook_pages_only_after_five_minutes_or_once_it_is_off() {
     let planned = || {
-        let plan = core::Plan::Runbook { name: "roll-back-config".into(), at: at(600).boot };
+        let plan = core::PlannedRepair::Runbook { name: "roll-back-config".into(), at: at(600).boot };
         let mut bench = Bench::new();
         bench.is_blocked("k3s", Reason::Setup).with("k3s", |k3s| k3s.plan = Some(plan)).run(100);
         bench
@@ -129,8 +135,8 @@ fn a_flapping_fault_pages_five_times_and_then_hourly_but_another_fault_is_resolv
 fn an_alert_stays_open_through_a_hold_and_a_stop_and_keeps_its_start() {
     let mut bench = Bench::new();
     bench.fails("db", EXIT_1, RETRYING).run(10);
-    let stopped = Health::Stopped { is_own_stop: false };
-    bench.with("db", |db| (db.health, db.outage, db.next) = (stopped, None, Next::Nothing)).run(2 * HOUR);
+    let stopped = SubjectHealth::Stopped { is_own_stop: false };
+    bench.with("db", |db| (db.health, db.outage, db.next) = (stopped, None, NextAction::Nothing)).run(2 * HOUR);
     bench.fails("db", EXIT_1, RETRYING).run(1);
     assert_eq!((bench.last_since(), bench.sent.len()), (0, 2));
 }
@@ -140,7 +146,7 @@ fn a_subject_that_works_has_its_outage_resolved_although_it_still_needs_attentio
     let mut bench = Bench::new();
     bench.fails("k3s", EXIT_1, RETRYING).run(100).recovers("k3s").with("k3s", |k3s| {
         k3s.fault = Fault::parse("- wants_human");
-        k3s.next = Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman));
+        k3s.next = NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman));
     });
     bench.run(100).recovers("k3s").run(20);
     assert_eq!(bench.sent, ["0 ladder_spent", "103 wants_human", "110 end of ladder_spent", "210 end of wants_human"]);
@@ -148,11 +154,11 @@ fn a_subject_that_works_has_its_outage_resolved_although_it_still_needs_attentio
 
 #[test]
 fn a_copy_of_the_datastore_is_one_page_and_no_warning_about_a_stop_follows() {
-    let kind = SetbackKind::Copied { outcome: Outcome::Ok, detail: "/copy".into() };
+    let kind = SetbackKind::Copied { outcome: ActionOutcome::Ok, detail: "/copy".into() };
     let mut bench = Bench::new();
     bench.with("k3s", |k3s| {
-        k3s.health = Health::Stopped { is_own_stop: true };
-        k3s.next = Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside));
+        k3s.health = SubjectHealth::Stopped { is_own_stop: true };
+        k3s.next = NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside));
         k3s.setbacks.push(Setback { serial: 7, at: Timestamp::ZERO, kind });
     });
     bench.run(100).restart_warden().with("k3s", |k3s| k3s.setbacks.clear()).run(HOUR);
@@ -162,9 +168,9 @@ fn a_copy_of_the_datastore_is_one_page_and_no_warning_about_a_stop_follows() {
 #[test]
 fn a_stop_explains_a_subject_for_an_hour_and_is_then_a_daily_warning_until_the_unit_is_held_or_disabled() {
     let answers: [fn(&mut SubjectFacts); 2] =
-        [|db| db.is_held = true, |db| db.health = Health::Stopped { is_own_stop: false }];
+        [|db| db.is_held = true, |db| db.health = SubjectHealth::Stopped { is_own_stop: false }];
     for answer in answers {
-        let stop = |db: &mut SubjectFacts| db.health = Health::Stopped { is_own_stop: true };
+        let stop = |db: &mut SubjectFacts| db.health = SubjectHealth::Stopped { is_own_stop: true };
         let mut bench = Bench::new();
         bench.with("db", stop).run(HOUR - 1).recovers("db").run(1).with("db", stop).run(26 * HOUR);
         assert_eq!(bench.last_since(), HOUR);
@@ -213,8 +219,14 @@ fn a_node_of_the_fleet_that_is_back_soon_pages_only_if_that_keeps_happening() {
 #[test]
 fn after_a_long_outage_a_restart_does_not_page_but_a_relapse_soon_does() {
     let mut bench = Bench::new();
-    bench.fails("db", EXIT_1, Next::Step).run(1000).recovers("db").run(100);
-    bench.fails("db", EXIT_1, Next::Step).run(15).recovers("db").run(85).fails("db", EXIT_2, Next::Step).run(100);
+    bench.fails("db", EXIT_1, NextAction::Step).run(1000).recovers("db").run(100);
+    bench
+        .fails("db", EXIT_1, NextAction::Step)
+        .run(15)
+        .recovers("db")
+        .run(85)
+        .fails("db", EXIT_2, NextAction::Step)
+        .run(100);
     bench.recovers("db").run(20);
     assert_eq!(bench.sent, ["300 still_down", "1010 end of still_down", "1290 still_down", "1310 end of still_down"]);
 }
@@ -241,7 +253,7 @@ fn a_failed_job_works_again_only_after_a_good_run() {
 
 #[test]
 fn a_page_about_a_personas_ticks_or_settings_waits_until_its_wrappers_notes_have_been_read() {
-    let observed = || Next::NoRepair(Obstacle::ObserveMode { is_confirmed: true });
+    let observed = || NextAction::NoRepair(RepairObstacle::ObserveMode { is_confirmed: true });
     assert_eq!(Bench::new().fails("otto", "BROKEN tick_failed", observed()).run(60).sent, ["5 failing"]);
     assert_eq!(Bench::new().is_blocked("otto", Reason::Setup).run(60).sent, ["5 environment"]);
 
@@ -252,12 +264,12 @@ fn a_page_about_a_personas_ticks_or_settings_waits_until_its_wrappers_notes_have
 #[test]
 fn a_silent_agent_that_gets_no_repair_pages_only_if_it_does_not_restart() {
     let cases = [
-        (Obstacle::CpuTimeUnknown, "cpu_time_unknown"),
-        (Obstacle::ConnectionRefused, "kept_from_answering"),
-        (Obstacle::NoExecutor("the policy differs".into()), "not_asked"),
+        (RepairObstacle::CpuTimeUnknown, "cpu_time_unknown"),
+        (RepairObstacle::ConnectionRefused, "kept_from_answering"),
+        (RepairObstacle::NoExecutor("the policy differs".into()), "not_asked"),
     ];
     for (obstacle, cause) in cases {
-        let next = Next::NoRepair(obstacle);
+        let next = NextAction::NoRepair(obstacle);
         let mut bench = Bench::new();
         bench.fails("otto/agent", "HANG ping_silent", next.clone()).run(40).recovers("otto/agent").run(60);
         assert_eq!(bench.sent, NOTHING);
@@ -270,23 +282,23 @@ fn a_silent_agent_that_gets_no_repair_pages_only_if_it_does_not_restart() {
 #[test]
 fn a_k3s_that_exits_with_zero_pages_once_although_an_earlier_page_is_open() {
     let fault = "UNKNOWN wants_human";
-    let left_down = Obstacle::LeftDown { cause: Some(DownCause::CleanExit), is_job: false, is_forgotten: false };
+    let left_down = RepairObstacle::LeftDown { cause: Some(DownCause::CleanExit), is_job: false, is_forgotten: false };
     let mut bench = Bench::new();
 
-    bench.fails("k3s", fault, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman))).run(400);
-    bench.fails("k3s", fault, Next::NoRepair(left_down)).with("k3s", |k3s| k3s.fault = None).run(900);
+    bench.fails("k3s", fault, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman))).run(400);
+    bench.fails("k3s", fault, NextAction::NoRepair(left_down)).with("k3s", |k3s| k3s.fault = None).run(900);
     assert_eq!(bench.sent.len(), 2, "{:?}", bench.sent);
 }
 
 #[test]
 fn an_agent_that_keeps_failing_to_start_pages_as_soon_as_a_crash_loop_does() {
     for (last_restart, expected) in [(60, "60 no_vote"), (1, "300 no_vote")] {
-        let restarts = Some(Restarts { count: 20, latest: Some(at(last_restart).boot), is_crash_loop: false });
+        let restarts = Some(AutoRestarts { count: 20, latest: Some(at(last_restart).boot), is_crash_loop: false });
         let mut bench = Bench::new();
-        bench.fails("otto/agent", EXIT_1, Next::Nothing).with("otto/agent", |agent| {
-            agent.health = Health::Unproven;
+        bench.fails("otto/agent", EXIT_1, NextAction::Nothing).with("otto/agent", |agent| {
+            agent.health = SubjectHealth::Unproven;
             agent.fault = None;
-            agent.vote = Some(Vote::Missing);
+            agent.vote = Some(VoteStatus::Missing);
         });
 
         bench.run(60).with("otto/agent", |agent| agent.restarts = restarts).run(600);

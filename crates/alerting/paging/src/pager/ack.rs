@@ -8,7 +8,7 @@ use super::sent::SentAlerts;
 use crate::notice::{Ack, PageMessage, Topic, short_name};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_alerter::ListedProblem;
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_status::problems::{Problem, ProblemKind, Severity};
 use zeta_bft_untrusted as untrusted;
@@ -80,7 +80,7 @@ pub(super) fn ack_problems(sent: &SentAlerts, now_ms: u64) -> Vec<Problem> {
         let until = rfc3339_s(ack.until_ms / 1000);
         let reason = ack.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let text =
-            format!("the page about {name} is acknowledged by {} until {until}{reason}", Holder::decode(ack.uid));
+            format!("the page about {name} is acknowledged by {} until {until}{reason}", HoldOwner::decode(ack.uid));
         let next_step = format!("To get its reminders again, run `zeta-bft ack {name} --undo`.");
 
         let problem =

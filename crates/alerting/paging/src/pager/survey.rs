@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use zeta_bft_alerter::{DiskUse, NodeFacts};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_status::health;
 use zeta_bft_status::overview::NodeOverview;
@@ -17,7 +17,7 @@ use zeta_bft_status::warnings::{self, WarningReports};
 
 /// The protocol core's facts, and the problem list that was built from them.
 pub struct NodeSurvey {
-    pub facts: Facts,
+    pub facts: WardenFacts,
     pub overview: NodeOverview,
     /// Whether the problems outside the core have been collected at least once.
     pub is_complete: bool,

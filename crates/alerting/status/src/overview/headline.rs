@@ -3,7 +3,7 @@
 use super::{NodeOverview, problem_notes};
 use crate::health::{self, Health};
 use crate::problems::{Problem, ProblemKind, Severity};
-use crate::{Status, saturating_u32};
+use crate::{OverallStatus, saturating_u32};
 use std::collections::BTreeSet;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::StateName;
@@ -61,9 +61,9 @@ pub(crate) fn decide_headline(overview: &NodeOverview) -> Headline {
     } else if overview.is_starting() {
         let start = problems.iter().find(|problem| problem.kind == ProblemKind::Starting);
         headline("starting", "Starting", &start.unwrap_or(worst).text)
-    } else if view.status == Status::Healthy {
+    } else if view.status == OverallStatus::Healthy {
         headline("healthy", "Healthy", "Every subject is working, and every agent can vote.")
-    } else if view.status == Status::Lost {
+    } else if view.status == OverallStatus::Lost {
         let QuorumView { vendors_live, threshold, .. } = view;
         let text =
             format!("{vendors_live} of {} vendors can vote, and {threshold} must agree.", overview.counts.vendors);

@@ -7,11 +7,11 @@ use crate::problems::Problem;
 use crate::response::node::{self, PageConcern};
 use zeta_bft_alerter::{DuePage, PageTrigger};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 
 impl PageText {
     /// Writes the text with which `page` is queued.
-    pub fn from_due_page(page: &DuePage, overview: &NodeOverview, facts: &Facts, now_ms: u64) -> Self {
+    pub fn from_due_page(page: &DuePage, overview: &NodeOverview, facts: &WardenFacts, now_ms: u64) -> Self {
         let cause = page.topic.known_cause().unwrap_or(PageCause::Other);
         let dated =
             |problem| Problem { since_ms: Some(page.since_ms), is_start_known: !page.is_only_noticed, ..problem };

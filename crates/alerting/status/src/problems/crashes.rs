@@ -6,18 +6,20 @@ use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::policy::SubjectKind;
-use zeta_bft_core::protocol::warden::facts::{Facts, Runs, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{RunHistory, SubjectFacts, WardenFacts};
 
 /// The units that work only because systemd keeps restarting them.
-pub(crate) fn frequent_crash_problems(facts: &Facts, site: &LocalSetup) -> Vec<Problem> {
+pub(crate) fn frequent_crash_problems(facts: &WardenFacts, site: &LocalSetup) -> Vec<Problem> {
     // An agent's crashes matter only if they cost its vote. A subject that is down is listed for that.
     let is_listed = |subject: &&SubjectFacts| {
         !matches!(subject.kind, SubjectKind::Agent(_)) && subject.health.is_up() && subject.runs.crashes_often(facts.at)
     };
     let problem = |subject: &SubjectFacts| {
         let name = subject.name.as_str();
-        let text =
-            format!("{name} has crashed at least {} times within an hour, and was restarted each time", Runs::FREQUENT);
+        let text = format!(
+            "{name} has crashed at least {} times within an hour, and was restarted each time",
+            RunHistory::FREQUENT_CRASHES
+        );
         let next_step = format!("See {}.", advice::log_location(name, site));
         Problem::new(ProblemKind::CrashesOften, Severity::Warning, text, next_step).with_subject(name)
     };
@@ -26,7 +28,11 @@ pub(crate) fn frequent_crash_problems(facts: &Facts, site: &LocalSetup) -> Vec<P
 
 /// The jobs whose page is still open, although a new run, a reboot or `reset-failed` has made systemd forget their
 /// failure.
-pub(crate) fn failed_job_problems(facts: &Facts, starts: &BTreeMap<Topic, u64>, site: &LocalSetup) -> Vec<Problem> {
+pub(crate) fn failed_job_problems(
+    facts: &WardenFacts,
+    starts: &BTreeMap<Topic, u64>,
+    site: &LocalSetup,
+) -> Vec<Problem> {
     let problem = |(topic, since_ms): (&Topic, &u64)| {
         let name = topic.outage_subject()?;
         let job = facts.subject(name)?;

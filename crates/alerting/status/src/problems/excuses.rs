@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::Pending;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
 use zeta_bft_settings::duration::span;
 
 /// One warning for each working subject whose reload or queued job has exceeded its limit.
@@ -15,7 +15,7 @@ use zeta_bft_settings::duration::span;
 /// `starts` has the problems that the alerter knows. Those stay listed even within the limit, because a new warden
 /// times each reload or job from its own start.
 pub(crate) fn problems(
-    facts: &Facts,
+    facts: &WardenFacts,
     starts: &BTreeMap<Topic, u64>,
     site: &LocalSetup,
     unix_ms: impl Fn(Timestamp) -> u64,
@@ -35,7 +35,7 @@ pub(crate) fn problems(
         let since_ms = if excuse.is_inherited { None } else { Some(unix_ms(excuse.since)) };
         let problem = Problem { is_explained: true, key: Some(key.to_owned()), since_ms, ..problem.with_subject(name) };
 
-        let is_listed = excuse.is_over(facts.at) || starts.contains_key(&problem.to_listed()?.topic);
+        let is_listed = excuse.is_overdue(facts.at) || starts.contains_key(&problem.to_listed()?.topic);
         is_listed.then_some(problem)
     };
     facts.subjects.iter().filter(|subject| subject.health.is_up()).filter_map(subject_problem).collect()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::LazyLock;
 use std::time::Duration;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_host::clock;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::polled::PolledFile;
@@ -99,7 +99,7 @@ pub(super) fn member_down_problem(node: &SurveyedNode) -> Option<Problem> {
 
 /// The problems that stop, or may soon stop, this node from getting a slot, according to the fleet process's reports.
 /// Those that are already `listed` are left out.
-pub(crate) fn reported_problems(facts: &Facts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
+pub(crate) fn reported_problems(facts: &WardenFacts, listed: &[Problem], on_systemd: bool) -> Vec<Problem> {
     let Some(fleet) = &facts.fleet else { return Vec::new() };
     let problem = |alert, text: &str| fleet_problem(alert, text.to_owned(), next_step(alert, on_systemd));
     if facts.at >= fleet.reported_at + DEGRADED_AFTER {

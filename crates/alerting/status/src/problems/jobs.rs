@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::{JobTrouble, RunLimit};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{Facts, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
 use zeta_bft_settings::platform::platform;
 
 /// One warning for each job that no longer starts or does not end.
 ///
 /// `starts` has the problems that the alerter knows. Those stay listed until the job is seen to work.
 pub(crate) fn problems(
-    facts: &Facts,
+    facts: &WardenFacts,
     starts: &BTreeMap<Topic, u64>,
     site: &LocalSetup,
     unix_ms: impl Fn(Timestamp) -> u64,

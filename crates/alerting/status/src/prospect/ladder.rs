@@ -6,9 +6,9 @@ use crate::runbooks::progress;
 use crate::{advice, missing_votes, wording};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::statement::{Outcome, StateName};
+use zeta_bft_core::protocol::statement::{ActionOutcome, StateName};
 use zeta_bft_core::protocol::view::HeldBy;
-use zeta_bft_core::protocol::warden::facts::{Outlook, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{RetryOutlook, SubjectFacts};
 use zeta_bft_core::wire::Known;
 
 const NO_VOTES: &str = "no repair until more agents can vote";
@@ -51,7 +51,7 @@ pub(super) fn step_prospect(scene: SubjectContext<'_>, cool_down_left: Duration)
     let was_aborted = subject
         .last_action
         .as_ref()
-        .is_some_and(|last| last.episode == subject.episode && last.outcome == Outcome::Aborted);
+        .is_some_and(|last| last.episode == subject.episode && last.outcome == ActionOutcome::Aborted);
     if was_aborted && scene.needs_repair() {
         let restart = advice::systemctl_phrase("restart", name, site);
         return state_prospect(scene).with_sole_step(format!(
@@ -91,7 +91,7 @@ pub(super) fn pause_prospect(
     scene: SubjectContext<'_>,
     facts: &SubjectFacts,
     by: HeldBy,
-    outlook: Outlook,
+    outlook: RetryOutlook,
 ) -> RepairProspect {
     let name = &facts.name;
     let why = if by == HeldBy::Budget { "the budget is spent" } else { "no repair step is left" };
@@ -100,17 +100,19 @@ pub(super) fn pause_prospect(
 
     match outlook {
         _ if scene.subject.margin < 0 && !facts.health.is_up() => RepairProspect::from_repair_text(NO_VOTES),
-        Outlook::SystemdRestarts(_) => RepairProspect::from_repair_text(format!("{why}; systemd keeps restarting it")),
-        Outlook::NoBudget(limit) => {
+        RetryOutlook::SystemdRestarts(_) => {
+            RepairProspect::from_repair_text(format!("{why}; systemd keeps restarting it"))
+        }
+        RetryOutlook::NoBudget(limit) => {
             RepairProspect::from_repair_text(format!("repairs paused: {limit}")).with_step_after_cause(when_fixed)
         }
-        Outlook::NeedsOperator => {
+        RetryOutlook::NeedsOperator => {
             RepairProspect::from_repair_text(format!("repairs paused: {why}")).with_step_after_cause(when_fixed)
         }
-        Outlook::Retry(_) if scene.subject.state != StateName::Held && scene.assessment.health != Health::Ok => {
+        RetryOutlook::Retry(_) if scene.subject.state != StateName::Held && scene.assessment.health != Health::Ok => {
             RepairProspect::from_repair_text("restarts have not helped so far; another is being tried")
         }
-        Outlook::Retry(at) | Outlook::Refill(at) => {
+        RetryOutlook::Retry(at) | RetryOutlook::Refill(at) => {
             let left = at.saturating_since(scene.now);
             // A release ends the retries and resumes the ladder, which may then wait for an approval instead.
             let is_sooner = scene.needs_repair() && !facts.has_approval_step && facts.cool_down_left + MIN_GAIN <= left;

@@ -6,48 +6,50 @@ use zeta_bft_core::protocol::evidence::{DownCause, LastExit};
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::statement::ActionKind;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{Obstacle, Restraint};
+use zeta_bft_core::protocol::warden::facts::{RepairObstacle, Restraint};
 use zeta_bft_settings::platform::platform;
 
 const NO_STEP: &str = "no repair step applies to this fault";
 
-pub(super) fn obstacle_prospect(scene: SubjectContext<'_>, obstacle: &Obstacle) -> RepairProspect {
+pub(super) fn obstacle_prospect(scene: SubjectContext<'_>, obstacle: &RepairObstacle) -> RepairProspect {
     let name = &scene.subject.name;
     let unit = scene.site.unit(name).unwrap_or(name);
     let check_yourself = format!("Restart it yourself if it hangs. See `zeta-bft explain {name}`.");
 
     match obstacle {
-        Obstacle::Environment { stays_down: true, .. } => RepairProspect::from_repair_text(NO_STEP)
+        RepairObstacle::Environment { stays_down: true, .. } => RepairProspect::from_repair_text(NO_STEP)
             .with_step_after_cause("When the cause is fixed, start it.".to_owned()),
         // The advice for a blocked persona says whether a restart helps.
-        Obstacle::Environment { .. } if scene.subject.kind == KindName::Persona => RepairProspect::default(),
-        Obstacle::Environment { .. } | Obstacle::NoStep(_) => RepairProspect::from_repair_text(NO_STEP),
-        Obstacle::ObserveMode { .. } => {
+        RepairObstacle::Environment { .. } if scene.subject.kind == KindName::Persona => RepairProspect::default(),
+        RepairObstacle::Environment { .. } | RepairObstacle::NoStep(_) => RepairProspect::from_repair_text(NO_STEP),
+        RepairObstacle::ObserveMode { .. } => {
             RepairProspect::from_repair_text("no repair, because this node is in observe mode")
         }
-        Obstacle::FleetHold => RepairProspect::from_repair_text("no repair, because the fleet is on hold"),
-        Obstacle::Hold | Obstacle::Journal | Obstacle::LeftDown { cause: None, .. } => ladder::state_prospect(scene),
-        Obstacle::Freeze => {
+        RepairObstacle::FleetHold => RepairProspect::from_repair_text("no repair, because the fleet is on hold"),
+        RepairObstacle::Hold | RepairObstacle::Journal | RepairObstacle::LeftDown { cause: None, .. } => {
+            ladder::state_prospect(scene)
+        }
+        RepairObstacle::Freeze => {
             ladder::state_prospect(scene).with_step_after_cause("Check the host's load, clock and network.".to_owned())
         }
         // The agents may still judge the unit by its earlier definition.
-        Obstacle::UnitNotFound => {
+        RepairObstacle::UnitNotFound => {
             ladder::state_prospect(scene).with_sole_step(advice::missing_unit_advice(scene.subject, scene.site))
         }
 
-        Obstacle::Restrained { restraint, exit } => restraint_prospect(scene, restraint, *exit),
-        Obstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
+        RepairObstacle::Restrained { restraint, exit } => restraint_prospect(scene, restraint, *exit),
+        RepairObstacle::LeftDown { cause: Some(cause), is_job, is_forgotten } => {
             left_down_prospect(scene, cause, *is_job, *is_forgotten)
         }
-        Obstacle::JobRuns => explained_prospect(
+        RepairObstacle::JobRuns => explained_prospect(
             "its job's last run failed, and the next is still running".to_owned(),
             format!("See `journalctl -u {unit}` for the failure, and for this run's progress."),
         ),
-        Obstacle::Starved => explained_prospect(
+        RepairObstacle::Starved => explained_prospect(
             "it has no chance to answer its probe, so it is not restarted".to_owned(),
             format!("Check `top`, `/proc/pressure`, `dmesg`, the mounts and the limits of {unit}."),
         ),
-        Obstacle::StepHangs { step, class, is_stopping } => {
+        RepairObstacle::StepHangs { step, class, is_stopping } => {
             let phase = if *is_stopping { "has not stopped yet" } else { "has not started yet" };
             let fault = wording::fault_in_past_tense(*class);
             explained_prospect(
@@ -56,27 +58,29 @@ pub(super) fn obstacle_prospect(scene: SubjectContext<'_>, obstacle: &Obstacle) 
             )
         }
 
-        Obstacle::StoppedByStep(ActionKind::CopyAside) => {
+        RepairObstacle::StoppedByStep(ActionKind::CopyAside) => {
             RepairProspect::from_repair_text("it was stopped for a copy of its datastore")
                 .with_sole_step(RECOVER_DATASTORE)
         }
-        Obstacle::StoppedByStep(_) => RepairProspect::from_repair_text("it was stopped by a repair step"),
-        Obstacle::NoExecutor(error) => {
+        RepairObstacle::StoppedByStep(_) => RepairProspect::from_repair_text("it was stopped by a repair step"),
+        RepairObstacle::NoExecutor(error) => {
             RepairProspect::from_repair_text(format!("cannot start the authorised repair: {error}"))
         }
-        Obstacle::Aborted => RepairProspect::from_repair_text("several repairs were aborted")
+        RepairObstacle::Aborted => RepairProspect::from_repair_text("several repairs were aborted")
             .with_sole_step(format!("Repair it yourself. For the reason, see `zeta-bft history {name}`.")),
-        Obstacle::Unheard => {
+        RepairObstacle::Unheard => {
             RepairProspect::from_repair_text("no repair, because it answers the warden, although not the agents")
                 .with_sole_step("Restart it yourself, or see `zeta-bft quorum`.")
         }
-        Obstacle::ConnectionRefused => {
+        RepairObstacle::ConnectionRefused => {
             RepairProspect::from_repair_text("no repair, because the warden refused its connection")
                 .with_sole_step("Search the warden's log for \"connection rejected\".")
         }
-        Obstacle::CpuTimeUnknown => RepairProspect::from_repair_text("no repair, because its CPU time cannot be read")
-            .with_sole_step(check_yourself),
-        Obstacle::KeptFromAnswering(kept) => RepairProspect::from_repair_text(format!(
+        RepairObstacle::CpuTimeUnknown => {
+            RepairProspect::from_repair_text("no repair, because its CPU time cannot be read")
+                .with_sole_step(check_yourself)
+        }
+        RepairObstacle::KeptFromAnswering(kept) => RepairProspect::from_repair_text(format!(
             "no repair, because it missed many challenges while unable to run; it now {}",
             kept.text()
         ))

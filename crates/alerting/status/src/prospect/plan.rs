@@ -3,23 +3,23 @@
 use super::{Instruction, RepairProspect, SubjectContext, append_sentence};
 use crate::advice;
 use crate::runbooks::progress::due_in_text;
-use zeta_bft_core::protocol::forecast::Objection;
+use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{Next, Plan, RestartBlocker, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RestartBlocker, SubjectFacts};
 
-pub(super) fn plan_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts, plan: &Plan) -> RepairProspect {
+pub(super) fn plan_prospect(scene: SubjectContext<'_>, facts: &SubjectFacts, plan: &PlannedRepair) -> RepairProspect {
     let name = facts.name.as_str();
     let planned = |what: &str, at: &Timestamp| {
         let hold = format!("To prevent {what}, run `zeta-bft hold {name} --reason TEXT`.");
         (format!("{what} is due {}", due_in_text(at.saturating_since(scene.now))), Some(hold))
     };
     let (repair, step) = match plan {
-        Plan::Restart { at, .. } => planned("a restart", at),
-        Plan::Runbook { name, at } => planned(&format!("runbook {name}"), at),
-        Plan::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, scene, facts)),
+        PlannedRepair::Restart { at, .. } => planned("a restart", at),
+        PlannedRepair::Runbook { name, at } => planned(&format!("runbook {name}"), at),
+        PlannedRepair::Blocked(blocker) => (blocker_text(*blocker), blocker_advice(*blocker, scene, facts)),
     };
 
-    let Next::RunbookApproval { names, because } = &facts.next else {
+    let NextAction::RunbookApproval { names, because } = &facts.next else {
         return RepairProspect::from_repair_text(repair).with_step_after_cause(step);
     };
     let offer = super::runbook_offer_prospect(scene, names, because.as_deref());
@@ -48,17 +48,17 @@ fn blocker_text(blocker: RestartBlocker) -> String {
     format!("a restart may help, but {why}")
 }
 
-const fn objection_text(objection: Objection) -> &'static str {
+const fn objection_text(objection: RestartObjection) -> &'static str {
     match objection {
-        Objection::Edited => "its configuration or binary has changed since it started",
-        Objection::NoNetwork => "it could not start without its network interface or a default route",
-        Objection::NoServer => "this worker could not start without a server",
-        Objection::SlowStart => "it is still starting",
-        Objection::JobPending => "systemd has another job queued for it",
-        Objection::OthersUnlisted => "other servers may depend on this one, and `others` lists none",
-        Objection::OthersNotReady => "not every server in `others` is ready",
-        Objection::Clock => "the servers take turns by the clock, which is not synchronised",
-        Objection::Unseen => "the agents cannot tell whether it would start again",
+        RestartObjection::Edited => "its configuration or binary has changed since it started",
+        RestartObjection::NoNetwork => "it could not start without its network interface or a default route",
+        RestartObjection::NoServer => "this worker could not start without a server",
+        RestartObjection::SlowStart => "it is still starting",
+        RestartObjection::JobPending => "systemd has another job queued for it",
+        RestartObjection::OthersUnlisted => "other servers may depend on this one, and `others` lists none",
+        RestartObjection::OthersNotReady => "not every server in `others` is ready",
+        RestartObjection::Clock => "the servers take turns by the clock, which is not synchronised",
+        RestartObjection::Unseen => "the agents cannot tell whether it would start again",
     }
 }
 
@@ -72,8 +72,8 @@ fn blocker_advice(blocker: RestartBlocker, scene: SubjectContext<'_>, facts: &Su
         RestartBlocker::Ladder => {
             format!("To restart it yourself, {}.", advice::systemctl_phrase("restart", name, scene.site))
         }
-        RestartBlocker::Agents(Objection::Edited) => "If that change is sound, restart it yourself.".to_owned(),
-        RestartBlocker::Agents(Objection::OthersUnlisted) => {
+        RestartBlocker::Agents(RestartObjection::Edited) => "If that change is sound, restart it yourself.".to_owned(),
+        RestartBlocker::Agents(RestartObjection::OthersUnlisted) => {
             "If the other servers work, restart it yourself.".to_owned()
         }
         _ => return None,

@@ -6,7 +6,7 @@ use super::{RepairProspect, SubjectContext, pending};
 use crate::advice;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
-use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{NextAction, RepairObstacle, SubjectFacts, SubjectHealth};
 use zeta_bft_settings::duration::span;
 use zeta_bft_untrusted as untrusted;
 
@@ -27,8 +27,9 @@ pub(super) fn explain_restarting_agent(scene: SubjectContext<'_>, facts: &Subjec
 /// Explains a subject that does not work, and that gets no repair because systemd has a job for it.
 pub(super) fn explain_pending_job(scene: SubjectContext<'_>, facts: &SubjectFacts) -> Option<RepairProspect> {
     let excuse = facts.runs.excuse().filter(|excuse| excuse.has_job && scene.now >= excuse.since + MIN_SLOW_JOB_AGE)?;
-    let has_other_prospect = !matches!(facts.next, Next::Nothing | Next::Votes { .. } | Next::Paused { .. });
-    if has_other_prospect || !matches!(facts.health, Health::Unproven | Health::Down) {
+    let has_other_prospect =
+        !matches!(facts.next, NextAction::Nothing | NextAction::Votes { .. } | NextAction::Paused { .. });
+    if has_other_prospect || !matches!(facts.health, SubjectHealth::Unproven | SubjectHealth::Down) {
         return None;
     }
 
@@ -46,10 +47,12 @@ pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts)
     let Some(&UnitNote::SlowStop { stage, until }) = facts.runs.note() else { return None };
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
     let stopping = match facts.next {
-        Next::NoRepair(Obstacle::StepHangs { step, .. }) => {
+        NextAction::NoRepair(RepairObstacle::StepHangs { step, .. }) => {
             format!("zeta-bft's {step} is still running, and waits for")
         }
-        Next::Nothing | Next::Votes { .. } | Next::Paused { .. } => "systemd is stopping it, and waits for".to_owned(),
+        NextAction::Nothing | NextAction::Votes { .. } | NextAction::Paused { .. } => {
+            "systemd is stopping it, and waits for".to_owned()
+        }
         _ => return None,
     };
 
@@ -80,7 +83,7 @@ pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts)
 
 /// A sentence on the last run's result, unless the exit status says it all.
 pub(super) fn run_result_remark(facts: &SubjectFacts) -> Option<String> {
-    if facts.health.is_up() || matches!(facts.health, Health::Stopped { .. }) {
+    if facts.health.is_up() || matches!(facts.health, SubjectHealth::Stopped { .. }) {
         return None;
     }
 

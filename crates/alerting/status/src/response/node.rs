@@ -10,7 +10,7 @@ use std::time::Duration;
 use zeta_bft_alerter::DuePage;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::Facts;
+use zeta_bft_core::protocol::warden::facts::WardenFacts;
 use zeta_bft_settings::duration::span;
 
 pub(crate) enum PageConcern {
@@ -24,7 +24,7 @@ pub(crate) fn page_concern(
     page: &DuePage,
     cause: PageCause,
     overview: &NodeOverview,
-    facts: &Facts,
+    facts: &WardenFacts,
     now_ms: u64,
 ) -> PageConcern {
     use PageCause::*;
@@ -122,7 +122,7 @@ fn missing_vote_problem(name: &str, lasted: Duration, overview: &NodeOverview) -
     Problem { text, attention: Some(Attention::Needed), ..agent_problem(name, overview) }
 }
 
-fn dissent_problem(agent: &str, facts: &Facts) -> Problem {
+fn dissent_problem(agent: &str, facts: &WardenFacts) -> Problem {
     let persona = persona_name(agent);
     let own = facts.dissents.iter().filter(|(accuser, _)| accuser.as_str() == persona);
     let subjects: Vec<_> = own.map(|(_, subject)| subject.as_str()).collect();
@@ -142,7 +142,7 @@ fn persona_name(agent: &str) -> &str {
 
 /// The problem for the fleet's alert with this cause. It has no next step, because the fleet process writes its advice
 /// into the text.
-fn fleet_alert_problem(cause: PageCause, facts: &Facts) -> Option<Problem> {
+fn fleet_alert_problem(cause: PageCause, facts: &WardenFacts) -> Option<Problem> {
     let alert = facts.fleet.as_ref()?.alerts.iter().find(|alert| alert.cause == cause)?;
     Some(Problem { next_step: None, ..error_problem(&alert.text, "") })
 }

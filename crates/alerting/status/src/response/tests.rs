@@ -18,11 +18,11 @@ use std::time::Duration;
 use zeta_bft_alerter::rules::{EndEvidence, RuleSelector};
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Health, Next, Obstacle, Plan};
+use zeta_bft_core::protocol::warden::facts::{NextAction, PlannedRepair, RepairObstacle, SubjectHealth};
 
 fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
     let of_subjects = cases::all().chain(excuses::outages()).map(|(title, example)| (title, example.page()));
@@ -86,20 +86,21 @@ fn status_has_the_log_and_the_port_that_a_page_has() {
 
 #[test]
 fn a_subject_that_crashed_under_the_operators_hold_asks_for_no_person() {
-    let held = |holder: Holder, reason: &str| {
-        let mut example = cases::crashed().next(StateName::Held, Next::NoRepair(Obstacle::Hold));
+    let held = |holder: HoldOwner, reason: &str| {
+        let mut example = cases::crashed().next(StateName::Held, NextAction::NoRepair(RepairObstacle::Hold));
         let hold = HoldStatus { subject: None, uid: holder.encode(), reason: reason.into(), until: None };
         example.view.holds.push(hold);
         example.status.held_by = Some(HeldBy::Operator);
         example.listed()
     };
 
-    let problem = held(Holder::User { uid: 7 }, "upgrade");
+    let problem = held(HoldOwner::User { uid: 7 }, "upgrade");
     assert!(problem.text.ends_with(". It is held by uid 7, and is down"), "{}", problem.text);
     assert_eq!((problem.attention(), problem.shown_severity()), (Attention::IfUnintended, Severity::Warning));
     assert_eq!(problem.severity, Severity::Error, "the JSON keeps its value");
 
-    for problem in [held(Holder::Fleet, "upgrade"), held(Holder::User { uid: 0 }, "the undo of runbook a failed")] {
+    for problem in [held(HoldOwner::Fleet, "upgrade"), held(HoldOwner::User { uid: 0 }, "the undo of runbook a failed")]
+    {
         assert_eq!((problem.attention(), problem.shown_severity()), (Attention::Needed, Severity::Error));
     }
 }
@@ -107,10 +108,10 @@ fn a_subject_that_crashed_under_the_operators_hold_asks_for_no_person() {
 #[test]
 fn k3s_is_not_called_unchecked_while_its_known_fix_is_planned() {
     let mut example = example::Example::failing("k3s", FaultClass::Unknown, Reason::CannotSee);
-    example.facts.health = Health::Unproven;
+    example.facts.health = SubjectHealth::Unproven;
     assert_eq!(example.listed().text, "k3s: health unknown: it cannot be checked");
 
-    example.facts.plan = Some(Plan::Restart { at: now() + Duration::from_secs(40), is_known_fix: true });
+    example.facts.plan = Some(PlannedRepair::Restart { at: now() + Duration::from_secs(40), is_known_fix: true });
     let problem = example.listed();
     assert_eq!(problem.text, "k3s: a check fails, and its repair is planned");
     assert_eq!(problem.repair.as_deref(), Some("a restart is due in 40 s"));

@@ -4,7 +4,7 @@ use crate::receipts;
 use crate::runbooks::record::{RunbookEventKind, RunbookRecord};
 use crate::site::LocalSetup;
 use std::ops::Range;
-use zeta_bft_core::protocol::statement::{ActionKind, Outcome};
+use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome};
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::quote::{self, AlwaysQuote};
@@ -61,7 +61,7 @@ fn end_of_output(detail: &str) -> String {
 pub(super) fn has_failed_rollback(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> bool {
     let steps = steps_of_incident(receipts, incident_ms, site);
     let last = steps.iter().rfind(|entry| site.steps.name(entry) == "rollback");
-    last.is_some_and(|entry| entry.outcome == Some(Known(Outcome::Failed)))
+    last.is_some_and(|entry| entry.outcome == Some(Known(ActionOutcome::Failed)))
 }
 
 fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &LocalSetup) -> Vec<HistoryEntry> {
@@ -73,7 +73,7 @@ fn steps_of_incident(receipts: &[HistoryEntry], incident_ms: Range<u64>, site: &
 /// Runbooks are skipped, because their failure has its own page.
 fn last_failure(steps: &[HistoryEntry]) -> Option<&HistoryEntry> {
     let mut failed =
-        steps.iter().filter(|entry| entry.outcome == Some(Known(Outcome::Failed)) && !entry.detail.is_empty());
+        steps.iter().filter(|entry| entry.outcome == Some(Known(ActionOutcome::Failed)) && !entry.detail.is_empty());
     failed.rfind(|entry| !is_restart(entry) && RunbookRecord::from_history_entry(entry).is_none())
 }
 
@@ -84,7 +84,7 @@ fn is_restart(entry: &HistoryEntry) -> bool {
 
 /// The display name of the step that `entry` records. `None` if the entry is not about a step that ran.
 fn step_name(entry: &HistoryEntry, site: &LocalSetup) -> Option<String> {
-    if !matches!(entry.outcome, Some(Known(Outcome::Ok | Outcome::Failed | Outcome::Inferred))) {
+    if !matches!(entry.outcome, Some(Known(ActionOutcome::Ok | ActionOutcome::Failed | ActionOutcome::Inferred))) {
         return None;
     }
 

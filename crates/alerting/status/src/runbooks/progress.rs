@@ -2,48 +2,54 @@
 
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
-use zeta_bft_core::protocol::runbook::entry::{Mark, Phase, Transaction};
-use zeta_bft_core::protocol::runbook::status::{RunbookStatus, Status};
+use zeta_bft_core::protocol::runbook::entry::{RunbookMark, RunbookTransaction, TransactionPhase};
+use zeta_bft_core::protocol::runbook::status::{RunbookOverview, RunbookStatus};
 use zeta_bft_core::protocol::statement::StateName;
-use zeta_bft_core::protocol::why::Why;
+use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
 use zeta_bft_settings::duration::span;
 
 /// Whether a runbook of the subject has started and is not yet kept or undone.
 pub fn is_under_way(subject: &SubjectView) -> bool {
-    subject.why() == Some(Why::Runbook) && matches!(subject.state, Known(StateName::Acting | StateName::Settling))
+    subject.state_reason() == Some(StateReason::Runbook)
+        && matches!(subject.state, Known(StateName::Acting | StateName::Settling))
 }
 
 /// Whether the warden is currently asking the models to choose a runbook for the subject.
-pub(crate) fn is_asking_models(status: &Status, subject: &str) -> bool {
+pub(crate) fn is_asking_models(status: &RunbookOverview, subject: &str) -> bool {
     status.calls.iter().any(|call| call.subject.as_str() == subject && call.question.is_some())
 }
 
-pub fn phase_text(Transaction { runbook, phase, failure, .. }: &Transaction) -> String {
+pub fn phase_text(RunbookTransaction { runbook, phase, failure, .. }: &RunbookTransaction) -> String {
     let name = &runbook.name;
     let subject = &runbook.subject;
     let because = failure.as_ref().map(|why| format!(", because {why}")).unwrap_or_default();
     match phase {
-        Phase::Running => format!("runbook {name} is running"),
-        Phase::Verifying if failure.is_some() => {
+        TransactionPhase::Running => format!("runbook {name} is running"),
+        TransactionPhase::Verifying if failure.is_some() => {
             format!("runbook {name} did not help by itself{because}; it stays in place if {subject} recovers")
         }
-        Phase::UndoLost => format!("the undo of runbook {name} was interrupted; checking whether {subject} works"),
-        Phase::Verifying => {
+        TransactionPhase::UndoLost => {
+            format!("the undo of runbook {name} was interrupted; checking whether {subject} works")
+        }
+        TransactionPhase::Verifying => {
             format!("runbook {name} ran; it is kept once {subject} has been healthy for {}", span(runbook.verify))
         }
-        Phase::UndoDue => format!("runbook {name} is waiting to be undone{because}"),
-        Phase::Undoing => format!("runbook {name} is being undone{because}"),
+        TransactionPhase::UndoDue => format!("runbook {name} is waiting to be undone{because}"),
+        TransactionPhase::Undoing => format!("runbook {name} is being undone{because}"),
     }
 }
 
-fn subject_runbooks<'a>(status: &'a Status, subject: &'a SubjectView) -> impl Iterator<Item = &'a RunbookStatus> {
+fn subject_runbooks<'a>(
+    status: &'a RunbookOverview,
+    subject: &'a SubjectView,
+) -> impl Iterator<Item = &'a RunbookStatus> {
     status.runbooks.iter().filter(|entry| entry.runbook.subject.as_str() == subject.name)
 }
 
 /// The runbook that will take over from a spent ladder or budget.
-fn upcoming_runbook<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
+fn upcoming_runbook<'a>(status: &'a RunbookOverview, subject: &'a SubjectView) -> Option<&'a RunbookStatus> {
     if !subject.is_out_of_repairs() {
         return None;
     }
@@ -52,7 +58,7 @@ fn upcoming_runbook<'a>(status: &'a Status, subject: &'a SubjectView) -> Option<
 
 /// Describes the subject's runbook activity: a runbook is under way, is being chosen by the models, or is about to
 /// start. `None` otherwise.
-pub(crate) fn activity_text(status: &Status, subject: &SubjectView) -> Option<String> {
+pub(crate) fn activity_text(status: &RunbookOverview, subject: &SubjectView) -> Option<String> {
     if is_under_way(subject) {
         return status.transactions.iter().rfind(|open| open.runbook.subject.as_str() == subject.name).map(phase_text);
     }
@@ -84,7 +90,7 @@ pub(crate) fn history_hint(subject: &str) -> String {
 
 /// The operator's next step concerning the subject's runbooks: follow one, finish a failed undo, or try again. `None`
 /// if none applies.
-pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectView) -> Option<String> {
+pub(crate) fn next_step(status: &RunbookOverview, view: &QuorumView, subject: &SubjectView) -> Option<String> {
     let name = &subject.name;
     if is_under_way(subject) {
         return Some(history_hint(name));
@@ -102,13 +108,13 @@ pub(crate) fn next_step(status: &Status, view: &QuorumView, subject: &SubjectVie
 }
 
 /// Advice for a runbook that did not help and still applies, so that a retry alone is unlikely to work.
-fn try_again_advice(status: &Status, subject: &SubjectView) -> Option<String> {
+fn try_again_advice(status: &RunbookOverview, subject: &SubjectView) -> Option<String> {
     if !subject.is_out_of_repairs() {
         return None;
     }
 
     let tried = subject_runbooks(status, subject)
-        .find(|entry| entry.applies && entry.mark == Some(Mark::Tried) && !entry.can_undo)?;
+        .find(|entry| entry.applies && entry.mark == Some(RunbookMark::Tried) && !entry.can_undo)?;
     let name = &tried.runbook.name;
     Some(format!(
         "Runbook {name} did not help, but still applies. Fix any other cause, then run `zeta-bft runbooks run {name}`."

@@ -5,9 +5,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::runbook::ChosenBy;
-use zeta_bft_core::protocol::runbook::entry::{Authority, Entry, Event, Order};
-use zeta_bft_core::protocol::runbook::question::{ModelAnswer, Question};
-use zeta_bft_core::protocol::statement::{Codec as _, Envelope, Outcome, Receipt};
+use zeta_bft_core::protocol::runbook::entry::{RunbookAuthority, RunbookEntry, RunbookEvent, RunbookOrder};
+use zeta_bft_core::protocol::runbook::question::{ModelAnswer, ModelQuestion};
+use zeta_bft_core::protocol::statement::{ActionOutcome, Codec as _, Envelope, Receipt};
 use zeta_bft_core::wire::Proto;
 use zeta_bft_core::wire::v1::HistoryEntry;
 use zeta_bft_untrusted::mask::mask_lines;
@@ -44,7 +44,7 @@ pub struct RunbookRecord {
     pub name: Option<String>,
     chosen_by: Option<ChosenBy>,
     pub operator: Option<OperatorOrderView>,
-    question: Option<Box<Question>>,
+    question: Option<Box<ModelQuestion>>,
     /// Each asked persona's answer, or `None` for a persona that did not answer in time.
     model_output: Option<BTreeMap<String, Option<ModelAnswer>>>,
     /// Why the warden undid the step.
@@ -67,7 +67,7 @@ impl RunbookRecord {
     /// Parses a receipt, without checking signatures. `None` if the receipt is not about a runbook.
     pub fn new(receipt: &Envelope, intent: Option<&Envelope>) -> Option<Self> {
         // Prefer the start receipt (INTENT), because only that receipt says why the action started.
-        let Entry { runbook, event, saved, .. } = Entry::of(intent.unwrap_or(receipt))?;
+        let RunbookEntry { runbook, event, saved, .. } = RunbookEntry::from_receipt(intent.unwrap_or(receipt))?;
         let blank = Self {
             event: RunbookEventKind::Step,
             name: runbook,
@@ -80,32 +80,36 @@ impl RunbookRecord {
             receipt: Proto.decode(&receipt.payload).ok()?,
         };
 
-        let operator = |Order { uid, reason, .. }| Some(OperatorOrderView { uid, reason });
+        let operator = |RunbookOrder { uid, reason, .. }| Some(OperatorOrderView { uid, reason });
         Some(match event {
-            Event::Asked(question) => Self { event: RunbookEventKind::Question, question: Some(question), ..blank },
-            Event::Answered { answers, .. } => {
+            RunbookEvent::Asked(question) => {
+                Self { event: RunbookEventKind::Question, question: Some(question), ..blank }
+            }
+            RunbookEvent::Answered { answers, .. } => {
                 Self { event: RunbookEventKind::Answers, model_output: Some(answers), ..blank }
             }
-            Event::Started { runbook, authority: Authority::Quorum { ballots, .. } } => {
+            RunbookEvent::Started { runbook, authority: RunbookAuthority::Quorum { ballots, .. } } => {
                 let voters = ballots.into_iter().map(|ballot| ballot.persona).collect();
                 Self { chosen_by: Some(runbook.chosen_by), voters, ..blank }
             }
-            Event::Started { authority: Authority::Operator(order), .. } => {
+            RunbookEvent::Started { authority: RunbookAuthority::Operator(order), .. } => {
                 Self { chosen_by: Some(ChosenBy::Operator), operator: operator(order), ..blank }
             }
-            Event::Ran => blank,
-            Event::Kept => Self { event: RunbookEventKind::Kept, ..blank },
-            Event::Left => Self { event: RunbookEventKind::Left, ..blank },
-            Event::UndoStarted(Some(order)) => {
+            RunbookEvent::Ran => blank,
+            RunbookEvent::Kept => Self { event: RunbookEventKind::Kept, ..blank },
+            RunbookEvent::Left => Self { event: RunbookEventKind::Left, ..blank },
+            RunbookEvent::UndoStarted(Some(order)) => {
                 Self { event: RunbookEventKind::Undo, operator: operator(order), ..blank }
             }
-            Event::UndoStarted(None) | Event::UndoRan => Self {
+            RunbookEvent::UndoStarted(None) | RunbookEvent::UndoRan => Self {
                 event: RunbookEventKind::Undo,
-                undone_because: saved.acting().and_then(|open| open.failure.clone()),
+                undone_because: saved.acting_transaction().and_then(|open| open.failure.clone()),
                 ..blank
             },
-            Event::Expired(order) => Self { event: RunbookEventKind::Expired, operator: operator(order), ..blank },
-            Event::Checkpoint => Self { event: RunbookEventKind::Checkpoint, ..blank },
+            RunbookEvent::Expired(order) => {
+                Self { event: RunbookEventKind::Expired, operator: operator(order), ..blank }
+            }
+            RunbookEvent::Checkpoint => Self { event: RunbookEventKind::Checkpoint, ..blank },
         })
     }
 
@@ -127,7 +131,7 @@ impl RunbookRecord {
         let outcome = self.receipt.outcome.map_or("started", |outcome| outcome.as_str());
         match self.event {
             RunbookEventKind::Step => Some((format!("runbook {name}"), outcome)),
-            RunbookEventKind::Kept if self.receipt.outcome != Some(Outcome::Ok) => {
+            RunbookEventKind::Kept if self.receipt.outcome != Some(ActionOutcome::Ok) => {
                 Some((format!("runbook {name}"), "kept_together"))
             }
             RunbookEventKind::Kept => Some((format!("runbook {name}"), "kept")),
@@ -187,7 +191,7 @@ impl RunbookRecord {
         let detail = mask_lines(&self.receipt.detail);
         let mut lines = detail.lines().filter(|line| !line.trim().is_empty());
         let Some(first) = lines.next() else { return String::new() };
-        let last = if self.receipt.outcome == Some(Outcome::Ok) { None } else { lines.next_back() };
+        let last = if self.receipt.outcome == Some(ActionOutcome::Ok) { None } else { lines.next_back() };
         format!(": {}{}", safe_quote(first), last.map(|last| format!(" … {}", safe_quote(last))).unwrap_or_default())
     }
 
@@ -205,7 +209,7 @@ impl RunbookRecord {
     }
 }
 
-fn question_lines(question: &Question) -> Vec<String> {
+fn question_lines(question: &ModelQuestion) -> Vec<String> {
     let fault: Vec<_> = question.fault.iter().chain(&question.reason).cloned().collect();
     let facts = [("Fault", &fault), ("Tried", &question.tried)].into_iter().filter(|(_, items)| !items.is_empty());
     let mut lines: Vec<_> = facts.map(|(label, items)| format!("{label}: {}", items.join(", "))).collect();

@@ -17,13 +17,13 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
         name: subject(&format!("{name}/agent")),
         kind: SubjectKind::Agent(persona(name)),
         health,
-        ..facts_with(Next::Nothing).subjects.remove(0)
+        ..facts_with(NextAction::Nothing).subjects.remove(0)
     };
-    let stopped = facts::Health::Stopped { is_own_stop: true };
-    let subjects = vec![agent("lior", stopped), agent("vera", facts::Health::Unseen)];
+    let stopped = facts::SubjectHealth::Stopped { is_own_stop: true };
+    let subjects = vec![agent("lior", stopped), agent("vera", facts::SubjectHealth::Unseen)];
 
     let tracker = tracker();
-    tracker.set_facts(Facts { subjects, ..Facts::default() });
+    tracker.set_facts(WardenFacts { subjects, ..WardenFacts::default() });
     tracker.set_starts(zeta_bft_alerter::ProblemStarts {
         outages: [("lior/agent".to_owned(), 1000), ("vera/agent".to_owned(), 2000)].into(),
         problems: [(Topic::for_node("no_quorum"), 2000)].into(),
@@ -40,7 +40,7 @@ fn a_lost_quorum_and_its_agents_keep_the_starts_that_the_alerter_knows() {
 fn a_crashed_subject_is_listed_without_a_quorum_and_its_page_names_the_agents_once() {
     let mut view = without_quorum();
     view.subjects[1] = SubjectStatus { state: StateName::Suspect, pid: None, margin: -2, ..healthy("otto") };
-    let facts = facts_with(Next::Votes { delay: Duration::ZERO, lacks_voters: true });
+    let facts = facts_with(NextAction::Votes { delay: Duration::ZERO, lacks_voters: true });
     let tracker = tracker();
     tracker.set_facts(facts.clone());
     assert_eq!(tracked(&tracker, &view, now(), 0).state_problem("otto"), None, "the agents may be about to report");

@@ -75,14 +75,14 @@ fn the_problem_list_round_trips_and_falls_back_to_an_older_wardens_notes() {
 fn a_silent_fleet_process_and_problems_of_etcd_are_listed() {
     let listed = |silent: u64, unreachable: u64, alerts: &[PageCause]| {
         let alert = |&cause| FleetAlert { cause, text: String::new(), since_ms: None, absences: Vec::new() };
-        let fleet = facts::Fleet {
+        let fleet = facts::FleetFacts {
             reported_at: now() - Duration::from_secs(silent),
             reachable_at: now() - Duration::from_secs(unreachable),
             alerts: alerts.iter().map(alert).collect(),
             cleared: None,
         };
 
-        let facts = Facts { at: now(), fleet: Some(fleet), ..Facts::default() };
+        let facts = WardenFacts { at: now(), fleet: Some(fleet), ..WardenFacts::default() };
         Vec::from_iter(
             problems::fleet::reported_problems(&facts, &[], true).into_iter().map(|it| it.key.unwrap_or(it.text)),
         )

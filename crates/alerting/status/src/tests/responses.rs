@@ -57,20 +57,23 @@ fn a_repair_is_announced_only_while_it_is_possible() {
         format!("{}. {}", repair.unwrap_or_default(), next_step.unwrap())
     };
 
-    let unhindered = advice(Next::Step, false, vec![], &crashed);
+    let unhindered = advice(NextAction::Step, false, vec![], &crashed);
     assert!(unhindered.starts_with("a repair starts in 40 s"), "{unhindered}");
 
     let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", "Start it.");
     let mut held = crashed.clone();
-    let uid = zeta_bft_core::protocol::markers::Holder::Fleet.encode();
+    let uid = zeta_bft_core::protocol::markers::HoldOwner::Fleet.encode();
     held.holds.push(HoldStatus { subject: None, uid, reason: "upgrade".into(), until: None });
     held.subjects[1].held_by = Some(HeldBy::Operator);
 
     for (text, wanted) in [
-        (advice(Next::Step, false, vec![executor], &crashed), "Start it."),
-        (advice(Next::Step, true, vec![], &crashed), "was aborted"),
-        (advice(Next::NoRepair(Obstacle::Freeze), false, vec![], &crashed), "Check the host's load"),
-        (advice(Next::NoRepair(Obstacle::FleetHold), false, vec![], &held), "run `zeta-bft fleet release`."),
+        (advice(NextAction::Step, false, vec![executor], &crashed), "Start it."),
+        (advice(NextAction::Step, true, vec![], &crashed), "was aborted"),
+        (advice(NextAction::NoRepair(RepairObstacle::Freeze), false, vec![], &crashed), "Check the host's load"),
+        (
+            advice(NextAction::NoRepair(RepairObstacle::FleetHold), false, vec![], &held),
+            "run `zeta-bft fleet release`.",
+        ),
     ] {
         assert!(text.contains(wanted) && !text.contains("starts in"), "{text}");
     }
@@ -78,21 +81,25 @@ fn a_repair_is_announced_only_while_it_is_possible() {
 
 #[test]
 fn the_listed_repair_is_the_plan() {
-    use facts::{Plan, RestartBlocker};
-    use zeta_bft_core::protocol::forecast::Objection;
+    use facts::{PlannedRepair, RestartBlocker};
+    use zeta_bft_core::protocol::forecast::RestartObjection;
 
     let at = now() + Duration::from_mins(4);
-    let unlisted = RestartBlocker::Agents(Objection::OthersUnlisted);
+    let unlisted = RestartBlocker::Agents(RestartObjection::OthersUnlisted);
     for (plan, action, repair) in [
-        (Plan::Restart { at, is_known_fix: false }, "if_it_lasts", "a restart is due in 4 min"),
-        (Plan::Runbook { name: "roll-back-config".into(), at }, "not_yet", "runbook roll-back-config is due in 4 min"),
+        (PlannedRepair::Restart { at, is_known_fix: false }, "if_it_lasts", "a restart is due in 4 min"),
         (
-            Plan::Blocked(unlisted),
+            PlannedRepair::Runbook { name: "roll-back-config".into(), at },
+            "not_yet",
+            "runbook roll-back-config is due in 4 min",
+        ),
+        (
+            PlannedRepair::Blocked(unlisted),
             "needed",
             "no restart, because other servers may depend on this one, and `others` lists none",
         ),
     ] {
-        let mut facts = facts_with(Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)));
+        let mut facts = facts_with(NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
         facts.subjects[0].plan = Some(plan);
         let tracker = tracker();
         tracker.set_facts(facts);
@@ -106,14 +113,22 @@ fn the_listed_repair_is_the_plan() {
 
 #[test]
 fn a_page_has_the_response_and_the_start_of_the_listed_problem() {
-    let restrained = |restraint| Next::NoRepair(Obstacle::Restrained { restraint, exit: None });
-    let offer = Next::RunbookApproval { names: vec!["prune".into()], because: None };
+    let restrained = |restraint| NextAction::NoRepair(RepairObstacle::Restrained { restraint, exit: None });
+    let offer = NextAction::RunbookApproval { names: vec!["prune".into()], because: None };
     for (next, action, words) in [
-        (Next::Step, "none yet; zeta-bft is repairing it", "a repair starts in 40 s"),
-        (Next::Slot { blocker: Some("n2 has it".into()) }, "a person must act if this lasts", "fleet slot: n2 has it"),
+        (NextAction::Step, "none yet; zeta-bft is repairing it", "a repair starts in 40 s"),
+        (
+            NextAction::Slot { blocker: Some("n2 has it".into()) },
+            "a person must act if this lasts",
+            "fleet slot: n2 has it",
+        ),
         (offer, "a person must act", "`zeta-bft runbooks run prune`"),
-        (Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)), "a person must act", "no repair step applies"),
-        (Next::NoRepair(Obstacle::Starved), "a person must act", "no chance to answer"),
+        (
+            NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)),
+            "a person must act",
+            "no repair step applies",
+        ),
+        (NextAction::NoRepair(RepairObstacle::Starved), "a person must act", "no chance to answer"),
         (restrained(Restraint::NeedsStopped("db.service".into())), "a person must act", "start db.service, which was"),
         (restrained(Restraint::Unavailable), "a person must act", "with an error, so it is not restarted"),
         (
@@ -163,7 +178,7 @@ fn a_subject_whose_step_is_running_is_listed_with_its_fault() {
         view.subjects[1].class = Some(FaultClass::Crash);
         view.subjects[1].deadline = Some(now() + tracker::START_LIMIT + 30 * SECOND);
         let tracker = tracker();
-        tracker.set_facts(facts_with(Next::Step));
+        tracker.set_facts(facts_with(NextAction::Step));
 
         let otto = after_start(&tracker, &view).problems.remove(0);
         assert_eq!(otto.text, "otto: it crashed, and is being repaired");

@@ -35,7 +35,7 @@ fn one_silent_vendor_degrades_the_node_and_two_lose_the_quorum() {
     view.personas[0].session = None;
     view.vendors_live = 1;
     let two = shown(&view);
-    assert_eq!(two.status, Status::Lost);
+    assert_eq!(two.status, OverallStatus::Lost);
     assert!(two.notes[0].starts_with("no quorum: 1 of 3 vendors can vote, 2 must agree"), "{:?}", two.notes);
     assert!(two.notes.contains(&"lior has no session: its agent is not connected".to_owned()), "{:?}", two.notes);
 }
@@ -50,7 +50,7 @@ fn a_quota_fault_degrades_the_node_and_shows_the_reset_time() {
     };
     view.subjects[1].verdicts = vec![(persona("lior"), quota.clone()), (persona("vera"), quota)];
     let view = shown(&view);
-    assert_eq!(view.status, Status::Degraded);
+    assert_eq!(view.status, OverallStatus::Degraded);
     assert_eq!(view.subjects[1].resume_at.as_deref(), Some("2027-01-15T08:00:00Z"));
     assert_eq!(
         view.notes,
@@ -67,7 +67,7 @@ fn a_hold_shows_its_user_reason_and_expiry() {
     view.subjects[0].state = StateName::Held;
     view.subjects[0].held_by = Some(HeldBy::Operator);
     let view = shown(&view);
-    assert_eq!(view.status, Status::Degraded);
+    assert_eq!(view.status, OverallStatus::Degraded);
     assert_eq!(view.notes, ["lior is held by uid 0 until 2027-01-15T08:00:00Z: upgrade"]);
     assert_eq!(view.subjects[0].held_by.as_deref(), Some("operator"));
     assert_eq!(view.holds[0].until.as_deref(), Some("2027-01-15T08:00:00Z"));

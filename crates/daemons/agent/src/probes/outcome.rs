@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use zeta_bft_backend::starvation::ProcessCondition;
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 
 /// The result of one probe. Its text can quote a service or a program, so pass it through `untrusted::line` for
 /// display.
@@ -45,7 +45,7 @@ impl ProbeOutcome {
                 starved(error, "the service is stuck on a disk or mount")
             }
             (Self::Failed(ProbeFailure::Silent, error), ProcessCondition::Kept(kept)) => {
-                let load = if kept == Kept::Traced { "" } else { "the host is overloaded: " };
+                let load = if kept == SilenceExcuse::Traced { "" } else { "the host is overloaded: " };
                 starved(error, &format!("{load}the service {}", kept.text()))
             }
             (outcome, _) => outcome,

@@ -11,7 +11,7 @@ use super::outcome::{ProbeFailure, ProbeOutcome};
 use std::time::Duration;
 use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
-use zeta_bft_core::protocol::policy::{Timing, WrittenKeys, page_after};
+use zeta_bft_core::protocol::policy::{Timing, WrittenKeys, paging_delay};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_settings::duration::span;
 
@@ -27,7 +27,7 @@ pub(crate) struct RestartTolerance {
 impl RestartTolerance {
     pub(crate) fn new(written: WrittenKeys, timing: &Timing) -> Self {
         // 3 minutes by default, so that the restart comes before the page.
-        let silence = if written.ladder || written.failures { Duration::ZERO } else { page_after(timing) * 3 / 5 };
+        let silence = if written.ladder || written.failures { Duration::ZERO } else { paging_delay(timing) * 3 / 5 };
         Self { silence, excuses_errors: !written.ladder }
     }
 }

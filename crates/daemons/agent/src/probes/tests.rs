@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
 use zeta_bft_backend::starvation::ProcessCondition;
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::{Timing, WrittenKeys};
 
@@ -143,7 +143,7 @@ async fn a_command_that_waits_for_over_half_of_its_limit_counts_as_a_time_out() 
 
 #[test]
 fn the_services_processes_decide_what_a_time_out_or_a_quick_failure_shows() {
-    let starved = ProcessCondition::Kept(Kept::Starved);
+    let starved = ProcessCondition::Kept(SilenceExcuse::Starved);
     for (failure, processes, expected) in [
         (Silent, starved, Starved),
         (Silent, ProcessCondition::Stuck, Starved),

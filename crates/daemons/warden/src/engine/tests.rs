@@ -9,7 +9,7 @@ use zeta_bft_core::protocol::record::OpenIntent;
 use zeta_bft_core::protocol::roster::fixture::{key, roster};
 use zeta_bft_core::protocol::statement::{Codec as _, ReceiptKind};
 use zeta_bft_core::protocol::types::{BootId, Digest, Nonce, WardenInstance};
-use zeta_bft_core::protocol::warden::{PeerUnit, PlacedHold, Recovered, WardenConfig};
+use zeta_bft_core::protocol::warden::{PeerUnit, PlacedHold, RecoveredJournal, WardenConfig};
 use zeta_bft_net::exposition::ExpositionFormat;
 
 /// A service manager that reports no units.
@@ -61,7 +61,7 @@ struct Ends {
 
 /// Creates an idle engine from `recovered`, with no journal attached. Its size limit is so low that one appended record
 /// makes compaction due.
-fn engine(recovered: Recovered) -> (Engine<Silent>, Inbox, Ends) {
+fn engine(recovered: RecoveredJournal) -> (Engine<Silent>, Inbox, Ends) {
     let policy = Arc::new(policy());
     let roster = Arc::new(roster());
 
@@ -135,7 +135,7 @@ fn repeating_query(calls: mpsc::Sender<EngineCall>, released: oneshot::Sender<bo
 async fn a_stream_of_queries_does_not_delay_a_deadline() {
     let until = clock::unix_ms() / 1000 + 1;
     let hold = PlacedHold { uid: 0, subject: None, until: Some(until), reason: "a second".into(), placed: until - 1 };
-    let recovered = Recovered { holds: vec![hold], ..Recovered::default() };
+    let recovered = RecoveredJournal { holds: vec![hold], ..RecoveredJournal::default() };
     let (engine, inbox, ends) = engine(recovered);
     let (released, heard) = oneshot::channel();
     let query = repeating_query(ends.calls.clone(), released, clock::now() + Duration::from_secs(4));
@@ -153,7 +153,7 @@ fn one_turn() -> impl Future<Output = ()> {
 
 #[tokio::test]
 async fn a_queued_challenge_answer_is_processed_before_the_cpu_reading() {
-    let (engine, inbox, ends) = engine(Recovered::default());
+    let (engine, inbox, ends) = engine(RecoveredJournal::default());
     let nonce = Nonce([1; 16]);
     ends.returns.send(WardenInput::CpuRead { nonce, reading: None }).unwrap();
     assert!(ends.answers.try_send(WardenInput::ChallengeAnswered { pid: 7, nonce }).is_ok());
@@ -166,7 +166,7 @@ async fn a_queued_challenge_answer_is_processed_before_the_cpu_reading() {
 /// The protocol core relies on a challenge being sent before it times out, and the simulator assumes the same order.
 #[tokio::test]
 async fn a_challenge_is_sent_before_it_times_out_even_if_the_warden_stalls() {
-    let (mut engine, mut inbox, ends) = engine(Recovered::default());
+    let (mut engine, mut inbox, ends) = engine(RecoveredJournal::default());
     let pid = std::process::id();
     let nonce = Nonce([1; 16]);
     assert!(engine.carry_out(WardenEffect::ReadCpu { pid, nonce, hear_out: true }).is_none());
@@ -206,7 +206,7 @@ async fn a_cpu_reading_waits_only_for_answers_already_queued() {
 #[tokio::test]
 async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
     let grown = async |open_intents| {
-        let (mut engine, inbox, ends) = engine(Recovered { open_intents, ..Recovered::default() });
+        let (mut engine, inbox, ends) = engine(RecoveredJournal { open_intents, ..RecoveredJournal::default() });
         let journal =
             JournalThread::spawn(AcceptAll, crate::journal_thread::report_synced_to(ends.returns.clone()), |error| {
                 panic!("{error}")
@@ -231,7 +231,7 @@ async fn a_warden_with_a_large_journal_exits_once_no_repair_is_running() {
 #[tokio::test]
 async fn a_warden_that_cannot_write_its_journal_is_not_ready() {
     let damage = Some("it was rolled back".to_owned());
-    let (engine, _inbox, _ends) = engine(Recovered { damage, ..Recovered::default() });
+    let (engine, _inbox, _ends) = engine(RecoveredJournal { damage, ..RecoveredJournal::default() });
     engine.update_readiness();
     assert!(engine.parts.health.readiness().unwrap_err().contains("rolled back"));
 }

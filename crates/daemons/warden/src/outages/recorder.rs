@@ -10,10 +10,10 @@ use super::retention;
 use crate::metrics::OutageCounts;
 use std::collections::BTreeMap;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, RunResult, UnitNote};
-use zeta_bft_core::protocol::meaning::Meaning;
-use zeta_bft_core::protocol::statement::Outcome;
+use zeta_bft_core::protocol::meaning::VerdictMeaning;
+use zeta_bft_core::protocol::statement::ActionOutcome;
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_core::protocol::warden::facts::{Facts, Health, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{SubjectFacts, SubjectHealth, WardenFacts};
 use zeta_bft_core::wire::v1::Finding;
 use zeta_bft_published::outages::{
     OutageEnd, OutageEndReason, OutageRecord, RENEWAL_MS, RecordedCause, RecordedOutage, RecordedRepair, RepairResult,
@@ -104,7 +104,7 @@ impl OutageRecorder {
 
     /// Updates every subject's history from the core's facts. Ends the outages of subjects that are no longer
     /// configured.
-    pub(crate) fn observe(&mut self, now_ms: u64, facts: &Facts) {
+    pub(crate) fn observe(&mut self, now_ms: u64, facts: &WardenFacts) {
         let has_time_jumped = now_ms < self.record.alive_ms || now_ms - self.record.alive_ms > MAX_SILENCE_MS;
         if has_time_jumped {
             self.mark_all_unseen();
@@ -177,14 +177,14 @@ impl OutageRecorder {
         now_ms: u64,
         name: &str,
         action: &str,
-        outcome: Outcome,
+        outcome: ActionOutcome,
         episode: Option<&str>,
     ) {
         let result = match outcome {
-            Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed => RepairResult::Unknown,
-            Outcome::Failed => RepairResult::Failed,
-            Outcome::WouldAct => RepairResult::NotRun,
-            Outcome::Aborted | Outcome::Abandoned => return,
+            ActionOutcome::Ok | ActionOutcome::Inferred | ActionOutcome::Unconfirmed => RepairResult::Unknown,
+            ActionOutcome::Failed => RepairResult::Failed,
+            ActionOutcome::WouldAct => RepairResult::NotRun,
+            ActionOutcome::Aborted | ActionOutcome::Abandoned => return,
         };
         let subject = self.record.subjects.entry(name.to_owned()).or_default();
         let notes = self.notes.entry(name.to_owned()).or_default();
@@ -262,7 +262,8 @@ impl OutageRecorder {
 /// Brings one subject's history up to `now_ms`.
 fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts: &SubjectFacts, now_ms: u64) {
     let has_paged = std::mem::take(&mut notes.has_new_page);
-    let is_failing = (facts.health == Health::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
+    let is_failing =
+        (facts.health == SubjectHealth::Down || (has_paged && !facts.health.is_up())) && facts.outage.is_some();
     let unended = subject.outages.last().filter(|outage| outage.end.is_none());
     let since_ms = facts.outage.map_or(now_ms, |outage| outage.since_ms);
     let may_be_new_run = facts.runs.is_triggered()
@@ -273,15 +274,19 @@ fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts:
     let is_failed_job = unended.is_some() && facts.runs.awaits_good_run();
 
     let state = match facts.health {
-        Health::Works | Health::Recovering if !is_failed_job => UptimeState::Up,
+        SubjectHealth::Works | SubjectHealth::Recovering if !is_failed_job => UptimeState::Up,
         // A new process ends a crash or a hang. Only a good tick ends any other fault of a persona.
-        Health::Runs if unended.is_none_or(is_crash_or_hang) => UptimeState::Up,
-        Health::Stopped { .. } => UptimeState::Off,
+        SubjectHealth::Runs if unended.is_none_or(is_crash_or_hang) => UptimeState::Up,
+        SubjectHealth::Stopped { .. } => UptimeState::Off,
         _ if facts.is_held => UptimeState::Off,
-        Health::Unseen => UptimeState::Unseen,
-        Health::Unproven if !is_failing && may_be_new_run => UptimeState::Up,
-        Health::Unproven if !is_failing && unended.is_none() => UptimeState::Unproven,
-        Health::Works | Health::Recovering | Health::Runs | Health::Unproven | Health::Down => UptimeState::Down,
+        SubjectHealth::Unseen => UptimeState::Unseen,
+        SubjectHealth::Unproven if !is_failing && may_be_new_run => UptimeState::Up,
+        SubjectHealth::Unproven if !is_failing && unended.is_none() => UptimeState::Unproven,
+        SubjectHealth::Works
+        | SubjectHealth::Recovering
+        | SubjectHealth::Runs
+        | SubjectHealth::Unproven
+        | SubjectHealth::Down => UptimeState::Down,
     };
 
     // If the time up to now is settled, no outage may be backdated into it.
@@ -313,11 +318,11 @@ fn update_history(subject: &mut SubjectHistory, notes: &mut SubjectNotes, facts:
     let ending = match facts.health {
         _ if state == UptimeState::Up => OutageEndReason::Recovery,
         _ if facts.is_held => OutageEndReason::Hold,
-        Health::Stopped { .. } => OutageEndReason::Stop,
+        SubjectHealth::Stopped { .. } => OutageEndReason::Stop,
         _ => return,
     };
     end_outage(subject, OutageEnd { at_ms: now_ms, by: ending });
-    subject.is_in_outage &= matches!(facts.health, Health::Runs | Health::Recovering) && !facts.is_held;
+    subject.is_in_outage &= matches!(facts.health, SubjectHealth::Runs | SubjectHealth::Recovering) && !facts.is_held;
 }
 
 fn is_crash_or_hang(outage: &RecordedOutage) -> bool {
@@ -371,7 +376,9 @@ fn outage_cause(facts: &SubjectFacts) -> Option<RecordedCause> {
     {
         let reason = match fault.meaning(&facts.kind) {
             // In these cases the agents sign a reason that also has other meanings, so it would mislead here.
-            Meaning::AnswersWithError | Meaning::DeadOrBusy | Meaning::Unexplained => Reason::ProbeFailed,
+            VerdictMeaning::AnswersWithError | VerdictMeaning::DeadOrBusy | VerdictMeaning::Unexplained => {
+                Reason::ProbeFailed
+            }
             _ if facts.runs.note() == Some(&UnitNote::Failed(RunResult::StartLimitHit)) => Reason::StartLimit,
             _ => fault.reason,
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
-use zeta_bft_core::protocol::markers::{Cli, CliReport as _};
+use zeta_bft_core::protocol::markers::{CliReport as _, CliSuspicion};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_harness::{ProcessEnd, TickClassification};
 use zeta_bft_host::clock;
@@ -98,7 +98,7 @@ impl TickProgress {
         let exit_code = if let ProcessEnd::Exited(code) = run.ended { Some(code) } else { None };
         let signal = if let ProcessEnd::Signalled(signal) = run.ended { Some(signal) } else { None };
         let mut end = TickEnd { number, began_at, duration, exit_code, signal, fault, reason, resume_at };
-        end.set_cli(if verdict.asks_for_rollback { Cli::OnTrial } else { Cli::NotSuspected });
+        end.set_cli(if verdict.asks_for_rollback { CliSuspicion::OnTrial } else { CliSuspicion::NotSuspected });
 
         let persona = &job.persona;
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);

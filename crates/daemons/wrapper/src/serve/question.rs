@@ -141,7 +141,7 @@ impl QuestionHandler {
     }
 
     /// Finds the runbook question with this digest among those that the warden has published for this persona.
-    async fn find_published_question(&self, digest: &str) -> Option<runbook::Question> {
+    async fn find_published_question(&self, digest: &str) -> Option<runbook::ModelQuestion> {
         let paths = self.asker.wrapper.paths.clone();
         let persona = self.asker.wrapper.persona.to_string();
         let status = tokio::task::spawn_blocking(move || zeta_bft_published::runbooks::read(&paths)).await.ok()??;
@@ -207,7 +207,7 @@ fn unknown_question_status() -> Status {
     Status::not_found("the warden asks no such question")
 }
 
-fn runbook_answer(outcome: Outcome, call: &runbook::Question) -> Answer {
+fn runbook_answer(outcome: Outcome, call: &runbook::ModelQuestion) -> Answer {
     let choice = match outcome {
         Outcome::Answer(text) => RunbookChoice::parse(&text, call),
         Outcome::Failure(why) => Err(why),

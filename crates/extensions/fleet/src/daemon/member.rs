@@ -23,7 +23,7 @@ use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::gate::{GateStatus, Grant};
+use zeta_bft_core::protocol::warden::gate::{GateStatus, SlotGrant};
 use zeta_bft_host::clock;
 use zeta_bft_net::v1;
 use zeta_bft_untrusted as untrusted;
@@ -163,7 +163,7 @@ impl EtcdLoop {
         poll: &WardenPoll,
         status: Option<FleetNodeStatus>,
         heartbeat: bool,
-    ) -> Result<Option<Grant>, EtcdError> {
+    ) -> Result<Option<SlotGrant>, EtcdError> {
         let signed = status.as_ref().map(|status| status.sign(self.applied, &self.key));
         let shared = self.store.publish_and_read(self.settings.node.as_str(), signed).await?;
         let went_back = shared.revision < self.shared.revision;
@@ -256,7 +256,7 @@ impl EtcdLoop {
 
     /// Takes, waits for or releases a repair slot, as the [`SlotKeeper`] decides. Returns the permission to restart
     /// k3s, if a slot was taken for a restart and the restart is safe.
-    async fn manage_slot(&mut self, gate: &GateStatus) -> Result<Option<Grant>, EtcdError> {
+    async fn manage_slot(&mut self, gate: &GateStatus) -> Result<Option<SlotGrant>, EtcdError> {
         let now = clock::now();
         let now_ms = clock::unix_ms();
         let forbidden = self.why_restart_is_forbidden(now, now_ms);
@@ -321,7 +321,7 @@ impl EtcdLoop {
 
     /// Permits the k3s restart unless the fleet's state makes it unsafe. This node must have just taken a repair slot.
     /// After a refusal, the next poll of etcd releases the slot.
-    async fn grant_if_safe(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Result<Option<Grant>, EtcdError> {
+    async fn grant_if_safe(&mut self, gate: &GateStatus, sent_at: Timestamp) -> Result<Option<SlotGrant>, EtcdError> {
         let objection = match self.read_enrolment() {
             Err(error) => Some(error),
             Ok(enrolment) => {

@@ -60,7 +60,7 @@ struct Node {
     episode: u64,
     last_restart: u64,
     /// Permissions to restart k3s that have not reached the warden yet.
-    grants: Vec<Grant>,
+    grants: Vec<SlotGrant>,
 }
 
 impl Node {

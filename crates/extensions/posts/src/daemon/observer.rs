@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use zeta_bft_backend::{Backend, BackendEvent};
 use zeta_bft_core::protocol::evidence::{ExitZero, Reason, UnitReading, UnitState, classify_unit};
-use zeta_bft_core::protocol::markers::Holder;
+use zeta_bft_core::protocol::markers::HoldOwner;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
 use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::wire::Known;
@@ -225,7 +225,7 @@ impl<B: Backend> FactsObserver<B> {
     fn committee_from_view(&mut self, view: &QuorumView, seen_at: u64) -> CommitteeReport {
         // Ignore a fleet-wide hold. It comes unsigned from etcd, so it is trusted only to pause repairs, not to stop
         // ticks.
-        let holds = view.holds.iter().filter(|hold| Holder::decode(hold.uid) != Holder::Fleet);
+        let holds = view.holds.iter().filter(|hold| HoldOwner::decode(hold.uid) != HoldOwner::Fleet);
         let holds = holds.map(|hold| {
             (hold.subject.as_deref().unwrap_or(ALL_SUBJECTS).into(), hold.until.as_deref().and_then(parse_unix_ms))
         });

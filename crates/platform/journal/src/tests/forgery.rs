@@ -10,8 +10,8 @@ use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, session_key, subject};
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, Codec, DecodeError, Envelope, EquivocationProof, Header, Heartbeat, Receipt,
-    ReceiptKind, Vote,
+    ActionCertificate, ActionKind, Codec, DecodeError, Envelope, EquivocationProof, Header, Heartbeat, Receipt,
+    ReceiptKind, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::*;
 use zeta_bft_core::wire::{Proto, max_payload};
@@ -50,7 +50,7 @@ fn vote() -> Vote {
         incarnation: run,
         rung: Rung(0),
         class: FaultClass::Crash,
-        choice: Choice::Approve,
+        choice: VoteChoice::Approve,
         challenge: None,
         attestation: Attestation {
             subject: subject("lior"),

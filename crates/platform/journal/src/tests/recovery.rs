@@ -8,13 +8,13 @@ use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::roster::fixture::{self, subject};
 use zeta_bft_core::protocol::signing::{SigningKey, VerifyingKey};
 use zeta_bft_core::protocol::statement::{
-    ActionKind, Codec as _, Envelope, EquivocationProof, Outcome, Receipt, ReceiptKind,
+    ActionKind, ActionOutcome, Codec as _, Envelope, EquivocationProof, Receipt, ReceiptKind,
 };
 use zeta_bft_core::protocol::types::{
     BootId, ClusterId, EpisodeId, Incarnation, NodeId, PersonaId, Round, Rung, SessionIncarnation, Timestamp,
     WardenInstance,
 };
-use zeta_bft_core::protocol::warden::Recovered;
+use zeta_bft_core::protocol::warden::RecoveredJournal;
 use zeta_bft_core::wire::Proto;
 
 struct Bench {
@@ -53,7 +53,7 @@ impl Bench {
             class: FaultClass::Crash,
             before: Incarnation::default(),
             after: None,
-            outcome: (kind == ReceiptKind::Outcome).then_some(Outcome::Ok),
+            outcome: (kind == ReceiptKind::Outcome).then_some(ActionOutcome::Ok),
             detail: String::new(),
             certificate: None,
             intent,
@@ -93,7 +93,7 @@ impl Bench {
         Journal::open_on(self.disk.clone()).unwrap().records
     }
 
-    fn recover(&self) -> Recovered {
+    fn recover(&self) -> RecoveredJournal {
         recover(&self.records(), None, &VerifyingKey::new(self.key.public()).unwrap(), &Proto)
     }
 }
@@ -112,7 +112,7 @@ fn proof(key: &SigningKey) -> EquivocationProof {
 }
 
 /// The recovered state in a comparable form.
-fn facts(r: &Recovered) -> String {
+fn facts(r: &RecoveredJournal) -> String {
     format!(
         "{:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?}",
         r.instance, r.boot, r.ledgers, r.open_intents, r.holds, r.quarantined, r.readmitted, r.receipts, r.damage
@@ -153,7 +153,7 @@ fn recovery_keeps_only_unfinished_repairs_and_active_holds_and_quarantines() {
     assert_eq!((found.ledgers.len(), tokens("lior"), tokens("vera")), (2, 297, 299));
     assert_eq!(found.holds.iter().map(|hold| hold.subject.clone()).collect::<Vec<_>>(), [None, Some(subject("lior"))]);
     assert_eq!(found.quarantined.iter().map(|(p, _)| p.as_str()).collect::<Vec<_>>(), ["vera"]);
-    assert_eq!((found.receipts.len(), found.damage), (Recovered::RECEIPTS, None));
+    assert_eq!((found.receipts.len(), found.damage), (RecoveredJournal::RECEIPTS, None));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! The build generates [`Method`] from the `.proto` files, so a new method does not compile until [`Method::limit`]
 //! gives it a limit. A crate that bounds its own data asserts at compile time that the data fits.
 
-use zeta_bft_core::protocol::runbook::question::Note;
+use zeta_bft_core::protocol::runbook::question::EvidenceNote;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::wire::{MAX_AGENTS, MAX_ATTESTATIONS as MAX_SUBJECTS};
 
@@ -67,7 +67,7 @@ impl Method {
 
             Self::QuestionAsk | Self::QuestionDiagnose => SizeLimit::carrying(MAX_EVIDENCE),
             Self::DiagnosisReport => SizeLimit::carrying(MAX_DIAGNOSIS),
-            Self::RunbookVote => SizeLimit::carrying(Note::MAX_PER_AGENT),
+            Self::RunbookVote => SizeLimit::carrying(EvidenceNote::MAX_PER_AGENT),
             Self::FleetGateReport => SizeLimit::carrying(PageCause::FLEET_ALERTS.len() * MAX_LINE),
 
             Self::DiagnosisStart

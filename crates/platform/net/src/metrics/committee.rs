@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 use zeta_bft_core::protocol::evidence::Verdict;
 use zeta_bft_core::protocol::policy::Policy;
 use zeta_bft_core::protocol::rejection::Rejection;
-use zeta_bft_core::protocol::statement::{Choice, StateName};
+use zeta_bft_core::protocol::statement::{StateName, VoteChoice};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 
 /// The help texts that differ between the warden and an agent.
@@ -60,7 +60,7 @@ impl CommitteeMetrics {
             personas,
         );
         let votes =
-            FixedFamily::per_subject(registry, "zeta_bft_votes", meanings.votes, &subjects, "kind", Choice::ALL);
+            FixedFamily::per_subject(registry, "zeta_bft_votes", meanings.votes, &subjects, "kind", VoteChoice::ALL);
 
         let reasons = Rejection::ALL.iter().map(|reason| [reason.as_str()]);
         let rejected = FixedFamily::new(

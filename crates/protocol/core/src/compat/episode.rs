@@ -1,9 +1,11 @@
 //! A subject's state as it was released. The warden now divides it between the kernel and the proposers.
 
 use super::policy::SubjectPolicy;
-use crate::protocol::episode::{Accused, Approved, Asked, Attempt, Fruitless, State, Word};
+use crate::protocol::episode::{
+    AccusationRecord, Attempt, EpisodeState, GrantedApproval, NoRepairCause, ReportedVerdict, RequestedApproval,
+};
 use crate::protocol::evidence::{Attestation, FaultClass, UnitState};
-use crate::protocol::kernel::ledger::Ledger;
+use crate::protocol::kernel::ledger::RepairLedger;
 use crate::protocol::kernel::vote_keeper::VoteKeeper;
 use crate::protocol::statement::{Envelope, EpisodeStatement};
 use crate::protocol::types::{Incarnation, Nonce, PersonaId, Round, Rung, SubjectName, Timestamp, VendorId};
@@ -16,19 +18,19 @@ pub struct Subject {
     pub name: SubjectName,
     pub policy: SubjectPolicy,
     pub unit: Option<UnitState>,
-    pub ledger: Ledger,
+    pub ledger: RepairLedger,
     pub votes: VoteKeeper,
-    pub words: BTreeMap<PersonaId, Word>,
-    pub state: State,
+    pub words: BTreeMap<PersonaId, ReportedVerdict>,
+    pub state: EpisodeState,
     pub since: Timestamp,
     pub reason: &'static str,
     pub episode: EpisodeStatement,
     pub published: Option<(EpisodeStatement, Envelope)>,
-    pub approved: Option<Approved>,
+    pub approved: Option<GrantedApproval>,
     pub acted: bool,
     pub unjudged: Option<Rung>,
-    pub asked: Option<Asked>,
-    pub accused: Option<Accused>,
+    pub asked: Option<RequestedApproval>,
+    pub accused: Option<AccusationRecord>,
     pub answered: u32,
     pub kept: u32,
     pub soft_from: Timestamp,
@@ -44,8 +46,8 @@ impl Subject {
         self.soft_from = soft_from;
     }
 
-    pub fn came_to(&mut self, fruitless: Fruitless, now: Timestamp) {
-        self.accused = self.accused.map(|accused| accused.came_to(fruitless, now));
+    pub fn came_to(&mut self, fruitless: NoRepairCause, now: Timestamp) {
+        self.accused = self.accused.map(|accused| accused.with_fruitless_quorum(fruitless, now));
     }
 
     pub fn would_have_acted(&mut self, class: FaultClass) {
@@ -70,7 +72,7 @@ impl Subject {
         fresh: Duration,
         test: impl Fn(&Attestation) -> bool,
     ) -> BTreeSet<&VendorId> {
-        let counts = |word: &&Word| {
+        let counts = |word: &&ReportedVerdict| {
             word.attestation.incarnation == self.episode.incarnation
                 && test(&word.attestation)
                 && word.heard_at.age_at(now).is_some_and(|age| age <= fresh)

@@ -65,7 +65,7 @@ impl<C: StatementCodec> Guardian<C> {
     }
 
     pub fn held(&self, author: &PersonaId, key: &PublicKey, seq: u64) -> Option<(Envelope, Envelope)> {
-        self.0.held(author, key, seq)
+        self.0.stored_statement(author, key, seq)
     }
 
     pub fn is_idle(&self, now: Timestamp) -> bool {

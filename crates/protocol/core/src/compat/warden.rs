@@ -8,12 +8,12 @@ use crate::protocol::record::{OperatorOrder, Record};
 use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
 use crate::protocol::signing::SigningKey;
-use crate::protocol::statement::{ActionKind, Envelope, EquivocationProof, JournalHead, Outcome, StateName};
+use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, EquivocationProof, JournalHead, StateName};
 use crate::protocol::types::{
     BootId, Digest, EpisodeId, Incarnation, Nonce, PersonaId, SessionIncarnation, SubjectName,
 };
-use crate::protocol::warden::{self as current, Attempt, NotDone, PeerFacts, Recovered, ReplyTo};
-use crate::protocol::why::Why;
+use crate::protocol::warden::{self as current, ActionError, Attempt, PeerFacts, RecoveredJournal, ReplyTo};
+use crate::protocol::why::StateReason;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct WardenConfig<C: StatementCodec> {
     pub boot: BootId,
     pub codec: C,
     pub entropy: [u8; 32],
-    pub recovered: Recovered,
+    pub recovered: RecoveredJournal,
 }
 
 pub fn current_config<C: StatementCodec>(config: WardenConfig<C>) -> current::WardenConfig<C> {
@@ -55,7 +55,7 @@ pub enum WardenInput {
     ChallengeAnswered { pid: u32, nonce: Nonce },
     CpuRead { nonce: Nonce, reading: Option<CpuReading> },
     Reread { attempt: Attempt, state: Option<UnitState> },
-    Acted { attempt: Attempt, result: Result<(), NotDone>, output: String },
+    Acted { attempt: Attempt, result: Result<(), ActionError>, output: String },
     Ordered { uid: u32, order: OperatorOrder, reason: String, reply: ReplyTo },
     Resumed,
     SystemStopping(bool),
@@ -137,7 +137,7 @@ pub enum WardenEvent {
     VoteCounted { subject: SubjectName, persona: PersonaId, kind: &'static str },
     SessionOpened { persona: PersonaId, incarnation: SessionIncarnation },
     Refused { subject: SubjectName, reason: &'static str },
-    Repaired { subject: SubjectName, action: ActionKind, outcome: Outcome, took: Duration, detection: Duration },
+    Repaired { subject: SubjectName, action: ActionKind, outcome: ActionOutcome, took: Duration, detection: Duration },
     Equivocated { persona: PersonaId },
 }
 
@@ -160,12 +160,12 @@ impl From<current::WardenEvent> for WardenEvent {
     }
 }
 
-/// A reason that no warden gives becomes [`Why::Started`], so read its text from the released event.
+/// A reason that no warden gives becomes [`StateReason::Started`], so read its text from the released event.
 pub fn current_event(released: &WardenEvent) -> current::WardenEvent {
     use current::WardenEvent as Current;
     match released.clone() {
         WardenEvent::StateChanged { subject, from, to, episode, reason } => {
-            let reason = Why::from_word(reason).unwrap_or(Why::Started);
+            let reason = StateReason::from_word(reason).unwrap_or(StateReason::Started);
             Current::StateChanged { subject, from, to, episode, reason }
         }
         WardenEvent::Rejected { reason, persona } => Current::Rejected { reason, persona },
@@ -188,15 +188,15 @@ pub enum Answer {
     Refused { reason: &'static str, text: String },
 }
 
-impl From<current::Answer> for Answer {
-    fn from(it: current::Answer) -> Self {
+impl From<current::WardenAnswer> for Answer {
+    fn from(it: current::WardenAnswer) -> Self {
         match it {
-            current::Answer::Nonce(value) => Self::Nonce(value),
-            current::Answer::Session(value) => Self::Session(value),
-            current::Answer::Done(value) => Self::Done(value),
-            current::Answer::Refused { reason, text } => Self::Refused { reason, text },
+            current::WardenAnswer::Nonce(value) => Self::Nonce(value),
+            current::WardenAnswer::Session(value) => Self::Session(value),
+            current::WardenAnswer::Done(value) => Self::Done(value),
+            current::WardenAnswer::Refused { reason, text } => Self::Refused { reason, text },
             // No released input gets these answers.
-            current::Answer::Accepted { .. } | current::Answer::Gate(_) => Self::Done(String::new()),
+            current::WardenAnswer::Accepted { .. } | current::WardenAnswer::Gate(_) => Self::Done(String::new()),
         }
     }
 }

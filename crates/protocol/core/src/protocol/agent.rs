@@ -26,8 +26,8 @@ mod view;
 mod voting;
 
 use self::observation::Observation;
-use self::pace::{Pace, Receivers};
-use self::peers::{Peer, reject};
+use self::pace::{IdleSchedule, Recipients};
+use self::peers::{Peer, report_rejection};
 use self::voting::OwnVote;
 use super::codec::StatementCodec;
 use super::evidence::{Attestation, ServiceReading, TickState, UnitState, Verdict};
@@ -118,7 +118,7 @@ pub enum AgentInput {
     },
     /// From now on, `subject` counts as UP only while it has a passing [`Self::ServiceRead`] no older than `max_age`.
     ProbeRequired { subject: SubjectName, max_age: Duration },
-    /// As far as this agent has recorded, the persona `subject` has never had a good tick. That holds until it reports one.
+    /// This agent has no record of a good tick by the persona `subject`. That holds until the persona reports one.
     NeverWorked { subject: SubjectName },
     /// `peer`'s main process wrote its pulse (unsigned liveness timestamp) at `at`. Pass this before a [`Self::Timer`].
     PulseRead { peer: PersonaId, at: Timestamp },
@@ -133,8 +133,8 @@ pub enum AgentInput {
 }
 
 impl AgentInput {
-    /// Whether the agent only stores this input, which then has no effects. So all peers' pulses can be read before any
-    /// peer is judged.
+    /// Whether the agent only stores this input, without updating its verdicts or returning effects. The caller can
+    /// therefore pass in every peer's pulse before any peer is judged.
     const fn is_only_stored(&self) -> bool {
         matches!(
             self,
@@ -219,7 +219,7 @@ pub enum AgentEvent {
 
 /// The state of the connection to the warden.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Link {
+enum WardenLinkState {
     Down,
     /// Connected and waiting for the requested session.
     SessionRequested,
@@ -229,43 +229,46 @@ enum Link {
 
 /// An episode that the warden published.
 #[derive(Clone, Debug)]
-struct Published {
+struct PublishedEpisode {
     statement: Verified<EpisodeStatement>,
     /// Set if the warden's roster or policy differs from ours, which prevents voting.
     mismatch: Option<&'static str>,
 }
 
+/// The state machine of one persona's agent. Drive it with [`Self::step`].
 pub struct Agent<C: StatementCodec> {
     config: Arc<AgentConfig<C>>,
     /// The warden's public key, from the roster. `None` if the key is invalid, which roster validation rules out. With
     /// `None`, every statement from the warden is rejected.
     warden_key: Option<VerifyingKey>,
-    link: Link,
+    link: WardenLinkState,
     session: Option<VerifiedSession>,
     /// Sequence number of the last statement that this process signed. It never decreases, even if the warden restarts.
     seq: u64,
     /// This agent's recent statements, to answer fetches from peers.
     own_statements: VecDeque<(u64, Envelope)>,
     observations: BTreeMap<SubjectName, Observation>,
-    episodes: BTreeMap<SubjectName, Published>,
+    episodes: BTreeMap<SubjectName, PublishedEpisode>,
     votes: BTreeMap<SubjectName, OwnVote>,
     /// The subjects that this agent is reading again for a challenge from the warden, each with the challenge's nonce.
     observing: BTreeMap<SubjectName, Nonce>,
     peers: BTreeMap<PersonaId, Peer>,
     health: SelfHealth,
+    /// Why this agent cannot vote, if it cannot.
     abstains: Option<&'static str>,
+    /// The position and chain hash of `last_receipt` in the warden's journal.
     receipt: JournalHead,
     last_receipt: Option<Envelope>,
     heartbeat_due: Timestamp,
-    pace: Pace,
+    pace: IdleSchedule,
     /// When [`Self::step`] last ran.
     stepped_at: Timestamp,
     /// When [`Self::step`] should run next. Used to measure how late this agent is.
-    due: Option<Timestamp>,
+    step_due: Option<Timestamp>,
 }
 
 /// Unless it is idle, the agent resends its session to its peers once per this many heartbeat intervals.
-const SESSION_REPEAT: u64 = 16;
+const SESSION_RESEND_INTERVALS: u64 = 16;
 
 /// How many of its own recent statements the agent keeps, for peers that ask for them.
 const OWN_STATEMENTS_KEPT: usize = 64;
@@ -292,7 +295,7 @@ impl<C: StatementCodec> Agent<C> {
 
         let mut agent = Self {
             warden_key: VerifyingKey::new(config.roster.statement().warden).ok(),
-            link: Link::Down,
+            link: WardenLinkState::Down,
             session: None,
             seq: 0,
             own_statements: VecDeque::new(),
@@ -306,146 +309,168 @@ impl<C: StatementCodec> Agent<C> {
             receipt: JournalHead::default(),
             last_receipt: None,
             heartbeat_due: Timestamp::ZERO,
-            pace: Pace::default(),
+            pace: IdleSchedule::default(),
             stepped_at: Timestamp::ZERO,
-            due: None,
+            step_due: None,
             config: Arc::new(config),
         };
 
         if let Some(receipt) = saved_receipt {
             // An invalid saved receipt is ignored.
-            let _ = agent.receipt(&receipt);
-            let known = agent.observations.values_mut().filter_map(|seen| seen.broken.as_mut());
-            known.for_each(|known| known.watched = false);
+            let _ = agent.accept_receipt(&receipt);
+            // A persona that the receipt marks as broken may have recovered while this agent was not running.
+            for mark in agent.observations.values_mut().filter_map(|observation| observation.broken.as_mut()) {
+                mark.watched = false;
+            }
         }
         agent
     }
 
+    /// Makes `subject` count as UP only while it has a passing probe result no older than `max_age`.
     fn require_probe(&mut self, subject: &SubjectName, max_age: Duration) {
-        self.observe(subject, |seen| seen.probe = Some(probe::Probed::new(max_age)));
+        self.update_observation(subject, |observation| observation.probe = Some(probe::LatestProbe::new(max_age)));
     }
 
     /// Processes one input at `now` and returns the effects to carry out.
     pub fn step(&mut self, now: Timestamp, input: AgentInput) -> Vec<AgentEffect> {
         let mut out = Vec::new();
         if input.is_only_stored() {
-            self.handle(now, input, &mut out);
+            self.handle_input(now, input, &mut out);
             return out;
         }
 
-        self.notice_own_lateness(now);
-        let routine = pace::is_routine(&input);
-        self.handle(now, input, &mut out);
-        let changed = self.update_verdicts(now, &mut out);
-        self.notice_abstention(&mut out);
-        if changed || !routine {
-            self.stay_busy(now);
+        self.compensate_own_lateness(now);
+        let is_routine = pace::is_routine(&input);
+        self.handle_input(now, input, &mut out);
+
+        let verdict_changed = self.update_verdicts(now, &mut out);
+        self.update_abstention(&mut out);
+        if verdict_changed || !is_routine {
+            self.postpone_idling(now);
         }
-        self.vote(now, &mut out);
-        if changed || now >= self.heartbeat_due {
-            self.heartbeat(now, changed, &mut out);
+
+        self.update_votes(now, &mut out);
+        if verdict_changed || now >= self.heartbeat_due {
+            self.send_heartbeat(now, verdict_changed, &mut out);
         }
+
         self.stepped_at = now;
-        self.due = self.next_deadline();
+        self.step_due = self.next_deadline();
         out
     }
 
     /// When [`AgentInput::Timer`] is due next.
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let silence = self.observations.values().filter_map(|seen| seen.deadline(&self.health));
-        let renewal = self.votes.values().filter_map(|vote| vote.renew_at).filter(|_| self.link_is_open());
-        silence.chain(renewal).filter(|at| *at > self.stepped_at).chain([self.heartbeat_due]).min()
+        let hang_deadlines =
+            self.observations.values().filter_map(|observation| observation.hang_deadline(&self.health));
+        let renewals = self.votes.values().filter_map(|vote| vote.renew_at).filter(|_| self.link_is_open());
+        let upcoming = hang_deadlines.chain(renewals).filter(|at| *at > self.stepped_at);
+        upcoming.chain([self.heartbeat_due]).min()
     }
 
-    fn handle(&mut self, now: Timestamp, input: AgentInput, out: &mut Vec<AgentEffect>) {
+    fn handle_input(&mut self, now: Timestamp, input: AgentInput, out: &mut Vec<AgentEffect>) {
         let timing = self.config.policy.timing;
         match input {
             AgentInput::WardenConnected { nonce } => self.request_session(nonce, out),
-            AgentInput::WardenLost => self.link = Link::Down,
-            AgentInput::SessionOpened(envelope) => self.session_opened(now, &envelope, out),
+            AgentInput::WardenLost => self.link = WardenLinkState::Down,
+            AgentInput::SessionOpened(envelope) => self.accept_session(now, &envelope, out),
             AgentInput::FromWarden(envelope) => self.handle_warden_message(&envelope, out),
             AgentInput::FromPeer { from, envelope } => self.handle_peer_message(now, &from, &envelope, out),
             AgentInput::ProofFromPeer(proof) => self.handle_proof(&proof, None, out),
-            AgentInput::PeerConnected(persona) => self.peer_connected(&persona, out),
+            AgentInput::PeerConnected(persona) => self.greet_peer(&persona, out),
             // A lost connection needs no handling here, because the hang detector notices the missing heartbeats.
             AgentInput::PeerLost(_) => {}
-            AgentInput::Fetched { session, statement } => self.fetched(&session, &statement, out),
+            AgentInput::Fetched { session, statement } => self.check_fetched_statement(&session, &statement, out),
             AgentInput::UnitChanged { subject, state } => {
-                self.observe(&subject, |seen| seen.unit_changed(now, state, &timing));
+                self.update_observation(&subject, |observation| observation.record_unit_state(now, state, &timing));
             }
             AgentInput::PingSent { subject } => {
-                self.observe(&subject, |seen| seen.ping_sent(now));
+                self.update_observation(&subject, |observation| observation.record_ping_sent(now));
             }
             AgentInput::PingAnswered { subject, pid, round_trip } => {
-                if self.observe(&subject, |seen| seen.ping_answered(now, pid, round_trip)) == Some(false) {
-                    reject(Rejection::WrongPeer, None, out);
+                let from_main_process = self
+                    .update_observation(&subject, |observation| observation.record_ping_reply(now, pid, round_trip));
+                if from_main_process == Some(false) {
+                    report_rejection(Rejection::WrongPeer, None, out);
                 }
             }
             AgentInput::TicksRead { subject, pid, ticks, challenge } => {
-                if self.observe(&subject, |seen| seen.ticks_read(now, pid, ticks, challenge)) == Some(false) {
-                    reject(Rejection::WrongPeer, None, out);
+                let from_main_process = self
+                    .update_observation(&subject, |observation| observation.record_ticks(now, pid, ticks, challenge));
+                if from_main_process == Some(false) {
+                    report_rejection(Rejection::WrongPeer, None, out);
                 }
             }
             AgentInput::ServiceRead { subject, reading, challenge } => {
-                self.observe(&subject, |seen| seen.service_read(now, reading, challenge));
+                self.update_observation(&subject, |observation| {
+                    observation.record_service_reading(now, reading, challenge)
+                });
             }
             AgentInput::ProbeRequired { subject, max_age } => self.require_probe(&subject, max_age),
             AgentInput::NeverWorked { subject } => {
-                self.observe(&subject, |seen| seen.has_never_worked = true);
+                self.update_observation(&subject, |observation| observation.has_never_worked = true);
             }
-            AgentInput::PulseRead { peer, at } => self.take_pulse(now, &peer, at),
+            AgentInput::PulseRead { peer, at } => self.record_pulse(now, &peer, at),
             AgentInput::OwnPulseIsRead(is_read) => self.set_pulse_is_read(now, is_read),
             AgentInput::TimerLate(late) => {
                 self.health.note(now, late);
                 if late >= SelfHealth::SLEPT {
-                    self.excuse_all(now);
+                    self.start_grace_periods(now);
                 }
             }
-            AgentInput::Resumed => self.excuse_all(now),
+            AgentInput::Resumed => self.start_grace_periods(now),
             AgentInput::Timer => {}
         }
     }
 
-    fn observe<T>(&mut self, subject: &SubjectName, update: impl FnOnce(&mut Observation) -> T) -> Option<T> {
+    /// Applies `update` to the observation of `subject` and returns its result, or `None` for an unknown subject.
+    fn update_observation<T>(
+        &mut self,
+        subject: &SubjectName,
+        update: impl FnOnce(&mut Observation) -> T,
+    ) -> Option<T> {
         self.observations.get_mut(subject).map(update)
     }
 
     /// Measures how late this agent's own timer fired, so that a delay here is not mistaken for a hung subject. A short
     /// delay is subtracted from the time that each subject has been silent. A long one starts a grace period for every
     /// subject.
-    fn notice_own_lateness(&mut self, now: Timestamp) {
+    fn compensate_own_lateness(&mut self, now: Timestamp) {
         // Lateness can be measured only once the deadline has passed.
-        let Some(late) = self.due.and_then(|due| due.age_at(now)) else { return };
+        let Some(late) = self.step_due.and_then(|due| due.age_at(now)) else { return };
         self.health.note(now, late);
         if late >= SelfHealth::SLEPT {
-            self.excuse_all(now);
+            self.start_grace_periods(now);
         } else if late > TIMER_JITTER {
-            self.observations.values_mut().for_each(|seen| seen.forgive(now, late));
+            self.observations.values_mut().for_each(|observation| observation.discount_own_delay(now, late));
         }
     }
 
-    fn excuse_all(&mut self, now: Timestamp) {
+    /// Forgets every subject's missed responses, and gives each `resume_grace` to respond again.
+    fn start_grace_periods(&mut self, now: Timestamp) {
         let grace = self.config.policy.timing.resume_grace;
-        self.observations.values_mut().for_each(|seen| seen.excuse(now, grace));
+        self.observations.values_mut().for_each(|observation| observation.start_grace_period(now, grace));
     }
 
     /// Recomputes every verdict. Returns whether any changed in a way that must be reported at once.
     fn update_verdicts(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) -> bool {
-        let mut any = false;
-        for seen in self.observations.values_mut() {
-            let was_down = seen.attestation().verdict == Verdict::Down;
-            if seen.update_verdict(now, &self.health, &self.config.policy.timing) {
+        let mut must_report = false;
+        for observation in self.observations.values_mut() {
+            let was_down = observation.attestation().verdict == Verdict::Down;
+            if observation.update_verdict(now, &self.health, &self.config.policy.timing) {
                 // While this agent is overloaded, only a change to or from DOWN triggers an immediate heartbeat. Each
                 // stall of the agent flips its verdicts from UP to UNKNOWN and back, and a heartbeat for each flip
                 // would cause another stall.
-                any |= !self.health.is_slow() || was_down || seen.attestation().verdict == Verdict::Down;
-                out.push(AgentEffect::Event(AgentEvent::VerdictChanged(seen.attestation().clone())));
+                let is_down = observation.attestation().verdict == Verdict::Down;
+                must_report |= !self.health.is_slow() || was_down || is_down;
+                out.push(AgentEffect::Event(AgentEvent::VerdictChanged(observation.attestation().clone())));
             }
         }
-        any
+        must_report
     }
 
-    fn notice_abstention(&mut self, out: &mut Vec<AgentEffect>) {
+    /// Recomputes why this agent cannot vote, and emits an event if there is a new reason.
+    fn update_abstention(&mut self, out: &mut Vec<AgentEffect>) {
         let reason = if !self.link_is_open() {
             Some("no_session")
         } else if self.health.is_unwell() {
@@ -455,12 +480,14 @@ impl<C: StatementCodec> Agent<C> {
         };
         if reason != self.abstains {
             self.abstains = reason;
-            out.extend(reason.map(|reason| AgentEffect::Event(AgentEvent::Abstains { reason })));
+            if let Some(reason) = reason {
+                out.push(AgentEffect::Event(AgentEvent::Abstains { reason }));
+            }
         }
     }
 
     fn link_is_open(&self) -> bool {
-        self.link == Link::Open
+        self.link == WardenLinkState::Open
     }
 
     /// The header for the next statement, with a new sequence number. `None` without a session.
@@ -483,7 +510,7 @@ impl<C: StatementCodec> Agent<C> {
     }
 
     /// Signs and stores a statement. Its header must come from the latest call of [`Self::next_header`].
-    fn seal<T: Statement>(&mut self, statement: &T) -> Envelope
+    fn seal_and_store<T: Statement>(&mut self, statement: &T) -> Envelope
     where
         C: Codec<T>,
     {
@@ -495,22 +522,23 @@ impl<C: StatementCodec> Agent<C> {
         envelope
     }
 
-    fn heartbeat(&mut self, now: Timestamp, has_news: bool, out: &mut Vec<AgentEffect>) {
+    /// Schedules the next heartbeat, and signs and sends this one unless an idle agent may skip it.
+    fn send_heartbeat(&mut self, now: Timestamp, verdict_changed: bool, out: &mut Vec<AgentEffect>) {
         // Align the next heartbeat with those of the node's other agents, at most one interval from now.
         self.heartbeat_due = now.next_multiple_of(self.config.policy.timing.heartbeat);
-        let Some(receivers) = self.choose_receivers(now, has_news) else { return };
-        let to_peers = receivers == Receivers::WardenAndPeers;
+        let Some(recipients) = self.choose_recipients(now, verdict_changed) else { return };
+        let to_peers = recipients == Recipients::WardenAndPeers;
 
         let Some(header) = self.next_header(now) else { return };
         let heartbeat = Heartbeat {
             header,
-            attestations: self.observations.values().map(|seen| seen.attestation().clone()).collect(),
+            attestations: self.observations.values().map(|observation| observation.attestation().clone()).collect(),
             health: self.health.score(),
             heads: if to_peers { self.take_heads() } else { Vec::new() },
             receipt: self.receipt,
         };
 
-        let envelope = self.seal(&heartbeat);
+        let envelope = self.seal_and_store(&heartbeat);
         if self.link_is_open() {
             out.push(AgentEffect::ToWarden(envelope.clone()));
         }
@@ -520,10 +548,13 @@ impl<C: StatementCodec> Agent<C> {
         out.push(AgentEffect::Broadcast(envelope));
 
         // Resend the session regularly. A peer that missed or dropped it would reject all our other statements.
-        let count =
-            now.as_nanos() / u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
-        if count.is_multiple_of(SESSION_REPEAT) && !self.is_idle(now) {
-            out.extend(self.session.as_ref().map(|session| AgentEffect::Broadcast(session.envelope().clone())));
+        let interval_ns = u64::try_from(self.config.policy.timing.heartbeat.as_nanos()).unwrap_or(u64::MAX).max(1);
+        let intervals_since_boot = now.as_nanos() / interval_ns;
+        if intervals_since_boot.is_multiple_of(SESSION_RESEND_INTERVALS)
+            && !self.is_idle(now)
+            && let Some(session) = &self.session
+        {
+            out.push(AgentEffect::Broadcast(session.envelope().clone()));
         }
     }
 }

@@ -22,14 +22,15 @@ pub use sequence::{ReceiptSequence, SequenceError};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
-use super::kernel::{Count, Voters};
+use super::kernel::{EligibleVendors, VendorCount};
 use super::rejection::check_fields;
 use super::roster::Roster;
-use super::runbook::entry::Entry;
+use super::runbook::entry::RunbookEntry;
 use super::session::{SessionError, VerifiedSession, verify_session};
 use super::signing::KeyError;
 use super::statement::{
-    ActionCertificate, Choice, Envelope, EpisodeStatement, OpenError, Outcome, Receipt, ReceiptKind, Verified, Vote,
+    ActionCertificate, ActionOutcome, Envelope, EpisodeStatement, OpenError, Receipt, ReceiptKind, Verified, Vote,
+    VoteChoice,
 };
 use super::types::{Digest, PersonaId, SubjectName, VendorId};
 use std::collections::BTreeSet;
@@ -169,6 +170,7 @@ impl ActionCertificate {
         if !receipt.class.is_votable() {
             return Err(CertificateError::ClassNotVotable(receipt.class));
         }
+
         let warden = roster.verifying_key(roster.statement().warden)?;
         let episode: Verified<EpisodeStatement> =
             self.episode.open(&warden, codec).map_err(CertificateError::Episode)?;
@@ -192,6 +194,7 @@ impl ActionCertificate {
             let session = verify_session(envelope, roster, codec);
             sessions.push(session.map_err(|source| CertificateError::Session { index, source })?);
         }
+
         let mut votes = Vec::new();
         for (index, envelope) in self.votes.iter().enumerate() {
             let mut holders = sessions.iter().filter(|session| session.session_key == envelope.key).peekable();
@@ -205,31 +208,33 @@ impl ActionCertificate {
             let session = holders.find(|held| held.incarnation == vote.header.incarnation).unwrap_or(session);
             votes.push(check_vote(&vote, session, &episode, receipt, roster)?);
         }
-        count_vendors(votes, excluded_vendor(&receipt.subject, roster), receipt, roster)
+        check_quorum(votes, excluded_vendor(&receipt.subject, roster), receipt, roster)
     }
 }
 
-/// Checks that `votes` come from q vendors, none of which is `own`.
-fn count_vendors(
+/// Checks that `votes` come from q vendors, none of which is the `excluded` one.
+fn check_quorum(
     votes: Vec<CheckedVote>,
-    own: Option<&VendorId>,
+    excluded: Option<&VendorId>,
     receipt: &Receipt,
     roster: &Roster,
 ) -> Result<CheckedCertificate, CertificateError> {
-    let eligible = roster.eligible_vendors(own).count();
+    let eligible = roster.eligible_vendors(excluded).count();
     let vendors: BTreeSet<_> = votes.iter().map(|vote| vote.vendor.clone()).collect();
-    if let Some(vote) = votes.iter().find(|vote| Some(&vote.vendor) == own) {
+    if let Some(vote) = votes.iter().find(|vote| Some(&vote.vendor) == excluded) {
         let persona = vote.persona.clone();
         let vendor = vote.vendor.clone();
         return Err(CertificateError::OwnVendor { persona, subject: receipt.subject.clone(), vendor });
     }
-    let count @ Count { voted, required } = Voters::except(roster, own).count(&vendors);
+
+    let count @ VendorCount { voted, required } = EligibleVendors::except(roster, excluded).count(&vendors);
     if !count.is_quorum() {
         return Err(CertificateError::NotEnoughVendors { voted, required, eligible });
     }
     Ok(CheckedCertificate { votes, vendors, required, eligible })
 }
 
+/// Checks that `vote` is a fresh APPROVE for exactly this episode and receipt, and that it belongs to `session`.
 fn check_vote(
     vote: &Vote,
     session: &VerifiedSession,
@@ -239,7 +244,6 @@ fn check_vote(
 ) -> Result<CheckedVote, CertificateError> {
     let persona = session.persona.clone();
     let header = &vote.header;
-    let seen = &vote.attestation;
     let on_persona = vendor_of(&receipt.subject, roster).is_some();
     let same = [
         (header.persona == persona, "persona"),
@@ -257,13 +261,13 @@ fn check_vote(
         (vote.subject == episode.subject, "subject"),
         (vote.incarnation == episode.incarnation, "incarnation"),
         (vote.rung == episode.rung, "rung"),
-        (vote.choice == Choice::Approve, "choice"),
+        (vote.choice == VoteChoice::Approve, "choice"),
         (vote.class == receipt.class, "fault_class"),
         (vote.is_supported(), "attestation"),
     ];
     check_fields(&same).map_err(|field| CertificateError::VoteDiffers { persona: persona.clone(), field })?;
 
-    let age = seen.observed_at.age_at(receipt.at);
+    let age = vote.attestation.observed_at.age_at(receipt.at);
     let Some(age) = age.filter(|age| *age <= MAX_AGE) else {
         return Err(CertificateError::Stale { persona, age });
     };
@@ -311,8 +315,8 @@ pub fn check_receipt(
     let place = [(receipt.cluster == *roster.cluster(), "cluster"), (receipt.node == *roster.node(), "node")];
     check_fields(&place).map_err(ReceiptError::Elsewhere)?;
 
-    if Entry::is_in(envelope) {
-        return Ok(CheckedReceipt { certificate: runbook::check(&receipt, roster)?, receipt });
+    if RunbookEntry::is_in_receipt(envelope) {
+        return Ok(CheckedReceipt { certificate: runbook::check_authority(&receipt, roster)?, receipt });
     }
 
     let authorises = matches!(receipt.kind, ReceiptKind::Intent | ReceiptKind::WouldAct);
@@ -324,7 +328,7 @@ pub fn check_receipt(
 
     // A receipt that ends a repair must refer to the INTENT receipt that began it. An UNCONFIRMED outcome is exempt,
     // because it can follow an earlier OUTCOME that already ended the repair.
-    let is_follow_up = receipt.kind == ReceiptKind::Outcome && receipt.outcome == Some(Outcome::Unconfirmed);
+    let is_follow_up = receipt.kind == ReceiptKind::Outcome && receipt.outcome == Some(ActionOutcome::Unconfirmed);
     let shape = [
         (receipt.certificate.is_some() == authorises, "certificate"),
         (is_follow_up || receipt.intent.is_some() != authorises, "intent"),
@@ -332,7 +336,10 @@ pub fn check_receipt(
     ];
     check_fields(&shape).map_err(|field| ReceiptError::Misshapen { kind: receipt.kind, field })?;
 
-    let certificate = receipt.certificate.as_ref().map(|c| c.check(&receipt, roster, codec)).transpose()?;
+    let certificate = match &receipt.certificate {
+        Some(certificate) => Some(certificate.check(&receipt, roster, codec)?),
+        None => None,
+    };
     Ok(CheckedReceipt { receipt, certificate })
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct CpuReading {
     /// The thread's scheduler state. Sample it before `ran` and `waited`. The kernel counts a wait for a CPU only when
     /// the wait ends, so this order ensures that `waited` is up to date for a sleeping thread.
-    pub standing: Standing,
+    pub standing: SchedulerState,
     /// CPU time so far.
     pub ran: Duration,
     /// Total time spent waiting for a CPU, excluding a wait in progress.
@@ -22,19 +22,20 @@ pub struct CpuReading {
 
 /// A thread's scheduler state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Standing {
+pub enum SchedulerState {
     /// The thread is sleeping, stopped by a signal, or has exited. It is not waiting for a CPU, disk or memory.
     Still,
     /// The thread is running or waiting for a CPU. To tell which, see how `ran` and `waited` in [`CpuReading`] change.
     Runnable,
     /// In uninterruptible sleep, waiting for disk or memory.
     Blocked,
+    /// Stopped by a debugger.
     Traced,
 }
 
 /// Why a process could not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum SilenceExcuse {
     /// The process got too little CPU time between the two samples. Either it waited for a CPU for at least half of
     /// that period, or it is runnable but ran for less than half.
     Starved,
@@ -44,7 +45,7 @@ pub enum Kept {
     Traced,
 }
 
-impl Kept {
+impl SilenceExcuse {
     /// The name in events and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -67,15 +68,15 @@ impl Kept {
 impl CpuReading {
     /// Why the process could not answer during the `time` between the samples `before` and `self`. Returns `None` if
     /// the process had a chance to answer.
-    pub fn kept_since(self, before: Self, time: Duration) -> Option<Kept> {
+    pub fn kept_since(self, before: Self, time: Duration) -> Option<SilenceExcuse> {
         let ran = self.ran.saturating_sub(before.ran);
         let waited = self.waited.saturating_sub(before.waited);
         match self.standing {
-            Standing::Traced => Some(Kept::Traced),
-            Standing::Blocked => Some(Kept::Blocked),
-            _ if waited >= time / 2 => Some(Kept::Starved),
-            Standing::Runnable if ran < time / 2 => Some(Kept::Starved),
-            Standing::Runnable | Standing::Still => None,
+            SchedulerState::Traced => Some(SilenceExcuse::Traced),
+            SchedulerState::Blocked => Some(SilenceExcuse::Blocked),
+            _ if waited >= time / 2 => Some(SilenceExcuse::Starved),
+            SchedulerState::Runnable if ran < time / 2 => Some(SilenceExcuse::Starved),
+            SchedulerState::Runnable | SchedulerState::Still => None,
         }
     }
 }
@@ -86,35 +87,35 @@ mod tests {
 
     const TIME: Duration = Duration::from_millis(200);
 
-    fn excuse(standing: Standing, ran: u64, waited: u64) -> Option<Kept> {
-        let before = CpuReading { standing: Standing::Still, ran: TIME, waited: TIME };
+    fn excuse(standing: SchedulerState, ran: u64, waited: u64) -> Option<SilenceExcuse> {
+        let before = CpuReading { standing: SchedulerState::Still, ran: TIME, waited: TIME };
         let grown = |by| TIME + Duration::from_millis(by);
         CpuReading { standing, ran: grown(ran), waited: grown(waited) }.kept_since(before, TIME)
     }
 
     #[test]
     fn a_runnable_thread_with_little_cpu_time_is_starved_even_if_no_wait_is_recorded_yet() {
-        assert_eq!(excuse(Standing::Runnable, 0, 0), Some(Kept::Starved));
-        assert_eq!(excuse(Standing::Runnable, 99, 0), Some(Kept::Starved));
-        assert_eq!(excuse(Standing::Runnable, 100, 0), None, "it runs, and does not answer");
+        assert_eq!(excuse(SchedulerState::Runnable, 0, 0), Some(SilenceExcuse::Starved));
+        assert_eq!(excuse(SchedulerState::Runnable, 99, 0), Some(SilenceExcuse::Starved));
+        assert_eq!(excuse(SchedulerState::Runnable, 100, 0), None, "it runs, and does not answer");
     }
 
     #[test]
     fn a_thread_that_waited_half_the_time_for_a_cpu_counts_as_starved_even_if_now_asleep() {
-        assert_eq!(excuse(Standing::Still, 0, 100), Some(Kept::Starved));
-        assert_eq!(excuse(Standing::Still, 0, 99), None);
-        assert_eq!(excuse(Standing::Runnable, 100, 100), Some(Kept::Starved));
+        assert_eq!(excuse(SchedulerState::Still, 0, 100), Some(SilenceExcuse::Starved));
+        assert_eq!(excuse(SchedulerState::Still, 0, 99), None);
+        assert_eq!(excuse(SchedulerState::Runnable, 100, 100), Some(SilenceExcuse::Starved));
     }
 
     #[test]
     fn a_blocked_or_traced_thread_counts_as_unable_to_answer() {
-        assert_eq!(excuse(Standing::Blocked, 150, 0), Some(Kept::Blocked));
-        assert_eq!(excuse(Standing::Traced, 0, 0), Some(Kept::Traced));
+        assert_eq!(excuse(SchedulerState::Blocked, 150, 0), Some(SilenceExcuse::Blocked));
+        assert_eq!(excuse(SchedulerState::Traced, 0, 0), Some(SilenceExcuse::Traced));
     }
 
     #[test]
     fn decreasing_cpu_counters_do_not_count_as_starvation() {
-        let after = CpuReading { standing: Standing::Still, ran: Duration::ZERO, waited: Duration::ZERO };
+        let after = CpuReading { standing: SchedulerState::Still, ran: Duration::ZERO, waited: Duration::ZERO };
         assert_eq!(after.kept_since(CpuReading { waited: TIME, ran: TIME, ..after }, TIME), None);
     }
 }

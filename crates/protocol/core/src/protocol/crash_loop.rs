@@ -15,19 +15,21 @@ const MIN_STABLE: Duration = Duration::from_secs(10);
 
 /// The latest automatic restarts of one unit.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct CrashLoop {
+pub(super) struct CrashLoopDetector {
+    /// The last value of systemd's `NRestarts` counter.
     counter: Option<u32>,
     /// When the current run became active, until its exit has been seen.
     active_since: Option<Timestamp>,
-    /// The last run ended on purpose, as that of a worker with a time limit does.
+    /// Whether the last run exited on purpose, as a worker with a time limit does. If so, its restart is not counted.
     ended_cleanly: bool,
     /// The times of the latest restarts, oldest first.
     restarts: [Option<Timestamp>; RESTARTS],
 }
 
-impl CrashLoop {
-    /// Records systemd's `NRestarts` counter, which a manual start resets.
-    pub(super) fn count(&mut self, now: Timestamp, unit: &UnitState, exit_zero: ExitZero) {
+impl CrashLoopDetector {
+    /// Records a restart if systemd's `NRestarts` counter has risen, unless the last run exited on purpose. A manual
+    /// start resets that counter, and all restarts are then forgotten.
+    pub(super) fn record_unit_state(&mut self, now: Timestamp, unit: &UnitState, exit_zero: ExitZero) {
         if unit.is_running() {
             self.active_since = unit.active_since;
         } else if unit.last_exit != LastExit::None
@@ -44,13 +46,13 @@ impl CrashLoop {
                 self.restarts.rotate_left(1);
                 self.restarts[RESTARTS - 1] = Some(now);
             }
-            Some(before) if counter < before => self.forget(),
+            Some(before) if counter < before => self.forget_restarts(),
             _ => {}
         }
     }
 
     /// Forgets the restarts so far, because something has changed that may have ended the loop.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn forget_restarts(&mut self) {
         self.restarts = Default::default();
     }
 
@@ -58,14 +60,15 @@ impl CrashLoop {
         self.restarts[RESTARTS - 1]
     }
 
-    /// Whether the current run has lasted so long that it may be the one that works.
+    /// Whether the crash loop may be over, because the current run has lasted at least [`MIN_STABLE`].
     pub(super) fn may_have_ended(&self, now: Timestamp) -> bool {
         self.active_since.is_some_and(|since| now >= since + MIN_STABLE)
     }
 
+    /// Whether the last [`RESTARTS`] restarts fell within [`WINDOW`], and the unit has not stayed up long enough since.
     pub(super) fn is_looping(&self, now: Timestamp) -> bool {
         let [Some(first), .., Some(last)] = self.restarts else { return false };
-        let took = last.saturating_since(first);
-        took <= WINDOW && now.saturating_since(last) < took.max(MIN_STABLE)
+        let span = last.saturating_since(first);
+        span <= WINDOW && now.saturating_since(last) < span.max(MIN_STABLE)
     }
 }

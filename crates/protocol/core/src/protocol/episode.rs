@@ -20,13 +20,14 @@
 
 use super::cpu::CpuReading;
 use super::evidence::{Attestation, FaultClass};
-use super::statement::{ActionKind, Outcome, StateName};
+use super::statement::{ActionKind, ActionOutcome, StateName};
 use super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, Timestamp, VendorId};
 use super::view::HeldBy;
 use std::time::Duration;
 
+/// How far an action has progressed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Phase {
+pub enum ActionPhase {
     /// The INTENT record is being written. The repair must not start until the record is on disk.
     Intending,
     /// The unit's state is being read from systemd again, as the final check before the repair.
@@ -46,14 +47,14 @@ pub enum Phase {
 
 /// An action under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Acting {
+pub struct RunningAction {
     /// Identifies the action, which may run at most once (rule S2 in docs/protocol.md).
     pub attempt: Attempt,
     /// The unit invocation that the agents voted to repair. No other invocation may be repaired (rule S3).
     pub incarnation: Incarnation,
     /// The fault that the quorum confirmed.
     pub class: FaultClass,
-    pub phase: Phase,
+    pub phase: ActionPhase,
     /// The journal position of this repair's start receipt (INTENT).
     pub intent: u64,
     /// When the quorum was reached.
@@ -72,20 +73,20 @@ pub struct Acting {
     pub output: Option<String>,
 }
 
-impl Acting {
+impl RunningAction {
     /// The sequence number of the journal record that must reach the disk before the action continues. If the action is
     /// not waiting, this is the last record that it waited for.
     pub const fn waits_for(&self) -> u64 {
         match self.phase {
-            Phase::Closing { record, .. } => record,
-            Phase::Intending | Phase::Rereading | Phase::Executing => self.intent,
+            ActionPhase::Closing { record, .. } => record,
+            ActionPhase::Intending | ActionPhase::Rereading | ActionPhase::Executing => self.intent,
         }
     }
 }
 
 /// A fault that a quorum has confirmed and that is waiting to be repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Certified {
+pub struct CertifiedFault {
     pub class: FaultClass,
     /// When the quorum was reached.
     pub at: Timestamp,
@@ -105,7 +106,7 @@ pub struct Certified {
 
 /// A challenge in progress: the warden's re-check of a HANG or BROKEN fault before a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Challenged {
+pub struct RunningChallenge {
     /// The fault being re-checked. For HANG, the process itself must answer the warden. For BROKEN, the voters must
     /// observe the fault again.
     pub class: FaultClass,
@@ -125,22 +126,23 @@ pub struct Challenged {
     pub silent: bool,
 }
 
+/// The state of a subject's current episode.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum State {
+pub enum EpisodeState {
     /// Nothing is wrong.
     Healthy,
     /// An agent reports DOWN. The warden waits for a quorum, for systemd to confirm a crash, or until it may send a
     /// challenge. Repairs of other subjects proceed.
     Suspect,
     /// A quorum voted HANG or BROKEN, and the warden is re-checking the fault.
-    Challenged(Challenged),
+    Challenged(RunningChallenge),
     /// A quorum has confirmed the fault. The repair waits until the cool-down ends and fewer than the maximum number of
     /// repairs are running.
-    Certified(Certified),
+    Certified(CertifiedFault),
     /// The repair step waits for the operator's approval. Repairs of other subjects proceed meanwhile.
     AwaitingApproval { class: FaultClass, until: Timestamp },
     /// A repair is in progress. Its INTENT is written or being written.
-    Acting(Acting),
+    Acting(RunningAction),
     /// The repair has run; waiting for a quorum to say whether it helped.
     Settling { attempt: Attempt, class: FaultClass, until: Timestamp },
     /// The time allowed for recovery has passed, and no quorum reports the subject up or down.
@@ -165,7 +167,7 @@ pub enum State {
         until: Timestamp,
         /// The OUTCOME record that ends this repair and is still being written, as (journal position, outcome). `None`
         /// until the outcome is known.
-        closing: Option<(u64, Outcome)>,
+        closing: Option<(u64, ActionOutcome)>,
     },
     /// Repairs are paused because every repair step has failed or the repair budget is used up.
     Held(HeldBy),
@@ -173,7 +175,7 @@ pub enum State {
     Operator(Incarnation),
 }
 
-impl State {
+impl EpisodeState {
     /// The state's name. While repairs are paused, status views may show [`StateName::Held`] or [`StateName::Frozen`]
     /// (the host itself may be at fault) instead.
     pub const fn name(&self) -> StateName {
@@ -210,7 +212,7 @@ impl State {
     /// Whether the subject occupies a repair slot. The node has f slots, which limits concurrent repairs (rule S5).
     pub fn holds_slot(&self, now: Timestamp) -> bool {
         match self {
-            Self::Acting(acting) => !matches!(acting.phase, Phase::Closing { .. }) && now < acting.slot_until,
+            Self::Acting(acting) => !matches!(acting.phase, ActionPhase::Closing { .. }) && now < acting.slot_until,
             Self::Reconciling { until, closing, .. } => now < *until && closing.is_none(),
             _ => false,
         }
@@ -219,10 +221,10 @@ impl State {
     /// The fault being handled, if any.
     pub const fn class(&self) -> Option<FaultClass> {
         match self {
-            Self::Challenged(Challenged { class, .. })
-            | Self::Certified(Certified { class, .. })
+            Self::Challenged(RunningChallenge { class, .. })
+            | Self::Certified(CertifiedFault { class, .. })
             | Self::AwaitingApproval { class, .. }
-            | Self::Acting(Acting { class, .. })
+            | Self::Acting(RunningAction { class, .. })
             | Self::Settling { class, .. }
             | Self::Unconfirmed { class, .. }
             | Self::Reconciling { class, .. } => Some(*class),
@@ -233,9 +235,9 @@ impl State {
     /// The state's own deadline, if it has one.
     pub const fn deadline(&self) -> Option<Timestamp> {
         match self {
-            Self::Challenged(Challenged { deadline, .. })
-            | Self::Certified(Certified { deadline, .. })
-            | Self::Acting(Acting { deadline, .. }) => Some(*deadline),
+            Self::Challenged(RunningChallenge { deadline, .. })
+            | Self::Certified(CertifiedFault { deadline, .. })
+            | Self::Acting(RunningAction { deadline, .. }) => Some(*deadline),
             Self::AwaitingApproval { until, .. }
             | Self::Settling { until, .. }
             | Self::Unconfirmed { until, .. }
@@ -247,7 +249,7 @@ impl State {
 
 /// An agent's latest verdict on a subject.
 #[derive(Clone, Debug, Hash)]
-pub struct Word {
+pub struct ReportedVerdict {
     pub attestation: Attestation,
     /// Sequence number of the heartbeat or vote that carried the verdict.
     pub seq: u64,
@@ -259,7 +261,7 @@ pub struct Word {
 /// A request for the operator's approval. An approval that names this episode applies only to this fault class and
 /// step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Asked {
+pub struct RequestedApproval {
     /// The episode ID that the operator must pass to `zeta-bft approve`.
     pub episode: EpisodeId,
     pub class: FaultClass,
@@ -270,7 +272,7 @@ pub struct Asked {
 
 /// The fault and step that the operator approved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Approved {
+pub struct GrantedApproval {
     pub class: FaultClass,
     pub rung: Rung,
     /// When the approval expires. Extended while a quorum still reports the fault.
@@ -279,7 +281,7 @@ pub struct Approved {
 
 /// Why no repair followed although a quorum voted for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fruitless {
+pub enum NoRepairCause {
     /// The subject answered the warden's challenge.
     Answer,
     /// The repair was aborted before it changed anything.
@@ -288,13 +290,13 @@ pub enum Fruitless {
 
 /// The record of a subject that is reported down without a repair.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Accused {
+pub struct AccusationRecord {
     /// Whether the subject answered the warden's challenge. If it did and a quorum then reports it up, the subject was
     /// only slow and this record is dropped.
     pub answered: bool,
     /// Why the last quorum led to no repair, when that happened, and how many quorums in a row ended for the same
     /// reason.
-    pub fruitless: Option<(Fruitless, Timestamp, u32)>,
+    pub fruitless: Option<(NoRepairCause, Timestamp, u32)>,
     /// Unused. The alerter measures how long a subject is reported down.
     pub lasted: Duration,
     /// Unused, like `lasted`.
@@ -303,12 +305,15 @@ pub struct Accused {
     pub until: Timestamp,
 }
 
-impl Accused {
-    /// Adds that a quorum voted to repair the subject, but no repair followed.
-    pub(crate) fn came_to(self, fruitless: Fruitless, now: Timestamp) -> Self {
-        let before = self.fruitless.filter(|(last, ..)| *last == fruitless).map_or(0, |(.., times)| times);
-        let answered = self.answered || fruitless == Fruitless::Answer;
-        Self { fruitless: Some((fruitless, now, before.saturating_add(1))), answered, ..self }
+impl AccusationRecord {
+    /// Returns this record with one more quorum that voted to repair the subject, but led to no repair.
+    pub(crate) fn with_fruitless_quorum(self, fruitless: NoRepairCause, now: Timestamp) -> Self {
+        let in_a_row = match self.fruitless {
+            Some((last_cause, _, times)) if last_cause == fruitless => times.saturating_add(1),
+            _ => 1,
+        };
+        let answered = self.answered || fruitless == NoRepairCause::Answer;
+        Self { fruitless: Some((fruitless, now, in_a_row)), answered, ..self }
     }
 }
 

@@ -10,7 +10,7 @@
 
 mod packing;
 
-use self::packing::{Packed, Packer};
+use self::packing::{PackedPayload, PayloadPacker};
 use super::codec::StatementCodec;
 use super::rejection::{Rejection, check_fields};
 use super::roster::Roster;
@@ -65,7 +65,7 @@ impl AgentStatement {
 
 /// How a statement relates to those already in a [`StatementWindow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Observed {
+pub enum WindowOutcome {
     /// The statement has its author's highest sequence number so far.
     Newest,
     /// The statement is new, but a later one has already arrived.
@@ -84,11 +84,11 @@ const PACK_FROM: usize = 32;
 
 /// An [`Envelope`] whose payload may be compressed to save memory.
 #[derive(Debug)]
-struct Stored {
+struct StoredEnvelope {
     /// The envelope's digest. It is cached because it is compared with the digests in each incoming heartbeat.
     digest: Digest,
     domain: Domain,
-    payload: Packed,
+    payload: PackedPayload,
     /// The payload's size before compression.
     bytes: usize,
     signature: [u8; 64],
@@ -97,15 +97,15 @@ struct Stored {
     unpacked: OnceLock<Box<Envelope>>,
 }
 
-impl Stored {
-    fn new(envelope: &Envelope, payload: Packed) -> Self {
+impl StoredEnvelope {
+    fn new(envelope: &Envelope, payload: PackedPayload) -> Self {
         let Envelope { domain, signature, key, .. } = *envelope;
         let digest = envelope.digest();
         let bytes = envelope.payload.len();
         Self { digest, domain, payload, bytes, signature, key, unpacked: OnceLock::new() }
     }
 
-    fn envelope(&self) -> Envelope {
+    fn to_envelope(&self) -> Envelope {
         Envelope { domain: self.domain, payload: self.payload.unpack(), signature: self.signature, key: self.key }
     }
 }
@@ -120,8 +120,9 @@ pub struct StatementWindow {
     /// The last session of each earlier process of the agent, for as long as `kept` holds statements from that process.
     ended: BTreeMap<SessionIncarnation, VerifiedSession>,
     /// The stored statements, keyed by agent process and sequence number.
-    kept: BTreeMap<(SessionIncarnation, u64), Arc<Stored>>,
-    packer: Packer,
+    kept: BTreeMap<(SessionIncarnation, u64), Arc<StoredEnvelope>>,
+    packer: PayloadPacker,
+    /// The total size of the payloads in `kept`, before compression.
     bytes: usize,
     /// The lower bound for keys in `kept`. Statements with a lower key have been dropped.
     floor: (SessionIncarnation, u64),
@@ -142,7 +143,7 @@ impl StatementWindow {
             run,
             ended: BTreeMap::new(),
             kept: BTreeMap::new(),
-            packer: Packer::default(),
+            packer: PayloadPacker::default(),
             bytes: 0,
             floor: (run, 0),
         }
@@ -155,19 +156,19 @@ impl StatementWindow {
     /// Finds the newest session that uses `session_key`. Searches the agent's current session and the sessions kept
     /// from before it restarted.
     pub fn session_under(&self, session_key: &PublicKey) -> Option<&VerifiedSession> {
-        self.runs(session_key).next().map(|(_, session)| session)
+        self.runs_with_key(session_key).next().map(|(_, session)| session)
     }
 
     /// The processes of this agent that signed with `session_key`, newest first. A correct agent generates a new key at
     /// each start, so only a faulty agent yields more than one.
-    fn runs(&self, session_key: &PublicKey) -> impl Iterator<Item = (SessionIncarnation, &VerifiedSession)> {
+    fn runs_with_key(&self, session_key: &PublicKey) -> impl Iterator<Item = (SessionIncarnation, &VerifiedSession)> {
         let ended = self.ended.iter().rev().map(|(run, session)| (*run, session));
         let runs = std::iter::once((self.run, &self.session)).chain(ended);
         runs.filter(move |(_, session)| session.session_key == *session_key)
     }
 
-    fn find(&self, session_key: &PublicKey, seq: u64) -> Option<&Arc<Stored>> {
-        self.runs(session_key).find_map(|(run, _)| self.kept.get(&(run, seq)))
+    fn find(&self, session_key: &PublicKey, seq: u64) -> Option<&Arc<StoredEnvelope>> {
+        self.runs_with_key(session_key).find_map(|(run, _)| self.kept.get(&(run, seq)))
     }
 
     /// Switches to `session` if it is a newer session of the same persona, and returns true if so.
@@ -203,7 +204,7 @@ impl StatementWindow {
         envelope: &Envelope,
         codec: &C,
     ) -> Result<AgentStatement, WindowError> {
-        let statement = Self::open_under(&self.session, envelope, codec)?;
+        let statement = Self::open_with_session(&self.session, envelope, codec)?;
         if statement.header().incarnation > self.session.incarnation {
             return Err(WindowError::Inconsistent("incarnation"));
         }
@@ -220,10 +221,11 @@ impl StatementWindow {
         envelope: &Envelope,
         codec: &C,
     ) -> Result<AgentStatement, WindowError> {
-        Self::open_under(self.session_under(&envelope.key).unwrap_or(&self.session), envelope, codec)
+        Self::open_with_session(self.session_under(&envelope.key).unwrap_or(&self.session), envelope, codec)
     }
 
-    fn open_under<C: Codec<Heartbeat> + Codec<Vote>>(
+    /// Verifies a statement with `session`'s key, and checks that it names the same cluster, node, boot and persona.
+    fn open_with_session<C: Codec<Heartbeat> + Codec<Vote>>(
         session: &VerifiedSession,
         envelope: &Envelope,
         codec: &C,
@@ -240,31 +242,43 @@ impl StatementWindow {
         Ok(statement)
     }
 
-    /// Records a statement that [`Self::open`] accepted.
-    pub fn observe(&mut self, statement: &AgentStatement) -> Observed {
-        let place = (self.run, statement.header().seq);
+    /// Stores a statement that [`Self::open`] accepted, and returns how it relates to those already stored. A
+    /// statement that is repeated, conflicting or too old is not stored.
+    pub fn observe(&mut self, statement: &AgentStatement) -> WindowOutcome {
+        let seq = statement.header().seq;
+        let place = (self.run, seq);
         let envelope = statement.envelope();
-        if self.find(&envelope.key, place.1).is_some() {
-            return self.conflict(statement).map_or(Observed::Repeated, |proof| Observed::Conflict(Box::new(proof)));
+        if self.find(&envelope.key, seq).is_some() {
+            return match self.conflict(statement) {
+                Some(proof) => WindowOutcome::Conflict(Box::new(proof)),
+                None => WindowOutcome::Repeated,
+            };
         }
         if place < self.floor {
-            return Observed::TooOld;
+            return WindowOutcome::TooOld;
         }
-        let newest = self.kept.last_key_value().is_none_or(|(highest, _)| place > *highest);
+
+        let is_newest = self.kept.last_key_value().is_none_or(|(highest, _)| place > *highest);
         self.bytes += envelope.payload.len();
         let payload = if self.kept.len() < PACK_FROM {
-            Packed::whole(&envelope.payload)
+            PackedPayload::uncompressed(&envelope.payload)
         } else {
             self.packer.pack(&envelope.payload)
         };
-        self.kept.insert(place, Arc::new(Stored::new(envelope, payload)));
+        self.kept.insert(place, Arc::new(StoredEnvelope::new(envelope, payload)));
+        self.evict_oldest();
+
+        if is_newest { WindowOutcome::Newest } else { WindowOutcome::Late }
+    }
+
+    /// Drops the oldest statements until the window is within its limits. Always keeps the newest statement.
+    fn evict_oldest(&mut self) {
         while self.kept.len() > 1 && (self.kept.len() > Self::CAPACITY || self.bytes > Self::MAX_BYTES) {
             if let Some(((run, seq), stored)) = self.kept.pop_first() {
                 self.bytes -= stored.bytes;
                 self.floor = (run, seq.saturating_add(1));
             }
         }
-        if newest { Observed::Newest } else { Observed::Late }
     }
 
     /// Returns a proof if `statement` differs from the stored statement with the same sequence number. `statement`
@@ -273,9 +287,13 @@ impl StatementWindow {
         let Header { session_key, seq, .. } = statement.header();
         let session = self.session_under(session_key)?;
         let stored = self.find(session_key, *seq)?;
-        (stored.digest != statement.envelope().digest()).then(|| EquivocationProof {
+        if stored.digest == statement.envelope().digest() {
+            return None;
+        }
+
+        Some(EquivocationProof {
             session: session.envelope().clone(),
-            first: stored.envelope(),
+            first: stored.to_envelope(),
             second: statement.envelope().clone(),
         })
     }
@@ -305,15 +323,17 @@ impl StatementWindow {
     /// Returns a stored statement, or `None` if the window does not hold it. Statements are stored in compact form, so
     /// the first call rebuilds the envelope and caches it until the statement is evicted.
     pub fn get(&self, session_key: &PublicKey, seq: u64) -> Option<&Envelope> {
-        self.find(session_key, seq).map(|stored| &**stored.unpacked.get_or_init(|| Box::new(stored.envelope())))
+        let stored = self.find(session_key, seq)?;
+        let envelope: &Envelope = stored.unpacked.get_or_init(|| Box::new(stored.to_envelope())).as_ref();
+        Some(envelope)
     }
 
     /// Like [`Self::get`], but does not cache the rebuilt envelope, so memory use does not grow.
-    pub(super) fn copy_of(&self, session_key: &PublicKey, seq: u64) -> Option<Envelope> {
-        self.find(session_key, seq).map(|stored| stored.envelope())
+    pub(super) fn copy_envelope(&self, session_key: &PublicKey, seq: u64) -> Option<Envelope> {
+        self.find(session_key, seq).map(|stored| stored.to_envelope())
     }
 
-    pub(super) fn holds(&self, session_key: &PublicKey, seq: u64) -> bool {
+    pub(super) fn contains(&self, session_key: &PublicKey, seq: u64) -> bool {
         self.find(session_key, seq).is_some()
     }
 

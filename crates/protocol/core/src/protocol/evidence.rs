@@ -55,7 +55,10 @@ pub struct ServiceReading {
 impl Attestation {
     /// The fault class, if the verdict is DOWN with a fault that agents can vote on.
     pub fn repairable_fault(&self) -> Option<FaultClass> {
-        (self.verdict == Verdict::Down).then_some(self.class).flatten().filter(|class| class.is_votable())
+        if self.verdict != Verdict::Down {
+            return None;
+        }
+        self.class.filter(|class| class.is_votable())
     }
 
     /// Whether the verdict counts as UP when the warden decides if a repair helped. An ENVIRONMENT fault counts as UP,

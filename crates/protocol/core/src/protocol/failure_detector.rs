@@ -5,13 +5,13 @@
 //! * A pinged process counts as silent since its last reply. If the observer sent the next ping late, that delay is not
 //!   counted.
 //! * A process that sends heartbeats counts as silent from the time its next heartbeat was due.
-//! * A process is reported silent only if all three hold: it missed [`MISSED`] responses in a row, the configured
-//!   timeout has passed, and the first missed response is later than usual for this process. The usual delay is
-//!   estimated like TCP's retransmission timeout (RFC 6298). An overloaded observer lengthens both the timeout and the
-//!   usual delay, up to [`LONGEST`] times the configured timeout.
+//! * A process is reported silent only if all three hold: it missed [`MIN_MISSED_RESPONSES`] responses in a row, the
+//!   configured timeout has passed, and the first missed response is later than usual for this process. The usual delay
+//!   is estimated like TCP's retransmission timeout (RFC 6298). An overloaded observer lengthens both the timeout and
+//!   the usual delay, up to [`MAX_TIMEOUT_FACTOR`] times the configured timeout.
 //! * No process is reported silent during a grace period. A grace period begins at the process's start (and ends early
-//!   after [`PROVEN`] responses), after a resume from suspend, and after the observer stalled. Time during which the
-//!   observer ran late is not counted.
+//!   after [`RESPONSES_TO_END_GRACE`] responses), after a resume from suspend, and after the observer stalled. Time
+//!   during which the observer ran late is not counted.
 //! * A process that has never responded gets the longest timeout, because the observer may not have reached it yet.
 //! * The observer's health score measures its overload, as in Lifeguard (Dadgar et al., 2018): late timers raise it and
 //!   punctual ones lower it. At [`SelfHealth::LIMIT`] the observer stops reporting faults that depend on timing.
@@ -22,11 +22,11 @@ use super::types::Timestamp;
 use std::time::Duration;
 
 /// Consecutive missed responses before a process can be reported silent.
-pub const MISSED: u32 = 2;
+pub const MIN_MISSED_RESPONSES: u32 = 2;
 /// The adaptive hang timeout grows to at most this multiple of the configured timeout.
-pub const LONGEST: u32 = 8;
+pub const MAX_TIMEOUT_FACTOR: u32 = 8;
 /// After this many responses, a newly started process leaves its grace period early.
-pub const PROVEN: u32 = 4;
+pub const RESPONSES_TO_END_GRACE: u32 = 4;
 
 /// Whether a process is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,18 +35,19 @@ pub enum Liveness {
     Answering,
     /// The process has not responded since its start or grace period began, but does not count as silent yet.
     Unheard,
-    /// The process has missed at least [`MISSED`] responses in a row, and its deadline has passed.
+    /// The process has missed at least [`MIN_MISSED_RESPONSES`] responses in a row, and its deadline has passed.
     Silent,
 }
 
 /// Tracks the ping replies or heartbeats of one process, until it restarts.
 #[derive(Clone, Debug, Hash)]
 pub struct HangDetector {
-    source: Source,
+    source: ResponseKind,
     /// Interval between pings or heartbeats.
     every: Duration,
     /// The configured timeout. The actual timeout is longer while the observing agent is overloaded.
     patience: Duration,
+    /// When the current grace period ends.
     quiet_until: Timestamp,
     /// Responses received since the process started.
     responses: u32,
@@ -60,23 +61,23 @@ pub struct HangDetector {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Source {
+enum ResponseKind {
     Pings,
     Heartbeats,
 }
 
 impl HangDetector {
-    /// For a process that is pinged at the interval `every`.
+    /// Creates a detector for a process that is pinged at the interval `every`. `patience` is the hang timeout.
     pub fn of_pings(every: Duration, patience: Duration) -> Self {
-        Self::new(Source::Pings, every, patience)
+        Self::new(ResponseKind::Pings, every, patience)
     }
 
     /// Creates a detector for a process that sends heartbeats. `every` is the time between two heartbeats.
     pub fn of_heartbeats(every: Duration, patience: Duration) -> Self {
-        Self::new(Source::Heartbeats, every, patience)
+        Self::new(ResponseKind::Heartbeats, every, patience)
     }
 
-    fn new(source: Source, every: Duration, patience: Duration) -> Self {
+    fn new(source: ResponseKind, every: Duration, patience: Duration) -> Self {
         Self {
             source,
             every,
@@ -103,18 +104,22 @@ impl HangDetector {
         self.quiet_until = self.quiet_until.max(quiet_until);
         self.fresh = false;
         self.unanswered_pings = 0;
-        self.due = self.next_due(now);
+        self.due = self.next_heartbeat_due(now);
     }
 
     /// When the next heartbeat is due. `None` for a process that is pinged instead of sending heartbeats.
-    fn next_due(&self, now: Timestamp) -> Option<Timestamp> {
-        (self.source == Source::Heartbeats).then_some(now + self.every)
+    fn next_heartbeat_due(&self, now: Timestamp) -> Option<Timestamp> {
+        (self.source == ResponseKind::Heartbeats).then_some(now + self.every)
     }
 
     /// Subtracts `delay`, the time for which the observer itself was stalled, from the time that the process has been
     /// silent.
     pub fn forgive(&mut self, now: Timestamp, delay: Duration) {
-        self.due = self.due.map(|due| if due < now { (due + delay).min(now) } else { due });
+        if let Some(due) = self.due
+            && due < now
+        {
+            self.due = Some((due + delay).min(now));
+        }
     }
 
     /// Records that a ping was sent.
@@ -125,15 +130,19 @@ impl HangDetector {
 
     /// Records a response. `round_trip` is set for a ping reply.
     pub fn heard(&mut self, now: Timestamp, round_trip: Option<Duration>) {
-        let late = round_trip.or_else(|| self.due.filter(|_| self.fresh).map(|due| now.saturating_since(due)));
-        if let Some(late) = late {
-            self.lateness.note(late);
+        if let Some(round_trip) = round_trip {
+            self.lateness.record(round_trip);
+        } else if self.fresh
+            && let Some(due) = self.due
+        {
+            self.lateness.record(now.saturating_since(due));
         }
+
         self.responses = self.responses.saturating_add(1);
         self.fresh = true;
         self.heard_at = Some(now);
         self.unanswered_pings = 0;
-        self.due = self.next_due(now);
+        self.due = self.next_heartbeat_due(now);
     }
 
     pub(super) fn has_responded(&self) -> bool {
@@ -141,8 +150,8 @@ impl HangDetector {
     }
 
     /// Counts a pulse that was written at `at` as a response, unless the process has never responded itself.
-    pub(super) fn pulse(&mut self, at: Timestamp) {
-        if self.has_responded() && self.next_due(at) > self.due {
+    pub(super) fn record_pulse(&mut self, at: Timestamp) {
+        if self.has_responded() && self.next_heartbeat_due(at) > self.due {
             self.heard(at, None);
         }
     }
@@ -155,35 +164,37 @@ impl HangDetector {
     /// The earliest time at which the process can count as silent. `None` if no response is expected.
     pub fn deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
         let due = self.due?;
-        let longest = self.patience * LONGEST;
+        let longest = self.patience * MAX_TIMEOUT_FACTOR;
         let deadline = if self.responses == 0 {
             due + longest
         } else {
             let scaled = |time: Duration| (time * health.multiplier()).min(longest);
-            (self.silent_since(due) + scaled(self.patience)).max(due + scaled(self.lateness.bound()))
+            (self.silent_since(due) + scaled(self.patience)).max(due + scaled(self.lateness.upper_bound()))
         };
-        Some(if self.responses < PROVEN || !self.fresh { deadline.max(self.quiet_until) } else { deadline })
+
+        let grace_applies = self.responses < RESPONSES_TO_END_GRACE || !self.fresh;
+        Some(if grace_applies { deadline.max(self.quiet_until) } else { deadline })
     }
 
     /// When the silence began. `due` is the time at which the first missing response was expected.
     fn silent_since(&self, due: Timestamp) -> Timestamp {
-        match (self.source, self.heard_at.filter(|_| self.fresh)) {
-            (Source::Pings, Some(heard)) => heard.clamp(due - self.every, due),
+        match (self.source, self.heard_at) {
+            (ResponseKind::Pings, Some(heard)) if self.fresh => heard.clamp(due - self.every, due),
             _ => due,
         }
     }
 
-    /// The verdict at `now`.
+    /// Whether the process counts as answering, silent or not yet heard from at `now`.
     pub fn liveness(&self, now: Timestamp, health: &SelfHealth) -> Liveness {
         let missed = match (self.source, self.due) {
-            (Source::Pings, _) => self.unanswered_pings,
-            (Source::Heartbeats, Some(due)) if due <= now => {
-                let more = now.saturating_since(due).as_nanos() / self.every.as_nanos().max(1);
-                u32::try_from(more).unwrap_or(u32::MAX).saturating_add(1)
+            (ResponseKind::Pings, _) => self.unanswered_pings,
+            (ResponseKind::Heartbeats, Some(due)) if due <= now => {
+                let intervals_overdue = now.saturating_since(due).as_nanos() / self.every.as_nanos().max(1);
+                u32::try_from(intervals_overdue).unwrap_or(u32::MAX).saturating_add(1)
             }
-            (Source::Heartbeats, _) => 0,
+            (ResponseKind::Heartbeats, _) => 0,
         };
-        if missed >= MISSED && self.deadline(health).is_some_and(|deadline| deadline <= now) {
+        if missed >= MIN_MISSED_RESPONSES && self.deadline(health).is_some_and(|deadline| deadline <= now) {
             Liveness::Silent
         } else if self.fresh {
             Liveness::Answering
@@ -201,12 +212,13 @@ struct Lateness {
 }
 
 impl Lateness {
-    fn note(&mut self, late: Duration) {
+    fn record(&mut self, late: Duration) {
         self.deviation = (self.deviation * 3 + self.mean.abs_diff(late)) / 4;
         self.mean = (self.mean * 7 + late) / 8;
     }
 
-    fn bound(&self) -> Duration {
+    /// The longest response delay that still counts as usual.
+    fn upper_bound(&self) -> Duration {
         self.mean + self.deviation * 4
     }
 }
@@ -216,9 +228,9 @@ impl Lateness {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SelfHealth {
     score: u32,
-    lowered_at: Timestamp,
-    /// Measures how often timers have been late recently, as a leaky bucket. Each late timer adds `STRAIN`, and the
-    /// value drains as time passes. Last updated at `lowered_at`.
+    updated_at: Timestamp,
+    /// Measures how often timers have been late recently, as a leaky bucket. Each late timer adds
+    /// `STRAIN_PER_LATE_TIMER`, and the value drains as time passes. Last updated at `updated_at`.
     strain: Duration,
 }
 
@@ -231,19 +243,20 @@ impl SelfHealth {
     /// not counted against other processes.
     pub const SLEPT: Duration = Duration::from_millis(400);
     /// While the agent recovers, its overload score falls by at most one per this interval.
-    const RECOVERY: Duration = Duration::from_millis(250);
-    /// The amount that one late timer adds to `strain`. It is chosen so that three late timers in a row exceed `SLOW`,
-    /// but a single stall does not.
-    const STRAIN: Duration = Duration::from_secs(4);
+    const RECOVERY_INTERVAL: Duration = Duration::from_millis(250);
+    /// The amount that one late timer adds to `strain`. It is chosen so that three late timers in a row exceed
+    /// `SLOW_STRAIN`, but a single stall does not.
+    const STRAIN_PER_LATE_TIMER: Duration = Duration::from_secs(4);
     /// The agent counts as slow while `strain`, a penalty for late timers, exceeds this value. `strain` drains in real
-    /// time and is capped at `2 * SLOW`, so recovery takes at most `SLOW` once timers are punctual again.
-    const SLOW: Duration = Duration::from_secs(10);
+    /// time and is capped at twice this value, so recovery takes at most this long once timers are punctual again.
+    const SLOW_STRAIN: Duration = Duration::from_secs(10);
     /// The minimum overload score while the agent counts as slow. Timeouts grow with the score, so they stay long.
     const SLOW_SCORE: u32 = 2;
 
-    /// Records how late one of this agent's own timers fired.
+    /// Records how late one of this agent's own timers fired. A late timer raises the score, and a punctual one
+    /// lowers it.
     pub fn note(&mut self, now: Timestamp, late: Duration) {
-        let passed = now.saturating_since(self.lowered_at);
+        let passed = now.saturating_since(self.updated_at);
         if late > Self::LATE {
             let raise = if late > Self::LATE * 2 { 2 } else { 1 };
             self.score = (self.score + raise).min(Self::LIMIT);
@@ -251,15 +264,15 @@ impl SelfHealth {
             // adding, drain `strain` by the time that has passed, not counting the stall.
             if passed > Self::LATE {
                 let left = self.strain.saturating_sub(passed.saturating_sub(late));
-                self.strain = (left + Self::STRAIN).min(Self::SLOW * 2);
+                self.strain = (left + Self::STRAIN_PER_LATE_TIMER).min(Self::SLOW_STRAIN * 2);
             }
-        } else if passed >= Self::RECOVERY {
+        } else if passed >= Self::RECOVERY_INTERVAL {
             self.score = self.score.saturating_sub(1);
             self.strain = self.strain.saturating_sub(passed);
         } else {
             return;
         }
-        self.lowered_at = now;
+        self.updated_at = now;
         if self.is_slow() {
             self.score = self.score.max(Self::SLOW_SCORE);
         }
@@ -267,7 +280,7 @@ impl SelfHealth {
 
     /// Whether this agent's own timers have fired late repeatedly.
     pub(super) fn is_slow(&self) -> bool {
-        self.strain > Self::SLOW
+        self.strain > Self::SLOW_STRAIN
     }
 
     /// The health score, from 0 (healthy) to [`Self::LIMIT`] (overloaded).

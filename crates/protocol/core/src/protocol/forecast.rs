@@ -1,28 +1,29 @@
-//! What an agent plans for a failing k3s.
+//! An agent's forecast of whether and when it will ask for a failing k3s to be restarted.
 
 use serde::{Deserialize, Serialize};
 
-/// What agents publish about a failing k3s beside their verdicts. It is unsigned, so no repair depends on it. Times are
-/// nanoseconds of `CLOCK_BOOTTIME`.
+/// The details that an agent publishes about a failing k3s, in addition to its verdict. They are unsigned, so no repair
+/// depends on them. Times are nanoseconds of `CLOCK_BOOTTIME`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
     pub restart: Option<TrialRestart>,
-    /// When a probe first failed, if the fault counted only later.
+    /// When a probe first failed, if the failure counted as a fault only later.
     pub failing_since_ns: Option<u64>,
 }
 
-/// When an agent will ask for the one restart of a k3s whose fault no rule repairs.
+/// When an agent will ask for a trial restart, or why it will not. k3s gets one such restart for a fault that no rule
+/// repairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialRestart {
     At { at_ns: u64, is_known_fix: bool },
-    Blocked(Objection),
+    Blocked(RestartObjection),
 }
 
-/// Why an agent will not ask for that restart.
+/// Why an agent will not ask for a [`TrialRestart`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Objection {
+pub enum RestartObjection {
     /// k3s's configuration or binary has changed since it started.
     Edited,
     NoNetwork,

@@ -1,14 +1,14 @@
-//! The one rule by which verdicts add up to a subject's health, for the warden's pages and for every status output.
+//! Combines the agents' verdicts into a subject's health. The warden's pages and every status output use these rules.
 //!
 //! * Every vendor counts, also the subject's own, because any q vendors include a correct one.
 //! * A quorum that reports a fault wins over a quorum that reports none.
 //! * Otherwise the subject has the best health that a quorum's verdicts reach.
 
-use super::meaning::Meaning;
+use super::meaning::VerdictMeaning;
 
 /// A subject's health according to the agents. The variants up to `FirstTickFailed` are UP verdicts, the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reported {
+pub enum ReportedHealth {
     Works,
     Runs,
     Unverified,
@@ -20,35 +20,37 @@ pub enum Reported {
     Unknown,
 }
 
-impl Reported {
+impl ReportedHealth {
     const UP: [Self; 5] = [Self::Works, Self::Runs, Self::Unverified, Self::FirstTickRuns, Self::FirstTickFailed];
     const DOWN: [Self; 3] = [Self::Failing, Self::Blocked, Self::Stopped];
 
-    pub const fn by_one(meaning: Meaning, has_process: bool) -> Self {
+    /// The health according to one agent's verdict. `has_process` says whether the subject's unit has a process.
+    pub const fn from_meaning(meaning: VerdictMeaning, has_process: bool) -> Self {
         match meaning {
-            Meaning::Works => Self::Works,
-            Meaning::Runs => Self::Runs,
-            Meaning::Unverified => Self::Unverified,
-            Meaning::FirstTickRuns => Self::FirstTickRuns,
-            Meaning::FirstTickFailed => Self::FirstTickFailed,
-            Meaning::Failed
-            | Meaning::AnswersWithError
-            | Meaning::DeadOrBusy
-            | Meaning::Unexplained
-            | Meaning::NeedsOperator
-            | Meaning::NeedsRenewal
-            | Meaning::Restarting
-            | Meaning::HostInDoubt
-            | Meaning::LeftDown => Self::Failing,
-            Meaning::Blocked | Meaning::DependencyFailed => Self::Blocked,
-            Meaning::Unguarded if has_process => Self::Unknown,
-            Meaning::Unguarded | Meaning::Stopped => Self::Stopped,
-            Meaning::Unseen | Meaning::Undecided => Self::Unknown,
+            VerdictMeaning::Works => Self::Works,
+            VerdictMeaning::Runs => Self::Runs,
+            VerdictMeaning::Unverified => Self::Unverified,
+            VerdictMeaning::FirstTickRuns => Self::FirstTickRuns,
+            VerdictMeaning::FirstTickFailed => Self::FirstTickFailed,
+            VerdictMeaning::Failed
+            | VerdictMeaning::AnswersWithError
+            | VerdictMeaning::DeadOrBusy
+            | VerdictMeaning::Unexplained
+            | VerdictMeaning::NeedsOperator
+            | VerdictMeaning::NeedsRenewal
+            | VerdictMeaning::Restarting
+            | VerdictMeaning::HostInDoubt
+            | VerdictMeaning::LeftDown => Self::Failing,
+            VerdictMeaning::Blocked | VerdictMeaning::DependencyFailed => Self::Blocked,
+            VerdictMeaning::Unguarded if has_process => Self::Unknown,
+            VerdictMeaning::Unguarded | VerdictMeaning::Stopped => Self::Stopped,
+            VerdictMeaning::Unseen | VerdictMeaning::Undecided => Self::Unknown,
         }
     }
 
-    /// `has_quorum` says whether the reports of q vendors pass a test.
-    pub fn by_quorum(has_quorum: impl Fn(&dyn Fn(Self) -> bool) -> bool) -> Self {
+    /// The health that a quorum agrees on, by the rules at the top of this module, or `Unknown` if there is none.
+    /// `has_quorum` must return whether the reports of q vendors pass the test that it is given.
+    pub fn agreed_by_quorum(has_quorum: impl Fn(&dyn Fn(Self) -> bool) -> bool) -> Self {
         let agreed = if has_quorum(&|report| Self::DOWN.contains(&report)) {
             Self::DOWN.into_iter().find(|health| has_quorum(&|report| report == *health))
         } else {

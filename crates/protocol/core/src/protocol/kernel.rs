@@ -28,8 +28,8 @@
 //!
 //! # The seal
 //!
-//! * The state is private. Proposers can read it through shared references, and keep their own in [`Subject::plan`],
-//!   whose type the kernel does not know.
+//! * The state is private. Proposers can read it through shared references, and keep their own in
+//!   [`SubjectRecord::plan`], whose type the kernel does not know.
 //! * A method that takes [`Trusted`] passes in a fact from outside: the time, systemd, the disk, the executor, an agent
 //!   or the operator. Only the warden's `inputs` module has that token.
 //! * Any other method may be called at any time, with any arguments that name a configured subject or runbook. The
@@ -61,19 +61,19 @@ mod subject;
 mod transactions;
 pub mod vote_keeper;
 
-pub use ballots::{Ballots, Cast, ModelChoice, Proposal};
-pub use budgets::Cost;
-pub use counter::{Count, Voters};
-pub use effects::{Answer, GateStatus, ReplyTo, WardenEffect, WardenEvent};
-pub use journal::{Journal, PlacedHold, Recovered};
-pub use orders::{Applied, FleetHold, Hold, Release, SAME_FAULT_WINDOW};
-pub use outcomes::{Ending, NextRound, NotDone, StepEnd};
+pub use ballots::{BallotBox, CastBallot, ModelChoice, RunbookProposal};
+pub use budgets::RepairCost;
+pub use counter::{EligibleVendors, VendorCount};
+pub use effects::{GateStatus, ReplyTo, WardenAnswer, WardenEffect, WardenEvent};
+pub use journal::{JournalState, PlacedHold, RecoveredJournal};
+pub use orders::{AppliedOrder, FleetHold, Hold, ReleaseProof, SAME_FAULT_WINDOW};
+pub use outcomes::{ActionError, NextRound, StepEnd, StepEnding};
 pub use permit::ActionPermit;
-pub use refusal::{Denial, Refusal};
-pub use sessions::{Agent, PeerFacts, PeerUnit};
+pub use refusal::{ProposalDenial, Refusal};
+pub use sessions::{AgentRecord, PeerFacts, PeerUnit};
 pub use steps::StepKind;
-pub use subject::Subject;
-pub use transactions::{CommandEnd, Runbooks, Sequel};
+pub use subject::SubjectRecord;
+pub use transactions::{CommandEnd, RunbookFate, RunbookStore};
 
 use super::codec::StatementCodec;
 use super::evidence::FaultClass;
@@ -82,7 +82,7 @@ use super::roster::Roster;
 use super::runbook::Runbook;
 use super::signing::SigningKey;
 use super::types::{BootId, Digest, Nonce, PersonaId, SetEpoch, SubjectName, Timestamp, WardenInstance};
-use ledger::Ledger;
+use ledger::RepairLedger;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,8 @@ pub const VOTABLE: [FaultClass; 3] = [FaultClass::Crash, FaultClass::Hang, Fault
 #[derive(Clone, Copy, Debug)]
 pub struct Trusted(());
 
-pub struct Config<C> {
+/// Everything needed to start a kernel, apart from its journal.
+pub struct KernelConfig<C> {
     /// Signs sessions, episodes and receipts.
     pub key: SigningKey,
     pub roster: Arc<Roster>,
@@ -110,14 +111,14 @@ pub struct Config<C> {
 }
 
 /// A kernel that has appended its BOOT record. It publishes and authorises nothing until that is on disk.
-pub struct Started<C, P> {
+pub struct StartedKernel<C, P> {
     pub kernel: Kernel<C, P>,
     pub trusted: Trusted,
     /// The runbook command that the last warden left without an outcome.
     pub interrupted: Option<CommandEnd>,
 }
 
-/// `P` is what the proposers keep for each subject.
+/// The state on which the safety rules rest. `P` is the state that the proposers keep for each subject.
 pub struct Kernel<C, P> {
     key: Arc<SigningKey>,
     roster: Arc<Roster>,
@@ -130,6 +131,7 @@ pub struct Kernel<C, P> {
     now: Timestamp,
     wall_ms: u64,
     started_at: Timestamp,
+    /// The uptime, summed over all boots, at `started_at`.
     accumulated_before: Duration,
     stopping: bool,
 
@@ -139,25 +141,35 @@ pub struct Kernel<C, P> {
     sessions_opened: u32,
     set_epoch: SetEpoch,
 
-    agents: BTreeMap<PersonaId, Agent>,
+    agents: BTreeMap<PersonaId, AgentRecord>,
     /// The nonce for each process that is about to request a session.
     nonces: BTreeMap<u32, Nonce>,
     /// A counter that grows whenever a heartbeat changes the displayed status. It affects no decision.
     heartbeat_news: u64,
 
-    subjects: BTreeMap<SubjectName, Subject<P>>,
-    node: Ledger,
+    subjects: BTreeMap<SubjectName, SubjectRecord<P>>,
+    /// The daily repair count of the whole node.
+    node: RepairLedger,
+    /// The operator's holds. The key `None` stands for all subjects.
     holds: BTreeMap<Option<SubjectName>, Hold>,
     fleet_hold: Option<Hold>,
-    runbooks: Runbooks,
-    journal: Journal,
+    runbooks: RunbookStore,
+    journal: JournalState,
+    /// The effects that [`Self::take_effects`] returns next.
     out: Vec<WardenEffect>,
 }
 
 impl<C: StatementCodec, P: Clone> Kernel<C, P> {
     /// Starts from a recovered journal. Each subject gets a copy of `plan`.
-    pub fn start(config: Config<C>, recovered: &Recovered, plan: &P, now: Timestamp, wall_ms: u64) -> Started<C, P> {
-        let Config { key, roster, policy, default_limits, stored_retries, runbooks, boot, codec, entropy } = config;
+    pub fn start(
+        config: KernelConfig<C>,
+        recovered: &RecoveredJournal,
+        plan: &P,
+        now: Timestamp,
+        wall_ms: u64,
+    ) -> StartedKernel<C, P> {
+        let KernelConfig { key, roster, policy, default_limits, stored_retries, runbooks, boot, codec, entropy } =
+            config;
         let accumulated = recovered.ledgers.iter().map(|entry| entry.accumulated).max().unwrap_or_default();
         let mut kernel = Self {
             key: Arc::new(key),
@@ -175,21 +187,21 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
             episodes_opened: 0,
             sessions_opened: 0,
             set_epoch: SetEpoch(0),
-            agents: sessions::agents(&roster, recovered),
+            agents: sessions::recover_agents(&roster, recovered),
             nonces: BTreeMap::new(),
             heartbeat_news: 0,
             subjects: BTreeMap::new(),
             node: budgets::recover_ledger(recovered, None, &budgets::node_budget(&policy), accumulated),
             holds: orders::recover_holds(recovered, now, wall_ms),
             fleet_hold: None,
-            runbooks: Runbooks::default(),
-            journal: Journal::new(recovered, accumulated),
+            runbooks: RunbookStore::default(),
+            journal: JournalState::new(recovered, accumulated),
             out: Vec::new(),
             roster,
             policy,
         };
         for name in kernel.policy.clone().subjects.keys() {
-            let subject = kernel.first_episode(name, recovered, plan.clone());
+            let subject = kernel.recover_subject(name, recovered, plan.clone());
             kernel.subjects.insert(name.clone(), subject);
         }
         kernel.recover_receipts(recovered);
@@ -200,38 +212,40 @@ impl<C: StatementCodec, P: Clone> Kernel<C, P> {
         if kernel.journal.damage.is_none() {
             kernel.append_boot();
             for open in &recovered.open_intents {
-                interrupted = kernel.reconcile_later(open).or(interrupted);
+                interrupted = kernel.recover_open_intent(open).or(interrupted);
             }
         }
-        kernel.use_runbooks(runbooks);
-        Started { kernel, trusted: Trusted(()), interrupted }
+        kernel.set_runbooks(runbooks);
+        StartedKernel { kernel, trusted: Trusted(()), interrupted }
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    /// `wall_ms` is Unix time. It is used only for the length of holds and for display.
+    /// Advances the kernel's clock, which never goes back. `wall_ms` is Unix time, and is used only for the length of
+    /// holds and for display.
     pub fn set_time(&mut self, _: Trusted, now: Timestamp, wall_ms: u64) {
         self.now = self.now.max(now);
         self.wall_ms = wall_ms;
     }
 
-    /// No repair starts while the system is shutting down.
+    /// Records whether the system is shutting down. No repair starts while it is.
     pub fn set_stopping(&mut self, _: Trusted, stopping: bool) {
         self.stopping = stopping;
     }
 
-    /// Discards the verdicts after a suspend, and the healthy time, so that time spent suspended earns nothing.
-    pub fn resume(&mut self, _: Trusted) {
+    /// Discards the verdicts and the healthy time after a suspend, so that time spent suspended earns no budget. The
+    /// timer of a pending journal write starts over.
+    pub fn resume_after_suspend(&mut self, _: Trusted) {
         self.journal.unsynced = self.journal.unsynced.map(|_| self.now);
         for subject in self.subjects.values_mut() {
-            subject.words.clear();
+            subject.verdicts.clear();
             subject.ledger.inactive();
         }
     }
 
     /// The effects since the last call, in the order in which they must be carried out.
     pub fn take_effects(&mut self, _: Trusted) -> Vec<WardenEffect> {
-        // The count of preventive runs must survive a restart, even if no proposer has it saved.
+        // The count of preventive runs must survive a restart, even if no proposer asks to save it.
         self.save_runbooks();
         std::mem::take(&mut self.out)
     }
@@ -254,7 +268,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// The uptime, summed over all boots.
-    pub fn accumulated(&self) -> Duration {
+    pub fn total_uptime(&self) -> Duration {
         self.accumulated_before + self.now.saturating_since(self.started_at)
     }
 

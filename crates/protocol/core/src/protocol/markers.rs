@@ -17,13 +17,14 @@ pub const AGENT_RELOAD_STATUS: i32 = 75;
 
 /// Whether an update of a persona's CLI may have broken its ticks (docs/vendor-clis.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cli {
+pub enum CliSuspicion {
     NotSuspected,
     /// The CLI has changed since its last successful tick, so a rollback may help.
     OnTrial,
 }
 
-impl Cli {
+impl CliSuspicion {
+    /// Reads the marker from the `resume_at` field of a report.
     fn decode(fault: Option<FaultClass>, resume_at: Option<u64>) -> Self {
         match (fault, resume_at) {
             (Some(FaultClass::Broken), Some(ON_TRIAL)) => Self::OnTrial,
@@ -31,6 +32,7 @@ impl Cli {
         }
     }
 
+    /// Writes the marker to `resume_at`, if the report is of a BROKEN fault.
     fn encode(self, fault: Option<FaultClass>, resume_at: &mut Option<u64>) {
         if fault == Some(FaultClass::Broken) {
             *resume_at = (self == Self::OnTrial).then_some(ON_TRIAL);
@@ -38,34 +40,36 @@ impl Cli {
     }
 }
 
-/// A report that can put a CLI on trial.
+/// A tick result or verdict that can say that an update of the persona's CLI may have broken its ticks.
 pub trait CliReport {
-    fn cli(&self) -> Cli;
+    /// Whether this report suspects an update of the CLI.
+    fn cli(&self) -> CliSuspicion;
 
-    /// Has no effect unless the report is of a BROKEN fault.
-    fn set_cli(&mut self, cli: Cli);
+    /// Records whether an update of the CLI is suspected. Has no effect unless the report is of a BROKEN fault.
+    fn set_cli(&mut self, cli: CliSuspicion);
 
+    /// Whether this report says that the CLI is on trial, so that a rollback may help.
     fn blames_update(&self) -> bool {
-        self.cli() == Cli::OnTrial
+        self.cli() == CliSuspicion::OnTrial
     }
 }
 
 impl CliReport for TickEnd {
-    fn cli(&self) -> Cli {
-        Cli::decode(self.fault, self.resume_at)
+    fn cli(&self) -> CliSuspicion {
+        CliSuspicion::decode(self.fault, self.resume_at)
     }
 
-    fn set_cli(&mut self, cli: Cli) {
+    fn set_cli(&mut self, cli: CliSuspicion) {
         cli.encode(self.fault, &mut self.resume_at);
     }
 }
 
 impl CliReport for Attestation {
-    fn cli(&self) -> Cli {
-        Cli::decode(self.class, self.resume_at)
+    fn cli(&self) -> CliSuspicion {
+        CliSuspicion::decode(self.class, self.resume_at)
     }
 
-    fn set_cli(&mut self, cli: Cli) {
+    fn set_cli(&mut self, cli: CliSuspicion) {
         cli.encode(self.class, &mut self.resume_at);
     }
 }
@@ -76,7 +80,8 @@ impl Attestation {
         self.reason == Reason::Auth && self.resume_at == Some(FIRST_LOGIN)
     }
 
-    /// Has no effect unless the reason is `auth`. A wrapper cannot set this itself.
+    /// Records whether the persona is waiting for its first login. Has no effect unless the reason is `auth`. It
+    /// overwrites `resume_at`, so a wrapper cannot set this marker itself.
     pub(crate) fn set_first_login(&mut self, is_first: bool) {
         if self.reason == Reason::Auth {
             self.resume_at = is_first.then_some(FIRST_LOGIN);
@@ -86,17 +91,17 @@ impl Attestation {
 
 /// When the subject of an ENVIRONMENT verdict can work again, in Unix seconds.
 pub fn resume_time(verdict: &Attestation) -> Option<u64> {
-    verdict.resume_at.filter(|_| !verdict.awaits_first_login())
+    if verdict.awaits_first_login() { None } else { verdict.resume_at }
 }
 
 /// Who placed a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Holder {
+pub enum HoldOwner {
     User { uid: u32 },
     Fleet,
 }
 
-impl Holder {
+impl HoldOwner {
     /// Reads the `uid` field of a hold in a status view.
     pub const fn decode(uid: u32) -> Self {
         match uid {
@@ -105,6 +110,7 @@ impl Holder {
         }
     }
 
+    /// The value for the `uid` field of a hold in a status view.
     pub const fn encode(self) -> u32 {
         match self {
             Self::User { uid } => uid,
@@ -113,7 +119,7 @@ impl Holder {
     }
 }
 
-impl std::fmt::Display for Holder {
+impl std::fmt::Display for HoldOwner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::User { uid } => write!(f, "uid {uid}"),
@@ -129,20 +135,20 @@ mod tests {
     #[test]
     fn only_a_broken_report_carries_the_trial_marker() {
         let mut resume_at = Some(7);
-        Cli::OnTrial.encode(Some(FaultClass::Environment), &mut resume_at);
+        CliSuspicion::OnTrial.encode(Some(FaultClass::Environment), &mut resume_at);
         assert_eq!(resume_at, Some(7));
 
-        Cli::OnTrial.encode(Some(FaultClass::Broken), &mut resume_at);
+        CliSuspicion::OnTrial.encode(Some(FaultClass::Broken), &mut resume_at);
         assert_eq!(resume_at, Some(0));
-        assert_eq!(Cli::decode(Some(FaultClass::Broken), resume_at), Cli::OnTrial);
-        assert_eq!(Cli::decode(Some(FaultClass::Environment), resume_at), Cli::NotSuspected);
+        assert_eq!(CliSuspicion::decode(Some(FaultClass::Broken), resume_at), CliSuspicion::OnTrial);
+        assert_eq!(CliSuspicion::decode(Some(FaultClass::Environment), resume_at), CliSuspicion::NotSuspected);
     }
 
     #[test]
     fn holders_keep_their_released_uids() {
-        for (holder, uid) in [(Holder::Fleet, 4_294_967_295), (Holder::User { uid: 0 }, 0)] {
+        for (holder, uid) in [(HoldOwner::Fleet, 4_294_967_295), (HoldOwner::User { uid: 0 }, 0)] {
             assert_eq!(holder.encode(), uid);
-            assert_eq!(Holder::decode(uid), holder);
+            assert_eq!(HoldOwner::decode(uid), holder);
         }
     }
 }

@@ -8,14 +8,14 @@ use super::policy::{KindName, SubjectKind, SubjectPolicy};
 
 /// What one agent's verdict says of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum VerdictMeaning {
     Works,
     /// k3s runs, but the agent's credential fails, so its readiness is unknown.
     Unverified,
     /// A persona answers. Its last tick has failed, but too few have for it to be broken.
     Runs,
     FirstTickRuns,
-    /// As for `Runs`, but no tick has succeeded since the wrapper started.
+    /// Like `Runs`, but no tick has succeeded since the wrapper started.
     FirstTickFailed,
 
     /// It has crashed, hangs or keeps failing, and no case below applies.
@@ -51,24 +51,26 @@ pub enum Meaning {
     Undecided,
 }
 
-impl Meaning {
+impl VerdictMeaning {
+    /// Decodes the signed fields of a verdict on a subject of this `kind`.
     pub const fn decode(kind: KindName, verdict: Verdict, class: Option<FaultClass>, reason: Reason) -> Self {
         match (verdict, class, reason) {
             (_, Some(FaultClass::Environment), _) => Self::Blocked,
             (Verdict::Down, _, Reason::CertificateEnds) => Self::NeedsRenewal,
-            (Verdict::Down, Some(FaultClass::Broken), _) => Self::of_broken(kind, reason),
+            (Verdict::Down, Some(FaultClass::Broken), _) => Self::decode_broken(kind, reason),
             (Verdict::Down, ..) => Self::Failed,
             (_, _, Reason::AutoRestart) => Self::Restarting,
             (Verdict::Unknown, _, Reason::WantsHuman) => Self::NeedsOperator,
-            (_, Some(FaultClass::Operator), _) => Self::of_left_alone(reason),
-            (Verdict::Up, ..) => Self::of_up(kind, reason),
+            (_, Some(FaultClass::Operator), _) => Self::decode_operator(reason),
+            (Verdict::Up, ..) => Self::decode_up(kind, reason),
             (Verdict::Unknown, _, Reason::HostInDoubt) => Self::HostInDoubt,
             (Verdict::Unknown, _, Reason::CannotSee) => Self::Unseen,
             (Verdict::Unknown, ..) => Self::Undecided,
         }
     }
 
-    const fn of_broken(kind: KindName, reason: Reason) -> Self {
+    /// Decodes a DOWN verdict of class BROKEN.
+    const fn decode_broken(kind: KindName, reason: Reason) -> Self {
         match (kind, reason) {
             (KindName::Unit, Reason::WantsHuman) => Self::AnswersWithError,
             (KindName::Unit, Reason::CannotSee) => Self::DeadOrBusy,
@@ -77,7 +79,8 @@ impl Meaning {
         }
     }
 
-    const fn of_left_alone(reason: Reason) -> Self {
+    /// Decodes a verdict of class OPERATOR, whose subject is left to the operator.
+    const fn decode_operator(reason: Reason) -> Self {
         match reason {
             Reason::Dependency => Self::DependencyFailed,
             Reason::Exited => Self::LeftDown,
@@ -86,7 +89,7 @@ impl Meaning {
         }
     }
 
-    const fn of_up(kind: KindName, reason: Reason) -> Self {
+    const fn decode_up(kind: KindName, reason: Reason) -> Self {
         match (kind, reason) {
             (_, Reason::CannotSee) => Self::Unverified,
             (_, Reason::TickFailed | Reason::TickNotStarted) => Self::FirstTickFailed,
@@ -98,17 +101,17 @@ impl Meaning {
 
     /// Whether a quorum of such verdicts begins an incident.
     pub(crate) const fn is_fault(self) -> bool {
-        use Meaning::{AnswersWithError, Blocked, DeadOrBusy, Failed, NeedsOperator, Unexplained};
+        use VerdictMeaning::{AnswersWithError, Blocked, DeadOrBusy, Failed, NeedsOperator, Unexplained};
         matches!(self, Failed | AnswersWithError | DeadOrBusy | Unexplained | NeedsOperator | Blocked)
     }
 
-    /// `None` if the verdict gives no reason for a restart.
-    pub(crate) const fn restart(self) -> Option<Restart> {
+    /// Whether and how soon this case gets a restart. `None` if the verdict gives no reason for a restart.
+    pub(crate) const fn restart_caution(self) -> Option<RestartCaution> {
         match self {
-            Self::Failed => Some(Restart::AtOnce),
-            Self::DeadOrBusy => Some(Restart::AfterWait),
-            Self::Unexplained | Self::NeedsRenewal => Some(Restart::OnlyOnce),
-            Self::AnswersWithError => Some(Restart::Never),
+            Self::Failed => Some(RestartCaution::AtOnce),
+            Self::DeadOrBusy => Some(RestartCaution::AfterWait),
+            Self::Unexplained | Self::NeedsRenewal => Some(RestartCaution::OnlyOnce),
+            Self::AnswersWithError => Some(RestartCaution::Never),
             Self::Works
             | Self::Unverified
             | Self::Runs
@@ -129,32 +132,34 @@ impl Meaning {
 }
 
 impl SubjectPolicy {
-    pub(crate) fn meaning(&self, verdict: &Attestation) -> Meaning {
-        Meaning::decode(KindName::of(&self.kind), verdict.verdict, verdict.class, verdict.reason)
+    pub(crate) fn verdict_meaning(&self, verdict: &Attestation) -> VerdictMeaning {
+        VerdictMeaning::decode(KindName::from_kind(&self.kind), verdict.verdict, verdict.class, verdict.reason)
     }
 
     /// Whether the verdict says that a plain unit (not k3s or a persona) is running and not BROKEN, but that its
     /// probe fails or has not passed yet.
-    pub(crate) fn runs_without_pass(&self, word: &Attestation) -> bool {
-        self.kind == SubjectKind::Unit
-            && match self.meaning(word) {
-                Meaning::Undecided => matches!(word.reason, Reason::Grace | Reason::ProbeFailed),
-                meaning => matches!(meaning, Meaning::NeedsOperator | Meaning::HostInDoubt),
-            }
+    pub(crate) fn runs_without_passing_probe(&self, verdict: &Attestation) -> bool {
+        if self.kind != SubjectKind::Unit {
+            return false;
+        }
+        match self.verdict_meaning(verdict) {
+            VerdictMeaning::Undecided => matches!(verdict.reason, Reason::Grace | Reason::ProbeFailed),
+            meaning => matches!(meaning, VerdictMeaning::NeedsOperator | VerdictMeaning::HostInDoubt),
+        }
     }
 }
 
 /// Whether a fault that can be voted on gets a restart. Later variants are more cautious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Restart {
+pub(crate) enum RestartCaution {
     AtOnce,
     /// At once, but without retries.
     OnlyOnce,
-    /// After as long as a start may take.
+    /// Only after waiting for as long as the unit may take to start.
     AfterWait,
     Never,
 }
 
-impl Restart {
+impl RestartCaution {
     pub(crate) const ALL: [Self; 4] = [Self::AtOnce, Self::OnlyOnce, Self::AfterWait, Self::Never];
 }

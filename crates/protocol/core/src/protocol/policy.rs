@@ -48,7 +48,7 @@ pub enum SubjectKind {
 
 impl SubjectKind {
     pub const fn as_str(&self) -> &'static str {
-        KindName::of(self).as_str()
+        KindName::from_kind(self).as_str()
     }
 
     /// The persona that the subject belongs to, if any.
@@ -71,7 +71,7 @@ closed_set!(
 );
 
 impl KindName {
-    pub const fn of(kind: &SubjectKind) -> Self {
+    pub const fn from_kind(kind: &SubjectKind) -> Self {
         match kind {
             SubjectKind::Wrapper(_) => Self::Persona,
             SubjectKind::Agent(_) => Self::Agent,
@@ -142,7 +142,7 @@ pub struct SubjectPolicy {
 impl SubjectPolicy {
     /// The vendor that may not vote on the subject. Only an agent has one: its own.
     pub fn excluded_vendor(&self) -> Option<&VendorId> {
-        self.vendor.as_ref().filter(|_| matches!(self.kind, SubjectKind::Agent(_)))
+        if matches!(self.kind, SubjectKind::Agent(_)) { self.vendor.as_ref() } else { None }
     }
 
     /// The position of the ladder's first `rollback` step.
@@ -153,17 +153,17 @@ impl SubjectPolicy {
     /// Time allowed for a step in addition to `act_timeout`. For k3s, every step except `page` and `copy-aside` gets
     /// another 120 s, because k3s can take systemd's full 90 s to stop and is slow to start.
     pub fn longest(&self, action: &Action) -> Duration {
-        let anew = match (&self.kind, action) {
+        let extra = match (&self.kind, action) {
             (_, Action::Page | Action::CopyAside { .. })
             | (SubjectKind::Wrapper(_) | SubjectKind::Agent(_) | SubjectKind::Unit, _) => Duration::ZERO,
             (SubjectKind::K3s, _) => Duration::from_secs(120),
         };
-        action.longest() + anew
+        action.longest() + extra
     }
 
     /// Extra time for repairing a unit whose probe fails. The unit may ignore SIGTERM until systemd's stop timeout,
     /// which is 90 seconds by default.
-    pub(crate) fn time_to_stop(&self, class: FaultClass) -> Duration {
+    pub(crate) fn extra_stop_time(&self, class: FaultClass) -> Duration {
         if self.kind == SubjectKind::Unit && class == FaultClass::Broken { S(120) } else { Duration::ZERO }
     }
 
@@ -181,8 +181,9 @@ impl SubjectPolicy {
 
     /// Whether the attestation shows that the subject works. An UP verdict is enough, except for a persona, which also
     /// needs a successful tick.
-    pub fn says_it_works(&self, word: &Attestation) -> bool {
-        word.verdict == Verdict::Up && (word.reason == Reason::TickOk || !matches!(self.kind, SubjectKind::Wrapper(_)))
+    pub fn says_it_works(&self, attestation: &Attestation) -> bool {
+        let needs_good_tick = matches!(self.kind, SubjectKind::Wrapper(_));
+        attestation.verdict == Verdict::Up && (!needs_good_tick || attestation.reason == Reason::TickOk)
     }
 }
 
@@ -299,12 +300,13 @@ impl Timing {
     }
 }
 
-/// How long a subject may go without working before it is paged (rule L5 in docs/protocol.md). A first page never takes
-/// longer than a repeat.
-pub fn page_after(timing: &Timing) -> Duration {
+/// How long a subject may go without working before it is paged (rule L5 in docs/protocol.md): 5 minutes, or the
+/// interval between repeated pages if that is shorter.
+pub fn paging_delay(timing: &Timing) -> Duration {
     timing.page_interval.min(Duration::from_mins(5))
 }
 
+/// A node's repair policy: its subjects, limits and deadlines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Digest of the configured subjects, ladders, budgets, probes and runbooks. An agent whose digest differs from the
@@ -352,11 +354,14 @@ impl Policy {
 
     /// Looks up a subject by a user-supplied name. The error lists the configured subjects.
     pub fn named(&self, name: &str) -> Result<SubjectName, NoSuchSubject> {
-        let known = SubjectName::new(name).ok().filter(|subject| self.subjects.contains_key(subject));
-        known.ok_or_else(|| {
-            let all: Vec<_> = self.subjects.keys().map(SubjectName::as_str).collect();
-            NoSuchSubject { name: name.to_owned(), all: all.join(", ") }
-        })
+        if let Ok(subject) = SubjectName::new(name)
+            && self.subjects.contains_key(&subject)
+        {
+            return Ok(subject);
+        }
+
+        let all: Vec<_> = self.subjects.keys().map(SubjectName::as_str).collect();
+        Err(NoSuchSubject { name: name.to_owned(), all: all.join(", ") })
     }
 }
 
@@ -371,8 +376,8 @@ pub struct NoSuchSubject {
 /// Every repair step that runs in its own systemd unit, with the step's subject and index.
 pub fn steps_with_units(policy: &Policy) -> impl Iterator<Item = (&SubjectName, usize, &RungPolicy)> {
     policy.subjects.iter().flat_map(|(subject, configured)| {
-        let rungs = configured.ladder.iter().enumerate();
-        rungs.filter(|(_, rung)| has_unit(&rung.action)).map(move |(number, rung)| (subject, number, rung))
+        let steps = configured.ladder.iter().enumerate();
+        steps.filter(|(_, step)| has_unit(&step.action)).map(move |(index, step)| (subject, index, step))
     })
 }
 

@@ -7,6 +7,7 @@ use super::types::{
 };
 use std::time::Duration;
 
+/// One record of the warden's journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     /// The warden started. This is always the first record after a start.
@@ -112,7 +113,7 @@ pub struct LedgerEntry {
 /// How many of a [`LedgerEntry`]'s `spent_today` were retries.
 ///
 /// It is protobuf field 100, at the start of the encoded record. Releases up to 0.6.0 skip that field, and do not write
-/// it. The record of a hard cap has none, because its retries count as steps.
+/// it. A subject with a hard cap does not get this field either, because its retries count as ladder steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetriesToday(pub u32);
 
@@ -120,12 +121,15 @@ impl RetriesToday {
     /// The protobuf tag of field 100, with the wire type of a `fixed32`.
     const TAG: [u8; 2] = [0xa5, 0x06];
 
+    /// The protobuf field to put before the encoded record.
     pub fn encode(self) -> Vec<u8> {
         [&Self::TAG[..], &self.0.to_le_bytes()].concat()
     }
 
-    pub fn of(record: &[u8]) -> Option<Self> {
-        record.strip_prefix(&Self::TAG)?.first_chunk().map(|count| Self(u32::from_le_bytes(*count)))
+    /// Reads the count from the start of an encoded record. `None` if the record does not begin with this field.
+    pub fn decode(record: &[u8]) -> Option<Self> {
+        let count = record.strip_prefix(&Self::TAG)?.first_chunk::<4>()?;
+        Some(Self(u32::from_le_bytes(*count)))
     }
 }
 

@@ -94,5 +94,10 @@ closed_set!(
 
 /// Fails with the name of the first field whose check is false.
 pub(super) fn check_fields(checks: &[(bool, &'static str)]) -> Result<(), &'static str> {
-    checks.iter().try_for_each(|&(fits, field)| if fits { Ok(()) } else { Err(field) })
+    for &(is_valid, field) in checks {
+        if !is_valid {
+            return Err(field);
+        }
+    }
+    Ok(())
 }

@@ -13,6 +13,7 @@ use super::statement::{Codec, Envelope, OpenError, Statement, Verified};
 use super::types::{ClusterId, Digest, NodeId, PersonaId, PublicKey, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A voting persona in the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub persona: PersonaId,
@@ -123,7 +124,7 @@ impl Roster {
     /// Validates a roster. `digest` is the digest of its signed payload.
     pub fn new(statement: RosterStatement, digest: Digest) -> Result<Self, RosterError> {
         let mut members = BTreeMap::new();
-        let mut holders_of: BTreeMap<PublicKey, String> = BTreeMap::new();
+        let mut holder_by_key: BTreeMap<PublicKey, String> = BTreeMap::new();
         let mut keys = BTreeMap::new();
 
         let holders = [("the warden", statement.warden), ("the operator", statement.operator)]
@@ -134,7 +135,7 @@ impl Roster {
             let usable =
                 VerifyingKey::new(key).map_err(|source| RosterError::BadKey { holder: holder.clone(), source })?;
             keys.insert(key, usable);
-            if let Some(first) = holders_of.insert(key, holder.clone()) {
+            if let Some(first) = holder_by_key.insert(key, holder.clone()) {
                 return Err(RosterError::DuplicateKey { first, second: holder });
             }
         }
@@ -207,14 +208,17 @@ impl Roster {
 
     /// Parses `key`, or returns the cached result if the key is in the roster.
     pub fn verifying_key(&self, key: PublicKey) -> Result<VerifyingKey, KeyError> {
-        self.keys.get(&key).cloned().map_or_else(|| VerifyingKey::new(key), Ok)
+        match self.keys.get(&key) {
+            Some(parsed) => Ok(parsed.clone()),
+            None => VerifyingKey::new(key),
+        }
     }
 
     pub fn vendors(&self) -> &BTreeSet<VendorId> {
         &self.vendors
     }
 
-    /// All vendors except `own`.
+    /// The vendors that may vote on a subject: all except `own`, the vendor of a subject that is an agent.
     pub fn eligible_vendors<'a>(&'a self, own: Option<&'a VendorId>) -> impl Iterator<Item = &'a VendorId> {
         self.vendors.iter().filter(move |vendor| Some(*vendor) != own)
     }

@@ -65,7 +65,7 @@ impl Runbook {
 }
 
 /// The fault that a verdict reports, including faults that only page and get no ladder step.
-pub(crate) fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
+pub(crate) fn reported_fault(verdict: &Attestation) -> Option<FaultClass> {
     match verdict.verdict {
         Verdict::Down => verdict.class.filter(|class| *class != FaultClass::Operator),
         Verdict::Unknown => (verdict.reason == Reason::WantsHuman).then_some(FaultClass::Unknown),
@@ -73,9 +73,12 @@ pub(crate) fn fault_in(verdict: &Attestation) -> Option<FaultClass> {
     }
 }
 
-/// Like [`fault_in`], but a unit that systemd keeps restarting counts as crashed.
-pub(crate) fn fault_or_crash_loop_in(verdict: &Attestation) -> Option<FaultClass> {
-    fault_in(verdict).or((verdict.reason == Reason::AutoRestart).then_some(FaultClass::Crash))
+/// Like [`reported_fault`], but a unit that systemd keeps restarting counts as crashed.
+pub(crate) fn reported_fault_or_crash_loop(verdict: &Attestation) -> Option<FaultClass> {
+    match reported_fault(verdict) {
+        None if verdict.reason == Reason::AutoRestart => Some(FaultClass::Crash),
+        fault => fault,
+    }
 }
 
 /// Encodes one of this module's types.

@@ -103,7 +103,7 @@ impl VerifyingKey {
     }
 }
 
-/// Like [`VerifyingKey::verify`], for a signature of [`sign_tagged`].
+/// Verifies a signature that [`sign_tagged`] made with this `tag`, under the same rules as [`VerifyingKey::verify`].
 pub fn verify_tagged(key: &VerifyingKey, tag: &str, payload: &[u8], signature: &[u8; 64]) -> Result<(), BadSignature> {
     let signature = ed25519_dalek::Signature::from_bytes(signature);
     key.0.verify_strict(&signed_bytes(tag, payload), &signature).map_err(|_| BadSignature(key.public()))
@@ -113,7 +113,7 @@ pub fn verify_tagged(key: &VerifyingKey, tag: &str, payload: &[u8], signature: &
 pub struct SigningKey(ed25519_dalek::SigningKey);
 
 impl SigningKey {
-    /// `seed` must be cryptographically random, or read from a key file.
+    /// Derives a key from its secret `seed`, which must be cryptographically random or read from a key file.
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(ed25519_dalek::SigningKey::from_bytes(seed))
     }

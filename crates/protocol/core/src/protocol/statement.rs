@@ -196,7 +196,7 @@ impl Statement for EpisodeStatement {
 
 closed_set!(
     /// Whether a vote is cast or withdrawn.
-    Choice {
+    VoteChoice {
         /// Carry out the step.
         Approve = "APPROVE",
         /// Cancel this agent's earlier vote.
@@ -219,7 +219,7 @@ pub struct Vote {
     /// The repair step that the vote approves.
     pub rung: Rung,
     pub class: FaultClass,
-    pub choice: Choice,
+    pub choice: VoteChoice,
     /// The nonce of the warden's challenge, if the observation was made to answer one.
     pub challenge: Option<Nonce>,
     /// The voter's own observation that justifies the vote.
@@ -269,7 +269,7 @@ closed_set!(
 
 closed_set!(
     /// How an action ended.
-    Outcome {
+    ActionOutcome {
         /// The action was carried out. Whether it helped is judged later.
         Ok = "ok",
         /// The action failed or timed out, or the unit was down again right after its restart.
@@ -325,7 +325,7 @@ pub struct Receipt {
     /// The unit invocation after the action, once known.
     pub after: Option<Incarnation>,
     /// How the action ended; `None` in the receipt for its start (INTENT).
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<ActionOutcome>,
     /// Why the action aborted or failed, or the output of a `run` step. At most [`Receipt::MAX_DETAIL`] bytes.
     pub detail: String,
     /// The votes that authorised the action. Set only for INTENT and WOULD_ACT.

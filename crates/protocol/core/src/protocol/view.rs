@@ -9,7 +9,7 @@ use super::types::{
 
 closed_set!(
     /// The overall status of a node.
-    Status {
+    OverallStatus {
         /// There are no warnings or errors.
         Healthy = "healthy",
         /// There is a quorum, but also a warning or an error.
@@ -42,7 +42,7 @@ pub struct WardenView {
 pub struct HoldStatus {
     /// `None` means all subjects.
     pub subject: Option<SubjectName>,
-    /// The user that placed the hold, or the fleet: see `markers::Holder`.
+    /// The user that placed the hold, or the fleet: see `markers::HoldOwner`.
     pub uid: u32,
     pub reason: String,
     /// When the hold ends, in seconds of Unix time; `None` means until released.

@@ -4,8 +4,8 @@
 //! The warden trusts systemd, its own journal and the operating system's peer credentials. It trusts the agents only if
 //! a quorum of vendors agrees.
 //!
-//! The safety rules are in the [`kernel`], to which [`inputs`] passes what happens. All other modules
-//! here are *proposers*, which decide what to ask of the kernel:
+//! The safety rules are in the [`kernel`], and [`inputs`] passes every outside event to it. All other modules here are
+//! *proposers*, which decide what to ask of the kernel:
 //!
 //! 1. [`moves`] advances each subject's episode from the time, the unit's state and the agents' verdicts.
 //! 2. [`challenge`] re-checks a HANG with the accused process, and a BROKEN fault with the voters.
@@ -13,8 +13,8 @@
 //! 4. [`action`] proposes the step, and [`ladder`] picks the next one if it did not help.
 //! 5. [`runbooks`] and [`retries`] handle the faults that no ladder step fixes.
 //!
-//! [`downtime`] follows each fault to its end, and [`incidents`] tells it from the next one. [`facts`] publishes what
-//! the warden knows, including why it takes no action, for which the alerter pages.
+//! [`downtime`] tracks each fault until the subject recovers, and [`incidents`] distinguishes it from the next fault.
+//! [`facts`] publishes what the warden knows, including why it takes no action. The alerter pages from those facts.
 
 mod accusations;
 mod action;
@@ -46,43 +46,44 @@ mod view;
 
 pub use super::episode::Attempt;
 pub use super::kernel::{
-    ActionPermit, Answer, NotDone, PeerFacts, PeerUnit, PlacedHold, Recovered, Refusal, ReplyTo, WardenEffect,
-    WardenEvent,
+    ActionError, ActionPermit, PeerFacts, PeerUnit, PlacedHold, RecoveredJournal, Refusal, ReplyTo, WardenAnswer,
+    WardenEffect, WardenEvent,
 };
 pub use api::{WardenConfig, WardenInput, WardenOptions};
 pub use page_cause::PageCause;
 
 use super::codec::StatementCodec;
-use super::episode::{Certified, Challenged, State};
+use super::episode::{CertifiedFault, EpisodeState, RunningChallenge};
 use super::evidence::FaultClass;
 use super::kernel::{self, Kernel, VOTABLE};
 use super::policy::Policy;
 use super::statement::StateName;
 use super::types::{SubjectName, Timestamp};
-use super::why::Why;
-use plan::Plan;
+use super::why::StateReason;
+use plan::ProposerState;
 use schedule::MassAccusation;
 use std::sync::Arc;
 
-type Subject = kernel::Subject<Plan>;
+type Subject = kernel::SubjectRecord<ProposerState>;
 
 /// The warden's state machine. It does no I/O: see [`Warden::step`].
 pub struct Warden<C: StatementCodec> {
-    kernel: Kernel<C, Plan>,
-    token: inputs::Token,
+    kernel: Kernel<C, ProposerState>,
+    token: inputs::SealedToken,
     policy: Arc<Policy>,
-    /// How many faults were certified, and how many of them got a place in the queue.
-    certified: u64,
-    places: u64,
+    /// How many faults were certified. The count orders the faults.
+    faults_certified: u64,
+    /// How many places in the repair queue were assigned. The count orders the queue.
+    places_assigned: u64,
     /// HANG and BROKEN reports are ignored until this time, the end of the grace period after a start or resume.
-    soft_from: Timestamp,
+    grace_until: Timestamp,
     mass_accusation: Option<MassAccusation>,
-    /// Since when no subject can be judged.
+    /// Since when the warden has been unable to judge any subject. [`facts::Blindness`] lists the causes.
     blind_since: Option<Timestamp>,
     /// Makes k3s repairs wait for a slot from the fleet layer, which limits restarts across nodes. `None` if `[fleet]`
     /// is not configured.
-    gate: Option<gate::Gate>,
-    runbooks: runbooks::Runbooks,
+    gate: Option<gate::SlotGate>,
+    runbooks: runbooks::RunbookProposer,
 }
 
 impl<C: StatementCodec> Warden<C> {
@@ -98,7 +99,7 @@ impl<C: StatementCodec> Warden<C> {
         self.detect_mass_accusation();
         self.extend_wait_for_slot();
 
-        let names = self.names();
+        let names = self.subject_names();
         // One subject's transition may unblock another subject, so repeat until no state changes. The loop ends,
         // because a subject cannot return to an earlier state without waiting. The limit of 32 is for a proposal that
         // the kernel keeps refusing.
@@ -119,85 +120,91 @@ impl<C: StatementCodec> Warden<C> {
         self.advance_runbooks();
         self.schedule_retries();
         self.update_gate();
-        self.kernel.save_clock();
+        self.kernel.save_uptime_if_due();
 
         self.track_accusations();
         self.track_health();
-        names.iter().for_each(|name| self.publish(name));
+        names.iter().for_each(|name| self.publish_episode(name));
     }
 
-    fn publish(&mut self, name: &SubjectName) {
+    /// Has the kernel publish the subject's episode, with its displayed state and any challenge to the voters.
+    fn publish_episode(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
-        let state = match self.state_name(subject) {
+        let state = match self.displayed_state(subject) {
             // Publish Suspect as Healthy. Otherwise one faulty agent could toggle the state with every heartbeat, and
             // force the warden to sign a new episode each time.
             StateName::Suspect => StateName::Healthy,
             state => state,
         };
         let challenge = match &subject.state {
-            State::Challenged(Challenged { class: FaultClass::Broken, nonce, .. }) => Some(*nonce),
-            State::Certified(Certified { challenge, .. }) => *challenge,
+            EpisodeState::Challenged(RunningChallenge { class: FaultClass::Broken, nonce, .. }) => Some(*nonce),
+            EpisodeState::Certified(CertifiedFault { challenge, .. }) => *challenge,
             _ => None,
         };
-        self.kernel.publish(name, state, challenge);
+        self.kernel.publish_episode(name, state, challenge);
     }
 
-    fn recover_plans(&mut self, recovered: &Recovered) {
+    /// Rebuilds the proposers' state for each subject from the recovered receipts.
+    fn recover_plans(&mut self, recovered: &RecoveredJournal) {
         for envelope in &recovered.receipts {
-            if let Some(receipt) = self.kernel.own_receipt(envelope) {
+            if let Some(receipt) = self.kernel.open_own_receipt(envelope) {
                 self.note_fault(&receipt.subject, receipt.class);
             }
         }
 
-        for name in &self.names() {
-            self.plan_mut(name).acted = self.subject(name).state.is_committed();
+        for name in &self.subject_names() {
+            self.plan_mut(name).has_acted = self.subject(name).state.is_committed();
             self.recover_downtime(name);
             self.recover_incidents(name, recovered);
         }
     }
 
+    /// Handles a new invocation of the subject's unit: forgets the old one's challenges, and calls off any repair that
+    /// has not started. A step that is being judged gets no credit for a recovery.
     fn follow_new_run(&mut self, name: &SubjectName) {
         let state = &self.subject(name).state;
-        let is_being_judged = matches!(state, State::Settling { .. } | State::Unconfirmed { .. });
+        let is_being_judged = matches!(state, EpisodeState::Settling { .. } | EpisodeState::Unconfirmed { .. });
         let is_open = state.is_open();
 
-        let soft_from = self.soft_from;
+        let grace_until = self.grace_until;
         let plan = self.plan_mut(name);
-        plan.follow_new_run(soft_from);
+        plan.reset_challenges(grace_until);
         plan.has_lost_credit |= is_being_judged;
         if is_open {
-            self.enter(name, State::Healthy, Why::NewIncarnation);
+            self.enter_state(name, EpisodeState::Healthy, StateReason::NewIncarnation);
         }
     }
 
-    fn resumed(&mut self) {
-        self.soft_from = self.now() + self.policy.timing.resume_grace;
-        for name in &self.names_where(|subject| subject.state.is_open()) {
-            self.kernel.new_round(name);
-            self.enter(name, State::Healthy, Why::Resumed);
+    /// Starts the grace period after a suspend, and calls off every repair that has not started.
+    fn resume_after_suspend(&mut self) {
+        self.grace_until = self.now() + self.policy.timing.resume_grace;
+        for name in &self.subject_names_where(|subject| subject.state.is_open()) {
+            self.kernel.start_round(name);
+            self.enter_state(name, EpisodeState::Healthy, StateReason::Resumed);
         }
     }
 
-    fn enter(&mut self, name: &SubjectName, state: State, reason: Why) {
+    /// Asks the kernel to change the subject's state, and updates the proposers' state to match.
+    fn enter_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
         let now = self.now();
-        let was_asking = matches!(self.subject(name).state, State::AwaitingApproval { .. });
+        let was_asking = matches!(self.subject(name).state, EpisodeState::AwaitingApproval { .. });
         let plan = self.plan_mut(name);
-        if state == State::Healthy {
-            plan.kept = 0;
+        if state == EpisodeState::Healthy {
+            plan.starved_challenges = 0;
         }
-        if let Some(asked) = plan.asked.as_mut().filter(|_| was_asking) {
-            asked.until = now;
+        if was_asking && let Some(request) = &mut plan.approval_request {
+            request.until = now;
         }
-        self.kernel.enter(name, state, reason);
+        self.kernel.enter_state(name, state, reason);
     }
 
-    fn new_episode(&mut self, name: &SubjectName) {
-        self.kernel.new_episode(name);
-        self.plan_mut(name).acted = false;
+    fn start_episode(&mut self, name: &SubjectName) {
+        self.kernel.start_episode(name);
+        self.plan_mut(name).has_acted = false;
     }
 
     fn report_refusal(&mut self, name: &SubjectName, refusal: Refusal) {
-        self.kernel.report(WardenEvent::Refused { subject: name.clone(), reason: refusal.as_str() });
+        self.kernel.emit_event(WardenEvent::Refused { subject: name.clone(), reason: refusal.as_str() });
     }
 
     fn now(&self) -> Timestamp {
@@ -212,15 +219,15 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.subjects().values()
     }
 
-    fn names(&self) -> Vec<SubjectName> {
+    fn subject_names(&self) -> Vec<SubjectName> {
         self.kernel.subjects().keys().cloned().collect()
     }
 
-    fn names_where(&self, test: impl Fn(&Subject) -> bool) -> Vec<SubjectName> {
+    fn subject_names_where(&self, test: impl Fn(&Subject) -> bool) -> Vec<SubjectName> {
         self.subjects().filter(|subject| test(subject)).map(|subject| subject.name.clone()).collect()
     }
 
-    fn plan_mut(&mut self, name: &SubjectName) -> &mut Plan {
+    fn plan_mut(&mut self, name: &SubjectName) -> &mut ProposerState {
         self.kernel.plan_mut(name)
     }
 }

@@ -1,13 +1,13 @@
 //! The reasons for a subject's state. Their names appear in logs and in status views.
 
-use super::cpu::Kept;
+use super::cpu::SilenceExcuse;
 use super::evidence::{Reason, closed_set};
 
 closed_set!(
     /// Why a subject entered its state.
-    Why {
+    StateReason {
         Started = "started",
-        /// A step was under way when the last warden ended.
+        /// A step was under way when the previous warden process exited.
         WardenRestarted = "warden_restarted",
         /// The node woke from suspend.
         Resumed = "resumed",
@@ -32,7 +32,8 @@ closed_set!(
         ConnectionRefused = "connection_refused",
         Starved = "starved",
         Traced = "traced",
-        /// The challenged process waits for disk or memory; or an outside cause hides whether a repair helped.
+        /// Either the challenged process is waiting for disk or memory, or an outside cause hides whether a repair
+/// helped.
         Blocked = "blocked",
 
         AnotherRungAnswers = "another_rung_answers",
@@ -95,9 +96,9 @@ closed_set!(
     }
 );
 
-impl Why {
-    /// The unit is left alone, for this reason of a `UnitReading::Operator`.
-    pub(super) const fn left_alone(reason: Reason) -> Self {
+impl StateReason {
+    /// Why a unit is left to the operator, given the `reason` of its `UnitReading::Operator`.
+    pub(super) const fn from_operator_reason(reason: Reason) -> Self {
         match reason {
             Reason::Stopped => Self::Stopped,
             Reason::Disabled => Self::Disabled,
@@ -110,12 +111,12 @@ impl Why {
     }
 }
 
-impl From<Kept> for Why {
-    fn from(kept: Kept) -> Self {
-        match kept {
-            Kept::Starved => Self::Starved,
-            Kept::Blocked => Self::Blocked,
-            Kept::Traced => Self::Traced,
+impl From<SilenceExcuse> for StateReason {
+    fn from(cause: SilenceExcuse) -> Self {
+        match cause {
+            SilenceExcuse::Starved => Self::Starved,
+            SilenceExcuse::Blocked => Self::Blocked,
+            SilenceExcuse::Traced => Self::Traced,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Protobuf conversions for attestations.
 
-use super::enums::{evidence, fault_class, verdict};
-use super::fields::{bytes, name, parse_enum, required};
+use super::enums::{parse_evidence, parse_fault_class, parse_verdict};
+use super::fields::{parse_bytes, parse_enum, parse_name, required};
 use super::v1;
 use crate::protocol::evidence::{Attestation, Reason, Verdict};
 use crate::protocol::statement::DecodeError;
@@ -18,8 +18,8 @@ impl TryFrom<v1::Incarnation> for Incarnation {
 
     fn try_from(message: v1::Incarnation) -> Result<Self, DecodeError> {
         Ok(Self {
-            boot: bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
-            invocation: bytes(&message.invocation_id, "invocation_id", InvocationId::from_slice)?,
+            boot: parse_bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
+            invocation: parse_bytes(&message.invocation_id, "invocation_id", InvocationId::from_slice)?,
         })
     }
 }
@@ -44,20 +44,20 @@ impl TryFrom<v1::Attestation> for Attestation {
     type Error = DecodeError;
 
     fn try_from(message: v1::Attestation) -> Result<Self, DecodeError> {
-        let verdict = verdict(message.verdict)?;
-        let class = match fault_class(message.fault_class) {
+        let verdict = parse_verdict(message.verdict)?;
+        let class = match parse_fault_class(message.fault_class) {
             Ok(class) => Some(class),
             Err(DecodeError::Missing(_)) if verdict != Verdict::Down => None,
             Err(error) => return Err(error),
         };
         Ok(Self {
-            subject: name(&message.subject, "subject", SubjectName::new)?,
+            subject: parse_name(&message.subject, "subject", SubjectName::new)?,
             incarnation: required(message.incarnation, "incarnation")?.try_into()?,
             verdict,
             class,
-            evidence: evidence(message.evidence)?,
+            evidence: parse_evidence(message.evidence)?,
             reason: parse_enum(&message.reason, "reason", Reason::from_word)?,
-            observation: bytes(&message.observation, "observation", Digest::from_slice)?,
+            observation: parse_bytes(&message.observation, "observation", Digest::from_slice)?,
             observed_at: Timestamp::from_nanos(message.observed_at_ns),
             resume_at: message.resume_at,
         })

@@ -3,13 +3,14 @@
 use super::v1;
 use crate::protocol::evidence::{Evidence, FaultClass, Verdict};
 use crate::protocol::signing::Domain;
-use crate::protocol::statement::{Choice, DecodeError};
+use crate::protocol::statement::{DecodeError, VoteChoice};
 
+/// Implements the conversion of `$type` to its protobuf enum, and defines `$decode` to parse the field's number.
 macro_rules! enum_conversions {
     ($type:ident as $wire:ident, $decode:ident, $field:literal: $($variant:ident),+) => {
         impl From<$type> for v1::$wire {
-            fn from(word: $type) -> Self {
-                match word { $($type::$variant => Self::$variant,)+ }
+            fn from(value: $type) -> Self {
+                match value { $($type::$variant => Self::$variant,)+ }
             }
         }
 
@@ -23,10 +24,10 @@ macro_rules! enum_conversions {
     };
 }
 
-enum_conversions!(Verdict as Verdict, verdict, "verdict": Up, Down, Unknown);
-enum_conversions!(FaultClass as FaultClass, fault_class, "fault_class":
+enum_conversions!(Verdict as Verdict, parse_verdict, "verdict": Up, Down, Unknown);
+enum_conversions!(FaultClass as FaultClass, parse_fault_class, "fault_class":
     Crash, Hang, Broken, Environment, Operator, Unknown);
-enum_conversions!(Evidence as Evidence, evidence, "evidence": Hard, Soft);
-enum_conversions!(Choice as Choice, choice, "choice": Approve, Withdraw);
-enum_conversions!(Domain as StatementType, domain, "type":
+enum_conversions!(Evidence as Evidence, parse_evidence, "evidence": Hard, Soft);
+enum_conversions!(VoteChoice as Choice, parse_choice, "choice": Approve, Withdraw);
+enum_conversions!(Domain as StatementType, parse_domain, "type":
     SessionRequest, Session, Heartbeat, Episode, Vote, Receipt, Roster, JournalHead);

@@ -1,7 +1,7 @@
 //! Protobuf conversions for envelopes and proofs. Sizes are checked here, before any signature is verified.
 
-use super::enums::domain;
-use super::fields::{bytes, required};
+use super::enums::parse_domain;
+use super::fields::{parse_bytes, required};
 use super::v1;
 use crate::protocol::signing::Domain;
 use crate::protocol::statement::{DecodeError, Envelope, EquivocationProof, Receipt};
@@ -50,7 +50,7 @@ impl TryFrom<v1::Envelope> for Envelope {
     type Error = DecodeError;
 
     fn try_from(message: v1::Envelope) -> Result<Self, DecodeError> {
-        let domain = domain(message.r#type)?;
+        let domain = parse_domain(message.r#type)?;
         if message.payload.is_empty() {
             return Err(DecodeError::Missing("payload"));
         }
@@ -59,8 +59,8 @@ impl TryFrom<v1::Envelope> for Envelope {
         }
         Ok(Self {
             domain,
-            signature: bytes(&message.signature, "signature", |slice| slice.try_into().ok())?,
-            key: bytes(&message.key_id, "key_id", PublicKey::from_slice)?,
+            signature: parse_bytes(&message.signature, "signature", |slice| slice.try_into().ok())?,
+            key: parse_bytes(&message.key_id, "key_id", PublicKey::from_slice)?,
             payload: message.payload.into(),
         })
     }

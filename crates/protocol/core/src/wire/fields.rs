@@ -4,12 +4,13 @@ use crate::protocol::statement::DecodeError;
 use crate::protocol::types::NameError;
 use std::time::Duration;
 
+/// Returns the value of a field that must be present.
 pub(super) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, DecodeError> {
     value.ok_or(DecodeError::Missing(field))
 }
 
 /// Parses a fixed-length byte field.
-pub(super) fn bytes<T>(
+pub(super) fn parse_bytes<T>(
     value: &[u8],
     field: &'static str,
     from_slice: fn(&[u8]) -> Option<T>,
@@ -21,7 +22,7 @@ pub(super) fn bytes<T>(
 }
 
 /// Parses a name and checks its syntax.
-pub(super) fn name<T>(
+pub(super) fn parse_name<T>(
     value: &str,
     field: &'static str,
     new: fn(&str) -> Result<T, NameError>,
@@ -45,22 +46,22 @@ pub(super) fn parse_enum<T>(
 }
 
 /// Rejects a list with more than `max` entries.
-pub(super) fn at_most<T>(list: Vec<T>, field: &'static str, max: usize) -> Result<Vec<T>, DecodeError> {
+pub(super) fn check_list_length<T>(list: Vec<T>, field: &'static str, max: usize) -> Result<Vec<T>, DecodeError> {
     let len = list.len();
     if len > max { Err(DecodeError::TooMany { field, len, max }) } else { Ok(list) }
 }
 
 /// Converts a list of at most `max` messages.
-pub(super) fn list<M, T: TryFrom<M, Error = DecodeError>>(
+pub(super) fn parse_list<M, T: TryFrom<M, Error = DecodeError>>(
     messages: Vec<M>,
     field: &'static str,
     max: usize,
 ) -> Result<Vec<T>, DecodeError> {
-    at_most(messages, field, max)?.into_iter().map(T::try_from).collect()
+    check_list_length(messages, field, max)?.into_iter().map(T::try_from).collect()
 }
 
 /// Rejects text longer than `max` bytes.
-pub(super) fn text(value: String, field: &'static str, max: usize) -> Result<String, DecodeError> {
+pub(super) fn check_text_length(value: String, field: &'static str, max: usize) -> Result<String, DecodeError> {
     if value.len() > max { Err(DecodeError::OutOfRange(field)) } else { Ok(value) }
 }
 
@@ -70,6 +71,6 @@ pub(super) fn truncate(text: &str, max: usize) -> String {
 }
 
 /// Nanoseconds of a duration, at most `u64::MAX` (584 years).
-pub(super) fn nanos(duration: Duration) -> u64 {
+pub(super) fn saturating_nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -2,8 +2,8 @@
 
 use crate::protocol::evidence::{Evidence, FaultClass, Reason, Verdict};
 use crate::protocol::policy::{KindName, Mode};
-use crate::protocol::statement::{Outcome, ReceiptKind, StateName};
-use crate::protocol::view::{HeldBy, Status};
+use crate::protocol::statement::{ActionOutcome, ReceiptKind, StateName};
+use crate::protocol::view::{HeldBy, OverallStatus};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::ops::Deref;
@@ -33,11 +33,11 @@ closed_sets! {
     HeldBy = &[Self::Operator, Self::Journal, Self::Ladder, Self::Budget],
     KindName = Self::ALL,
     Mode = &[Self::Observe, Self::Act],
-    Outcome = Self::ALL,
+    ActionOutcome = Self::ALL,
     Reason = Self::ALL,
     ReceiptKind = Self::ALL,
     StateName = Self::ALL,
-    Status = Self::ALL,
+    OverallStatus = Self::ALL,
     Verdict = Self::ALL,
 }
 
@@ -51,6 +51,7 @@ pub enum OpenEnum<T> {
 }
 
 impl<T: ClosedSet> OpenEnum<T> {
+    /// The variant of `T`, or `None` if the text names none.
     pub fn known(&self) -> Option<T> {
         match self {
             Self::Known(member) => Some(*member),
@@ -80,8 +81,10 @@ impl<T> Default for OpenEnum<T> {
 
 impl<T: ClosedSet> From<&str> for OpenEnum<T> {
     fn from(text: &str) -> Self {
-        let member = T::MEMBERS.iter().find(|member| member.name() == text);
-        member.map_or_else(|| Self::Other(text.to_owned()), |member| Self::Known(*member))
+        match T::MEMBERS.iter().find(|member| member.name() == text) {
+            Some(member) => Self::Known(*member),
+            None => Self::Other(text.to_owned()),
+        }
     }
 }
 
@@ -133,7 +136,7 @@ pub(super) mod runtime {
             use prost::bytes::{Buf, BufMut};
             use prost::encoding::{DecodeContext, WireType, string};
 
-            /// Omits an empty string, as proto3 does.
+            /// Encodes the field as a string. Omits an empty string, as proto3 does.
             pub fn encode<T: ClosedSet>(tag: u32, field: &OpenEnum<T>, buf: &mut impl BufMut) {
                 if !field.is_empty() {
                     string::encode(tag, &field.to_string(), buf);

@@ -1,6 +1,6 @@
 //! Protobuf conversions for the records of the warden's journal.
 
-use super::fields::{bytes, name, nanos, required, text, truncate};
+use super::fields::{check_text_length, parse_bytes, parse_name, required, saturating_nanos, truncate};
 use super::{MAX_REASON, v1};
 use crate::protocol::record::{Forgiveness, LedgerEntry, OperatorOrder, Record};
 use crate::protocol::statement::DecodeError;
@@ -11,20 +11,22 @@ use std::time::Duration;
 use v1::operator_record::Order;
 use v1::record::Record as Kind;
 
-fn optional_subject(value: Option<String>) -> Result<Option<SubjectName>, DecodeError> {
-    value.map(|value| name(&value, "subject", SubjectName::new)).transpose()
+fn parse_optional_subject(value: Option<String>) -> Result<Option<SubjectName>, DecodeError> {
+    value.map(|value| parse_name(&value, "subject", SubjectName::new)).transpose()
 }
 
 fn subject_text(subject: Option<&SubjectName>) -> Option<String> {
     subject.map(|subject| subject.as_str().to_owned())
 }
 
-fn forgiveness(operator: &v1::OperatorRecord) -> Result<Option<Forgiveness>, DecodeError> {
-    let key = |bytes: &Option<Vec<u8>>, field| {
-        bytes.as_ref().map(|key| PublicKey::from_slice(key).ok_or(DecodeError::OutOfRange(field))).transpose()
-    };
-    let burnt = key(&operator.burnt_key, "burnt_key")?;
-    let answered = key(&operator.answered_key, "answered_key")?;
+fn parse_optional_key(value: Option<&[u8]>, field: &'static str) -> Result<Option<PublicKey>, DecodeError> {
+    value.map(|key| PublicKey::from_slice(key).ok_or(DecodeError::OutOfRange(field))).transpose()
+}
+
+/// Parses the equivocations that an operator's command forgives. Only a readmission has any.
+fn parse_forgiveness(operator: &v1::OperatorRecord) -> Result<Option<Forgiveness>, DecodeError> {
+    let burnt = parse_optional_key(operator.burnt_key.as_deref(), "burnt_key")?;
+    let answered = parse_optional_key(operator.answered_key.as_deref(), "answered_key")?;
     match operator.forgiven_before.map(SessionIncarnation) {
         Some(before) => Ok(Some(Forgiveness { before, burnt, answered })),
         None if burnt.is_some() || answered.is_some() => Err(DecodeError::Missing("forgiven_before")),
@@ -67,20 +69,20 @@ impl TryFrom<v1::Record> for Record {
         Ok(match required(message.record, "record")? {
             Kind::Boot(boot) => Self::Boot {
                 instance: WardenInstance(boot.instance),
-                boot: bytes(&boot.boot_id, "boot_id", BootId::from_slice)?,
+                boot: parse_bytes(&boot.boot_id, "boot_id", BootId::from_slice)?,
                 at: Timestamp::from_nanos(boot.at_ns),
             },
             Kind::Receipt(receipt) => Self::Receipt(receipt.try_into()?),
             Kind::Ledger(entry) => Self::Ledger(entry.try_into()?),
             Kind::Quarantine(quarantine) => Self::Quarantine {
-                persona: name(&quarantine.persona, "persona", PersonaId::new)?,
+                persona: parse_name(&quarantine.persona, "persona", PersonaId::new)?,
                 proof: required(quarantine.proof, "proof")?.try_into()?,
             },
             Kind::Operator(operator) => Self::Operator {
                 uid: operator.uid,
-                forgiveness: forgiveness(&operator)?,
+                forgiveness: parse_forgiveness(&operator)?,
                 order: required(operator.order, "order")?.try_into()?,
-                reason: text(operator.reason, "reason", MAX_REASON)?,
+                reason: check_text_length(operator.reason, "reason", MAX_REASON)?,
                 wall: operator.wall_s,
             },
             Kind::Roster(roster) => Self::Roster(roster.try_into()?),
@@ -109,11 +111,11 @@ impl TryFrom<Order> for OperatorOrder {
 
     fn try_from(message: Order) -> Result<Self, DecodeError> {
         Ok(match message {
-            Order::Hold(hold) => Self::Hold { subject: optional_subject(hold.subject)?, until: hold.until_s },
-            Order::Release(release) => Self::Release { subject: optional_subject(release.subject)? },
+            Order::Hold(hold) => Self::Hold { subject: parse_optional_subject(hold.subject)?, until: hold.until_s },
+            Order::Release(release) => Self::Release { subject: parse_optional_subject(release.subject)? },
             Order::ApproveEpisode(episode) => Self::Approve { episode: EpisodeId(episode) },
             Order::ReadmitPersona(persona) => {
-                Self::Readmit { persona: name(&persona, "readmit_persona", PersonaId::new)? }
+                Self::Readmit { persona: parse_name(&persona, "readmit_persona", PersonaId::new)? }
             }
         })
     }
@@ -125,11 +127,11 @@ impl From<&LedgerEntry> for v1::LedgerEntry {
             subject: subject_text(entry.subject.as_ref()),
             tokens: entry.tokens,
             spent_today: entry.spent_today,
-            day_began_ns: nanos(entry.day_began),
-            accumulated_ns: nanos(entry.accumulated),
+            day_began_ns: saturating_nanos(entry.day_began),
+            accumulated_ns: saturating_nanos(entry.accumulated),
             rung: entry.rung.0,
-            cool_down_ns: nanos(entry.cool_down),
-            cool_down_from_ns: nanos(entry.cool_down_from),
+            cool_down_ns: saturating_nanos(entry.cool_down),
+            cool_down_from_ns: saturating_nanos(entry.cool_down_from),
             exhausted: entry.exhausted,
             tried: entry.tried,
         }
@@ -141,7 +143,7 @@ impl TryFrom<v1::LedgerEntry> for LedgerEntry {
 
     fn try_from(message: v1::LedgerEntry) -> Result<Self, DecodeError> {
         Ok(Self {
-            subject: optional_subject(message.subject)?,
+            subject: parse_optional_subject(message.subject)?,
             tokens: message.tokens,
             spent_today: message.spent_today,
             day_began: Duration::from_nanos(message.day_began_ns),

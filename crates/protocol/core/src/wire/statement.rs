@@ -1,22 +1,22 @@
 //! Protobuf conversions for the signed statements.
 
-use super::enums::{choice, fault_class};
-use super::fields::{bytes, list, name, parse_enum, required, text, truncate};
+use super::enums::{parse_choice, parse_fault_class};
+use super::fields::{check_text_length, parse_bytes, parse_enum, parse_list, parse_name, required, truncate};
 use super::{MAX_AGENTS, MAX_ATTESTATIONS, v1};
 use crate::protocol::evidence::Attestation;
 use crate::protocol::record::CompactedHead;
 use crate::protocol::roster::{Member, RosterStatement};
 use crate::protocol::statement::{
-    ActionCertificate, ActionKind, Choice, DecodeError, EpisodeStatement, Head, Header, Heartbeat, JournalHead,
-    Outcome, Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote,
+    ActionCertificate, ActionKind, ActionOutcome, DecodeError, EpisodeStatement, Head, Header, Heartbeat, JournalHead,
+    Receipt, ReceiptKind, Session, SessionRequest, StateName, Vote, VoteChoice,
 };
 use crate::protocol::types::{
     BootId, ClusterId, Digest, EpisodeId, InvocationId, NodeId, Nonce, PersonaId, PublicKey, Round, Rung,
     SessionIncarnation, SetEpoch, SubjectName, Timestamp, VendorId, WardenInstance,
 };
 
-fn optional_nonce(value: Option<Vec<u8>>, field: &'static str) -> Result<Option<Nonce>, DecodeError> {
-    value.map(|value| bytes(&value, field, Nonce::from_slice)).transpose()
+fn parse_optional_nonce(value: Option<Vec<u8>>, field: &'static str) -> Result<Option<Nonce>, DecodeError> {
+    value.map(|value| parse_bytes(&value, field, Nonce::from_slice)).transpose()
 }
 
 impl From<&Header> for v1::Header {
@@ -42,15 +42,15 @@ impl TryFrom<v1::Header> for Header {
 
     fn try_from(message: v1::Header) -> Result<Self, DecodeError> {
         Ok(Self {
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
-            boot: bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
+            boot: parse_bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
             roster_epoch: message.roster_epoch,
-            roster: bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
-            policy: bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
-            persona: name(&message.persona, "persona", PersonaId::new)?,
+            roster: parse_bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
+            policy: parse_bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
+            persona: parse_name(&message.persona, "persona", PersonaId::new)?,
             incarnation: SessionIncarnation(message.incarnation),
-            session_key: bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
+            session_key: parse_bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
             seq: message.seq,
             observed_at: Timestamp::from_nanos(message.observed_at_ns),
         })
@@ -76,13 +76,13 @@ impl TryFrom<v1::SessionRequest> for SessionRequest {
 
     fn try_from(message: v1::SessionRequest) -> Result<Self, DecodeError> {
         Ok(Self {
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
-            persona: name(&message.persona, "persona", PersonaId::new)?,
-            session_key: bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
-            nonce: bytes(&message.nonce, "nonce", Nonce::from_slice)?,
-            roster: bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
-            policy: bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
+            persona: parse_name(&message.persona, "persona", PersonaId::new)?,
+            session_key: parse_bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
+            nonce: parse_bytes(&message.nonce, "nonce", Nonce::from_slice)?,
+            roster: parse_bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
+            policy: parse_bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
         })
     }
 }
@@ -110,15 +110,15 @@ impl TryFrom<v1::Session> for Session {
     fn try_from(message: v1::Session) -> Result<Self, DecodeError> {
         Ok(Self {
             request: required(message.request, "request")?.try_into()?,
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
-            boot: bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
-            persona: name(&message.persona, "persona", PersonaId::new)?,
-            session_key: bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
+            boot: parse_bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
+            persona: parse_name(&message.persona, "persona", PersonaId::new)?,
+            session_key: parse_bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
             incarnation: SessionIncarnation(message.incarnation),
             uid: message.uid,
-            unit: name(&message.unit, "unit", SubjectName::new)?,
-            invocation: bytes(&message.invocation_id, "invocation_id", InvocationId::from_slice)?,
+            unit: parse_name(&message.unit, "unit", SubjectName::new)?,
+            invocation: parse_bytes(&message.invocation_id, "invocation_id", InvocationId::from_slice)?,
         })
     }
 }
@@ -139,10 +139,10 @@ impl TryFrom<v1::Head> for Head {
 
     fn try_from(message: v1::Head) -> Result<Self, DecodeError> {
         Ok(Self {
-            persona: name(&message.persona, "persona", PersonaId::new)?,
-            session_key: bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
+            persona: parse_name(&message.persona, "persona", PersonaId::new)?,
+            session_key: parse_bytes(&message.session_key, "session_key", PublicKey::from_slice)?,
             seq: message.seq,
-            digest: bytes(&message.digest, "digest", Digest::from_slice)?,
+            digest: parse_bytes(&message.digest, "digest", Digest::from_slice)?,
         })
     }
 }
@@ -157,7 +157,7 @@ impl TryFrom<v1::JournalHead> for JournalHead {
     type Error = DecodeError;
 
     fn try_from(message: v1::JournalHead) -> Result<Self, DecodeError> {
-        Ok(Self { seq: message.seq, hash: bytes(&message.hash, "hash", Digest::from_slice)? })
+        Ok(Self { seq: message.seq, hash: parse_bytes(&message.hash, "hash", Digest::from_slice)? })
     }
 }
 
@@ -191,7 +191,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
     type Error = DecodeError;
 
     fn try_from(message: v1::Heartbeat) -> Result<Self, DecodeError> {
-        let attestations: Vec<Attestation> = list(message.attestations, "attestations", MAX_ATTESTATIONS)?;
+        let attestations: Vec<Attestation> = parse_list(message.attestations, "attestations", MAX_ATTESTATIONS)?;
         // Require strictly increasing subject names, which rules out duplicates. Otherwise receivers could disagree on
         // which of two verdicts counts.
         if !attestations.is_sorted_by(|a, b| a.subject < b.subject) {
@@ -201,7 +201,7 @@ impl TryFrom<v1::Heartbeat> for Heartbeat {
             header: required(message.header, "header")?.try_into()?,
             attestations,
             health: message.health,
-            heads: list(message.heads, "heads", Heartbeat::MAX_HEADS)?,
+            heads: parse_list(message.heads, "heads", Heartbeat::MAX_HEADS)?,
             receipt: required(message.receipt, "receipt")?.try_into()?,
         })
     }
@@ -234,20 +234,20 @@ impl TryFrom<v1::Episode> for EpisodeStatement {
 
     fn try_from(message: v1::Episode) -> Result<Self, DecodeError> {
         Ok(Self {
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
-            boot: bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
-            roster: bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
-            policy: bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
-            subject: name(&message.subject, "subject", SubjectName::new)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
+            boot: parse_bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
+            roster: parse_bytes(&message.roster_digest, "roster_digest", Digest::from_slice)?,
+            policy: parse_bytes(&message.policy_digest, "policy_digest", Digest::from_slice)?,
+            subject: parse_name(&message.subject, "subject", SubjectName::new)?,
             id: EpisodeId(message.id),
             round: Round(message.round),
-            nonce: bytes(&message.nonce, "nonce", Nonce::from_slice)?,
+            nonce: parse_bytes(&message.nonce, "nonce", Nonce::from_slice)?,
             set_epoch: SetEpoch(message.set_epoch),
             incarnation: required(message.incarnation, "incarnation")?.try_into()?,
             rung: Rung(message.rung),
             state: parse_enum(&message.state, "state", StateName::from_word)?,
-            challenge: optional_nonce(message.challenge, "challenge")?,
+            challenge: parse_optional_nonce(message.challenge, "challenge")?,
             budget: message.budget,
         })
     }
@@ -276,23 +276,23 @@ impl TryFrom<v1::Vote> for Vote {
     type Error = DecodeError;
 
     fn try_from(message: v1::Vote) -> Result<Self, DecodeError> {
-        let class = fault_class(message.fault_class)?;
-        let choice = choice(message.choice)?;
-        if choice == Choice::Approve && !class.is_votable() {
+        let class = parse_fault_class(message.fault_class)?;
+        let choice = parse_choice(message.choice)?;
+        if choice == VoteChoice::Approve && !class.is_votable() {
             return Err(DecodeError::OutOfRange("fault_class"));
         }
         Ok(Self {
             header: required(message.header, "header")?.try_into()?,
             episode: EpisodeId(message.episode),
             round: Round(message.round),
-            nonce: bytes(&message.nonce, "nonce", Nonce::from_slice)?,
+            nonce: parse_bytes(&message.nonce, "nonce", Nonce::from_slice)?,
             set_epoch: SetEpoch(message.set_epoch),
-            subject: name(&message.subject, "subject", SubjectName::new)?,
+            subject: parse_name(&message.subject, "subject", SubjectName::new)?,
             incarnation: required(message.incarnation, "incarnation")?.try_into()?,
             rung: Rung(message.rung),
             class,
             choice,
-            challenge: optional_nonce(message.challenge, "challenge")?,
+            challenge: parse_optional_nonce(message.challenge, "challenge")?,
             attestation: required(message.attestation, "attestation")?.try_into()?,
         })
     }
@@ -314,8 +314,8 @@ impl TryFrom<v1::ActionCertificate> for ActionCertificate {
     fn try_from(message: v1::ActionCertificate) -> Result<Self, DecodeError> {
         Ok(Self {
             episode: required(message.episode, "episode")?.try_into()?,
-            votes: list(message.votes, "votes", MAX_AGENTS)?,
-            sessions: list(message.sessions, "sessions", MAX_AGENTS)?,
+            votes: parse_list(message.votes, "votes", MAX_AGENTS)?,
+            sessions: parse_list(message.sessions, "sessions", MAX_AGENTS)?,
         })
     }
 }
@@ -353,23 +353,26 @@ impl TryFrom<v1::Receipt> for Receipt {
 
     fn try_from(message: v1::Receipt) -> Result<Self, DecodeError> {
         Ok(Self {
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
-            boot: bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
+            boot: parse_bytes(&message.boot_id, "boot_id", BootId::from_slice)?,
             warden: WardenInstance(message.warden_instance),
             seq: message.seq,
-            previous: bytes(&message.previous, "previous", Digest::from_slice)?,
+            previous: parse_bytes(&message.previous, "previous", Digest::from_slice)?,
             kind: parse_enum(&message.kind, "kind", ReceiptKind::from_word)?,
             episode: EpisodeId(message.episode),
             round: Round(message.round),
             rung: Rung(message.rung),
-            subject: name(&message.subject, "subject", SubjectName::new)?,
+            subject: parse_name(&message.subject, "subject", SubjectName::new)?,
             action: parse_enum(&message.action, "action", ActionKind::from_word)?,
-            class: fault_class(message.fault_class)?,
+            class: parse_fault_class(message.fault_class)?,
             before: required(message.before, "before")?.try_into()?,
             after: message.after.map(TryInto::try_into).transpose()?,
-            outcome: message.outcome.map(|outcome| parse_enum(&outcome, "outcome", Outcome::from_word)).transpose()?,
-            detail: text(message.detail, "detail", Self::MAX_DETAIL)?,
+            outcome: message
+                .outcome
+                .map(|outcome| parse_enum(&outcome, "outcome", ActionOutcome::from_word))
+                .transpose()?,
+            detail: check_text_length(message.detail, "detail", Self::MAX_DETAIL)?,
             certificate: message.certificate.map(TryInto::try_into).transpose()?,
             intent: message.intent,
             at: Timestamp::from_nanos(message.at_ns),
@@ -407,15 +410,15 @@ impl TryFrom<v1::Roster> for RosterStatement {
 
     fn try_from(message: v1::Roster) -> Result<Self, DecodeError> {
         Ok(Self {
-            cluster: name(&message.cluster, "cluster", ClusterId::new)?,
-            node: name(&message.node, "node", NodeId::new)?,
+            cluster: parse_name(&message.cluster, "cluster", ClusterId::new)?,
+            node: parse_name(&message.node, "node", NodeId::new)?,
             epoch: message.epoch,
-            previous: bytes(&message.previous, "previous", Digest::from_slice)?,
-            members: list(message.members, "members", MAX_AGENTS)?,
+            previous: parse_bytes(&message.previous, "previous", Digest::from_slice)?,
+            members: parse_list(message.members, "members", MAX_AGENTS)?,
             f: message.f,
             q: message.q,
-            warden: bytes(&message.warden_key, "warden_key", PublicKey::from_slice)?,
-            operator: bytes(&message.operator_key, "operator_key", PublicKey::from_slice)?,
+            warden: parse_bytes(&message.warden_key, "warden_key", PublicKey::from_slice)?,
+            operator: parse_bytes(&message.operator_key, "operator_key", PublicKey::from_slice)?,
         })
     }
 }
@@ -425,9 +428,9 @@ impl TryFrom<v1::Member> for Member {
 
     fn try_from(message: v1::Member) -> Result<Self, DecodeError> {
         Ok(Self {
-            persona: name(&message.persona, "persona", PersonaId::new)?,
-            vendor: name(&message.vendor, "vendor", VendorId::new)?,
-            key: bytes(&message.key, "key", PublicKey::from_slice)?,
+            persona: parse_name(&message.persona, "persona", PersonaId::new)?,
+            vendor: parse_name(&message.vendor, "vendor", VendorId::new)?,
+            key: parse_bytes(&message.key, "key", PublicKey::from_slice)?,
         })
     }
 }

@@ -1,15 +1,15 @@
-//! Questions that several readers ask of the subjects' views.
+//! Helper methods on the generated views of a subject and of the quorum.
 
 use super::Known;
 use super::v1::{QuorumView, SubjectView};
 use crate::protocol::policy::KindName;
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 impl SubjectView {
-    /// The reason for its state. `None` if the warden gave none, or one that this version does not know.
-    pub fn why(&self) -> Option<Why> {
-        self.reason.as_deref().and_then(Why::from_word)
+    /// The reason for the subject's state. `None` if the warden gave none, or one that this version does not know.
+    pub fn state_reason(&self) -> Option<StateReason> {
+        self.reason.as_deref().and_then(StateReason::from_word)
     }
 
     /// Whether agents check the subject with probes, and not with pings.
@@ -24,10 +24,10 @@ impl SubjectView {
 }
 
 impl QuorumView {
-    /// The votes to spare for the repair of a persona, k3s or a service. `margin` also covers the agents, on which
-    /// their own vendor may not vote.
+    /// How many more vendors can stop voting before some persona, k3s or service can no longer be repaired. Unlike
+    /// `margin`, this leaves out the agents, on which their own vendor may not vote.
     pub fn spare_votes(&self) -> i32 {
-        let others = self.subjects.iter().filter(|subject| subject.kind != KindName::Agent);
-        others.map(|subject| subject.margin).min().unwrap_or(self.margin)
+        let non_agents = self.subjects.iter().filter(|subject| subject.kind != KindName::Agent);
+        non_agents.map(|subject| subject.margin).min().unwrap_or(self.margin)
     }
 }

@@ -1,6 +1,6 @@
 //! Protobuf conversions for a wrapper's tick state, which is not signed.
 
-use super::fields::{nanos, parse_enum};
+use super::fields::{parse_enum, saturating_nanos};
 use super::v1;
 use crate::protocol::evidence::{FaultClass, Reason, TickEnd, TickState};
 use crate::protocol::statement::DecodeError;
@@ -16,7 +16,7 @@ impl From<&TickState> for v1::TicksResponse {
             last: state.last.as_ref().map(|end| v1::TickEnd {
                 number: end.number,
                 began_at_ns: end.began_at.as_nanos(),
-                duration_ns: nanos(end.duration),
+                duration_ns: saturating_nanos(end.duration),
                 exit_code: end.exit_code,
                 signal: end.signal,
                 fault_class: end.fault.map_or("", FaultClass::as_str).to_owned(),
@@ -24,7 +24,7 @@ impl From<&TickState> for v1::TicksResponse {
                 resume_at: end.resume_at,
             }),
             last_good_at_ns: state.last_good_at.map(Timestamp::as_nanos),
-            interval_ns: nanos(state.interval),
+            interval_ns: saturating_nanos(state.interval),
             ..Self::default()
         }
     }

@@ -3,7 +3,7 @@
 use crate::OutputCapture;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use zeta_bft_core::protocol::runbook::question::{NONE, Question};
+use zeta_bft_core::protocol::runbook::question::{ModelQuestion, NONE};
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,7 +48,7 @@ pub fn strip_code_fence(text: &str) -> &str {
 impl RunbookChoice {
     /// Parses a model's answer, which must be exactly one JSON object. An object inside other text is refused, because
     /// the model may only be quoting it from a log. The error may quote the untrusted text.
-    pub fn parse(text: &str, question: &Question) -> Result<Self, String> {
+    pub fn parse(text: &str, question: &ModelQuestion) -> Result<Self, String> {
         if !text.starts_with('{') {
             return Err(format!("the output is not a JSON object: {text}"));
         }

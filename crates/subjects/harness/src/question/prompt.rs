@@ -21,7 +21,7 @@ const DIAGNOSIS_INSTRUCTIONS: &str = "The operator of a Linux machine asks what 
 #[derive(Clone, Debug)]
 pub enum CliQuestion {
     /// Which runbook will fix a fault. There is an evidence document only with `[diagnosis]`.
-    Runbook { call: Box<runbook::Question>, evidence: Option<String> },
+    Runbook { call: Box<runbook::ModelQuestion>, evidence: Option<String> },
     /// Which cause an evidence document shows.
     Diagnosis { subject: String, evidence: String },
 }
@@ -29,7 +29,7 @@ pub enum CliQuestion {
 #[derive(Serialize)]
 struct QuestionWithEvidence<'a> {
     #[serde(flatten)]
-    call: &'a runbook::Question,
+    call: &'a runbook::ModelQuestion,
     #[serde(skip_serializing_if = "Option::is_none")]
     evidence: Option<&'a str>,
 }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::runbook::question::{self as runbook, NONE};
 
 const VALID: &str = r#"{"runbook":"fix","why":"stale"}"#;
 
-fn question() -> runbook::Question {
+fn question() -> runbook::ModelQuestion {
     let question = json!({
         "subject": "tunnel", "kind": "unit", "unit": "tunnel.service", "episode": "1.1", "nonce": "n", "running": false,
         "tried": [], "runbooks": [{ "name": "fix", "description": "Fixes it.", "has_undo": true }],
@@ -92,7 +92,7 @@ fn a_question_keeps_the_program_and_model_but_no_permission_or_session() {
 fn the_prompt_has_the_whole_question_but_mentions_no_file_or_skill() {
     let prompt = choosing(None).prompt();
     assert!(!prompt.contains(['@', '$']), "{prompt}");
-    assert_eq!(serde_json::from_str::<runbook::Question>(prompt.lines().last().unwrap()).unwrap(), question());
+    assert_eq!(serde_json::from_str::<runbook::ModelQuestion>(prompt.lines().last().unwrap()).unwrap(), question());
 }
 
 #[test]

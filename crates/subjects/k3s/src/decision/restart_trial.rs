@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{Activity, FaultClass, UnitState, Verdict};
-use zeta_bft_core::protocol::forecast::{Objection, TrialRestart};
+use zeta_bft_core::protocol::forecast::{RestartObjection, TrialRestart};
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
 /// Servers without a fleet take turns of this many seconds. Each may restart only in the first half of its own.
@@ -136,20 +136,25 @@ impl TrialRestartPlanner {
 
     /// Extends `delay` to this server's next turn. A fault that the servers share, such as a bad CNI rollout, makes the
     /// restart due on all at once.
-    fn extend_to_turn(&self, sample: &Sample, own: Option<IpAddr>, delay: Duration) -> Result<Duration, Objection> {
+    fn extend_to_turn(
+        &self,
+        sample: &Sample,
+        own: Option<IpAddr>,
+        delay: Duration,
+    ) -> Result<Duration, RestartObjection> {
         if self.others.is_empty() {
-            return Err(Objection::OthersUnlisted);
+            return Err(RestartObjection::OthersUnlisted);
         }
         if sample.clock_synchronised == Some(false) {
-            return Err(Objection::Clock);
+            return Err(RestartObjection::Clock);
         }
 
         let are_others_ready = sample.others == (u32::try_from(self.others.len()).unwrap_or(0), 0);
         if !are_others_ready {
-            return Err(Objection::OthersNotReady);
+            return Err(RestartObjection::OthersNotReady);
         }
 
-        let own = own.ok_or(Objection::OthersNotReady)?;
+        let own = own.ok_or(RestartObjection::OthersNotReady)?;
         Ok(delay + time_until_turn(own, &self.others, sample.unix + delay.as_secs()))
     }
 }
@@ -190,20 +195,24 @@ fn rules_allow_restart(finding: &Finding, table: &RuleTable, sample: &Sample, ma
 }
 
 /// Passes `facts` on, unless the sample shows that a new start could make things worse.
-fn check_restart_is_safe(sample: &Sample, unit: &UnitState, facts: RestartFacts) -> Result<RestartFacts, Objection> {
+fn check_restart_is_safe(
+    sample: &Sample,
+    unit: &UnitState,
+    facts: RestartFacts,
+) -> Result<RestartFacts, RestartObjection> {
     // A restart would make a slow start begin again. A server may also be waiting for its datastore.
     let is_starting = unit.activity == Activity::Activating || sample.kubelet == Probe::Refused;
     let repeats_error = sample.run_log().is_some_and(|log| log.errors.iter().any(ErrorLine::is_repeating));
     let is_stuck = repeats_error && (!facts.is_server || sample.readyz.is_ok());
 
     if is_starting && !is_stuck {
-        Err(Objection::SlowStart)
+        Err(RestartObjection::SlowStart)
     } else if EndpointWord::all_results(sample).any(|(_, probe)| matches!(probe, Probe::Stranger | Probe::Unable(_))) {
-        Err(Objection::Unseen)
+        Err(RestartObjection::Unseen)
     } else if sample.failed_api_query().is_some() && !facts.is_server {
-        Err(Objection::NoServer)
+        Err(RestartObjection::NoServer)
     } else if unit.job_pending && unit.activity == Activity::Active {
-        Err(Objection::JobPending)
+        Err(RestartObjection::JobPending)
     } else {
         Ok(facts)
     }

@@ -22,9 +22,9 @@ use split::ClusterSplit;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 use zeta_bft_core::protocol::evidence::{Activity, UnitState};
-use zeta_bft_core::protocol::forecast::Objection;
+use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::types::{Incarnation, InvocationId, Timestamp};
 
 /// The keys that k3s creates in its `agent` directory (`pkg/agent/config` and `pkg/spegel`).
@@ -126,7 +126,7 @@ impl ServiceOutage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RestartProspects {
     /// An error if k3s might not start again.
-    pub(crate) restartable: Result<RestartFacts, Objection>,
+    pub(crate) restartable: Result<RestartFacts, RestartObjection>,
     /// Whether the restart would write the lost CNI configuration of k3s's own flannel again.
     pub(crate) restores_cni_file: bool,
     /// The address from which this host reaches the other servers.
@@ -202,7 +202,7 @@ pub struct Sample {
     /// Whether the host lacks an address that `node-ip` or `bind-address` names.
     pub lacks_named_address: bool,
     /// Why k3s could not run since the previous sample. Set only if both samples had a time-out.
-    pub starved: Option<Kept>,
+    pub starved: Option<SilenceExcuse>,
     /// What etcd's files show, after k3s has exited because they are damaged.
     pub etcd: Option<EtcdSurvey>,
 }

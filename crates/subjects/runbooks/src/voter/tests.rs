@@ -3,7 +3,7 @@ use std::sync::Arc;
 use zeta_bft_core::fixture;
 use zeta_bft_core::protocol::evidence::{FaultClass, Verdict};
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, subject, vendor};
-use zeta_bft_core::protocol::runbook::status::Status;
+use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::runbook::{MAX_RUNBOOKS, Runbook};
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_host::paths::Paths;
@@ -25,7 +25,7 @@ impl ObservationSource for Crashed {
         std::future::ready(String::new())
     }
 
-    fn notes(&self, _: &SubjectName) -> Vec<Note> {
+    fn notes(&self, _: &SubjectName) -> Vec<EvidenceNote> {
         Vec::new()
     }
 }
@@ -53,10 +53,10 @@ fn runbook(check: &str) -> RunbookSettings {
     }
 }
 
-fn call(open: bool) -> Call {
+fn call(open: bool) -> BallotRequest {
     let episode = "1.1".to_owned();
     let nonce = "0".repeat(32);
-    Call { subject: subject("lior"), episode, nonce, open, healthy: !open, question: None, asked: Vec::new() }
+    BallotRequest { subject: subject("lior"), episode, nonce, open, healthy: !open, question: None, asked: Vec::new() }
 }
 
 fn voter(runbooks: Vec<RunbookSettings>) -> RunbookVoter<Crashed> {
@@ -68,7 +68,7 @@ fn voter(runbooks: Vec<RunbookSettings>) -> RunbookVoter<Crashed> {
 }
 
 /// The precondition results on the agent's ballot after each check has run once. `None` if the agent does not vote.
-async fn vote(voter: &RunbookVoter<Crashed>, call: &Call) -> Option<Vec<(usize, bool)>> {
+async fn vote(voter: &RunbookVoter<Crashed>, call: &BallotRequest) -> Option<Vec<(usize, bool)>> {
     let mut case = voter.start_vote(call);
     assert_eq!(voter.build_report(call, &mut case).await, None, "voted before the checks ended");
     while case.checker.latest_round().is_none() {
@@ -118,7 +118,7 @@ fn a_round_counts_only_for_its_own_call_and_not_for_long() {
     assert!(round.is_valid_for(&open, now));
     assert!(!round.is_valid_for(&open, now + Duration::from_secs(91)));
     assert!(!round.is_valid_for(&call(false), now));
-    assert!(!round.is_valid_for(&Call { nonce: "next".into(), ..open }, now));
+    assert!(!round.is_valid_for(&BallotRequest { nonce: "next".into(), ..open }, now));
 }
 
 #[test]
@@ -126,11 +126,11 @@ fn no_answer_makes_a_ballot_too_large_to_count() {
     for (name, why) in [(64, "\""), (64, "\\"), (64, "語"), (5000, "\u{1b}x\n")] {
         let answer = Answer { runbook: Some("a".repeat(name)), why: why.repeat(5000) };
         let verdict = fixture::said("lior", Verdict::Down, Some(FaultClass::Environment));
-        let ballot = Ballot {
+        let ballot = RunbookBallot {
             checks: (0..MAX_RUNBOOKS).map(|index| (index, false)).collect(),
             due: [(MAX_RUNBOOKS, u64::MAX)].into(),
             answer: Some(consultation::sanitise_answer("0".repeat(64), answer)),
-            ..Ballot::new(&call(true), fixture::policy().digest, &verdict, fixture::now())
+            ..RunbookBallot::new(&call(true), fixture::policy().digest, &verdict, fixture::now())
         };
         assert!(ballot.sign(&persona("otto"), &key("otto")).open(&roster()).is_some(), "{why}");
     }
@@ -138,9 +138,9 @@ fn no_answer_makes_a_ballot_too_large_to_count() {
 
 #[test]
 fn the_evidence_keeps_the_newest_log_lines_in_order() {
-    let probe = Note { kind: NoteKind::Probe, text: "no\nanswer".into() };
+    let probe = EvidenceNote { kind: NoteKind::Probe, text: "no\nanswer".into() };
     let notes = evidence_notes(vec![probe], (1000..2000).map(|number| number.to_string()).collect());
-    assert!(to_json(&notes).len() <= Note::MAX_PER_AGENT);
+    assert!(to_json(&notes).len() <= EvidenceNote::MAX_PER_AGENT);
     let texts: Vec<_> = notes.iter().map(|note| note.text.as_str()).collect();
     assert!(matches!(texts[..], ["no answer", .., "1998", "1999"]), "{texts:?}");
 }
@@ -151,7 +151,11 @@ fn state_is_remembered_each_minute_but_only_after_unbroken_health() {
     let mut schedule = collector::RememberSchedule::default();
     let due = (0..600).filter_map(|second| {
         let now = fixture::now() + Duration::from_secs(second);
-        schedule.update(&runbooks, &Status { calls: vec![call(second == 199)], ..Status::default() }, now);
+        schedule.update(
+            &runbooks,
+            &RunbookOverview { calls: vec![call(second == 199)], ..RunbookOverview::default() },
+            now,
+        );
         Some((second, schedule.take_due(now)?))
     });
     assert_eq!(due.collect::<Vec<_>>(), [(500, 1), (560, 1)]);

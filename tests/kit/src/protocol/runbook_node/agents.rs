@@ -6,14 +6,14 @@ use std::sync::Arc;
 use zeta_bft_core::fixture::said;
 use zeta_bft_core::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject};
-use zeta_bft_core::protocol::runbook::ballot::{Ballot, Call, Report};
+use zeta_bft_core::protocol::runbook::ballot::{BallotReport, BallotRequest, RunbookBallot};
 use zeta_bft_core::protocol::runbook::question::ModelAnswer;
 use zeta_bft_core::protocol::signing::SigningKey;
 use zeta_bft_core::protocol::statement::{
-    Choice, Codec, Envelope, EpisodeStatement, Header, Heartbeat, Session, SessionRequest, Vote,
+    Codec, Envelope, EpisodeStatement, Header, Heartbeat, Session, SessionRequest, Vote, VoteChoice,
 };
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_core::protocol::warden::{Answer, PeerFacts, PeerUnit, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::warden::{PeerFacts, PeerUnit, ReplyTo, WardenAnswer, WardenInput};
 
 const LIAR: usize = 2;
 
@@ -39,7 +39,7 @@ impl Node {
         let peer = PeerFacts { uid: 0, pid, before: unit.clone(), after: unit };
 
         self.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(0) });
-        let Some(Answer::Nonce(nonce)) = self.reply.take() else { panic!("no nonce") };
+        let Some(WardenAnswer::Nonce(nonce)) = self.reply.take() else { panic!("no nonce") };
 
         let roster = self.roster.digest();
         let policy = self.setup.policy.digest;
@@ -58,7 +58,7 @@ impl Node {
             request: Envelope::seal(&request, &key, &CODEC),
             reply: ReplyTo(0),
         });
-        let Some(Answer::Session(session)) = self.reply.take() else { panic!("no session") };
+        let Some(WardenAnswer::Session(session)) = self.reply.take() else { panic!("no session") };
 
         let Session { cluster, node, boot, persona, incarnation, .. } = CODEC.decode(&session.payload).unwrap();
         let roster_epoch = self.roster.epoch();
@@ -131,7 +131,7 @@ impl Node {
             self.episode.clone().unwrap();
         let header = self.next_header(index);
         let class = attestation.class.expect("a vote is for a fault");
-        let choice = Choice::Approve;
+        let choice = VoteChoice::Approve;
         let vote = Vote {
             header,
             episode,
@@ -149,11 +149,12 @@ impl Node {
         self.step(WardenInput::Submitted(Envelope::seal(&vote, &self.agents[index].key, &CODEC)));
     }
 
-    fn cast_ballot(&mut self, index: usize, call: Call, lies: bool) {
+    fn cast_ballot(&mut self, index: usize, call: BallotRequest, lies: bool) {
         if !call.open && !lies && !self.truth.is_broken {
             return;
         }
-        let mut ballot = Ballot::new(&call, self.setup.policy.digest, &self.verdict(&call.subject, lies), self.now);
+        let mut ballot =
+            RunbookBallot::new(&call, self.setup.policy.digest, &self.verdict(&call.subject, lies), self.now);
         ballot.checks = (0..self.setup.runbooks.len()).map(|at| (at, lies || self.precondition(at))).collect();
         let choice = if lies { Some("r1") } else { self.setup.answers[index] };
         ballot.answer = call.question.zip(choice).map(|(question, choice)| ModelAnswer {
@@ -162,8 +163,8 @@ impl Node {
             why: format!("reason {index}"),
         });
         let Agent { key, pid, header } = &self.agents[index];
-        let report = Report { ballot: ballot.sign(&header.persona, key), notes: Vec::new() };
+        let report = BallotReport { ballot: ballot.sign(&header.persona, key), notes: Vec::new() };
         self.step(WardenInput::BallotCast { pid: *pid, report: Box::new(report), reply: ReplyTo(0) });
-        assert!(matches!(self.reply.take(), Some(Answer::Accepted { .. })));
+        assert!(matches!(self.reply.take(), Some(WardenAnswer::Accepted { .. })));
     }
 }

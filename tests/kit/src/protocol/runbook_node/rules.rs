@@ -7,9 +7,9 @@ use zeta_bft_core::protocol::certificate::check_receipt;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::record::{OperatorOrder, Record};
-use zeta_bft_core::protocol::runbook::entry::{Authority, Entry, Event};
+use zeta_bft_core::protocol::runbook::entry::{RunbookAuthority, RunbookEntry, RunbookEvent};
 use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_PER_EPISODE};
-use zeta_bft_core::protocol::statement::{Outcome, ReceiptKind};
+use zeta_bft_core::protocol::statement::{ActionOutcome, ReceiptKind};
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::{ActionPermit, Attempt};
 use zeta_bft_policy::steps::{RunbookStep, StepId};
@@ -76,12 +76,15 @@ impl Node {
     /// Checks a record when the warden creates it, before it reaches the disk.
     pub(super) fn check_decision(&mut self, record: &Record) {
         let (Record::Receipt(envelope), history) = (record, &mut self.history) else { return };
-        match Entry::of(envelope).map(|entry| entry.event) {
-            Some(Event::Started { authority: Authority::Operator(_), .. } | Event::UndoStarted(Some(_))) => {
+        match RunbookEntry::from_receipt(envelope).map(|entry| entry.event) {
+            Some(
+                RunbookEvent::Started { authority: RunbookAuthority::Operator(_), .. }
+                | RunbookEvent::UndoStarted(Some(_)),
+            ) => {
                 history.require(history.orders > 0, "S1: an order that the operator did not give");
                 history.orders = history.orders.saturating_sub(1);
             }
-            Some(Event::Started { runbook, .. }) => {
+            Some(RunbookEvent::Started { runbook, .. }) => {
                 let is_chosen = match runbook.chosen_by {
                     ChosenBy::Check => true,
                     ChosenBy::Models => self.setup.answers[..2].contains(&Some(runbook.name.as_str())),
@@ -96,8 +99,8 @@ impl Node {
             // A runbook is kept only after the subject was healthy for `VERIFY`. `seen_healthy` may be just half of
             // that: it counts one second per report, but the warden can credit two, because a verdict stays valid for
             // another second.
-            Some(Event::Kept) => {
-                let name = Entry::of(envelope).and_then(|entry| entry.runbook).unwrap();
+            Some(RunbookEvent::Kept) => {
+                let name = RunbookEntry::from_receipt(envelope).and_then(|entry| entry.runbook).unwrap();
                 history.require(history.seen_healthy[&name] * 2 >= VERIFY, "S10: kept without health");
             }
             _ => {}
@@ -119,14 +122,14 @@ impl Node {
             return history.require(false, "S9: a receipt does not verify");
         };
         let attempt = Attempt { episode: receipt.episode, rung: receipt.rung, round: receipt.round };
-        let entry = Entry::of(envelope);
+        let entry = RunbookEntry::from_receipt(envelope);
         if receipt.kind == ReceiptKind::Intent {
             let is_new = history.attempts.insert(attempt);
             history.require(is_new, "S2: two INTENTs for one attempt");
             let only_prevents = history.open.iter().all(|index| self.setup.runbooks[*index].0.preventive);
             history.require_of_proposers(entry.is_some() || only_prevents, "S5: a ladder step during a runbook");
             history.unused_intent =
-                Some((attempt, matches!(entry, Some(Entry { event: Event::UndoStarted(Some(_)), .. }))));
+                Some((attempt, matches!(entry, Some(RunbookEntry { event: RunbookEvent::UndoStarted(Some(_)), .. }))));
         }
         let Some((entry, RunbookStep { index, .. })) = entry.zip(StepId::decode(attempt.rung.0 as usize).runbook())
         else {
@@ -145,30 +148,30 @@ impl Node {
         let is_open = history.open.contains(&index);
 
         match (&entry.event, receipt.outcome) {
-            (Event::Ran | Event::UndoRan, Some(Outcome::Aborted)) => {}
-            (Event::Ran, _) => _ = history.undone.remove(&index),
-            (Event::UndoRan, _) => _ = history.undone.insert(index),
+            (RunbookEvent::Ran | RunbookEvent::UndoRan, Some(ActionOutcome::Aborted)) => {}
+            (RunbookEvent::Ran, _) => _ = history.undone.remove(&index),
+            (RunbookEvent::UndoRan, _) => _ = history.undone.insert(index),
             _ => {}
         }
 
         let fact = match (entry.event, receipt.outcome) {
-            (Event::Started { .. }, Some(_)) => "would run",
-            (Event::Started { runbook, authority }, None) => {
+            (RunbookEvent::Started { .. }, Some(_)) => "would run",
+            (RunbookEvent::Started { runbook, authority }, None) => {
                 history.require(!is_open, "S2: a runbook started before its last run ended");
                 history.facts.extend(newest_in_chain.map(|_| "chained"));
                 history.require(runbook.undo == self.setup.runbooks[index].0.undo, "the undo is not journaled");
                 let is_allowed =
                     !history.tried.contains(&index) && (own.preventive || history.tried.len() < MAX_PER_EPISODE);
                 history.require_of_proposers(
-                    is_allowed || matches!(authority, Authority::Operator(_)),
+                    is_allowed || matches!(authority, RunbookAuthority::Operator(_)),
                     "S6: too many attempts",
                 );
-                history.tried.extend(matches!(authority, Authority::Quorum { .. }).then_some(index));
+                history.tried.extend(matches!(authority, RunbookAuthority::Quorum { .. }).then_some(index));
                 history.open.push(index);
                 history.seen_healthy.insert(own.name.clone(), Duration::ZERO);
                 "started"
             }
-            (Event::UndoStarted(None), _) => {
+            (RunbookEvent::UndoStarted(None), _) => {
                 history.require(is_open, "S2: a stray undo");
                 history.require(!history.undone.contains(&index), "S2: a second undo");
                 return history.require_of_proposers(
@@ -176,26 +179,28 @@ impl Node {
                     "an undo out of order",
                 );
             }
-            (Event::UndoStarted(Some(_)), _) => return history.tried.retain(|tried| *tried != index),
-            (Event::Ran, Some(Outcome::Aborted)) => {
+            (RunbookEvent::UndoStarted(Some(_)), _) => return history.tried.retain(|tried| *tried != index),
+            (RunbookEvent::Ran, Some(ActionOutcome::Aborted)) => {
                 history.tried.retain(|tried| *tried != index);
                 "aborted"
             }
-            (Event::Ran | Event::UndoRan, Some(Outcome::Unconfirmed)) => "interrupted",
-            (Event::Kept, _) => {
+            (RunbookEvent::Ran | RunbookEvent::UndoRan, Some(ActionOutcome::Unconfirmed)) => "interrupted",
+            (RunbookEvent::Kept, _) => {
                 history.tried.clear();
                 "kept"
             }
-            (Event::Left, _) => "left",
-            (Event::UndoRan, Some(Outcome::Ok)) => "undone",
-            (Event::UndoRan, Some(Outcome::Aborted)) if entry.saved.open(&own.name).is_some() || !is_open => {
+            (RunbookEvent::Left, _) => "left",
+            (RunbookEvent::UndoRan, Some(ActionOutcome::Ok)) => "undone",
+            (RunbookEvent::UndoRan, Some(ActionOutcome::Aborted))
+                if entry.saved.transaction(&own.name).is_some() || !is_open =>
+            {
                 return;
             }
-            (Event::UndoRan, _) => {
+            (RunbookEvent::UndoRan, _) => {
                 history.require(history.has_hold, "a failed undo did not hold the subject");
                 "held"
             }
-            (Event::Answered { agreed: None, .. }, _) => "no agreement",
+            (RunbookEvent::Answered { agreed: None, .. }, _) => "no agreement",
             _ => return,
         };
         history.facts.insert(fact);
@@ -207,7 +212,7 @@ impl Node {
         history.accounted_for.extend(matches!(fact, "kept" | "left" | "held").then_some(index));
         let has_ended = matches!(fact, "aborted" | "kept" | "left" | "undone" | "held");
         history.open.retain(|other| !has_ended || *other != index);
-        let is_saved = |index: &usize| entry.saved.open(&self.setup.runbooks[*index].0.name).is_some();
+        let is_saved = |index: &usize| entry.saved.transaction(&self.setup.runbooks[*index].0.name).is_some();
         history.require(history.open.iter().all(is_saved), "a transaction was forgotten");
     }
 

@@ -3,8 +3,8 @@
 use super::{Move, Node};
 use zeta_bft_core::protocol::evidence::UnitState;
 use zeta_bft_core::protocol::roster::fixture::subject;
-use zeta_bft_core::protocol::warden::gate::{FleetReport, GateStatus, Grant};
-use zeta_bft_core::protocol::warden::{Answer, ReplyTo, WardenInput};
+use zeta_bft_core::protocol::warden::gate::{FleetReport, GateStatus, SlotGrant};
+use zeta_bft_core::protocol::warden::{ReplyTo, WardenAnswer, WardenInput};
 
 impl Node {
     /// Plays `moves`, and checks what the executor ran meanwhile.
@@ -24,10 +24,10 @@ impl Node {
         format!("{:?}", sent.unwrap_or_else(|| panic!("{:#?}", self.pages)))
     }
 
-    pub fn gate(&mut self, grant: Option<Grant>) -> GateStatus {
+    pub fn gate(&mut self, grant: Option<SlotGrant>) -> GateStatus {
         let report = FleetReport { grant, ..FleetReport::default() };
         self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
-        let Some(Answer::Gate(Some(status))) = self.reply.take() else { panic!("the gate did not answer") };
+        let Some(WardenAnswer::Gate(Some(status))) = self.reply.take() else { panic!("the gate did not answer") };
         status
     }
 

@@ -8,18 +8,19 @@ use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::FaultClass::{Broken, Crash, Environment, Hang, Operator, Unknown};
 use zeta_bft_core::protocol::evidence::{DownCause, LastExit, Reason, RunResult, StopStage, UnitContext, UnitNote};
-use zeta_bft_core::protocol::forecast::Objection;
+use zeta_bft_core::protocol::forecast::RestartObjection;
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::roster::fixture::persona;
 use zeta_bft_core::protocol::statement::StateName::{
     Acting, AwaitingApproval, Certified, Frozen, Healthy, Held, Settling, Suspect, Unconfirmed,
 };
-use zeta_bft_core::protocol::statement::{ActionKind, Outcome, StateName};
+use zeta_bft_core::protocol::statement::{ActionKind, ActionOutcome, StateName};
 use zeta_bft_core::protocol::types::{Rung, Timestamp};
 use zeta_bft_core::protocol::view::{HeldBy, HoldStatus};
 use zeta_bft_core::protocol::warden::facts::{
-    Health, Next, Obstacle, Outlook, Plan, RestartBlocker, Restarts, Restraint, Setback, SetbackKind, Undo, Vote,
+    AutoRestarts, NextAction, PlannedRepair, RepairObstacle, RestartBlocker, Restraint, RetryOutlook, Setback,
+    SetbackKind, SubjectHealth, UndoResult, VoteStatus,
 };
 use zeta_bft_published::settings_note::{RestrictionExposure, SettingsDamage, SettingsNote, SettingsStage};
 
@@ -35,12 +36,12 @@ fn in_minutes(minutes: u64) -> Timestamp {
     now() + Duration::from_mins(minutes)
 }
 
-fn paused(by: HeldBy, outlook: Outlook) -> Next {
-    Next::Paused { by, outlook }
+fn paused(by: HeldBy, outlook: RetryOutlook) -> NextAction {
+    NextAction::Paused { by, outlook }
 }
 
-fn restrained(restraint: Restraint, exit: Option<LastExit>) -> Next {
-    Next::NoRepair(Obstacle::Restrained { restraint, exit })
+fn restrained(restraint: Restraint, exit: Option<LastExit>) -> NextAction {
+    NextAction::NoRepair(RepairObstacle::Restrained { restraint, exit })
 }
 
 fn setback(kind: SetbackKind) -> impl FnOnce(&mut Example) {
@@ -85,7 +86,7 @@ fn failed_ticks(line: &str) -> SubjectDetails {
 }
 
 fn blocked(reason: Reason, line: &str) -> Example {
-    let next = Next::NoRepair(Obstacle::Environment { reason: Some(reason), stays_down: false });
+    let next = NextAction::NoRepair(RepairObstacle::Environment { reason: Some(reason), stays_down: false });
     Example::failing("otto", Environment, reason).next(Healthy, next).with_details(failed_ticks(line))
 }
 
@@ -93,10 +94,10 @@ pub(super) fn logged_out() -> Example {
     blocked(Reason::Auth, "Not logged in · Please run /login")
 }
 
-fn lost_services(plan: Plan) -> Example {
+fn lost_services(plan: PlannedRepair) -> Example {
     let finding = finding("Services do not work", Some("Check the node's iptables rules."), "10.43.0.1:443: timed out");
     Example::failing("k3s", Unknown, Reason::WantsHuman)
-        .next(Healthy, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)))
+        .next(Healthy, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)))
         .with_details(SubjectDetails { finding, ..SubjectDetails::default() })
         .with(|it| it.facts.plan = Some(plan))
 }
@@ -104,18 +105,18 @@ fn lost_services(plan: Plan) -> Example {
 fn of_ladder() -> Vec<(&'static str, Example)> {
     let cool_down = |it: &mut Example| it.facts.cool_down_left = Duration::from_secs(220);
     let deadline = |it: &mut Example| it.status.deadline = Some(now() + Duration::from_secs(30));
-    let retry = paused(HeldBy::Ladder, Outlook::Retry(in_minutes(2)));
-    let node_limit = paused(HeldBy::Budget, Outlook::NoBudget(BudgetSpent::Node { spent: 10, per_day: 10 }));
-    let looping = Restarts { count: 21, latest: Some(now()), is_crash_loop: true };
+    let retry = paused(HeldBy::Ladder, RetryOutlook::Retry(in_minutes(2)));
+    let node_limit = paused(HeldBy::Budget, RetryOutlook::NoBudget(BudgetSpent::Node { spent: 10, per_day: 10 }));
+    let looping = AutoRestarts { count: 21, latest: Some(now()), is_crash_loop: true };
 
     vec![
-        ("The first repair waits for a cool-down", crashed().next(Certified, Next::Step).with(cool_down)),
+        ("The first repair waits for a cool-down", crashed().next(Certified, NextAction::Step).with(cool_down)),
         (
             "Repairs have failed, and another follows",
-            crashed().next(Certified, Next::Step).after(&LADDER[..2]).with(cool_down),
+            crashed().next(Certified, NextAction::Step).after(&LADDER[..2]).with(cool_down),
         ),
-        ("A step is running", crashed().next(Acting, Next::Step).with(deadline)),
-        ("A step is being judged", hung().next(Settling, Next::Step).after(&["restart"]).with(deadline)),
+        ("A step is running", crashed().next(Acting, NextAction::Step).with(deadline)),
+        ("A step is being judged", hung().next(Settling, NextAction::Step).after(&["restart"]).with(deadline)),
         ("The ladder is spent, and retries follow", crashed().next(Held, retry.clone()).after(&LADDER)),
         (
             "Retries follow, and the ladder has a step that needs approval",
@@ -124,7 +125,7 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
         (
             "The service has died after each of five repairs",
             crashed()
-                .next(Held, paused(HeldBy::Budget, Outlook::Refill(in_minutes(50))))
+                .next(Held, paused(HeldBy::Budget, RetryOutlook::Refill(in_minutes(50))))
                 .after(&["restart"; 5])
                 .with(|it| it.earlier = Some(BadSpells { since_ms: START_MS - 480_000, down_ms: 150_000 })),
         ),
@@ -134,7 +135,7 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
         ),
         (
             "systemd goes on restarting it",
-            crashed().next(Held, paused(HeldBy::Ladder, Outlook::SystemdRestarts(now()))).after(&LADDER),
+            crashed().next(Held, paused(HeldBy::Ladder, RetryOutlook::SystemdRestarts(now()))).after(&LADDER),
         ),
         (
             "A crash loop",
@@ -142,34 +143,38 @@ fn of_ladder() -> Vec<(&'static str, Example)> {
                 .with_details(crashed().details)
                 .with(|it| it.facts.restarts = Some(looping)),
         ),
-        ("A step needs approval", crashed().next(AwaitingApproval, Next::Approval(Rung(0)))),
+        ("A step needs approval", crashed().next(AwaitingApproval, NextAction::Approval(Rung(0)))),
         (
             "The ladder has a page step",
-            crashed().next(Certified, Next::Step).after(&["restart"]).with(setback(SetbackKind::PageStep)),
+            crashed().next(Certified, NextAction::Step).after(&["restart"]).with(setback(SetbackKind::PageStep)),
         ),
         (
             "A step has stopped it",
             Example::failing("shop", Operator, Reason::Stopped)
-                .next(StateName::Operator, Next::NoRepair(Obstacle::StoppedByStep(ActionKind::Stop)))
+                .next(StateName::Operator, NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::Stop)))
                 .after(&["restart", "stop"])
-                .with(|it| it.facts.health = Health::Stopped { is_own_stop: true }),
+                .with(|it| it.facts.health = SubjectHealth::Stopped { is_own_stop: true }),
         ),
         (
             "No quorum confirms a repair",
-            Example::working("shop").next(Unconfirmed, Next::Unconfirmed).after(&["restart"]),
+            Example::working("shop").next(Unconfirmed, NextAction::Unconfirmed).after(&["restart"]),
         ),
     ]
 }
 
 fn of_systemd() -> Vec<(&'static str, Example)> {
-    let noted =
-        |note| |it: &mut Example| it.facts.runs.describe(&UnitContext { note: Some(note), ..UnitContext::default() });
+    let noted = |note| {
+        |it: &mut Example| {
+            it.facts.runs.update_from_context(&UnitContext { note: Some(note), ..UnitContext::default() })
+        }
+    };
     let stopping = |stage, until| {
-        let example = Example::failing("shop", Unknown, Reason::Stopping).with(|it| it.facts.health = Health::Unproven);
+        let example =
+            Example::failing("shop", Unknown, Reason::Stopping).with(|it| it.facts.health = SubjectHealth::Unproven);
         example.with(noted(UnitNote::SlowStop { stage, until }))
     };
     let ended = |reason, note| {
-        let retried = paused(HeldBy::Ladder, Outlook::Retry(in_minutes(1)));
+        let retried = paused(HeldBy::Ladder, RetryOutlook::Retry(in_minutes(1)));
         Example::failing("shop", Crash, reason).next(Held, retried).after(&LADDER[..2]).with(noted(note))
     };
 
@@ -184,14 +189,14 @@ fn of_systemd() -> Vec<(&'static str, Example)> {
 }
 
 fn without_repair() -> Vec<(&'static str, Example)> {
-    let none = Next::NoRepair;
+    let none = NextAction::NoRepair;
     let exit = Some(LastExit::Code(1));
-    let left_down = Obstacle::LeftDown {
+    let left_down = RepairObstacle::LeftDown {
         cause: Some(DownCause::FailureOf("db.service".into())),
         is_job: false,
         is_forgotten: false,
     };
-    let step_hangs = Obstacle::StepHangs { step: ActionKind::Restart, class: Crash, is_stopping: false };
+    let step_hangs = RepairObstacle::StepHangs { step: ActionKind::Restart, class: Crash, is_stopping: false };
     let start_executor = "To allow repairs again, run `systemctl start zeta-bft-hand.socket`.";
     let executor = Problem::new(ProblemKind::ExecutorDown, Severity::Error, "the executor is stopped", start_executor);
 
@@ -199,17 +204,17 @@ fn without_repair() -> Vec<(&'static str, Example)> {
         (
             "Observe mode",
             crashed()
-                .next(Certified, none(Obstacle::ObserveMode { is_confirmed: true }))
+                .next(Certified, none(RepairObstacle::ObserveMode { is_confirmed: true }))
                 .with(|it| it.policy.mode = Mode::Observe),
         ),
-        ("The fleet is on hold", crashed().next(Healthy, none(Obstacle::FleetHold))),
+        ("The fleet is on hold", crashed().next(Healthy, none(RepairObstacle::FleetHold))),
         (
             "The executor is stopped",
             crashed()
-                .next(Certified, none(Obstacle::NoExecutor("connection refused".into())))
+                .next(Certified, none(RepairObstacle::NoExecutor("connection refused".into())))
                 .with(|it| it.others.push(executor)),
         ),
-        ("Repairs were aborted", crashed().next(Suspect, none(Obstacle::Aborted))),
+        ("Repairs were aborted", crashed().next(Suspect, none(RepairObstacle::Aborted))),
         (
             "A restart would start a stopped unit",
             crashed().next(Healthy, restrained(Restraint::NeedsStopped("db.service".into()), exit)),
@@ -223,10 +228,10 @@ fn without_repair() -> Vec<(&'static str, Example)> {
         (
             "The unit does not exist",
             Example::failing("shop", Operator, Reason::NotFound)
-                .next(StateName::Operator, none(Obstacle::UnitNotFound)),
+                .next(StateName::Operator, none(RepairObstacle::UnitNotFound)),
         ),
         ("A step's job hangs", Example::failing("shop", Unknown, Reason::JobPending).next(Acting, none(step_hangs))),
-        ("The host is in doubt", hung().next(Frozen, none(Obstacle::Freeze))),
+        ("The host is in doubt", hung().next(Frozen, none(RepairObstacle::Freeze))),
     ]
 }
 
@@ -241,7 +246,7 @@ fn of_probes() -> Vec<(&'static str, Example)> {
             unavailable().with(|it| it.earlier = Some(BadSpells { since_ms: START_MS - 540_000, down_ms: 405_000 })),
         ),
         ("The probe has not passed since the start", unanswered("Connection refused").next(Healthy, slow_start)),
-        ("The host is too busy", unanswered("timed out").next(Frozen, Next::NoRepair(Obstacle::Starved))),
+        ("The host is too busy", unanswered("timed out").next(Frozen, NextAction::NoRepair(RepairObstacle::Starved))),
     ]
 }
 
@@ -262,7 +267,7 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         .with_details(failed_ticks("cannot start claude: No such file or directory (os error 2)"));
 
     vec![
-        ("A persona has deleted its home", gone.next(Held, paused(HeldBy::Ladder, Outlook::NeedsOperator))),
+        ("A persona has deleted its home", gone.next(Held, paused(HeldBy::Ladder, RetryOutlook::NeedsOperator))),
         ("A persona is logged out", logged_out()),
         ("A persona's quota is used up", blocked(Reason::Quota, "You have hit your usage limit")),
         ("A vendor's API fails", blocked(Reason::VendorDown, "API Error: 529 Overloaded")),
@@ -276,13 +281,13 @@ fn of_personas() -> Vec<(&'static str, Example)> {
         ("A persona is halted for its settings", halted),
         (
             "A persona's ticks fail after every step",
-            failing.next(Held, paused(HeldBy::Ladder, Outlook::NeedsOperator)).after(&["restart"]),
+            failing.next(Held, paused(HeldBy::Ladder, RetryOutlook::NeedsOperator)).after(&["restart"]),
         ),
     ]
 }
 
 fn of_k3s() -> Vec<(&'static str, Example)> {
-    let blocked = |blocker| lost_services(Plan::Blocked(blocker));
+    let blocked = |blocker| lost_services(PlannedRepair::Blocked(blocker));
     let budget = BudgetSpent::Subject { capacity: 2, refill: Duration::from_hours(1) };
 
     let edit = SubjectDetails {
@@ -291,33 +296,39 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
         ..SubjectDetails::default()
     };
     let bad_edit = Example::failing("k3s", Environment, Reason::Setup)
-        .next(Healthy, Next::NoRepair(Obstacle::Environment { reason: Some(Reason::Setup), stays_down: false }))
+        .next(
+            Healthy,
+            NextAction::NoRepair(RepairObstacle::Environment { reason: Some(Reason::Setup), stays_down: false }),
+        )
         .with_details(edit)
-        .with(|it| it.facts.plan = Some(Plan::Runbook { name: "roll-back-config".into(), at: in_minutes(9) }));
+        .with(|it| it.facts.plan = Some(PlannedRepair::Runbook { name: "roll-back-config".into(), at: in_minutes(9) }));
 
     let damage = finding("The datastore is damaged", Some("Restore a snapshot."), "database disk image is malformed");
     let copied = Example::failing("k3s", Operator, Reason::Stopped)
-        .next(StateName::Operator, Next::NoRepair(Obstacle::StoppedByStep(ActionKind::CopyAside)))
+        .next(StateName::Operator, NextAction::NoRepair(RepairObstacle::StoppedByStep(ActionKind::CopyAside)))
         .with_details(SubjectDetails { finding: damage, is_datastore_damaged: true, ..SubjectDetails::default() })
         .after(&["copy-aside"])
-        .with(setback(SetbackKind::Copied { outcome: Outcome::Ok, detail: "server/db.aside-1".into() }))
-        .with(|it| it.facts.health = Health::Stopped { is_own_stop: true });
+        .with(setback(SetbackKind::Copied { outcome: ActionOutcome::Ok, detail: "server/db.aside-1".into() }))
+        .with(|it| it.facts.health = SubjectHealth::Stopped { is_own_stop: true });
 
     let doubted = Example::failing("k3s", Unknown, Reason::CannotSee)
         .with_details(blocked(RestartBlocker::Ladder).details)
-        .with(|it| it.facts.health = Health::Unproven);
+        .with(|it| it.facts.health = SubjectHealth::Unproven);
 
     let waiting = finding("k3s is starting", Some("Check the server's address."), "dial tcp: no route to host");
     let starting = Example::failing("k3s", Unknown, Reason::JobPending)
         .with_details(SubjectDetails { finding: waiting, ..SubjectDetails::default() })
-        .with(|it| it.facts.health = Health::Unproven);
+        .with(|it| it.facts.health = SubjectHealth::Unproven);
 
-    let slot = || Next::Slot { blocker: Some("node-2 has the slot".into()) };
+    let slot = || NextAction::Slot { blocker: Some("node-2 has the slot".into()) };
     vec![
-        ("A trial restart is planned", lost_services(Plan::Restart { at: in_minutes(4), is_known_fix: false })),
+        (
+            "A trial restart is planned",
+            lost_services(PlannedRepair::Restart { at: in_minutes(4), is_known_fix: false }),
+        ),
         ("Only the budget prevents the trial restart", blocked(RestartBlocker::Budget(budget))),
         ("The fault is back soon after its restart", blocked(RestartBlocker::Ladder)),
-        ("The agents object to the trial restart", blocked(RestartBlocker::Agents(Objection::Edited))),
+        ("The agents object to the trial restart", blocked(RestartBlocker::Agents(RestartObjection::Edited))),
         ("Services failed briefly, and each probe since is doubtful", doubted),
         ("A start does not finish", starting),
         ("A runbook is planned", bad_edit),
@@ -334,26 +345,26 @@ fn of_k3s() -> Vec<(&'static str, Example)> {
 }
 
 fn of_runbooks() -> Vec<(&'static str, Example)> {
-    let spent = || crashed().next(Held, paused(HeldBy::Ladder, Outlook::Retry(in_minutes(2)))).after(&LADDER);
+    let spent = || crashed().next(Held, paused(HeldBy::Ladder, RetryOutlook::Retry(in_minutes(2)))).after(&LADDER);
     let failed = |undo| SetbackKind::RunbookFailed { name: "clear-lock".into(), why: "shop still fails".into(), undo };
-    let held = crashed().next(Held, Next::NoRepair(Obstacle::Hold)).after(&LADDER).with(|it| {
+    let held = crashed().next(Held, NextAction::NoRepair(RepairObstacle::Hold)).after(&LADDER).with(|it| {
         let hold = HoldStatus { subject: Some(it.facts.name.clone()), uid: 0, reason: String::new(), until: None };
         it.view.holds.push(hold);
         it.status.held_by = Some(HeldBy::Operator);
         it.facts.is_held = true;
     });
-    let offer = Next::RunbookApproval { names: vec!["clear-lock".into()], because: None };
+    let offer = NextAction::RunbookApproval { names: vec!["clear-lock".into()], because: None };
 
     vec![
-        ("A runbook is being chosen", crashed().next(Held, Next::Runbook).after(&LADDER)),
+        ("A runbook is being chosen", crashed().next(Held, NextAction::Runbook).after(&LADDER)),
         ("A runbook needs approval", crashed().next(Held, offer).after(&LADDER)),
-        ("A runbook did not help", spent().with(setback(failed(Undo::Done)))),
-        ("A runbook's undo failed", held.with(setback(failed(Undo::Failed("\"exit status 2\"".into()))))),
+        ("A runbook did not help", spent().with(setback(failed(UndoResult::Done)))),
+        ("A runbook's undo failed", held.with(setback(failed(UndoResult::Failed("\"exit status 2\"".into()))))),
     ]
 }
 
 fn of_committee() -> Vec<(&'static str, Example)> {
-    let votes = |lacks_voters| Next::Votes { delay: Duration::ZERO, lacks_voters };
+    let votes = |lacks_voters| NextAction::Votes { delay: Duration::ZERO, lacks_voters };
     let without_agents = |it: &mut Example| {
         it.view.personas[0].live = false;
         it.view.personas[2].live = false;
@@ -364,24 +375,27 @@ fn of_committee() -> Vec<(&'static str, Example)> {
     let silent = |it: &mut Example| {
         it.view.personas[1].live = false;
         it.view.personas[1].heartbeat_at = Some(now() - Duration::from_mins(1));
-        it.facts.vote = Some(Vote::Missing);
+        it.facts.vote = Some(VoteStatus::Missing);
     };
     let quarantined = |it: &mut Example| {
         it.view.personas[1].quarantined = true;
-        it.facts.vote = Some(Vote::Quarantined);
+        it.facts.vote = Some(VoteStatus::Quarantined);
     };
-    let none = Next::NoRepair;
+    let none = NextAction::NoRepair;
 
     vec![
         ("Too few agents can vote", crashed().next(Suspect, votes(true)).with(without_agents)),
         (
             "Too few agents can vote on a retry",
-            crashed().next(Held, paused(HeldBy::Ladder, Outlook::Retry(now()))).after(&LADDER).with(without_agents),
+            crashed()
+                .next(Held, paused(HeldBy::Ladder, RetryOutlook::Retry(now())))
+                .after(&LADDER)
+                .with(without_agents),
         ),
         ("The agents disagree", hung().next(Suspect, votes(false)).with(disputed)),
-        ("It answers only the warden", hung().next(Suspect, none(Obstacle::Unheard))),
-        ("The warden has refused its connection", hung().next(Suspect, none(Obstacle::ConnectionRefused))),
-        ("Its CPU time cannot be read", hung().next(Suspect, none(Obstacle::CpuTimeUnknown))),
+        ("It answers only the warden", hung().next(Suspect, none(RepairObstacle::Unheard))),
+        ("The warden has refused its connection", hung().next(Suspect, none(RepairObstacle::ConnectionRefused))),
+        ("Its CPU time cannot be read", hung().next(Suspect, none(RepairObstacle::CpuTimeUnknown))),
         ("An agent does not vote", Example::working("otto/agent").with(silent)),
         ("An agent has signed conflicting statements", Example::working("otto/agent").with(quarantined)),
     ]

@@ -19,7 +19,7 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::view::{SubjectStatus, WardenView};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Facts, Fault, Health, Next, Outage, SubjectFacts};
+use zeta_bft_core::protocol::warden::facts::{Fault, NextAction, Outage, SubjectFacts, SubjectHealth, WardenFacts};
 use zeta_bft_core::wire::v1::{ActionView, HistoryEntry};
 use zeta_bft_host::dates::rfc3339_s;
 
@@ -53,13 +53,13 @@ impl Example {
         let facts = SubjectFacts {
             name: subject(name),
             kind: policy.subjects[&subject(name)].kind.clone(),
-            health: Health::Works,
+            health: SubjectHealth::Works,
             is_held: false,
             outage: None,
             recoveries: 0,
             fault: None,
             is_fault_past: false,
-            next: Next::Nothing,
+            next: NextAction::Nothing,
             cool_down_left: Duration::ZERO,
             is_at_shared_limit: false,
             has_approval_step: false,
@@ -90,16 +90,16 @@ impl Example {
 
         example.status.class = Some(class);
         example.status.pid.take_if(|_| matches!(class, FaultClass::Crash | FaultClass::Operator));
-        example.facts.health = Health::Down;
+        example.facts.health = SubjectHealth::Down;
         example.facts.fault = Fault::parse(&format!("{class} {reason}"));
         example.facts.outage =
             Some(Outage { since: now(), since_ms: START_MS, is_inherited: false, is_only_noticed: false });
         example
     }
 
-    pub(super) fn next(mut self, state: StateName, next: Next) -> Self {
+    pub(super) fn next(mut self, state: StateName, next: NextAction) -> Self {
         self.status.state = state;
-        self.status.held_by = if let Next::Paused { by, .. } = next { Some(by) } else { None };
+        self.status.held_by = if let NextAction::Paused { by, .. } = next { Some(by) } else { None };
         self.facts.next = next;
         self
     }
@@ -126,7 +126,7 @@ impl Example {
     }
 
     pub(super) fn page(&self) -> (PageCause, PageText) {
-        let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
+        let facts = WardenFacts { subjects: vec![self.facts.clone()], ..WardenFacts::default() };
         let (page, now_ms) = first_page(&facts);
         let page = DuePage { earlier: self.earlier, ..page };
         let cause = page.topic.known_cause().expect("the alerter has paged with it");
@@ -150,7 +150,7 @@ impl Example {
 
     /// The subject's problem, as `status` shows it.
     pub(super) fn listed(&self) -> Problem {
-        let facts = Facts { subjects: vec![self.facts.clone()], ..Facts::default() };
+        let facts = WardenFacts { subjects: vec![self.facts.clone()], ..WardenFacts::default() };
         let site = &LocalSetup::from_policy(Some(&self.policy), true);
         let overview = self.overview(&facts, site, START_MS);
         let NodeOverview { view, problems, .. } = &overview;
@@ -163,7 +163,7 @@ impl Example {
         respond(situation, Some(&self.details)).apply_to_problem(problem.clone())
     }
 
-    pub(super) fn overview(&self, facts: &Facts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
+    pub(super) fn overview(&self, facts: &WardenFacts, site: &LocalSetup, now_ms: u64) -> NodeOverview {
         let tracker = ProblemTracker::new(site.clone(), Timestamp::ZERO);
         tracker.set_surveyed(self.others.clone());
         tracker.set_facts(facts.clone());
@@ -181,7 +181,7 @@ impl Example {
 }
 
 /// The first page about these facts, and its Unix time in milliseconds.
-pub(super) fn first_page(facts: &Facts) -> (DuePage, u64) {
+pub(super) fn first_page(facts: &WardenFacts) -> (DuePage, u64) {
     let at =
         |second: u64| ClockReading { boot: now() + Duration::from_secs(second), unix_ms: START_MS + second * 1000 };
     let settings =

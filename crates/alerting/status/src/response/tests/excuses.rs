@@ -11,7 +11,7 @@ use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Pending, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::types::Incarnation;
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Facts, Health};
+use zeta_bft_core::protocol::warden::facts::{SubjectHealth, WardenFacts};
 
 /// Makes `pending` begin at the time of the gallery's views, less this many seconds.
 fn pending_for(pending: Pending, seconds: u64) -> impl FnOnce(&mut Example) {
@@ -21,8 +21,9 @@ fn pending_for(pending: Pending, seconds: u64) -> impl FnOnce(&mut Example) {
 }
 
 pub(super) fn outages() -> Vec<(&'static str, Example)> {
-    let unproven =
-        |reason| Example::failing("shop", FaultClass::Unknown, reason).with(|it| it.facts.health = Health::Unproven);
+    let unproven = |reason| {
+        Example::failing("shop", FaultClass::Unknown, reason).with(|it| it.facts.health = SubjectHealth::Unproven)
+    };
     let seen = Some("no answer within 5s".to_owned());
     let finding =
         Some(QuorumFinding { cause: "The probe fails".into(), advice: None, seen, is_fault: true, has_rule: true });
@@ -36,7 +37,11 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
 
 fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
     let example = Example::working("shop").with(pending_for(Pending::Reload, 0));
-    let facts = Facts { at: now() + Duration::from_mins(minutes), subjects: vec![example.facts], ..Facts::default() };
+    let facts = WardenFacts {
+        at: now() + Duration::from_mins(minutes),
+        subjects: vec![example.facts],
+        ..WardenFacts::default()
+    };
     excuses::problems(&facts, known, &LocalSetup::from_policy(Some(&example.policy), true), |_| 0).pop()
 }
 
@@ -62,8 +67,11 @@ fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
         }
         let example = example.with(pending_for(Pending::Reload, 0));
 
-        let facts =
-            Facts { at: now() + Duration::from_mins(10), subjects: vec![example.facts.clone()], ..Facts::default() };
+        let facts = WardenFacts {
+            at: now() + Duration::from_mins(10),
+            subjects: vec![example.facts.clone()],
+            ..WardenFacts::default()
+        };
         let problems = example.overview(&facts, &LocalSetup::default(), START_MS).problems;
         let listed = problems.iter().find_map(Problem::to_listed).unwrap();
         assert_eq!((listed.since_ms, listed.is_start_known), expected);

@@ -8,19 +8,19 @@ use zeta_bft_core::fixture::now;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
 use zeta_bft_core::protocol::roster::fixture::{persona, subject};
 use zeta_bft_core::protocol::warden::PageCause;
-use zeta_bft_core::protocol::warden::facts::{Blindness, Facts, Fleet, Health, JournalFault};
+use zeta_bft_core::protocol::warden::facts::{Blindness, FleetFacts, JournalFault, SubjectHealth, WardenFacts};
 use zeta_bft_core::protocol::warden::gate::FleetAlert;
 
 pub(super) fn pages() -> impl Iterator<Item = (&'static str, (PageCause, PageText))> {
-    let none = Facts::default;
+    let none = WardenFacts::default;
     let stalled = Some(JournalFault::Stalled(Duration::from_secs(30)));
 
     let cases = [
-        ("a write to the journal hangs", Facts { journal: stalled, ..none() }),
-        ("systemd does not answer", Facts { blindness: Some(Blindness::NoUnitStates), ..none() }),
-        ("too few agents vote", Facts { blindness: Some(Blindness::TooFewVoters), ..none() }),
-        ("most subjects seem down", Facts { is_mass_accused: true, ..none() }),
-        ("one agent disagrees", Facts { dissents: vec![(persona("otto"), subject("shop"))], ..none() }),
+        ("a write to the journal hangs", WardenFacts { journal: stalled, ..none() }),
+        ("systemd does not answer", WardenFacts { blindness: Some(Blindness::NoUnitStates), ..none() }),
+        ("too few agents vote", WardenFacts { blindness: Some(Blindness::TooFewVoters), ..none() }),
+        ("most subjects seem down", WardenFacts { is_mass_accused: true, ..none() }),
+        ("one agent disagrees", WardenFacts { dissents: vec![(persona("otto"), subject("shop"))], ..none() }),
         ("the fleet process is silent", of_fleet(Vec::new())),
         ("a node of the fleet is silent", of_fleet(vec![silent_node()])),
     ];
@@ -34,19 +34,22 @@ fn silent_node() -> FleetAlert {
     FleetAlert { cause: PageCause::FleetStale, text, since_ms: None, absences: Vec::new() }
 }
 
-fn of_fleet(alerts: Vec<FleetAlert>) -> Facts {
-    Facts { fleet: Some(Fleet { reported_at: now(), reachable_at: now(), alerts, cleared: None }), ..Facts::default() }
+fn of_fleet(alerts: Vec<FleetAlert>) -> WardenFacts {
+    WardenFacts {
+        fleet: Some(FleetFacts { reported_at: now(), reachable_at: now(), alerts, cleared: None }),
+        ..WardenFacts::default()
+    }
 }
 
 fn of_stop() -> (PageCause, PageText) {
     let mut example = Example::failing("shop", FaultClass::Operator, Reason::Stopped);
-    example.facts.health = Health::Stopped { is_own_stop: true };
+    example.facts.health = SubjectHealth::Stopped { is_own_stop: true };
     example.facts.outage = None;
 
-    page(&example, &Facts { subjects: vec![example.facts.clone()], ..Facts::default() })
+    page(&example, &WardenFacts { subjects: vec![example.facts.clone()], ..WardenFacts::default() })
 }
 
-fn page(example: &Example, facts: &Facts) -> (PageCause, PageText) {
+fn page(example: &Example, facts: &WardenFacts) -> (PageCause, PageText) {
     let (page, now_ms) = first_page(facts);
     let overview = example.overview(facts, &LocalSetup::from_policy(Some(&example.policy), true), now_ms);
     (page.topic.known_cause().unwrap(), PageText::from_due_page(&page, &overview, facts, now_ms))

@@ -1,6 +1,6 @@
 use super::*;
 use crate::outages::retention::{MAX_BOOTS, MAX_OUTAGES, MAX_REPAIRS, MAX_SPANS, MAX_SUBJECTS};
-use Health::{Down, Recovering, Runs, Unproven, Unseen, Works};
+use SubjectHealth::{Down, Recovering, Runs, Unproven, Unseen, Works};
 use zeta_bft_core::fixture;
 use zeta_bft_core::protocol::evidence::{Activity, LastExit, UnitContext, UnitState};
 use zeta_bft_core::protocol::markers::AGENT_RELOAD_STATUS;
@@ -15,12 +15,12 @@ use zeta_bft_published::outages::{MAX_BYTES, UptimeSpan};
 
 const START_MS: u64 = 1_800_000_000_000;
 const DAY: u64 = 86_400;
-const STOPPED: Health = Health::Stopped { is_own_stop: true };
+const STOPPED: SubjectHealth = SubjectHealth::Stopped { is_own_stop: true };
 
 /// A recorder with two subjects: `shop`, whose facts a test sets, and `other`. Times are seconds since the start.
 struct Scene {
     recorder: OutageRecorder,
-    facts: Facts,
+    facts: WardenFacts,
     now: u64,
     writes: Vec<DueWrite>,
 }
@@ -78,7 +78,7 @@ impl Scene {
     }
 
     /// Gives `shop` each health for its time, and dates its outage as the core does.
-    fn play(&mut self, script: &[(Health, u64)]) {
+    fn play(&mut self, script: &[(SubjectHealth, u64)]) {
         for (health, length) in script {
             let since_ms = self.facts.subjects[0].outage.map_or(ms(self.now), |outage| outage.since_ms);
             self.set(*health, since_ms);
@@ -86,7 +86,7 @@ impl Scene {
         }
     }
 
-    fn set(&mut self, health: Health, since_ms: u64) {
+    fn set(&mut self, health: SubjectHealth, since_ms: u64) {
         let shop = &mut self.facts.subjects[0];
         let has_outage = matches!(health, Down | Recovering | Unproven | Unseen) && !shop.is_held;
         shop.health = health;
@@ -179,7 +179,7 @@ fn a_restart_of_a_healthy_subject_or_of_the_warden_is_no_outage_and_is_not_up() 
 #[test]
 fn the_runs_of_a_job_are_not_stored_but_its_failure_is_dated_from_the_start_of_the_run() {
     let mut scene = Scene::new();
-    scene.facts.subjects[0].runs.describe(&UnitContext { is_triggered: true, ..UnitContext::default() });
+    scene.facts.subjects[0].runs.update_from_context(&UnitContext { is_triggered: true, ..UnitContext::default() });
     scene.writes.clear();
 
     for _ in 0..10 {
@@ -300,7 +300,7 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
     scene.facts.subjects[0].fault = Fault::parse("HANG ping_silent");
     scene.play(&[(Down, 5)]);
     scene.facts.subjects[0].fault = Fault::parse("CRASH exited code 1");
-    for outcome in [Outcome::Failed, Outcome::Aborted, Outcome::Ok, Outcome::Ok] {
+    for outcome in [ActionOutcome::Failed, ActionOutcome::Aborted, ActionOutcome::Ok, ActionOutcome::Ok] {
         scene.recorder.add_repair(ms(scene.now), "shop", "restart", outcome, Some("1.1"));
         scene.play(&[(Down, 5)]);
     }
@@ -308,7 +308,7 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
 
     scene.recorder.judge_steps(|episode| (episode == "1.1").then_some(Finding::DidNotHelp));
     scene.play(&[(Recovering, 5)]);
-    scene.recorder.add_repair(ms(scene.now), "shop", "runbook unlock", Outcome::Ok, None);
+    scene.recorder.add_repair(ms(scene.now), "shop", "runbook unlock", ActionOutcome::Ok, None);
     scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
     scene.recorder.judge_steps(|_| Some(Finding::DidNotHelp));
     assert_eq!(scene.results()[2..], [RepairResult::DidNotHelp, RepairResult::Helped]);
@@ -321,7 +321,7 @@ fn an_outage_keeps_its_first_cause_and_each_repair_with_its_result() {
 #[test]
 fn the_metrics_count_each_judged_repair_once() {
     let mut scene = Scene::new();
-    for outcome in [Outcome::Failed, Outcome::WouldAct, Outcome::Ok, Outcome::Ok] {
+    for outcome in [ActionOutcome::Failed, ActionOutcome::WouldAct, ActionOutcome::Ok, ActionOutcome::Ok] {
         scene.recorder.add_repair(ms(10), "shop", "restart", outcome, Some("1.1"));
     }
     assert_eq!(scene.take_counts(), OutageCounts { did_not_help: 1, ..OutageCounts::default() });
@@ -329,7 +329,7 @@ fn the_metrics_count_each_judged_repair_once() {
     for finding in [Some(Finding::Pending), Some(Finding::DidNotHelp), None, Some(Finding::DidNotHelp)] {
         scene.recorder.judge_steps(|_| finding);
     }
-    scene.recorder.add_repair(ms(10), "shop", "runbook unlock", Outcome::Ok, None);
+    scene.recorder.add_repair(ms(10), "shop", "runbook unlock", ActionOutcome::Ok, None);
     scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::Helped);
     scene.recorder.judge_runbook("shop", "runbook unlock", RepairResult::DidNotHelp);
     assert_eq!(scene.take_counts(), OutageCounts { helped: 1, did_not_help: 1, down_ms: 0 });

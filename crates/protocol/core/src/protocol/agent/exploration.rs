@@ -3,7 +3,7 @@
 //! The hash function names every field, so that a new field fails to compile until it is hashed or skipped here.
 
 use super::peers::Peer;
-use super::{Agent, Published};
+use super::{Agent, PublishedEpisode};
 use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
@@ -47,14 +47,14 @@ impl<C: StatementCodec> Agent<C> {
             heartbeat_due,
             pace,
             stepped_at,
-            due,
+            step_due,
         } = self;
 
-        let run = session.as_ref().map(|session| (session.incarnation, session.session_key));
-        (link, run, seq, observations, votes, observing, health, abstains, receipt.seq).hash(into);
-        (heartbeat_due, pace, stepped_at, due).hash(into);
+        let session_id = session.as_ref().map(|session| (session.incarnation, session.session_key));
+        (link, session_id, seq, observations, votes, observing, health, abstains, receipt.seq).hash(into);
+        (heartbeat_due, pace, stepped_at, step_due).hash(into);
 
-        for Published { statement, mismatch } in episodes.values() {
+        for PublishedEpisode { statement, mismatch } in episodes.values() {
             (&**statement, mismatch).hash(into);
         }
         for (persona, peer) in peers {
@@ -65,11 +65,12 @@ impl<C: StatementCodec> Agent<C> {
 }
 
 impl Peer {
+    /// Hashes the parts of this peer's state that affect the agent's future behaviour.
     fn hash_future(&self, into: &mut impl Hasher) {
         let Self { window, heartbeat, heartbeat_at, pulse_at: _, quarantined, proof, forgiven, unlisted, to_relist } =
             self;
-        let heard = heartbeat.as_ref().map(|heartbeat| (&heartbeat.header, &heartbeat.attestations, heartbeat.health));
-        (heard, heartbeat_at, quarantined, proof.is_some(), forgiven, unlisted, to_relist).hash(into);
+        let report = heartbeat.as_ref().map(|heartbeat| (&heartbeat.header, &heartbeat.attestations, heartbeat.health));
+        (report, heartbeat_at, quarantined, proof.is_some(), forgiven, unlisted, to_relist).hash(into);
         if let Some(window) = window {
             window.hash_future(into);
         }

@@ -17,16 +17,17 @@ use super::super::statement::{
 };
 use super::super::types::{Nonce, Timestamp};
 use super::observation::KnownBroken;
-use super::peers::reject;
-use super::{Agent, AgentEffect, AgentEvent, Link, Published};
+use super::peers::report_rejection;
+use super::{Agent, AgentEffect, AgentEvent, PublishedEpisode, WardenLinkState};
 
 /// Bounds memory use if a warden with a different policy names subjects that this agent does not know. Their episodes
 /// are ignored once this many episodes are stored.
 const MAX_EPISODES: usize = 256;
 
 impl<C: StatementCodec> Agent<C> {
+    /// Asks the warden for a session, with a request that carries its `nonce` and is signed with the persona's key.
     pub(super) fn request_session(&mut self, nonce: Nonce, out: &mut Vec<AgentEffect>) {
-        self.link = Link::SessionRequested;
+        self.link = WardenLinkState::SessionRequested;
         let request = SessionRequest {
             cluster: self.config.roster.cluster().clone(),
             node: self.config.roster.node().clone(),
@@ -42,29 +43,34 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Accepts a session from the warden. After a warden restart the session key stays the same, and sequence numbers
     /// continue.
-    pub(super) fn session_opened(&mut self, now: Timestamp, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
+    pub(super) fn accept_session(&mut self, now: Timestamp, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let session = match verify_session(envelope, &self.config.roster, &self.config.codec) {
             Ok(session) => session,
-            Err(error) => return reject(error.rejection(), None, out),
+            Err(error) => return report_rejection(error.rejection(), None, out),
         };
 
-        let newer = self.session.as_ref().is_none_or(|known| session.incarnation > known.incarnation);
-        let own = session.persona == self.config.persona
+        let is_own = session.persona == self.config.persona
             && session.session_key == self.config.session_key.public()
             && session.boot == self.config.boot;
+        if !is_own {
+            return report_rejection(Rejection::WrongAuthor, None, out);
+        }
+        if self.link == WardenLinkState::Down {
+            return report_rejection(Rejection::StaleSession, None, out);
+        }
+
         // A stalled warden may answer two session requests at once. Accept only a newer session, so that the older
         // answer cannot replace the newer one.
-        if !own || !newer || self.link == Link::Down {
-            if own && self.link != Link::Down {
-                // An older session number suggests that the warden's journal was rolled back. Send the last receipt, so
-                // that the warden can check.
-                out.extend(self.last_receipt.clone().map(AgentEffect::ReceiptToWarden));
-            }
-            return reject(if own { Rejection::StaleSession } else { Rejection::WrongAuthor }, None, out);
+        let is_newer = self.session.as_ref().is_none_or(|known| session.incarnation > known.incarnation);
+        if !is_newer {
+            // An older session number suggests that the warden's journal was rolled back. Send the last receipt, so
+            // that the warden can check.
+            out.extend(self.last_receipt.clone().map(AgentEffect::ReceiptToWarden));
+            return report_rejection(Rejection::StaleSession, None, out);
         }
 
         self.session = Some(session);
-        self.link = Link::Open;
+        self.link = WardenLinkState::Open;
 
         // Forget earlier votes, so that they are cast again. They belong to the old session, and the warden may have
         // restarted and lost them.
@@ -81,21 +87,22 @@ impl<C: StatementCodec> Agent<C> {
 
     pub(super) fn handle_warden_message(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) {
         let result = match envelope.domain {
-            Domain::Episode => self.episode(envelope, out),
-            Domain::Receipt => self.receipt(envelope).map(|newer| {
-                if newer {
+            Domain::Episode => self.accept_episode(envelope, out),
+            Domain::Receipt => self.accept_receipt(envelope).map(|is_latest| {
+                if is_latest {
                     out.push(AgentEffect::KeepReceipt(envelope.clone()));
                 }
             }),
-            Domain::Heartbeat | Domain::Vote => self.compare_copy(envelope, out),
+            Domain::Heartbeat | Domain::Vote => self.check_forwarded_statement(envelope, out),
             _ => Err(Rejection::WrongDomain),
         };
         if let Err(reason) = result {
-            reject(reason, None, out);
+            report_rejection(reason, None, out);
         }
     }
 
-    fn episode(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) -> Result<(), Rejection> {
+    /// Verifies an episode that the warden published and stores it, unless a later episode or round is known.
+    fn accept_episode(&mut self, envelope: &Envelope, out: &mut Vec<AgentEffect>) -> Result<(), Rejection> {
         let key = self.warden_key.as_ref().ok_or(Rejection::BadKey)?;
         let statement: Verified<EpisodeStatement> =
             envelope.open(key, &self.config.codec).map_err(|error| error.rejection())?;
@@ -134,13 +141,13 @@ impl<C: StatementCodec> Agent<C> {
         self.episodes.retain(|_, known| known.statement.id.instance() >= statement.id.instance());
         // A warden with a different policy may name unknown subjects. Limit how many of their episodes are stored.
         if self.observations.contains_key(&statement.subject) || self.episodes.len() < MAX_EPISODES {
-            self.episodes.insert(statement.subject.clone(), Published { statement, mismatch });
+            self.episodes.insert(statement.subject.clone(), PublishedEpisode { statement, mismatch });
         }
         Ok(())
     }
 
     /// Verifies and records a warden receipt. Returns whether it is the latest so far.
-    pub(super) fn receipt(&mut self, envelope: &Envelope) -> Result<bool, Rejection> {
+    pub(super) fn accept_receipt(&mut self, envelope: &Envelope) -> Result<bool, Rejection> {
         let key = self.warden_key.as_ref().ok_or(Rejection::BadKey)?;
         let receipt: Verified<Receipt> = envelope.open(key, &self.config.codec).map_err(|error| error.rejection())?;
         if receipt.cluster != *self.config.roster.cluster() || receipt.node != *self.config.roster.node() {
@@ -149,16 +156,18 @@ impl<C: StatementCodec> Agent<C> {
         if self.last_receipt.is_some() && receipt.seq <= self.receipt.seq {
             return Ok(false);
         }
-        let ended = receipt.kind == ReceiptKind::Outcome && receipt.class.is_votable();
+
+        let repair_ended = receipt.kind == ReceiptKind::Outcome && receipt.class.is_votable();
         let for_broken = receipt.class == FaultClass::Broken;
         // Remember that the subject was BROKEN, so that one more failed tick is enough for a DOWN verdict. A repair for
         // BROKEN sets this mark when it starts and when it ends. A repair for another fault clears the mark, but only
         // when it ends, because until then it may be aborted.
-        if ended || (receipt.kind == ReceiptKind::Intent && for_broken) {
-            let repaired_at = ended.then_some(receipt.at);
-            let known = KnownBroken { incarnation: receipt.before, repaired_at, watched: true };
-            self.observe(&receipt.subject, |seen| seen.broken = for_broken.then_some(known));
+        if repair_ended || (receipt.kind == ReceiptKind::Intent && for_broken) {
+            let repaired_at = repair_ended.then_some(receipt.at);
+            let mark = KnownBroken { incarnation: receipt.before, repaired_at, watched: true };
+            self.update_observation(&receipt.subject, |observation| observation.broken = for_broken.then_some(mark));
         }
+
         let encoded = self.config.codec.encode(&Record::Receipt(envelope.clone()));
         self.receipt = JournalHead { seq: receipt.seq, hash: chain_hash(&receipt.previous, receipt.seq, &encoded) };
         self.last_receipt = Some(envelope.clone());

@@ -15,7 +15,7 @@
 //! [`super::service`] decides the verdict on k3s, unless the operator stopped k3s. [`super::probe`] decides the verdict
 //! on a running unit that has a probe. Liveness (pings, heartbeats) and progress (ticks) are tracked independently.
 
-use super::super::crash_loop::CrashLoop;
+use super::super::crash_loop::CrashLoopDetector;
 use super::super::evidence::{
     Attestation, Evidence, ExitZero, FaultClass, Reason, ServiceReading, TickState, UnitReading, UnitState, Verdict,
     read_unit,
@@ -24,13 +24,13 @@ use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::markers::CliReport as _;
 use super::super::policy::{SubjectKind, SubjectPolicy, Timing};
 use super::super::types::{BootId, Digest, Incarnation, InvocationId, Nonce, PersonaId, SubjectName, Timestamp};
-use super::probe::Probed;
-use super::service::{Assessment, Service};
+use super::probe::LatestProbe;
+use super::service::{Assessment, LatestSample};
 use std::time::Duration;
 
 /// A wrapper's tick state and the time it was read.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Reading {
+pub(super) struct TickReading {
     pub(super) ticks: TickState,
     pub(super) at: Timestamp,
 }
@@ -47,6 +47,13 @@ pub(super) struct KnownBroken {
     pub(super) watched: bool,
 }
 
+impl KnownBroken {
+    /// Whether a tick that began at `began_at`, in the run `incarnation`, began before the repair of that run ended.
+    fn tick_predates_repair(&self, incarnation: Incarnation, began_at: Timestamp) -> bool {
+        self.incarnation == incarnation && self.repaired_at.is_some_and(|repaired_at| began_at <= repaired_at)
+    }
+}
+
 /// One subject, as this agent sees it.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Observation {
@@ -61,23 +68,23 @@ pub(super) struct Observation {
     /// The subject is an agent that was caught equivocating, so its heartbeats are not trusted.
     pub(super) distrusted: bool,
     has_ticks: bool,
-    /// False unless the persona is known to be new.
+    /// Whether the persona is known never to have had a good tick.
     pub(super) has_never_worked: bool,
-    reading: Option<Reading>,
+    reading: Option<TickReading>,
     /// The latest health sample, if this subject is k3s. k3s is judged by samples instead of pings and ticks.
-    service: Option<Service>,
+    service: Option<LatestSample>,
     /// The latest probe result. Set only for an ordinary systemd service that has a probe configured.
-    pub(super) probe: Option<Probed>,
+    pub(super) probe: Option<LatestProbe>,
     /// Detects that systemd keeps restarting the unit. Set only for k3s and ordinary services; `None` for wrappers and
     /// agents.
-    crash_loop: Option<CrashLoop>,
+    crash_loop: Option<CrashLoopDetector>,
     /// The nonce of the last challenge that this agent followed with a fresh observation. A challenge is the warden's
     /// request to check a fault again.
-    challenge_met: Option<Nonce>,
+    answered_challenge: Option<Nonce>,
     pub(super) broken: Option<KnownBroken>,
     /// Digest of the facts behind the verdict: the unit's state, the ticks, and the latest sample or probe. Recomputed
     /// only when they change.
-    raw: Digest,
+    facts_digest: Digest,
     attestation: Attestation,
 }
 
@@ -108,12 +115,12 @@ impl Observation {
             has_ticks: matches!(policy.kind, SubjectKind::Wrapper(_)),
             has_never_worked: false,
             reading: None,
-            service: (policy.kind == SubjectKind::K3s).then(Service::default),
+            service: (policy.kind == SubjectKind::K3s).then(LatestSample::default),
             probe: None,
-            crash_loop: policy.kind.persona().is_none().then(CrashLoop::default),
-            challenge_met: None,
+            crash_loop: policy.kind.persona().is_none().then(CrashLoopDetector::default),
+            answered_challenge: None,
             broken: None,
-            raw: Digest::default(),
+            facts_digest: Digest::default(),
             attestation: Attestation {
                 subject: subject.clone(),
                 incarnation: Incarnation { boot, invocation: InvocationId::default() },
@@ -136,8 +143,9 @@ impl Observation {
         self.reading.as_ref().map(|reading| &reading.ticks)
     }
 
-    pub(super) fn challenge_met(&self) -> Option<Nonce> {
-        self.challenge_met
+    /// The nonce of the warden's last challenge for which this agent took a fresh observation.
+    pub(super) fn answered_challenge(&self) -> Option<Nonce> {
+        self.answered_challenge
     }
 
     /// Whether a tick was running at the last reading. A repair for BROKEN must not interrupt a running tick.
@@ -145,63 +153,68 @@ impl Observation {
         self.reading.as_ref().is_some_and(|reading| reading.ticks.running_since.is_some())
     }
 
-    pub(super) fn unit_changed(&mut self, now: Timestamp, state: Option<UnitState>, timing: &Timing) {
+    /// Records the unit's state, which is `None` if it cannot be read, and detects the start of a new run.
+    pub(super) fn record_unit_state(&mut self, now: Timestamp, state: Option<UnitState>, timing: &Timing) {
         if let Some(state) = state {
             if let Some(crash_loop) = &mut self.crash_loop {
-                crash_loop.count(now, &state, self.exit_zero);
+                crash_loop.record_unit_state(now, &state, self.exit_zero);
             }
-            let known =
+
+            let is_known_run =
                 self.attestation.incarnation == state.incarnation && self.attestation.observed_at > Timestamp::ZERO;
-            let begins = state.is_running() && !self.unit.is_some_and(|unit| unit.is_running());
-            if !known || begins {
+            let was_running = self.unit.is_some_and(|unit| unit.is_running());
+            if !is_known_run || (state.is_running() && !was_running) {
                 self.begin_run(now, &state, timing);
             }
         }
         self.unit = state;
-        self.rehash();
+        self.update_facts_digest();
     }
 
+    /// Discards what was observed of the unit's previous run, and gives the new run its start-up grace period.
     fn begin_run(&mut self, now: Timestamp, state: &UnitState, timing: &Timing) {
         self.wrong_peer = false;
         self.reading = None;
         if let Some(service) = &mut self.service {
-            service.begin_run();
+            service.clear();
         }
-        self.challenge_met = None;
+        self.answered_challenge = None;
         if let Some(detector) = &mut self.detector {
             detector.restart(now, state.active_since.unwrap_or(now) + timing.start_grace);
         }
     }
 
-    pub(super) fn ping_sent(&mut self, now: Timestamp) {
+    pub(super) fn record_ping_sent(&mut self, now: Timestamp) {
         if let Some(detector) = &mut self.detector {
             detector.asked(now);
         }
     }
 
     /// Records a ping reply if it came from the unit's main process. Returns false for a reply from any other process.
-    pub(super) fn ping_answered(&mut self, now: Timestamp, pid: u32, round_trip: Duration) -> bool {
-        let genuine = self.is_main(now, pid);
-        if let (Some(detector), true) = (&mut self.detector, genuine) {
+    pub(super) fn record_ping_reply(&mut self, now: Timestamp, pid: u32, round_trip: Duration) -> bool {
+        let is_main_process = self.check_sender(now, pid);
+        if is_main_process && let Some(detector) = &mut self.detector {
             detector.heard(now, Some(round_trip));
         }
-        genuine
+        is_main_process
     }
 
-    fn is_main(&mut self, now: Timestamp, pid: u32) -> bool {
-        let genuine = self.unit.is_some_and(|unit| unit.main_pid == Some(pid));
-        self.wrong_peer = !genuine && self.unit.is_some_and(|unit| unit.main_pid.is_some());
+    /// Returns whether `pid`, the sender of a reply, is the unit's main process. Also updates `wrong_peer`.
+    fn check_sender(&mut self, now: Timestamp, pid: u32) -> bool {
+        let main_pid = self.unit.and_then(|unit| unit.main_pid);
+        let is_main_process = main_pid == Some(pid);
+        self.wrong_peer = !is_main_process && main_pid.is_some();
         if self.wrong_peer {
             // Restart the hang timeout, because a reply from another process says nothing about the main process.
             // Either the reply is left over from before a restart, or another process holds the socket and pings cannot
             // reach the main process.
-            self.excuse(now, Duration::ZERO);
+            self.start_grace_period(now, Duration::ZERO);
         }
-        genuine
+        is_main_process
     }
 
     /// Records a heartbeat received directly from the observed agent.
-    pub(super) fn heartbeat(&mut self, now: Timestamp) {
+    pub(super) fn record_heartbeat(&mut self, now: Timestamp) {
         if let Some(detector) = &mut self.detector {
             detector.heard(now, None);
         }
@@ -211,64 +224,72 @@ impl Observation {
         self.detector.as_ref().is_some_and(|detector| detector.has_responded())
     }
 
-    pub(super) fn pulse(&mut self, at: Timestamp) {
+    pub(super) fn record_pulse(&mut self, at: Timestamp) {
         if let Some(detector) = &mut self.detector {
-            detector.pulse(at);
+            detector.record_pulse(at);
         }
     }
 
     /// Records a wrapper's report of its ticks. If `pid` is not the unit's main process, ignores the report and returns
     /// false. For hang detection, the report does not count as a ping reply.
-    pub(super) fn ticks_read(&mut self, now: Timestamp, pid: u32, ticks: TickState, challenge: Option<Nonce>) -> bool {
-        let genuine = self.is_main(now, pid);
-        if genuine && self.has_ticks {
-            let before = self.reading.as_ref().map(|reading| &reading.ticks);
+    pub(super) fn record_ticks(
+        &mut self,
+        now: Timestamp,
+        pid: u32,
+        ticks: TickState,
+        challenge: Option<Nonce>,
+    ) -> bool {
+        let is_main_process = self.check_sender(now, pid);
+        if is_main_process && self.has_ticks {
+            let before = self.ticks();
             let changed = before != Some(&ticks);
-            let ended = before.is_none_or(|before| before.last != ticks.last);
+            let tick_ended = before.is_none_or(|before| before.last != ticks.last);
             // Forget the earlier BROKEN fault once a tick succeeds or fails with ENVIRONMENT. This mirrors the wrapper,
             // which then resets its count of consecutive BROKEN ticks.
-            if ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
+            if tick_ended && ticks.last.as_ref().is_some_and(|last| last.fault != Some(FaultClass::Broken)) {
                 self.broken = None;
             }
+
             self.has_never_worked &= ticks.last_good_at.is_none();
-            self.reading = Some(Reading { ticks, at: now });
-            self.challenge_met = challenge.or(self.challenge_met);
+            self.reading = Some(TickReading { ticks, at: now });
+            self.answered_challenge = challenge.or(self.answered_challenge);
             if changed {
-                self.rehash();
+                self.update_facts_digest();
             }
         }
-        genuine
+        is_main_process
     }
 
     /// Records a health check of the service. A result from an invocation of the unit other than the current one does
     /// not count.
-    pub(super) fn service_read(&mut self, now: Timestamp, reading: ServiceReading, challenge: Option<Nonce>) {
+    pub(super) fn record_service_reading(&mut self, now: Timestamp, reading: ServiceReading, challenge: Option<Nonce>) {
         if let Some(probe) = &mut self.probe {
             probe.record(now, reading);
-            self.challenge_met = challenge.or(self.challenge_met);
-            return self.rehash();
+            self.answered_challenge = challenge.or(self.answered_challenge);
+            return self.update_facts_digest();
         }
+
         let Some(service) = &mut self.service else { return };
         if self.unit.is_none_or(|unit| unit.incarnation != reading.run) {
             return;
         }
-        self.challenge_met = challenge.or(self.challenge_met);
+        self.answered_challenge = challenge.or(self.answered_challenge);
         let before = service.digest();
         service.record(now, reading);
         if service.digest() != before {
-            self.rehash();
+            self.update_facts_digest();
         }
     }
 
     /// Forgets the responses that the subject has missed so far, because the node was suspended or this agent stalled.
-    pub(super) fn excuse(&mut self, now: Timestamp, grace: Duration) {
+    pub(super) fn start_grace_period(&mut self, now: Timestamp, grace: Duration) {
         if let Some(detector) = &mut self.detector {
             detector.excuse(now, now + grace);
         }
     }
 
     /// Subtracts this agent's own `delay` from the time that the subject has been silent.
-    pub(super) fn forgive(&mut self, now: Timestamp, delay: Duration) {
+    pub(super) fn discount_own_delay(&mut self, now: Timestamp, delay: Duration) {
         if let Some(detector) = &mut self.detector {
             detector.forgive(now, delay);
         }
@@ -276,18 +297,20 @@ impl Observation {
 
     /// When the subject will count as hung unless it responds. `None` if it already does, is not running, or has no
     /// response pending.
-    pub(super) fn deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
-        let silent = self.attestation.class == Some(FaultClass::Hang);
-        if silent || !self.unit.is_some_and(|unit| unit.is_running()) {
+    pub(super) fn hang_deadline(&self, health: &SelfHealth) -> Option<Timestamp> {
+        let is_hung = self.attestation.class == Some(FaultClass::Hang);
+        if is_hung || !self.unit.is_some_and(|unit| unit.is_running()) {
             return None;
         }
         self.detector.as_ref().and_then(|detector| detector.deadline(health))
     }
 
-    fn rehash(&mut self) {
-        let ticks = self.reading.as_ref().map(|reading| &reading.ticks);
-        let sample_digest = self.service.as_ref().and_then(Service::digest).or_else(|| self.probe.as_ref()?.digest());
-        self.raw = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit).as_bytes());
+    fn update_facts_digest(&mut self) {
+        let ticks = self.ticks();
+        let service_digest = self.service.as_ref().and_then(LatestSample::digest);
+        let probe_digest = self.probe.as_ref().and_then(LatestProbe::digest);
+        let sample_digest = service_digest.or(probe_digest);
+        self.facts_digest = Digest::of(format!("{:?} {ticks:?} {sample_digest:?}", self.unit).as_bytes());
     }
 
     /// Recomputes this agent's verdict on the subject, stored in `attestation`. Returns whether it changed, ignoring
@@ -298,26 +321,43 @@ impl Observation {
         if no_fault && self.crash_loop.as_ref().is_some_and(|crash_loop| crash_loop.is_looping(now)) {
             next.reason = Reason::AutoRestart;
         }
-        let was = &self.attestation;
-        let changed = (was.incarnation, was.verdict, was.class, was.reason, was.resume_at)
+
+        let previous = &self.attestation;
+        let changed = (previous.incarnation, previous.verdict, previous.class, previous.reason, previous.resume_at)
             != (next.incarnation, next.verdict, next.class, next.reason, next.resume_at);
         self.attestation = next;
         changed
     }
 
-    fn compute_attestation(&self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> Attestation {
-        let incarnation = self.unit.map_or(self.attestation.incarnation, |unit| unit.incarnation);
-        let attest = |verdict, class: Option<FaultClass>, reason| Attestation {
+    /// The unit's current incarnation, or the last known one if the unit's state cannot be read.
+    fn incarnation(&self) -> Incarnation {
+        self.unit.map_or(self.attestation.incarnation, |unit| unit.incarnation)
+    }
+
+    /// Builds an attestation about this subject that is dated `now` and has soft evidence.
+    fn soft_attestation(
+        &self,
+        now: Timestamp,
+        verdict: Verdict,
+        class: Option<FaultClass>,
+        reason: Reason,
+    ) -> Attestation {
+        Attestation {
             subject: self.subject.clone(),
-            incarnation,
+            incarnation: self.incarnation(),
             verdict,
             class,
             evidence: Evidence::Soft,
             reason,
-            observation: self.raw,
+            observation: self.facts_digest,
             observed_at: now,
             resume_at: None,
-        };
+        }
+    }
+
+    /// Decides the verdict by the rules at the top of this module.
+    fn compute_attestation(&self, now: Timestamp, health: &SelfHealth, timing: &Timing) -> Attestation {
+        let attest = |verdict, class, reason| self.soft_attestation(now, verdict, class, reason);
         let unknown = |reason| attest(Verdict::Unknown, Some(FaultClass::Unknown), reason);
 
         let Some(unit) = self.unit.filter(|unit| unit.incarnation.boot == self.boot) else {
@@ -325,11 +365,13 @@ impl Observation {
         };
         let hard = |attestation| Attestation { evidence: Evidence::Hard, ..attestation };
         let reading = read_unit(&unit, self.exit_zero, now);
-        if let Some(service) = self.service.as_ref().filter(|_| !matches!(reading, UnitReading::Operator(_))) {
+        if let Some(service) = &self.service
+            && !matches!(reading, UnitReading::Operator(_))
+        {
             let Assessment { verdict, class, evidence, reason, observed_at } =
                 service.assess(now, &unit, reading, health, timing);
             // The sample's digest is signed as it is, so that the warden can see which agents found the same cause.
-            let observation = service.digest().unwrap_or(self.raw);
+            let observation = service.digest().unwrap_or(self.facts_digest);
             return Attestation { evidence, observed_at, observation, ..attest(verdict, class, reason) };
         }
 
@@ -340,7 +382,8 @@ impl Observation {
             UnitReading::Running => {}
         }
         if let Some(probe) = &self.probe {
-            let Assessment { verdict, class, evidence, reason, observed_at } = probe.assess(now, incarnation, health);
+            let Assessment { verdict, class, evidence, reason, observed_at } =
+                probe.assess(now, self.incarnation(), health);
             return Attestation { evidence, observed_at, ..attest(verdict, class, reason) };
         }
 
@@ -366,21 +409,30 @@ impl Observation {
         if !self.has_ticks {
             return up;
         }
+        self.judge_ticks(now, up, timing)
+    }
 
-        // DOWN normally takes `broken_ticks` failed ticks in a row. After a vote or repair for BROKEN, one is enough.
-        // This lasts until a tick ends with a result other than BROKEN.
-        let broken = self.broken;
+    /// Decides the verdict on a wrapper that answers pings, from its ticks. `up` is the verdict if they show no fault.
+    fn judge_ticks(&self, now: Timestamp, up: Attestation, timing: &Timing) -> Attestation {
+        let attest = |verdict, class, reason| self.soft_attestation(now, verdict, class, reason);
+        let unknown = |reason| attest(Verdict::Unknown, Some(FaultClass::Unknown), reason);
+
         let last = self.reading.as_ref().and_then(|reading| Some((reading, reading.ticks.last.as_ref()?)));
         let Some((reading, last)) = last else {
-            let ticks = self.reading.as_ref().map(|reading| &reading.ticks);
-            let in_first_tick = ticks.is_none_or(|ticks| ticks.begun == 1 && ticks.running_since.is_some());
+            if self.broken.is_some() {
+                return unknown(Reason::Grace);
+            }
+            let in_first_tick = self.ticks().is_none_or(|ticks| ticks.begun == 1 && ticks.running_since.is_some());
             let reason = if in_first_tick { Reason::Starting } else { Reason::Running };
-            return if broken.is_some() { unknown(Reason::Grace) } else { Attestation { reason, ..up } };
+            return Attestation { reason, ..up };
         };
 
-        let before_the_repair = broken.is_some_and(|known| {
-            known.incarnation == incarnation && known.repaired_at.is_some_and(|at| last.began_at <= at)
-        });
+        let predates_repair =
+            self.broken.is_some_and(|mark| mark.tick_predates_repair(self.incarnation(), last.began_at));
+        // DOWN normally takes `broken_ticks` failed ticks in a row. After a vote or repair for BROKEN, one is enough.
+        // This lasts until a tick ends with a result other than BROKEN.
+        let enough_failures =
+            self.broken.is_some_and(|mark| mark.watched) || reading.ticks.broken_in_a_row >= timing.broken_ticks.max(1);
         match last.fault {
             Some(FaultClass::Environment) => {
                 let mut blocked = Attestation {
@@ -395,11 +447,8 @@ impl Observation {
                 observed_at: reading.at,
                 ..attest(Verdict::Down, Some(FaultClass::Environment), last.reason)
             },
-            Some(FaultClass::Broken) if before_the_repair => unknown(Reason::Grace),
-            Some(FaultClass::Broken)
-                if broken.is_some_and(|known| known.watched)
-                    || reading.ticks.broken_in_a_row >= timing.broken_ticks.max(1) =>
-            {
+            Some(FaultClass::Broken) if predates_repair => unknown(Reason::Grace),
+            Some(FaultClass::Broken) if enough_failures => {
                 let mut down = Attestation {
                     observed_at: reading.at,
                     ..attest(Verdict::Down, Some(FaultClass::Broken), last.reason)

@@ -32,53 +32,60 @@ const WARDEN_INTERVALS: u32 = 2;
 /// An idle agent that is too overloaded to judge hangs sends the warden only one heartbeat per this many intervals. The
 /// warden may then discard the verdicts in those heartbeats as stale. Votes are sent separately and still count.
 const OVERLOADED_WARDEN_INTERVALS: u32 = 4;
+/// The length of an idle round, in heartbeat intervals for each peer.
 const ROUND_INTERVALS_PER_PEER: u32 = 4;
 
 /// The reduced heartbeat schedule of an idle agent. It is used and updated only while all peers read this agent's
 /// pulse, the timestamp file that shows that the agent is alive.
 #[derive(Clone, Copy, Debug, Default, Hash)]
-pub(super) struct Pace {
+pub(super) struct IdleSchedule {
     pulse_is_read: bool,
     busy_until: Timestamp,
     warden_due: Timestamp,
     peers_due: Timestamp,
 }
 
-/// The receivers of one heartbeat.
+/// The recipients of one heartbeat or vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Receivers {
+pub(super) enum Recipients {
     Warden,
     WardenAndPeers,
 }
 
 impl<C: StatementCodec> Agent<C> {
+    /// Records whether every connected peer reads this agent's pulse.
     pub(super) fn set_pulse_is_read(&mut self, now: Timestamp, is_read: bool) {
         if self.pace.pulse_is_read != is_read {
             self.pace.pulse_is_read = is_read;
-            self.stay_busy(now);
+            self.postpone_idling(now);
         }
     }
 
     /// Whether the pulse that `peer` wrote at `at` counts as a sign of life. Only then may the caller tell the peer that
     /// we read its pulse, which lets the peer send fewer heartbeats.
     pub fn accepts_pulse(&self, now: Timestamp, peer: &PersonaId, at: Timestamp) -> bool {
-        let max_age = self.idle_round() * 2;
+        let max_heartbeat_age = self.idle_round() * 2;
         let Some(known) = self.peers.get(peer).filter(|known| known.quarantined.is_none()) else { return false };
+
         // A peer sends fewer heartbeats while its pulse is accepted. Keep `fresh_for` below the hang timeout, so that a
         // peer with a stale pulse can resume its full heartbeat rate before it counts as hung. Both limits grow while
         // this agent is overloaded.
         let fresh_for = self.config.policy.timing.heartbeat * 3 / 2 * self.health.multiplier();
-        at.age_at(now).is_some_and(|age| age <= fresh_for)
-            && known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_age)
-            && self.observations.get(&SubjectName::agent(peer)).is_some_and(|seen| seen.has_responded())
+        let is_fresh = at.age_at(now).is_some_and(|age| age <= fresh_for);
+        let has_recent_heartbeat =
+            known.heartbeat_at.is_some_and(|signed| now.saturating_since(signed) <= max_heartbeat_age);
+        is_fresh
+            && has_recent_heartbeat
+            && self.observations.get(&SubjectName::agent(peer)).is_some_and(|observation| observation.has_responded())
     }
 
-    pub(super) fn take_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) {
+    /// Records the pulse that `peer` wrote at `at`, if it counts as a sign of life.
+    pub(super) fn record_pulse(&mut self, now: Timestamp, peer: &PersonaId, at: Timestamp) {
         if self.accepts_pulse(now, peer, at)
             && let Some(known) = self.peers.get_mut(peer)
         {
             known.pulse_at = Some(at);
-            self.observe(&SubjectName::agent(peer), |seen| seen.pulse(at));
+            self.update_observation(&SubjectName::agent(peer), |observation| observation.record_pulse(at));
         }
     }
 
@@ -93,7 +100,7 @@ impl<C: StatementCodec> Agent<C> {
     /// that differ.
     pub fn compare_heads(&self, peer: &PersonaId, heads: &[Head]) -> Vec<AgentEffect> {
         let mut fetches = Vec::new();
-        self.compare(peer, heads, &mut fetches);
+        self.fetch_conflicting_statements(peer, heads, &mut fetches);
         fetches
     }
 
@@ -116,30 +123,34 @@ impl<C: StatementCodec> Agent<C> {
         self.config.policy.timing.heartbeat * ROUND_INTERVALS_PER_PEER * peers
     }
 
-    pub(super) fn stay_busy(&mut self, now: Timestamp) {
+    /// Keeps the full heartbeat rate for the next [`BUSY_INTERVALS`] intervals.
+    pub(super) fn postpone_idling(&mut self, now: Timestamp) {
         if self.pace.pulse_is_read {
             self.pace.busy_until = now + self.config.policy.timing.heartbeat * BUSY_INTERVALS;
         }
     }
 
-    /// Chooses the receivers of the heartbeat that is due now. `None` skips the heartbeat.
-    pub(super) fn choose_receivers(&mut self, now: Timestamp, has_news: bool) -> Option<Receivers> {
+    /// Chooses the recipients of the heartbeat that is due now, and updates the idle schedule. `None` skips the
+    /// heartbeat.
+    pub(super) fn choose_recipients(&mut self, now: Timestamp, verdict_changed: bool) -> Option<Recipients> {
         if !self.pace.pulse_is_read {
-            return Some(Receivers::WardenAndPeers);
+            return Some(Recipients::WardenAndPeers);
         }
-        let to_compare = self.peers.values().any(Peer::has_older_to_list);
-        let receivers = if !self.is_idle(now) || to_compare || now >= self.pace.peers_due {
+
+        let has_heads_to_list = self.peers.values().any(Peer::has_older_heads_to_list);
+        let recipients = if !self.is_idle(now) || has_heads_to_list || now >= self.pace.peers_due {
             self.pace.peers_due = now.next_multiple_of(self.idle_round());
-            Receivers::WardenAndPeers
-        } else if has_news || now >= self.pace.warden_due {
-            Receivers::Warden
+            Recipients::WardenAndPeers
+        } else if verdict_changed || now >= self.pace.warden_due {
+            Recipients::Warden
         } else {
             return None;
         };
+
         let is_overloaded = self.is_slow() && self.health.is_unwell();
         let intervals = if is_overloaded { OVERLOADED_WARDEN_INTERVALS } else { WARDEN_INTERVALS };
         self.pace.warden_due = now.next_multiple_of(self.config.policy.timing.heartbeat * intervals);
-        Some(receivers)
+        Some(recipients)
     }
 }
 

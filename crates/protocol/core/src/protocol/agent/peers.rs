@@ -18,7 +18,7 @@
 //! * Memory per peer is bounded: one window, one heartbeat, one proof.
 
 use super::super::codec::StatementCodec;
-use super::super::equivocation::{AgentStatement, Observed, StatementWindow};
+use super::super::equivocation::{AgentStatement, StatementWindow, WindowOutcome};
 use super::super::evidence::FaultClass;
 use super::super::rejection::Rejection;
 use super::super::session::verify_session;
@@ -55,24 +55,33 @@ pub(super) struct Peer {
 impl<C: StatementCodec> Agent<C> {
     /// Returns a stored statement and its author's session, for a peer that asked for a copy. The author may be this
     /// agent.
-    pub fn held(&self, author: &PersonaId, session_key: &PublicKey, seq: u64) -> Option<(Envelope, Envelope)> {
+    pub fn stored_statement(
+        &self,
+        author: &PersonaId,
+        session_key: &PublicKey,
+        seq: u64,
+    ) -> Option<(Envelope, Envelope)> {
         if *author == self.config.persona {
             let session = self.session.as_ref().filter(|session| session.session_key == *session_key)?;
             let (_, statement) = self.own_statements.iter().find(|(number, _)| *number == seq)?;
             return Some((session.envelope().clone(), statement.clone()));
         }
         let window = self.peers.get(author)?.window.as_ref()?;
-        Some((window.session_under(session_key)?.envelope().clone(), window.copy_of(session_key, seq)?))
+        Some((window.session_under(session_key)?.envelope().clone(), window.copy_envelope(session_key, seq)?))
     }
 
-    pub(super) fn peer_connected(&mut self, persona: &PersonaId, out: &mut Vec<AgentEffect>) {
+    /// Sends a newly connected peer this agent's session and the proofs against quarantined peers. Also queues all
+    /// heads to be listed again.
+    pub(super) fn greet_peer(&mut self, persona: &PersonaId, out: &mut Vec<AgentEffect>) {
         if !self.peers.contains_key(persona) {
             return;
         }
+
         self.relist_heads();
         if let Some(session) = &self.session {
             out.push(AgentEffect::ToPeer(persona.clone(), session.envelope().clone()));
         }
+
         // Send the known equivocation proofs only to the peer that just connected. If each connection caused a
         // broadcast, a faulty peer could keep reconnecting until the other peers rate-limit this agent.
         let quarantined = self.peers.values().filter(|peer| peer.quarantined.is_some());
@@ -88,19 +97,21 @@ impl<C: StatementCodec> Agent<C> {
         out: &mut Vec<AgentEffect>,
     ) {
         if !self.peers.contains_key(from) {
-            return reject(Rejection::UnknownPersona, Some(from), out);
+            return report_rejection(Rejection::UnknownPersona, Some(from), out);
         }
         let result = match envelope.domain {
-            Domain::Session => self.session_from(from, envelope),
-            Domain::Heartbeat | Domain::Vote => self.statement_from(now, from, envelope, out),
+            Domain::Session => self.accept_peer_session(from, envelope),
+            Domain::Heartbeat | Domain::Vote => self.accept_peer_statement(now, from, envelope, out),
             _ => Err(Rejection::WrongDomain),
         };
         if let Err(reason) = result {
-            reject(reason, Some(from), out);
+            report_rejection(reason, Some(from), out);
         }
     }
 
-    fn session_from(&mut self, from: &PersonaId, envelope: &Envelope) -> Result<(), Rejection> {
+    /// Verifies the session that the peer `from` sent, and stores it if it is newer. That also ends a quarantine from
+    /// an earlier session.
+    fn accept_peer_session(&mut self, from: &PersonaId, envelope: &Envelope) -> Result<(), Rejection> {
         let known = self.peers.get(from).and_then(|peer| peer.window.as_ref());
         if known.is_some_and(|window| window.session().envelope() == envelope) {
             return Ok(());
@@ -116,25 +127,27 @@ impl<C: StatementCodec> Agent<C> {
 
         let Some(peer) = self.peers.get_mut(from) else { return Err(Rejection::UnknownPersona) };
         let incarnation = session.incarnation;
-        let newer = match &mut peer.window {
+        let is_newer = match &mut peer.window {
             Some(window) => window.renew(session),
             none => {
                 *none = Some(StatementWindow::new(session));
                 true
             }
         };
-        if !newer {
+        if !is_newer {
             return Err(Rejection::StaleSession);
         }
 
         if let Some(last) = peer.quarantined.take_if(|last| incarnation > *last) {
-            peer.mark_handled(last);
-            self.distrust(from, false);
+            peer.mark_equivocation_handled(last);
+            self.set_distrusted(from, false);
         }
         Ok(())
     }
 
-    fn statement_from(
+    /// Verifies a heartbeat or vote from the peer `from` and checks it for equivocation. Only the peer's newest
+    /// heartbeat updates its state.
+    fn accept_peer_statement(
         &mut self,
         now: Timestamp,
         from: &PersonaId,
@@ -150,42 +163,45 @@ impl<C: StatementCodec> Agent<C> {
         let statement = window.open(envelope, &self.config.codec).map_err(|e| e.rejection())?;
         let place = (window.session().session_key, statement.header().seq);
         match window.observe(&statement) {
-            Observed::Repeated | Observed::TooOld => return Ok(()),
-            Observed::Conflict(proof) => {
+            WindowOutcome::Repeated | WindowOutcome::TooOld => return Ok(()),
+            WindowOutcome::Conflict(proof) => {
                 self.handle_proof(&proof, Some(from), out);
                 return Ok(());
             }
-            Observed::Late => {
+            WindowOutcome::Late => {
                 peer.queue_head(place);
                 return Ok(());
             }
-            Observed::Newest => peer.queue_head(place),
+            WindowOutcome::Newest => peer.queue_head(place),
         }
 
         if let AgentStatement::Heartbeat(heartbeat) = statement {
             let heartbeat = heartbeat.into_inner();
             let heads = heartbeat.heads.clone();
+            let known_faults = || peer.heartbeat.iter().flat_map(repairable_faults);
             let reports_new_fault =
-                faults(&heartbeat).any(|fault| !peer.heartbeat.iter().flat_map(faults).any(|known| known == fault));
+                repairable_faults(&heartbeat).any(|fault| !known_faults().any(|known| known == fault));
             peer.heartbeat = Some(heartbeat);
             peer.heartbeat_at = Some(now);
 
             if reports_new_fault {
-                self.stay_busy(now);
+                self.postpone_idling(now);
             }
-            self.observe(&SubjectName::agent(from), |seen| seen.heartbeat(now));
-            self.compare(from, &heads, out);
+            self.update_observation(&SubjectName::agent(from), |observation| observation.record_heartbeat(now));
+            self.fetch_conflicting_statements(from, &heads, out);
         }
         Ok(())
     }
 
-    pub(super) fn compare(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<AgentEffect>) {
-        // A digest that differs from our copy suggests equivocation, so fetch that statement. Fetch at most one per
-        // author, because a faulty peer could invent any number of such digests.
+    /// Asks the peer `from` for each statement whose digest in `heads` differs from our copy, which suggests
+    /// equivocation.
+    pub(super) fn fetch_conflicting_statements(&self, from: &PersonaId, heads: &[Head], out: &mut Vec<AgentEffect>) {
+        // Fetch at most one statement per author, because a faulty peer could invent any number of such digests.
         let mut asked = BTreeSet::new();
         for head in heads.iter().take(Heartbeat::MAX_HEADS).filter(|head| head.persona != *from) {
             let Some(peer) = self.peers.get(&head.persona).filter(|peer| peer.quarantined.is_none()) else { continue };
-            if peer.window.as_ref().is_some_and(|window| window.contradicts(head)) && asked.insert(&head.persona) {
+            let differs = peer.window.as_ref().is_some_and(|window| window.contradicts(head));
+            if differs && asked.insert(&head.persona) {
                 let from = from.clone();
                 let author = head.persona.clone();
                 out.push(AgentEffect::Fetch { from, author, session_key: head.session_key, seq: head.seq });
@@ -193,29 +209,43 @@ impl<C: StatementCodec> Agent<C> {
         }
     }
 
-    pub(super) fn fetched(&mut self, session: &Envelope, statement: &Envelope, out: &mut Vec<AgentEffect>) {
-        let proof = verify_session(session, &self.config.roster, &self.config.codec)
-            .map_err(|e| e.rejection())
-            .and_then(|session| {
-                let window = self.peers.get(&session.persona).and_then(|peer| peer.window.as_ref());
-                let window = window.filter(|window| window.session_under(&session.session_key).is_some());
-                let window = window.ok_or(Rejection::NoSession)?;
-                let statement = window.open_of_any_session(statement, &self.config.codec).map_err(|e| e.rejection())?;
-                Ok(window.conflict(&statement))
-            });
-        match proof {
+    /// Checks a statement that was fetched from a peer against our own copy, to detect equivocation.
+    pub(super) fn check_fetched_statement(
+        &mut self,
+        session: &Envelope,
+        statement: &Envelope,
+        out: &mut Vec<AgentEffect>,
+    ) {
+        match self.find_conflict(session, statement) {
             Ok(Some(proof)) => self.handle_proof(&proof, None, out),
             Ok(None) => {}
-            Err(reason) => reject(reason, None, out),
+            Err(reason) => report_rejection(reason, None, out),
         }
+    }
+
+    /// Verifies `statement` and its `session`, and returns a proof if the statement conflicts with our copy.
+    fn find_conflict(&self, session: &Envelope, statement: &Envelope) -> Result<Option<EquivocationProof>, Rejection> {
+        let session = verify_session(session, &self.config.roster, &self.config.codec).map_err(|e| e.rejection())?;
+        let peer = self.peers.get(&session.persona).ok_or(Rejection::NoSession)?;
+        let window = peer.window.as_ref().ok_or(Rejection::NoSession)?;
+        if window.session_under(&session.session_key).is_none() {
+            return Err(Rejection::NoSession);
+        }
+
+        let statement = window.open_of_any_session(statement, &self.config.codec).map_err(|e| e.rejection())?;
+        Ok(window.conflict(&statement))
     }
 
     /// Checks a statement that the warden forwarded against our own copy, to detect equivocation. The warden forwards
     /// one when it has seen a conflicting digest for it.
-    pub(super) fn compare_copy(&mut self, statement: &Envelope, out: &mut Vec<AgentEffect>) -> Result<(), Rejection> {
+    pub(super) fn check_forwarded_statement(
+        &mut self,
+        statement: &Envelope,
+        out: &mut Vec<AgentEffect>,
+    ) -> Result<(), Rejection> {
         let mut proof = None;
         let mut result = Ok(());
-        for window in self.windows_of(&statement.key) {
+        for window in self.windows_with_key(&statement.key) {
             match window.open_of_any_session(statement, &self.config.codec) {
                 Ok(statement) => {
                     proof = window.conflict(&statement);
@@ -233,7 +263,7 @@ impl<C: StatementCodec> Agent<C> {
 
     /// The stored statements of all peers that have used this key. There can be several such peers, because an agent
     /// can request a session for a key without proving that it holds the key.
-    fn windows_of(&self, session_key: &PublicKey) -> impl Iterator<Item = &StatementWindow> {
+    fn windows_with_key(&self, session_key: &PublicKey) -> impl Iterator<Item = &StatementWindow> {
         let windows = self.peers.values().filter_map(|peer| peer.window.as_ref());
         windows.filter(move |window| window.session_under(session_key).is_some())
     }
@@ -248,7 +278,7 @@ impl<C: StatementCodec> Agent<C> {
     ) {
         let proven = match proof.check(&self.config.roster, &self.config.codec) {
             Ok(proven) => proven,
-            Err(error) => return reject(error.rejection(), from, out),
+            Err(error) => return report_rejection(error.rejection(), from, out),
         };
         let Some(peer) = self.peers.get_mut(&proven.persona) else { return };
         let newest = peer.window.as_ref().map(StatementWindow::session);
@@ -257,7 +287,8 @@ impl<C: StatementCodec> Agent<C> {
         // can have several sessions, and a faulty agent can choose which of them appears in the proof.
         let same_run = newest.is_some_and(|session| session.session_key == proven.session_key);
         let newest = newest.map(|session| session.incarnation);
-        if peer.quarantined.is_some() || (!same_run && peer.forgiven.is_some_and(|last| proven.incarnation <= last)) {
+        let already_handled = !same_run && peer.forgiven.is_some_and(|last| proven.incarnation <= last);
+        if peer.quarantined.is_some() || already_handled {
             return;
         }
 
@@ -268,11 +299,11 @@ impl<C: StatementCodec> Agent<C> {
         // The peer has restarted since it equivocated, so do not quarantine it here. The warden decides whether the new
         // process may vote.
         if !same_run && newest > Some(proven.incarnation) {
-            return peer.mark_handled(proven.incarnation);
+            return peer.mark_equivocation_handled(proven.incarnation);
         }
 
         peer.quarantined = newest.max(Some(proven.incarnation));
-        self.distrust(&proven.persona, true);
+        self.set_distrusted(&proven.persona, true);
         out.push(AgentEffect::Event(AgentEvent::Equivocated {
             persona: proven.persona,
             first: proven.first,
@@ -280,8 +311,9 @@ impl<C: StatementCodec> Agent<C> {
         }));
     }
 
-    fn distrust(&mut self, persona: &PersonaId, distrusted: bool) {
-        self.observe(&SubjectName::agent(persona), |seen| seen.distrusted = distrusted);
+    /// Sets whether the verdict on `persona`'s agent ignores that agent's heartbeats.
+    fn set_distrusted(&mut self, persona: &PersonaId, distrusted: bool) {
+        self.update_observation(&SubjectName::agent(persona), |observation| observation.distrusted = distrusted);
     }
 
     /// The equivocation proofs to send to the warden whenever a new session opens. The warden may have restarted since
@@ -310,12 +342,13 @@ impl<C: StatementCodec> Agent<C> {
             heads.push(head);
         }
         heads.truncate(Heartbeat::MAX_HEADS);
+
         for to_relist in [false, true] {
             loop {
                 let listed = heads.len();
                 for peer in self.peers.values_mut() {
                     if heads.len() < Heartbeat::MAX_HEADS {
-                        heads.extend(peer.next_head(to_relist));
+                        heads.extend(peer.pop_head(to_relist));
                     }
                 }
                 if heads.len() == listed {
@@ -337,22 +370,23 @@ impl Peer {
         self.window.as_ref()?.head()
     }
 
-    /// Heartbeats list digests of peers' statements, so that others can detect equivocation. Returns whether any of
-    /// this peer's statements, other than its newest, is still waiting to be listed.
-    pub(super) fn has_older_to_list(&self) -> bool {
+    /// Whether any of this peer's statements, other than its newest, is still waiting to be listed in a heartbeat.
+    pub(super) fn has_older_heads_to_list(&self) -> bool {
         let newest = self.window.as_ref().and_then(StatementWindow::newest_place);
         !self.to_relist.is_empty() || self.unlisted.iter().any(|place| Some(*place) != newest)
     }
 
     /// Records that this peer's equivocation has been dealt with, for sessions up to `last`. Also drops the conflicting
     /// statements, so that the same equivocation is not detected again.
-    fn mark_handled(&mut self, last: SessionIncarnation) {
+    fn mark_equivocation_handled(&mut self, last: SessionIncarnation) {
         self.forgiven = Some(last);
         if let (Some(window), Some(proof)) = (&mut self.window, &self.proof) {
             window.forget(&proof.first.key);
         }
     }
 
+    /// Queues the statement at `place` (session key and sequence number) to be listed in a heartbeat. A full queue
+    /// drops its oldest entry.
     fn queue_head(&mut self, place: (PublicKey, u64)) {
         self.unlisted.push_back(place);
         if self.unlisted.len() > StatementWindow::CAPACITY {
@@ -364,14 +398,14 @@ impl Peer {
     /// their position, so that constant reconnects cannot delay them for ever.
     fn relist_heads(&mut self) {
         let Some(window) = &self.window else { return };
-        self.to_relist.retain(|(session_key, seq)| window.holds(session_key, *seq));
+        self.to_relist.retain(|(session_key, seq)| window.contains(session_key, *seq));
         let waiting: BTreeSet<_> = self.unlisted.iter().chain(&self.to_relist).copied().collect();
         self.to_relist.extend(window.places().filter(|place| !waiting.contains(place)));
     }
 
     /// Pops the next statement digest to list in a heartbeat. It comes from `self.to_relist` if the argument is true,
     /// and otherwise from `self.unlisted`. Skips statements that are no longer stored.
-    fn next_head(&mut self, to_relist: bool) -> Option<Head> {
+    fn pop_head(&mut self, to_relist: bool) -> Option<Head> {
         let window = self.window.as_ref()?;
         let waiting = if to_relist { &mut self.to_relist } else { &mut self.unlisted };
         std::iter::from_fn(|| waiting.pop_front()).find_map(|(session_key, seq)| window.head_at(&session_key, seq))
@@ -379,10 +413,10 @@ impl Peer {
 }
 
 /// The repairable faults that a heartbeat reports.
-fn faults(heartbeat: &Heartbeat) -> impl Iterator<Item = (&SubjectName, FaultClass)> {
+fn repairable_faults(heartbeat: &Heartbeat) -> impl Iterator<Item = (&SubjectName, FaultClass)> {
     heartbeat.attestations.iter().filter_map(|verdict| Some((&verdict.subject, verdict.repairable_fault()?)))
 }
 
-pub(super) fn reject(reason: Rejection, from: Option<&PersonaId>, out: &mut Vec<AgentEffect>) {
+pub(super) fn report_rejection(reason: Rejection, from: Option<&PersonaId>, out: &mut Vec<AgentEffect>) {
     out.push(AgentEffect::Event(AgentEvent::Rejected { reason, from: from.cloned() }));
 }

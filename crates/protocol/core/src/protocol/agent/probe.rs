@@ -5,9 +5,9 @@
 //! * An agent that is overloaded does not report DOWN.
 //!
 //! For a probed service, BROKEN has the reason `wants_human` if the service answers with an error, and `cannot_see` if
-//! the agent cannot tell whether it is dead or busy. A prompt restart needs a quorum that gives neither. A starved
-//! service or k3s is UNKNOWN, with the reason `host_in_doubt`. A running service that is silent is UNKNOWN for three
-//! fifths of the time to its page.
+//! the agent cannot tell whether it is dead or busy. The warden restarts a service promptly only if a quorum reports
+//! BROKEN with neither of these reasons. A starved service or k3s is UNKNOWN, with the reason `host_in_doubt`. A
+//! running service that does not answer is UNKNOWN for the first three fifths of its paging delay.
 
 use super::super::evidence::{Evidence, Reason, ServiceReading, Verdict};
 use super::super::failure_detector::SelfHealth;
@@ -17,12 +17,12 @@ use std::time::Duration;
 
 /// The latest probe result of one service.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Probed {
+pub(super) struct LatestProbe {
     max_age: Duration,
     latest: Option<(Timestamp, ServiceReading)>,
 }
 
-impl Probed {
+impl LatestProbe {
     pub(super) fn new(max_age: Duration) -> Self {
         Self { max_age, latest: None }
     }
@@ -35,13 +35,14 @@ impl Probed {
         self.latest.as_ref().map(|(_, reading)| reading.digest)
     }
 
+    /// Decides the verdict on the unit's current `run` from the latest probe result.
     pub(super) fn assess(&self, now: Timestamp, run: Incarnation, health: &SelfHealth) -> Assessment {
         let unknown = |reason| Assessment::unknown(Evidence::Soft, reason, now);
         match self.latest.as_ref().filter(|(_, reading)| reading.run == run) {
             None => unknown(Reason::Grace),
             Some((at, _)) if now.saturating_since(*at) > self.max_age => unknown(Reason::CannotSee),
             Some((_, reading)) if reading.verdict == Verdict::Down && health.is_unwell() => unknown(Reason::SelfUnwell),
-            Some((at, reading)) => Assessment::sampled(reading, *at),
+            Some((at, reading)) => Assessment::from_reading(reading, *at),
         }
     }
 }

@@ -17,12 +17,12 @@ use super::super::types::{Digest, Timestamp};
 
 /// A sample and the time it was received.
 #[derive(Clone, Debug, Hash)]
-struct Sample {
+struct ReceivedSample {
     reading: ServiceReading,
     at: Timestamp,
 }
 
-impl Sample {
+impl ReceivedSample {
     /// Whether the sample shows a fault that is paged and never voted on.
     fn needs_operator(&self) -> bool {
         match self.reading.class {
@@ -35,8 +35,8 @@ impl Sample {
 
 /// The latest sample of one service.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Service {
-    latest: Option<Sample>,
+pub(super) struct LatestSample {
+    latest: Option<ReceivedSample>,
 }
 
 /// The fields of an attestation that a sample or probe determines.
@@ -55,21 +55,21 @@ impl Assessment {
     }
 
     /// The verdict of a reading that was received at `observed_at`.
-    pub(super) const fn sampled(reading: &ServiceReading, observed_at: Timestamp) -> Self {
+    pub(super) const fn from_reading(reading: &ServiceReading, observed_at: Timestamp) -> Self {
         let ServiceReading { verdict, class, reason, .. } = *reading;
         Self { verdict, class, evidence: Evidence::Soft, reason, observed_at }
     }
 }
 
-impl Service {
+impl LatestSample {
     /// Discards the stored sample, because the unit has restarted.
-    pub(super) fn begin_run(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.latest = None;
     }
 
     /// Records a sample of the unit's current invocation.
     pub(super) fn record(&mut self, now: Timestamp, reading: ServiceReading) {
-        self.latest = Some(Sample { reading, at: now });
+        self.latest = Some(ReceivedSample { reading, at: now });
     }
 
     pub(super) fn digest(&self) -> Option<Digest> {
@@ -88,19 +88,23 @@ impl Service {
     ) -> Assessment {
         let unknown = |evidence, reason| Assessment::unknown(evidence, reason, now);
         let ttl = timing.broken_k3s.vote_ttl;
-        let latest = self.latest.as_ref().filter(|latest| latest.at.age_at(now).is_some_and(|age| age <= ttl));
+        let is_fresh = |sample: &ReceivedSample| sample.at.age_at(now).is_some_and(|age| age <= ttl);
+        let latest = self.latest.as_ref().filter(|sample| is_fresh(sample));
+
         let is_starting = unit.activity == Activity::Activating;
         let is_explained_exit = reading == UnitReading::Unknown(Reason::AutoRestart)
             && latest.is_some_and(|latest| latest.needs_operator());
+        let sample_decides = is_explained_exit || (is_starting && latest.is_some());
         if let UnitReading::Unknown(reason) = reading
-            && !is_explained_exit
-            && (!is_starting || latest.is_none())
+            && !sample_decides
         {
             return unknown(Evidence::Hard, reason);
         }
 
-        let Some(Sample { reading: sample, at }) = latest else { return unknown(Evidence::Soft, Reason::CannotSee) };
-        let as_sampled = Assessment::sampled(sample, *at);
+        let Some(ReceivedSample { reading: sample, at }) = latest else {
+            return unknown(Evidence::Soft, Reason::CannotSee);
+        };
+        let as_sampled = Assessment::from_reading(sample, *at);
 
         match (reading, sample.class) {
             (UnitReading::Crashed(_), Some(FaultClass::Crash)) => {

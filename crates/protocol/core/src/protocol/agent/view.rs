@@ -8,12 +8,13 @@ use super::Agent;
 impl<C: StatementCodec> Agent<C> {
     /// Returns this agent's overload score (0 is healthy), and when each persona's agent was last seen alive. Cheaper
     /// than [`Self::view`], which copies everything.
-    pub fn gauges(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
+    pub fn health_and_last_seen(&self) -> (u32, impl Iterator<Item = (&PersonaId, Timestamp)>) {
         let own = self.link_is_open().then_some((&self.config.persona, self.stepped_at));
         let peers = self.peers.iter().filter_map(|(persona, peer)| Some((persona, peer.alive_at()?)));
         (self.health.score(), own.into_iter().chain(peers))
     }
 
+    /// Returns a copy of what this agent knows of the subjects, the episodes and its peers.
     pub fn view(&self) -> AgentView {
         let peers = self.peers.iter().map(|(persona, peer)| {
             let heartbeat = peer.heartbeat.as_ref();
@@ -30,15 +31,17 @@ impl<C: StatementCodec> Agent<C> {
                 }),
             }
         });
+        let open_session = if self.link_is_open() { self.session.as_ref() } else { None };
+
         AgentView {
-            session: self.session.as_ref().filter(|_| self.link_is_open()).map(|session| session.incarnation),
+            session: open_session.map(|session| session.incarnation),
             health: self.health.score(),
             abstains: self.abstains,
-            attestations: self.observations.values().map(|seen| seen.attestation().clone()).collect(),
+            attestations: self.observations.values().map(|observation| observation.attestation().clone()).collect(),
             ticks: self
                 .observations
                 .iter()
-                .filter_map(|(subject, seen)| Some((subject.clone(), seen.ticks()?.clone())))
+                .filter_map(|(subject, observation)| Some((subject.clone(), observation.ticks()?.clone())))
                 .collect(),
             receipt: self.receipt,
             episodes: self.episodes.values().map(|published| (*published.statement).clone()).collect(),
@@ -47,7 +50,7 @@ impl<C: StatementCodec> Agent<C> {
     }
 
     /// Why the agent cannot vote, if it cannot. Same as [`AgentView::abstains`], without building a view.
-    pub fn abstention(&self) -> Option<&'static str> {
+    pub fn abstention_reason(&self) -> Option<&'static str> {
         self.abstains
     }
 }

@@ -14,15 +14,15 @@
 
 use super::super::codec::StatementCodec;
 use super::super::evidence::FaultClass;
-use super::super::statement::{Choice, EpisodeStatement, StateName, Vote};
+use super::super::statement::{EpisodeStatement, StateName, Vote, VoteChoice};
 use super::super::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
 use super::observation::{KnownBroken, Observation};
-use super::pace::Receivers;
+use super::pace::Recipients;
 use super::{Agent, AgentEffect, AgentEvent};
 
 /// The content of a vote. Voting again with the same content only renews the vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Ballot {
+struct VoteContent {
     episode: EpisodeId,
     round: Round,
     nonce: Nonce,
@@ -36,7 +36,7 @@ struct Ballot {
 /// This agent's current vote on a subject.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct OwnVote {
-    ballot: Ballot,
+    content: VoteContent,
     signed_at: Timestamp,
     observed_at: Timestamp,
     /// When to renew the vote. `None` if no timer applies, for example because a BROKEN vote is renewed only after a
@@ -45,37 +45,40 @@ pub(super) struct OwnVote {
 }
 
 /// The next action for this agent's vote on a subject.
-enum Decision {
+enum VoteDecision {
     /// Cast the vote, or renew it before it expires.
-    Approve(Ballot),
+    Approve(VoteContent),
     /// Observe the subject again before voting, to answer the warden's challenge with this nonce.
     Observe(Nonce),
     /// Send nothing. An earlier vote stays valid until its `vote_ttl` ends.
     Abstain,
 }
 
-fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&OwnVote>) -> Decision {
+/// Decides what to do in `episode`, given this agent's observation of the subject and its current `vote`, if any.
+fn decide_vote(observation: &Observation, episode: &EpisodeStatement, vote: Option<&OwnVote>) -> VoteDecision {
     let attestation = observation.attestation();
     let Some(class) = attestation.repairable_fault() else {
-        return Decision::Abstain;
+        return VoteDecision::Abstain;
     };
-    if attestation.incarnation != episode.incarnation
-        || matches!(episode.state, StateName::Operator | StateName::Held | StateName::Acting)
-        || (class == FaultClass::Broken && observation.is_ticking())
-    {
-        return Decision::Abstain;
+    let is_other_run = attestation.incarnation != episode.incarnation;
+    let is_voting_closed = matches!(episode.state, StateName::Operator | StateName::Held | StateName::Acting);
+    let would_interrupt_tick = class == FaultClass::Broken && observation.is_ticking();
+    if is_other_run || is_voting_closed || would_interrupt_tick {
+        return VoteDecision::Abstain;
     }
 
-    let answered = vote
-        .filter(|vote| (vote.ballot.episode, vote.ballot.nonce) == (episode.id, episode.nonce))
-        .and_then(|vote| vote.ballot.challenge);
-    let challenge = match episode.challenge.filter(|_| class == FaultClass::Broken) {
-        Some(challenge) if observation.challenge_met() == Some(challenge) => Some(challenge),
-        Some(challenge) if episode.state == StateName::Challenged => return Decision::Observe(challenge),
-        _ => answered.filter(|_| class == FaultClass::Broken),
+    let already_answered = vote
+        .filter(|vote| (vote.content.episode, vote.content.nonce) == (episode.id, episode.nonce))
+        .and_then(|vote| vote.content.challenge);
+    let challenge = match episode.challenge {
+        // Only a BROKEN vote answers a challenge.
+        _ if class != FaultClass::Broken => None,
+        Some(challenge) if observation.answered_challenge() == Some(challenge) => Some(challenge),
+        Some(challenge) if episode.state == StateName::Challenged => return VoteDecision::Observe(challenge),
+        _ => already_answered,
     };
 
-    Decision::Approve(Ballot {
+    VoteDecision::Approve(VoteContent {
         episode: episode.id,
         round: episode.round,
         nonce: episode.nonce,
@@ -89,7 +92,7 @@ fn decide(observation: &Observation, episode: &EpisodeStatement, vote: Option<&O
 
 impl<C: StatementCodec> Agent<C> {
     /// Casts, renews or withdraws votes to match this agent's current verdicts.
-    pub(super) fn vote(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) {
+    pub(super) fn update_votes(&mut self, now: Timestamp, out: &mut Vec<AgentEffect>) {
         if !self.link_is_open() {
             return;
         }
@@ -112,21 +115,21 @@ impl<C: StatementCodec> Agent<C> {
                 continue;
             };
             let episode = published.statement.clone();
-            self.withdraw(now, subject, &episode, out);
+            self.withdraw_unsupported_vote(now, subject, &episode, out);
 
             let Some(observation) = self.observations.get(subject) else { continue };
-            match decide(observation, &episode, self.votes.get(subject)) {
-                Decision::Approve(ballot) => {
-                    let ttl = policy.timing.class(ballot.class, &subject_policy.kind).map(|timing| timing.vote_ttl);
-                    self.approve(now, subject, ballot, ttl.unwrap_or_default() / 4, out);
+            match decide_vote(observation, &episode, self.votes.get(subject)) {
+                VoteDecision::Approve(content) => {
+                    let ttl = policy.timing.class(content.class, &subject_policy.kind).map(|timing| timing.vote_ttl);
+                    self.cast_or_renew_vote(now, subject, content, ttl.unwrap_or_default() / 4, out);
                 }
-                Decision::Observe(challenge) => {
+                VoteDecision::Observe(challenge) => {
                     self.votes.entry(subject.clone()).and_modify(|vote| vote.renew_at = None);
                     if self.observing.insert(subject.clone(), challenge) != Some(challenge) {
                         out.push(AgentEffect::Observe { subject: subject.clone(), challenge });
                     }
                 }
-                Decision::Abstain => {
+                VoteDecision::Abstain => {
                     self.votes.entry(subject.clone()).and_modify(|vote| vote.renew_at = None);
                 }
             }
@@ -135,7 +138,7 @@ impl<C: StatementCodec> Agent<C> {
 
     /// Withdraws this agent's vote on `subject` if its current verdict no longer supports that vote. No WITHDRAW is
     /// sent for a vote from an earlier round, because that vote is already invalid.
-    fn withdraw(
+    fn withdraw_unsupported_vote(
         &mut self,
         now: Timestamp,
         subject: &SubjectName,
@@ -146,93 +149,107 @@ impl<C: StatementCodec> Agent<C> {
             return;
         };
         let attestation = observation.attestation();
-        let stands = attestation.repairable_fault() == Some(vote.ballot.class)
-            && attestation.incarnation == vote.ballot.incarnation;
-        if stands {
+        let is_supported = attestation.repairable_fault() == Some(vote.content.class)
+            && attestation.incarnation == vote.content.incarnation;
+        if is_supported {
             return;
         }
+
         self.votes.remove(subject);
-        if (vote.ballot.episode, vote.ballot.round, vote.ballot.nonce) == (episode.id, episode.round, episode.nonce) {
-            self.sign_vote(now, subject, vote.ballot, Choice::Withdraw, Receivers::WardenAndPeers, out);
+        let is_current_round = (vote.content.episode, vote.content.round, vote.content.nonce)
+            == (episode.id, episode.round, episode.nonce);
+        if is_current_round {
+            self.send_vote(now, subject, vote.content, VoteChoice::Withdraw, Recipients::WardenAndPeers, out);
         }
     }
 
-    fn approve(
+    /// Sends an APPROVE vote. If the same vote was sent before, renews it only once its `renewal` interval has passed
+    /// and there is a newer observation.
+    fn cast_or_renew_vote(
         &mut self,
         now: Timestamp,
         subject: &SubjectName,
-        ballot: Ballot,
+        content: VoteContent,
         renewal: std::time::Duration,
         out: &mut Vec<AgentEffect>,
     ) {
         let is_idle = self.is_idle(now);
         // While idle (see `is_idle`), renew CRASH and HANG votes half as often, unless this agent's timers are firing
         // late. A late renewal could then arrive after the vote expires.
-        let is_relaxed = is_idle && !self.is_slow() && ballot.class != FaultClass::Broken;
+        let is_relaxed = is_idle && !self.is_slow() && content.class != FaultClass::Broken;
         // If `is_relaxed`, align the vote's renewal with a heartbeat, so that the warden wakes once for both.
-        let due = |signed: Timestamp| if is_relaxed { signed.next_multiple_of(renewal * 2) } else { signed + renewal };
-        let mut receivers = Receivers::WardenAndPeers;
+        let renewal_due =
+            |signed: Timestamp| if is_relaxed { signed.next_multiple_of(renewal * 2) } else { signed + renewal };
+        let mut recipients = Recipients::WardenAndPeers;
 
         let Some(observation) = self.observations.get_mut(subject) else { return };
         let observed_at = observation.attestation().observed_at;
-        if let Some(vote) = self.votes.get_mut(subject).filter(|vote| vote.ballot == ballot) {
+        if let Some(vote) = self.votes.get_mut(subject).filter(|vote| vote.content == content) {
             // Crash and hang votes are renewed on a timer. A BROKEN vote is renewed only when a new reading arrives.
-            vote.renew_at = (ballot.class != FaultClass::Broken).then_some(due(vote.signed_at));
-            if now < due(vote.signed_at) || observed_at <= vote.observed_at {
+            vote.renew_at = (content.class != FaultClass::Broken).then_some(renewal_due(vote.signed_at));
+            if now < renewal_due(vote.signed_at) || observed_at <= vote.observed_at {
                 return;
             }
             if is_idle {
-                receivers = Receivers::Warden;
+                recipients = Recipients::Warden;
             }
         }
 
-        if ballot.class == FaultClass::Broken {
-            let voted = KnownBroken { incarnation: ballot.incarnation, repaired_at: None, watched: true };
-            let known = observation.broken.filter(|known| KnownBroken { repaired_at: None, ..*known } == voted);
-            observation.broken = Some(known.unwrap_or(voted));
+        if content.class == FaultClass::Broken {
+            // Keep an existing mark for the same run, because it may hold the time of a repair.
+            let is_marked =
+                observation.broken.is_some_and(|mark| mark.incarnation == content.incarnation && mark.watched);
+            if !is_marked {
+                observation.broken =
+                    Some(KnownBroken { incarnation: content.incarnation, repaired_at: None, watched: true });
+            }
         }
 
-        let renew_at = (ballot.class != FaultClass::Broken).then_some(due(now));
-        self.votes.insert(subject.clone(), OwnVote { ballot, signed_at: now, observed_at, renew_at });
-        self.sign_vote(now, subject, ballot, Choice::Approve, receivers, out);
+        let renew_at = (content.class != FaultClass::Broken).then_some(renewal_due(now));
+        self.votes.insert(subject.clone(), OwnVote { content, signed_at: now, observed_at, renew_at });
+        self.send_vote(now, subject, content, VoteChoice::Approve, recipients, out);
     }
 
-    fn sign_vote(
+    /// Signs a vote that carries this agent's current attestation, and sends it.
+    fn send_vote(
         &mut self,
         now: Timestamp,
         subject: &SubjectName,
-        ballot: Ballot,
-        choice: Choice,
-        receivers: Receivers,
+        content: VoteContent,
+        choice: VoteChoice,
+        recipients: Recipients,
         out: &mut Vec<AgentEffect>,
     ) {
-        let Some(attestation) = self.observations.get(subject).map(|seen| seen.attestation().clone()) else { return };
-        let observed_at = if choice == Choice::Approve { attestation.observed_at } else { now };
+        let Some(attestation) = self.observations.get(subject).map(|observation| observation.attestation().clone())
+        else {
+            return;
+        };
+        let observed_at = if choice == VoteChoice::Approve { attestation.observed_at } else { now };
         let Some(header) = self.next_header(observed_at) else { return };
         let vote = Vote {
             header,
-            episode: ballot.episode,
-            round: ballot.round,
-            nonce: ballot.nonce,
-            set_epoch: ballot.set_epoch,
+            episode: content.episode,
+            round: content.round,
+            nonce: content.nonce,
+            set_epoch: content.set_epoch,
             subject: subject.clone(),
-            incarnation: ballot.incarnation,
-            rung: ballot.rung,
-            class: ballot.class,
+            incarnation: content.incarnation,
+            rung: content.rung,
+            class: content.class,
             choice,
-            challenge: ballot.challenge,
+            challenge: content.challenge,
             attestation,
         };
 
-        let envelope = self.seal(&vote);
+        let envelope = self.seal_and_store(&vote);
         out.push(AgentEffect::ToWarden(envelope.clone()));
-        if receivers == Receivers::WardenAndPeers {
+        if recipients == Recipients::WardenAndPeers {
             out.push(AgentEffect::Broadcast(envelope));
         }
 
         out.push(AgentEffect::Event(AgentEvent::Voted {
             subject: subject.clone(),
-            episode: ballot.episode,
+            episode: content.episode,
             kind: choice.as_str(),
         }));
     }

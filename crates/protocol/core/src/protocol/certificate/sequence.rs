@@ -40,14 +40,17 @@ pub enum SequenceError {
 /// Checks one warden's receipts against each other. Add them in journal order.
 #[derive(Clone, Debug, Default)]
 pub struct ReceiptSequence {
-    seen: BTreeMap<u64, Seen>,
+    /// Every receipt so far, by journal position.
+    seen: BTreeMap<u64, ReceiptSummary>,
+    /// The position of each attempt's INTENT.
     begun: BTreeMap<Attempt, u64>,
+    /// Maps the position of a completed INTENT to the position of the receipt that completed it.
     ended: BTreeMap<u64, u64>,
 }
 
 /// The parts of a receipt that later checks need.
 #[derive(Clone, Debug)]
-struct Seen {
+struct ReceiptSummary {
     digest: Digest,
     /// The chain hash up to and including this receipt.
     hash: Digest,
@@ -80,6 +83,7 @@ impl ReceiptSequence {
         }
 
         if let Some(intent) = receipt.intent {
+            let predates_all_receipts = intent < seq && self.seen.keys().next().is_none_or(|first| intent < *first);
             match self.seen.get(&intent) {
                 Some(begun) => {
                     let same = [
@@ -89,7 +93,7 @@ impl ReceiptSequence {
                     ];
                     check_fields(&same).map_err(|field| SequenceError::IntentDiffers { seq, intent, field })?;
                 }
-                None if self.seen.keys().next().is_none_or(|first| intent < *first) && intent < seq => {}
+                None if predates_all_receipts => {}
                 None => return Err(SequenceError::NoIntent { seq, intent }),
             }
             if let Some(first) = self.ended.insert(intent, seq) {
@@ -106,7 +110,10 @@ impl ReceiptSequence {
 
         let encoded = codec.encode(&Record::Receipt(receipt.envelope().clone()));
         let hash = chain_hash(&receipt.previous, seq, &encoded);
-        self.seen.insert(seq, Seen { digest, hash, kind: receipt.kind, attempt, subject: receipt.subject.clone() });
+        self.seen.insert(
+            seq,
+            ReceiptSummary { digest, hash, kind: receipt.kind, attempt, subject: receipt.subject.clone() },
+        );
         Ok(())
     }
 }

@@ -149,7 +149,7 @@ impl Bench {
             incarnation: e.incarnation,
             rung: e.rung,
             class: self.receipt.class,
-            choice: Choice::Approve,
+            choice: VoteChoice::Approve,
             challenge: None,
             attestation,
         };
@@ -229,7 +229,7 @@ fn one_mismatched_vote_invalidates_the_certificate() {
         ("subject", |v| v.subject = subject("vera")),
         ("incarnation", |v| v.incarnation.invocation = InvocationId([9; 16])),
         ("rung", |v| v.rung = Rung(1)),
-        ("choice", |v| v.choice = Choice::Withdraw),
+        ("choice", |v| v.choice = VoteChoice::Withdraw),
         ("fault_class", |v| v.class = FaultClass::Hang),
     ];
 
@@ -362,13 +362,13 @@ fn a_receipt_must_be_signed_by_the_warden_and_have_the_fields_of_its_kind() {
         r.kind = ReceiptKind::Outcome;
         r.certificate = None;
         r.intent = Some(17);
-        r.outcome = Some(Outcome::Ok);
+        r.outcome = Some(ActionOutcome::Ok);
     };
     assert!(check(&bench.sealed(outcome)).unwrap().certificate().is_none());
     let follow_up = |r: &mut Receipt| {
         r.kind = ReceiptKind::Outcome;
         r.certificate = None;
-        r.outcome = Some(Outcome::Unconfirmed);
+        r.outcome = Some(ActionOutcome::Unconfirmed);
     };
     check(&bench.sealed(follow_up)).unwrap();
 
@@ -378,9 +378,9 @@ fn a_receipt_must_be_signed_by_the_warden_and_have_the_fields_of_its_kind() {
     };
     assert_eq!(wrong(&bench.sealed(|r| r.certificate = None)), "certificate");
     assert_eq!(wrong(&bench.sealed(|r| r.intent = Some(3))), "intent");
-    assert_eq!(wrong(&bench.sealed(|r| r.outcome = Some(Outcome::Ok))), "outcome");
+    assert_eq!(wrong(&bench.sealed(|r| r.outcome = Some(ActionOutcome::Ok))), "outcome");
     let endless =
-        |r: &mut Receipt| (r.kind, r.certificate, r.outcome) = (ReceiptKind::Outcome, None, Some(Outcome::Ok));
+        |r: &mut Receipt| (r.kind, r.certificate, r.outcome) = (ReceiptKind::Outcome, None, Some(ActionOutcome::Ok));
     assert_eq!(wrong(&bench.sealed(endless)), "intent");
     assert_eq!(wrong(&bench.sealed(|r| (r.kind, r.certificate) = (ReceiptKind::Abort, None))), "intent");
     assert!(matches!(
@@ -407,7 +407,7 @@ fn each_contradiction_between_receipts_has_its_own_error() {
             r.certificate = None;
             r.seq = seq;
             r.intent = Some(ends);
-            r.outcome = Some(Outcome::Ok);
+            r.outcome = Some(ActionOutcome::Ok);
             change(r);
         });
         check_receipt(&sealed, &bench.roster, &Proto).unwrap()

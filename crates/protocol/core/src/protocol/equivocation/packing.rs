@@ -13,21 +13,24 @@ use std::sync::Arc;
 const MAX_PACKED: usize = 8 * 1024;
 /// The minimum length of a match with the base payload. Shorter matches are stored as literal bytes.
 const MIN_COPY: usize = 8;
+/// The most bytes that one step can hold as literals, and the most that it can copy.
 const MAX_RUN: usize = u8::MAX as usize;
 /// Controls how long one payload serves as the compression base. It is replaced once the differences stored against it
 /// total this many times its size.
 const BASE_LIFE: usize = 4;
+/// The hash table that indexes the base has `1 << INDEX_BITS` slots.
 const INDEX_BITS: u32 = 11;
 
+/// A payload that is stored as its differences from a base payload.
 #[derive(Debug)]
-pub(super) struct Packed {
+pub(super) struct PackedPayload {
     base: Arc<[u8]>,
     /// The instructions that rebuild the payload from `base`. Empty if the payload equals `base`.
     steps: Box<[u8]>,
 }
 
-impl Packed {
-    pub(super) fn whole(payload: &Arc<[u8]>) -> Self {
+impl PackedPayload {
+    pub(super) fn uncompressed(payload: &Arc<[u8]>) -> Self {
         Self { base: Arc::clone(payload), steps: Box::default() }
     }
 
@@ -49,7 +52,7 @@ impl Packed {
 
 /// Compresses one author's statements, by storing each payload as its differences from an earlier one, `base`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Packer {
+pub(super) struct PayloadPacker {
     base: Arc<[u8]>,
     /// A hash table for finding bytes that a payload shares with `base`. It maps the hash of [`MIN_COPY`] consecutive
     /// bytes to their offset in `base`.
@@ -58,38 +61,45 @@ pub(super) struct Packer {
     written: usize,
 }
 
-impl Packer {
-    pub(super) fn pack(&mut self, payload: &Arc<[u8]>) -> Packed {
+impl PayloadPacker {
+    /// Compresses `payload` against the base, or makes it the new base. A very short or long one stays uncompressed.
+    pub(super) fn pack(&mut self, payload: &Arc<[u8]>) -> PackedPayload {
         if !(MIN_COPY..=MAX_PACKED).contains(&payload.len()) {
-            return Packed::whole(payload);
+            return PackedPayload::uncompressed(payload);
         }
-        // Payloads are stored as differences from a base payload. Make this one the new base once the differences add
-        // up to `BASE_LIFE` times the base's size. Also do so if it is more than twice as long as the base, so that a
-        // short vote is not the base for long heartbeats.
-        if self.written >= self.base.len() * BASE_LIFE || payload.len() > self.base.len() * 2 {
+
+        let base_is_worn_out = self.written >= self.base.len() * BASE_LIFE;
+        // A short vote must not be the base for long heartbeats.
+        let base_is_too_short = payload.len() > self.base.len() * 2;
+        if base_is_worn_out || base_is_too_short {
             *self = Self { base: Arc::clone(payload), index: vec![0; 1 << INDEX_BITS], written: 0 };
             for offset in 0..payload.len() {
-                self.index[hash(&payload[offset..])] = offset as u16;
+                self.index[index_slot(&payload[offset..])] = offset as u16;
             }
-            return Packed::whole(payload);
+            return PackedPayload::uncompressed(payload);
         }
-        let steps = self.differences(payload);
+
+        let steps = self.encode_differences(payload);
         self.written += steps.len();
-        Packed { base: Arc::clone(&self.base), steps: steps.as_slice().into() }
+        PackedPayload { base: Arc::clone(&self.base), steps: steps.as_slice().into() }
     }
 
-    fn differences(&self, mut rest: &[u8]) -> Vec<u8> {
+    /// Encodes the steps that rebuild the payload `rest` from the base, in the format at the top of this module.
+    fn encode_differences(&self, mut rest: &[u8]) -> Vec<u8> {
         let mut steps = Vec::with_capacity(rest.len());
         let mut expected = 0;
         while !rest.is_empty() {
+            // Find the next match with the base. The bytes before it are stored as literals.
             let longest = rest.len().min(MAX_RUN);
-            let found = (0..longest).find_map(|skip| Some((skip, self.find(&rest[skip..], expected + skip)?)));
+            let found = (0..longest).find_map(|skip| Some((skip, self.find_in_base(&rest[skip..], expected + skip)?)));
             let (literal, offset) = found.unwrap_or((longest, 0));
             let pairs = rest[literal..].iter().zip(&self.base[offset..]);
             let copied = pairs.take(MAX_RUN).take_while(|(new, old)| new == old).count();
+
             steps.extend([literal as u8, copied as u8]);
             steps.extend((offset as u16).to_le_bytes());
             steps.extend_from_slice(&rest[..literal]);
+
             rest = &rest[literal + copied..];
             expected = offset + copied;
         }
@@ -98,15 +108,20 @@ impl Packer {
 
     /// Searches `self.base` for the first [`MIN_COPY`] bytes of `bytes`, and returns their offset. Tries the offset
     /// `expected` first, because the payload lines up with the base unless a field's length has changed.
-    fn find(&self, bytes: &[u8], expected: usize) -> Option<usize> {
+    fn find_in_base(&self, bytes: &[u8], expected: usize) -> Option<usize> {
         let wanted = bytes.get(..MIN_COPY)?;
-        let matches = |offset: &usize| self.base.get(*offset..offset + MIN_COPY) == Some(wanted);
-        Some(expected).filter(matches).or_else(|| Some(self.index[hash(bytes)].into()).filter(matches))
+        let matches_at = |offset: usize| self.base.get(offset..offset + MIN_COPY) == Some(wanted);
+        if matches_at(expected) {
+            return Some(expected);
+        }
+
+        let indexed = usize::from(self.index[index_slot(bytes)]);
+        matches_at(indexed).then_some(indexed)
     }
 }
 
-/// Fibonacci hashing of the first [`MIN_COPY`] bytes.
-fn hash(bytes: &[u8]) -> usize {
+/// The slot in the base's hash table for the first [`MIN_COPY`] bytes, found by Fibonacci hashing.
+fn index_slot(bytes: &[u8]) -> usize {
     let word = bytes.first_chunk().map_or(0, |first| u64::from_le_bytes(*first));
     (word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - INDEX_BITS)) as usize
 }
@@ -125,7 +140,7 @@ mod tests {
         let lengths = [0, 1, 7, 8, 9, 254, 255, 256, 511, MAX_PACKED, MAX_PACKED + 1];
         let payloads = lengths.map(|n| [noise(0, n), noise(n, n), vec![0; n]].map(Arc::<[u8]>::from)).concat();
         for first in &payloads {
-            let mut packer = Packer::default();
+            let mut packer = PayloadPacker::default();
             assert_eq!(packer.pack(first).unpack(), *first);
             for second in &payloads {
                 assert_eq!(packer.clone().pack(second).unpack(), *second);
@@ -135,7 +150,7 @@ mod tests {
 
     #[test]
     fn payloads_whose_fields_change_and_move_take_a_fraction_of_their_size() {
-        let mut packer = Packer::default();
+        let mut packer = PayloadPacker::default();
         for seed in 100..200 {
             let fields = (0..20).flat_map(|field| [noise(field, 100), noise(seed * 20 + field, (seed + field) % 7)]);
             let payload: Arc<[u8]> = fields.flatten().collect();

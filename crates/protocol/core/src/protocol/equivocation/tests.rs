@@ -73,7 +73,7 @@ fn window() -> StatementWindow {
     StatementWindow::new(verify_session(&session(1), &roster(), &Proto).unwrap())
 }
 
-fn observe(window: &mut StatementWindow, envelope: &Envelope) -> Observed {
+fn observe(window: &mut StatementWindow, envelope: &Envelope) -> WindowOutcome {
     let statement = window.open(envelope, &Proto).unwrap();
     window.observe(&statement)
 }
@@ -81,10 +81,10 @@ fn observe(window: &mut StatementWindow, envelope: &Envelope) -> Observed {
 #[test]
 fn two_different_statements_with_one_sequence_number_prove_equivocation() {
     let mut window = window();
-    assert_eq!(observe(&mut window, &said(5, 0)), Observed::Newest);
-    assert_eq!(observe(&mut window, &said(5, 0)), Observed::Repeated);
-    assert_eq!(observe(&mut window, &said(4, 0)), Observed::Late);
-    let Observed::Conflict(proof) = observe(&mut window, &said(5, 1)) else { panic!("a conflict") };
+    assert_eq!(observe(&mut window, &said(5, 0)), WindowOutcome::Newest);
+    assert_eq!(observe(&mut window, &said(5, 0)), WindowOutcome::Repeated);
+    assert_eq!(observe(&mut window, &said(4, 0)), WindowOutcome::Late);
+    let WindowOutcome::Conflict(proof) = observe(&mut window, &said(5, 1)) else { panic!("a conflict") };
     let proven = proof.check(&roster(), &Proto).unwrap();
     assert_eq!((proven.persona.as_str(), proven.vendor.as_str(), proven.seq), ("otto", "anthropic", 5));
     assert_eq!((proven.first, proven.second), (said(5, 0).digest(), said(5, 1).digest()));
@@ -99,12 +99,12 @@ fn a_full_statement_history_drops_its_oldest_statements() {
     assert_eq!(window.kept.len(), StatementWindow::CAPACITY);
     assert_eq!(window.head().unwrap().seq, 1_000);
     assert_eq!(window.get(&session_key("otto").public(), 1), None);
-    assert_eq!(observe(&mut window, &said(1, 1)), Observed::TooOld, "an evicted statement cannot be compared");
-    assert_eq!(window.bytes, window.kept.values().map(|stored| stored.envelope().payload.len()).sum::<usize>());
+    assert_eq!(observe(&mut window, &said(1, 1)), WindowOutcome::TooOld, "an evicted statement cannot be compared");
+    assert_eq!(window.bytes, window.kept.values().map(|stored| stored.to_envelope().payload.len()).sum::<usize>());
     for seq in 900..=1_000 {
         assert_eq!(window.get(&session_key("otto").public(), seq), Some(&said(seq, 0)));
     }
-    let Observed::Conflict(proof) = observe(&mut window, &said(800, 1)) else { panic!("a conflict") };
+    let WindowOutcome::Conflict(proof) = observe(&mut window, &said(800, 1)) else { panic!("a conflict") };
     assert_eq!(proof.check(&roster(), &Proto).unwrap().seq, 800);
 }
 
@@ -131,7 +131,7 @@ fn a_burst_of_maximum_size_statements_does_not_evict_evidence_of_equivocation() 
     for seq in 2..=201 {
         observe(&mut window, &padded(seq));
     }
-    assert!(matches!(observe(&mut window, &said(1, 1)), Observed::Conflict(_)));
+    assert!(matches!(observe(&mut window, &said(1, 1)), WindowOutcome::Conflict(_)));
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn renewing_a_session_keeps_the_stored_statements_and_an_older_session_is_ignore
     assert!(window.renew(verify_session(&session(2), &roster(), &Proto).unwrap()));
     assert!(!window.renew(verify_session(&session(1), &roster(), &Proto).unwrap()));
     assert!(
-        matches!(observe(&mut window, &said(5, 1)), Observed::Conflict(_)),
+        matches!(observe(&mut window, &said(5, 1)), WindowOutcome::Conflict(_)),
         "a new session does not hide the conflict"
     );
 }

@@ -70,11 +70,11 @@ fn slow_answers_lengthen_the_timeout_up_to_a_limit() {
     let next = answered(&mut slow, 0, 40, 900);
     slow.asked(at(next));
     let patience = slow.deadline(&health).unwrap().saturating_since(at(next));
-    assert!(patience > PATIENCE && patience <= PATIENCE * LONGEST, "{patience:?}");
+    assert!(patience > PATIENCE && patience <= PATIENCE * MAX_TIMEOUT_FACTOR, "{patience:?}");
     let mut endless = pinged();
     let next = answered(&mut endless, 0, 40, 60_000);
     endless.asked(at(next));
-    assert_eq!(endless.deadline(&health), Some(at(next) + PATIENCE * LONGEST));
+    assert_eq!(endless.deadline(&health), Some(at(next) + PATIENCE * MAX_TIMEOUT_FACTOR));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_new_process_has_a_grace_period_until_it_has_answered_enough_pings() {
     detector.asked(at(250));
     assert_eq!(detector.liveness(at(29_999), &health), Liveness::Unheard);
     assert_eq!(detector.liveness(at(30_000), &health), Liveness::Silent);
-    let next = answered(&mut detector, 250, u64::from(PROVEN), 1);
+    let next = answered(&mut detector, 250, u64::from(RESPONSES_TO_END_GRACE), 1);
     detector.asked(at(next));
     detector.asked(at(next + 250));
     assert_eq!(detector.liveness(at(next + 700), &health), Liveness::Silent);

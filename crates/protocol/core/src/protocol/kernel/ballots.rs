@@ -1,34 +1,35 @@
 //! Admits and counts ballots, which are the agents' votes on runbooks (rules S1 and S4).
 
-use super::{Denial, Kernel, Subject, Trusted};
+use super::{Kernel, ProposalDenial, SubjectRecord, Trusted};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass};
-use crate::protocol::runbook::ballot::{Ballot, Motion, Report, SignedBallot, Terms};
-use crate::protocol::runbook::entry::Authority;
-use crate::protocol::runbook::question::Note;
-use crate::protocol::runbook::{fault_in, fault_or_crash_loop_in};
+use crate::protocol::runbook::ballot::{BallotReport, BallotTerms, RunbookBallot, RunbookMotion, SignedBallot};
+use crate::protocol::runbook::entry::RunbookAuthority;
+use crate::protocol::runbook::question::EvidenceNote;
+use crate::protocol::runbook::{reported_fault, reported_fault_or_crash_loop};
 use crate::protocol::types::{Nonce, PersonaId, SubjectName, Timestamp, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ballots on one subject's runbooks.
 #[derive(Clone, Debug, Hash)]
-pub struct Ballots {
-    /// A ballot must name it. It changes after every command.
+pub struct BallotBox {
+    /// The nonce that a ballot must name. It changes after every runbook step or undo.
     pub nonce: Nonce,
-    latest: BTreeMap<PersonaId, Cast>,
+    latest: BTreeMap<PersonaId, CastBallot>,
 }
 
 /// A verified ballot.
 #[derive(Clone, Debug, Hash)]
-pub struct Cast {
-    pub ballot: Ballot,
+pub struct CastBallot {
+    pub ballot: RunbookBallot,
     signed: SignedBallot,
-    pub notes: Vec<Note>,
+    pub notes: Vec<EvidenceNote>,
 }
 
 /// A proposal to start a runbook.
 #[derive(Clone, Debug)]
-pub struct Proposal {
+pub struct RunbookProposal {
+    /// The runbook's position in the node's list.
     pub index: usize,
     /// The fault that the ballots must report, unless the runbook is preventive.
     pub class: FaultClass,
@@ -48,19 +49,20 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Discards the subject's ballots, so that the agents check again.
     pub fn renew_ballots(&mut self, name: &SubjectName) {
         let nonce = self.next_nonce();
-        if let Some(subject) = self.subjects.get_mut(name).filter(|_| self.runbooks.of(name).next().is_some()) {
-            subject.ballots = Some(Ballots { nonce, latest: BTreeMap::new() });
+        let has_runbooks = self.runbooks.for_subject(name).next().is_some();
+        if has_runbooks && let Some(subject) = self.subjects.get_mut(name) {
+            subject.ballots = Some(BallotBox { nonce, latest: BTreeMap::new() });
         }
     }
 
     /// Stores and returns a ballot. Its sender, `pid`, must be the main process of the agent that signed it.
-    pub fn take_ballot(
+    pub fn accept_ballot(
         &mut self,
         _: Trusted,
         now: Timestamp,
         pid: u32,
-        report: Report,
-    ) -> Result<(PersonaId, Ballot), &'static str> {
+        report: BallotReport,
+    ) -> Result<(PersonaId, RunbookBallot), &'static str> {
         let (member, ballot) = report.ballot.open(&self.roster).ok_or("the ballot is invalid")?;
         let agent = self.subjects.get(&SubjectName::agent(&member.persona));
         if agent.and_then(|agent| agent.unit?.main_pid) != Some(pid) {
@@ -68,63 +70,66 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         let ballots = self.subjects.get_mut(&ballot.subject).and_then(|subject| subject.ballots.as_mut());
-        let Ballots { nonce, latest } = ballots.ok_or("the subject has no runbooks")?;
+        let BallotBox { nonce, latest } = ballots.ok_or("the subject has no runbooks")?;
         let is_newest = latest.get(&member.persona).is_none_or(|cast| cast.ballot.signed_at <= ballot.signed_at);
         let is_current = ballot.nonce == nonce.to_string() && ballot.policy == self.policy.digest.to_string();
         if !is_newest || !is_current || !ballot.is_fresh(now) {
             return Err("the ballot is outdated");
         }
 
-        let notes = Note::fitting(report.notes, Note::MAX_PER_AGENT);
-        latest.insert(member.persona.clone(), Cast { ballot: ballot.clone(), signed: report.ballot, notes });
+        let notes = EvidenceNote::select_within_limit(report.notes, EvidenceNote::MAX_PER_AGENT);
+        latest.insert(member.persona.clone(), CastBallot { ballot: ballot.clone(), signed: report.ballot, notes });
         Ok((member.persona.clone(), ballot))
     }
 
     /// The fresh ballots that pass `test`, one per eligible vendor. `test` also gets the voter's latest verdict. An
     /// agent that is silent, quarantined or differently configured has no verdict, so its ballot does not count.
-    pub fn ballots<'a>(
+    pub fn counted_ballots<'a>(
         &self,
-        subject: &'a Subject<P>,
-        test: impl Fn(&Cast, &Attestation) -> bool,
-    ) -> BTreeMap<&'a VendorId, &'a Cast> {
+        subject: &'a SubjectRecord<P>,
+        test: impl Fn(&CastBallot, &Attestation) -> bool,
+    ) -> BTreeMap<&'a VendorId, &'a CastBallot> {
         let all = subject.ballots.iter().flat_map(|ballots| &ballots.latest);
         let counted = all.filter_map(|(persona, cast)| {
-            let latest = subject.words.get(persona)?;
-            let counts = self.voters_on(subject).includes(&latest.vendor)
+            let latest = subject.verdicts.get(persona)?;
+            let is_counted = self.voters_on(subject).includes(&latest.vendor)
                 && self.now.saturating_since(latest.heard_at) <= self.verdict_ttl()
                 && cast.ballot.is_fresh(self.now)
                 && test(cast, &latest.attestation);
-            counts.then_some((&latest.vendor, cast))
+            is_counted.then_some((&latest.vendor, cast))
         });
         counted.collect()
     }
 
     /// The ballots that authorise the proposal now, if a quorum has cast fresh ones.
-    pub fn quorum_for(&self, proposal: &Proposal) -> Result<Authority, Denial> {
-        let Proposal { index, class, ref choice } = *proposal;
-        let (runbook, subject) = self.runbook(index)?;
-        let nonce = subject.ballots.as_ref().ok_or(Denial::NoSuchRunbook)?.nonce.to_string();
+    pub fn check_ballot_quorum(&self, proposal: &RunbookProposal) -> Result<RunbookAuthority, ProposalDenial> {
+        let RunbookProposal { index, class, ref choice } = *proposal;
+        let (runbook, subject) = self.runbook_and_subject(index)?;
+        let nonce = subject.ballots.as_ref().ok_or(ProposalDenial::NoSuchRunbook)?.nonce.to_string();
         let question = choice.as_ref().map(|choice| choice.question.clone());
-        let crash_loop = self.is_looping_service(subject);
+        let crash_loop = self.is_crash_looping_service(subject);
 
-        let terms = Terms { policy: self.policy.digest.to_string(), nonce, question, crash_loop };
+        let terms = BallotTerms { policy: self.policy.digest.to_string(), nonce, question, crash_loop };
         let episode = subject.episode.id;
         let incarnation = subject.episode.incarnation;
-        let motion = Motion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
+        let motion = RunbookMotion { runbook, index, terms: &terms, episode, incarnation, class, at: self.now };
 
-        let mut ballots = self.ballots(subject, |cast, verdict| {
-            let fault = if crash_loop { fault_or_crash_loop_in(verdict) } else { fault_in(verdict) };
-            cast.ballot.mismatch(&motion).is_none()
+        let mut ballots = self.counted_ballots(subject, |cast, verdict| {
+            let fault = if crash_loop { reported_fault_or_crash_loop(verdict) } else { reported_fault(verdict) };
+            cast.ballot.mismatched_field(&motion).is_none()
                 && (crash_loop || verdict.incarnation == incarnation)
                 && (runbook.preventive || fault == Some(class))
                 && choice.as_ref().is_none_or(|choice| choice.personas.contains(&cast.signed.persona))
         });
-        ballots.retain(|vendor, _| choice.is_none() || self.other_vendors(subject).includes(vendor));
+        if choice.is_some() {
+            // The subject's own vendor has no ballot on a runbook that the models choose.
+            ballots.retain(|vendor, _| self.other_vendors(subject).includes(vendor));
+        }
 
         let count = self.voters_on(subject).count(ballots.keys().copied());
         if !count.is_quorum() {
-            return Err(Denial::NotEnoughVendors(count));
+            return Err(ProposalDenial::NotEnoughVendors(count));
         }
-        Ok(Authority::Quorum { terms, ballots: ballots.into_values().map(|cast| cast.signed.clone()).collect() })
+        Ok(RunbookAuthority::Quorum { terms, ballots: ballots.into_values().map(|cast| cast.signed.clone()).collect() })
     }
 }

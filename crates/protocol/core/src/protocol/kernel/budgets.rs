@@ -2,8 +2,8 @@
 //!
 //! * A budget that the operator wrote, and k3s's default one, is a *hard cap*. It refills only while the subject is
 //!   healthy, and retries are charged to it. Any other budget refills with uptime, and retries do not use it.
-//! * Once a subject without a hard cap has recovered, it gets back the steps that failed, and its cool-down starts over.
-//!   Its daily count stays.
+//! * Once a subject without a hard cap has recovered, it gets back the steps that failed, and its cool-down starts
+//!   over. Its daily count stays.
 //! * The node has a daily limit only if the operator wrote one. Each vendor then gets a share. Its last fifth is a
 //!   *reserve*, from which a subject gets only one retry a day, so that one lasting fault leaves repairs for a new one.
 //! * A subject gets at most one retry a minute, none in the warden's first minute, and none after its 320th repair of
@@ -20,10 +20,10 @@
 //! * A systemd call that gets no answer may still have run, so it is charged and its effect is verified.
 //! * When a stopped executor returns, the cool-down starts over for each subject whose repair was aborted.
 
-use super::ledger::{BudgetSpent, DAY, Ledger};
-use super::{Denial, Kernel, Recovered, StepKind, Subject, Trusted, VOTABLE};
+use super::ledger::{BudgetSpent, DAY, RepairLedger};
+use super::{Kernel, ProposalDenial, RecoveredJournal, StepKind, SubjectRecord, Trusted, VOTABLE};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Acting, State};
+use crate::protocol::episode::{EpisodeState, RunningAction};
 use crate::protocol::evidence::{Attestation, UnitState, Verdict};
 use crate::protocol::policy::{BudgetPolicy, Policy};
 use crate::protocol::record::{Record, RetriesToday};
@@ -41,14 +41,17 @@ const CLOCK_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The limits that one repair counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cost {
+pub struct RepairCost {
+    /// Whether it takes one repair from the subject's budget.
     budget: bool,
     subject_day: DailyLimit,
+    /// Whether it counts towards the node's daily limit.
     node_day: bool,
+    /// Whether it lengthens the subject's cool-down.
     cool_down: bool,
 }
 
-/// The limit on a subject's daily count, from which its vendor's is summed.
+/// Which of the subject's daily limits a repair counts against. A vendor's daily count is the sum of its subjects'.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DailyLimit {
     /// The repair is not counted.
@@ -57,13 +60,14 @@ enum DailyLimit {
     Retries,
 }
 
-impl Cost {
+impl RepairCost {
     pub const STEP: Self = Self { budget: true, subject_day: DailyLimit::Steps, node_day: true, cool_down: true };
-    /// The default ladder leaves just one repair in the budget, so spending it would let only one runbook run.
+    /// A runbook takes nothing from the subject's budget. The default ladder leaves just one repair there, so only one
+    /// runbook could run otherwise.
     pub const RUNBOOK: Self = Self { budget: false, ..Self::STEP };
     const FREE: Self = Self { budget: false, subject_day: DailyLimit::None, node_day: false, cool_down: false };
 
-    pub fn of_step<P>(subject: &Subject<P>, step: Rung, kind: StepKind) -> Self {
+    pub fn for_step<P>(subject: &SubjectRecord<P>, step: Rung, kind: StepKind) -> Self {
         match kind {
             StepKind::Ladder if subject.is_datastore_copy(step) => Self::FREE,
             StepKind::Ladder => Self::STEP,
@@ -72,29 +76,31 @@ impl Cost {
         }
     }
 
-    pub fn counts_for_subject(self) -> bool {
+    pub fn counts_towards_per_day(self) -> bool {
         self.subject_day == DailyLimit::Steps
     }
 }
 
-impl<P> Subject<P> {
+impl<P> SubjectRecord<P> {
     /// The steps that were paid for since the ladder was last reset.
     fn charged_steps(&self) -> impl Iterator<Item = Rung> {
-        self.steps().filter(|step| {
+        self.step_numbers().filter(|step| {
             self.ledger.has_tried(*step)
                 && self.action_kind(*step) != ActionKind::Page
                 && !self.is_datastore_copy(*step)
         })
     }
 
-    /// Call this just before the ladder is reset. The steps that it has moved past did not help.
+    /// Counts the steps that the ladder has moved past as failed, so that a recovery can refund them. Call this just
+    /// before the ladder is reset.
     pub(super) fn note_failed_steps(&mut self) {
         if !self.ledger.is_hard_cap() {
             self.failed_steps += self.charged_steps().filter(|step| *step < self.ledger.rung).count();
         }
     }
 
-    fn give_back(&mut self, steps: usize) {
+    /// Returns this many repairs to the budget, up to its capacity.
+    fn refund_steps(&mut self, steps: usize) {
         let steps = u32::try_from(steps).unwrap_or_default();
         self.ledger.tokens = self.ledger.tokens.saturating_add(steps).min(self.policy.budget.capacity);
     }
@@ -102,7 +108,7 @@ impl<P> Subject<P> {
 
 /// Whether a runbook has earned the refund of the ladder steps before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Credit {
+pub(super) enum RunbookCredit {
     None,
     /// A runbook's step has run, and its transaction is open.
     Pending,
@@ -115,109 +121,124 @@ pub(super) fn node_budget(policy: &Policy) -> BudgetPolicy {
     BudgetPolicy { capacity: u32::MAX, refill: DAY, per_day: policy.node_per_day }
 }
 
-/// The ledger of a subject, or of the node if that is `None`.
+/// Restores the ledger of a subject, or of the node if `subject` is `None`. Without a journal entry, it starts full.
 pub(super) fn recover_ledger(
-    recovered: &Recovered,
+    recovered: &RecoveredJournal,
     subject: Option<&SubjectName>,
     budget: &BudgetPolicy,
     accumulated: Duration,
-) -> Ledger {
-    let entry = recovered.ledgers.iter().find(|entry| entry.subject.as_ref() == subject);
-    entry.map_or_else(|| Ledger::full(budget, accumulated), |entry| Ledger::from_entry(entry, budget))
+) -> RepairLedger {
+    match recovered.ledgers.iter().find(|entry| entry.subject.as_ref() == subject) {
+        Some(entry) => RepairLedger::from_entry(entry, budget),
+        None => RepairLedger::full(budget, accumulated),
+    }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    /// Finds the retries among each subject's repairs of today. Unless their number was `stored`, a repair that is
-    /// older than the recovered receipts counts as a step, which is the stricter limit.
-    pub(super) fn recover_retries(&mut self, recovered: &Recovered, stored: &BTreeMap<SubjectName, u32>) {
-        let accumulated = self.accumulated();
-        let newest_first: Vec<_> = recovered.receipts.iter().rev().filter_map(|it| self.own_receipt(it)).collect();
-        let aborts = newest_first.iter().filter(|it| it.kind == ReceiptKind::Abort);
-        let aborted: Vec<_> = aborts.filter_map(|it| it.intent).collect();
-        let repairs = newest_first.iter().filter(|it| it.kind == ReceiptKind::Intent && !aborted.contains(&it.seq));
+    /// Restores how many of each subject's repairs today were retries.
+    ///
+    /// If `stored` lacks that number, it is counted from the recovered receipts. A repair that is older than those
+    /// counts as a ladder step, which has the stricter limit.
+    pub(super) fn recover_retries(&mut self, recovered: &RecoveredJournal, stored: &BTreeMap<SubjectName, u32>) {
+        let accumulated = self.total_uptime();
+        let envelopes = recovered.receipts.iter().rev();
+        let newest_first: Vec<_> = envelopes.filter_map(|envelope| self.open_own_receipt(envelope)).collect();
+        let aborts = newest_first.iter().filter(|receipt| receipt.kind == ReceiptKind::Abort);
+        let aborted: Vec<_> = aborts.filter_map(|abort| abort.intent).collect();
+        let repairs = newest_first
+            .iter()
+            .filter(|receipt| receipt.kind == ReceiptKind::Intent && !aborted.contains(&receipt.seq));
 
-        for subject in self.subjects.values_mut().filter(|it| !it.ledger.is_hard_cap()) {
-            let own = repairs.clone().filter(|it| it.subject == subject.name);
+        for subject in self.subjects.values_mut().filter(|subject| !subject.ledger.is_hard_cap()) {
+            let own = repairs.clone().filter(|intent| intent.subject == subject.name);
             let today = own.take(subject.ledger.spent_today(accumulated) as usize);
-            let recount = || today.map(|it| u32::from(it.detail == StepKind::Retry.detail())).sum();
+            let recount = || today.map(|intent| u32::from(intent.detail == StepKind::Retry.receipt_detail())).sum();
             subject.ledger.retries_today = stored.get(&subject.name).copied().unwrap_or_else(recount);
         }
     }
 
-    pub fn node_ledger(&self) -> &Ledger {
+    pub fn node_ledger(&self) -> &RepairLedger {
         &self.node
     }
 
     /// Checks that the subject, its vendor and the node each have a repair left, as far as `cost` counts for them.
-    pub fn can_pay(&self, subject: &Subject<P>, cost: Cost) -> Result<(), BudgetSpent> {
-        let accumulated = self.accumulated();
+    pub fn check_budgets(&self, subject: &SubjectRecord<P>, cost: RepairCost) -> Result<(), BudgetSpent> {
+        let accumulated = self.total_uptime();
         let budget = &subject.policy.budget;
         match cost.subject_day {
             _ if cost.budget => subject.ledger.allows(budget, accumulated)?,
-            DailyLimit::Steps => subject.ledger.allows_today(budget, accumulated)?,
-            DailyLimit::Retries => subject.ledger.allows_retry(budget, accumulated)?,
+            DailyLimit::Steps => subject.ledger.check_daily_limit(budget, accumulated)?,
+            DailyLimit::Retries => subject.ledger.check_retry_limit(budget, accumulated)?,
             DailyLimit::None => {}
         }
 
         if cost.node_day && self.has_node_limit() {
-            self.node_allows(self.policy.node_per_day)?;
-            self.vendor_allows(subject)?;
+            self.check_node_limit(self.policy.node_per_day)?;
+            self.check_vendor_share(subject)?;
         }
         Ok(())
     }
 
-    pub fn can_pay_retry(&self, subject: &Subject<P>) -> Result<(), BudgetSpent> {
-        self.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Retry))?;
+    /// Checks the budgets for a retry. A subject that has used the node's reserve within a day may not use it again.
+    pub fn check_retry_budgets(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
+        self.check_budgets(subject, RepairCost::for_step(subject, subject.episode.rung, StepKind::Retry))?;
         if self.has_node_limit() && self.now < subject.reserve_used_until {
-            self.node_allows(self.unreserved_repairs())?;
+            self.check_node_limit(self.unreserved_repairs())?;
         }
         Ok(())
     }
 
+    /// Whether the operator has configured `node_per_day`.
     pub fn has_node_limit(&self) -> bool {
         !self.default_limits.node_per_day
     }
 
+    /// The node's daily limit without its reserve, which is the last fifth.
     fn unreserved_repairs(&self) -> u32 {
         self.policy.node_per_day - self.policy.node_per_day / 5
     }
 
-    fn node_allows(&self, per_day: u32) -> Result<(), BudgetSpent> {
-        let spent = self.node.spent_today(self.accumulated());
+    fn check_node_limit(&self, per_day: u32) -> Result<(), BudgetSpent> {
+        let spent = self.node.spent_today(self.total_uptime());
         if spent >= per_day {
             return Err(BudgetSpent::Node { spent, per_day });
         }
         Ok(())
     }
 
-    fn vendor_allows(&self, subject: &Subject<P>) -> Result<(), BudgetSpent> {
+    fn check_vendor_share(&self, subject: &SubjectRecord<P>) -> Result<(), BudgetSpent> {
         let Some(vendor) = &subject.policy.vendor else { return Ok(()) };
         let vendors = u32::try_from(self.roster.vendors().len()).unwrap_or(u32::MAX).max(1);
         let share = (self.policy.node_per_day / vendors).max(1);
 
-        let of_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
-        let spent = of_vendor.map(|other| other.ledger.spent_today(self.accumulated())).sum();
+        let same_vendor = self.subjects.values().filter(|other| other.policy.vendor.as_ref() == Some(vendor));
+        let spent = same_vendor.map(|other| other.ledger.spent_today(self.total_uptime())).sum();
         if spent >= share {
             return Err(BudgetSpent::Vendor { spent, share });
         }
         Ok(())
     }
 
-    pub fn cool_down_left(&self, subject: &Subject<P>) -> Duration {
-        subject.ledger.cool_down_left(self.accumulated())
+    pub fn cool_down_left(&self, subject: &SubjectRecord<P>) -> Duration {
+        subject.ledger.cool_down_left(self.total_uptime())
     }
 
-    pub(super) fn check_step_budgets(&self, subject: &Subject<P>, kind: StepKind) -> Result<(), Denial> {
+    /// Checks that the cool-down and the budgets allow the episode's current step.
+    pub(super) fn check_step_budgets(&self, subject: &SubjectRecord<P>, kind: StepKind) -> Result<(), ProposalDenial> {
+        if !self.cool_down_left(subject).is_zero() {
+            return Err(ProposalDenial::CoolDown);
+        }
+
         let step = subject.episode.rung;
         match kind {
-            _ if !self.cool_down_left(subject).is_zero() => Err(Denial::CoolDown),
-            StepKind::Retry if self.now < subject.retry_from => Err(Denial::CoolDown),
-            StepKind::Retry => Ok(self.can_pay_retry(subject)?),
-            StepKind::Ladder if subject.copies.contains(&step) => Err(Denial::AlreadyCopied),
-            StepKind::Ladder => Ok(self.can_pay(subject, Cost::of_step(subject, step, kind))?),
+            StepKind::Retry if self.now < subject.retry_from => Err(ProposalDenial::CoolDown),
+            StepKind::Retry => Ok(self.check_retry_budgets(subject)?),
+            StepKind::Ladder if subject.copies.contains(&step) => Err(ProposalDenial::AlreadyCopied),
+            StepKind::Ladder => Ok(self.check_budgets(subject, RepairCost::for_step(subject, step, kind))?),
         }
     }
 
+    /// Charges the episode's current step to the budgets, and marks a ladder step as tried.
     pub(super) fn charge_step(&mut self, name: &SubjectName, kind: StepKind) {
         let subject = self.subject_mut(name);
         let step = subject.episode.rung;
@@ -228,12 +249,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             subject.copies.insert(step);
         }
 
-        let cost = Cost::of_step(subject, step, kind);
+        let cost = RepairCost::for_step(subject, step, kind);
         self.charge(name, cost);
     }
 
-    /// After an abort, the step is untried again, and the cool-down doubles.
-    pub(super) fn refund_step(&mut self, name: &SubjectName, kind: StepKind, acting: &Acting) {
+    /// Refunds an aborted step, marks it as untried again, and doubles the cool-down.
+    pub(super) fn refund_step(&mut self, name: &SubjectName, kind: StepKind, acting: &RunningAction) {
         let subject = self.subject_mut(name);
         let step = acting.attempt.rung;
         if kind == StepKind::Ladder {
@@ -241,15 +262,16 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
         subject.copies.remove(&step);
 
-        let cost = Cost::of_step(subject, step, kind);
+        let cost = RepairCost::for_step(subject, step, kind);
         self.wait_after_abort(name);
         self.refund(name, cost, acting.charged_at);
     }
 
-    /// Call this after a retry has run.
-    pub(super) fn count_retry(&mut self, name: &SubjectName) {
+    /// Sets when the subject may be retried next, and when it may use the node's reserve again. Call this after a retry
+    /// has run.
+    pub(super) fn delay_next_retry(&mut self, name: &SubjectName) {
         let now = self.now;
-        let has_used_reserve = self.node.spent_today(self.accumulated()) > self.unreserved_repairs();
+        let has_used_reserve = self.node.spent_today(self.total_uptime()) > self.unreserved_repairs();
         let subject = self.subject_mut(name);
         subject.retry_from = now + MIN_RETRY_INTERVAL;
         if has_used_reserve {
@@ -257,45 +279,51 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    /// A preventive runbook counts only against the daily limits that the operator wrote.
-    pub fn runbook_cost(&self, runbook: &Runbook) -> Cost {
-        let is_written = !self.default_limits.per_day.contains(&runbook.subject);
-        let subject_day = if is_written { DailyLimit::Steps } else { DailyLimit::None };
-        let preventive = Cost { subject_day, node_day: self.has_node_limit(), ..Cost::FREE };
-        if runbook.preventive { preventive } else { Cost::RUNBOOK }
+    /// The limits that a runbook counts against. For a preventive one, these are only the daily limits that the
+    /// operator has configured.
+    pub fn runbook_cost(&self, runbook: &Runbook) -> RepairCost {
+        if !runbook.preventive {
+            return RepairCost::RUNBOOK;
+        }
+
+        let has_configured_limit = !self.default_limits.per_day.contains(&runbook.subject);
+        let subject_day = if has_configured_limit { DailyLimit::Steps } else { DailyLimit::None };
+        RepairCost { subject_day, node_day: self.has_node_limit(), ..RepairCost::FREE }
     }
 
-    pub fn can_pay_runbook(&self, subject: &Subject<P>, runbook: &Runbook) -> Result<(), Denial> {
+    pub fn check_runbook_budgets(&self, subject: &SubjectRecord<P>, runbook: &Runbook) -> Result<(), ProposalDenial> {
         if runbook.preventive {
-            if self.runbooks.saved.preventive_runs.count(&runbook.name) >= PREVENTIVE_PER_DAY {
-                return Err(Denial::PreventiveLimit);
+            if self.runbooks.saved.preventive_runs.runs_today(&runbook.name) >= PREVENTIVE_PER_DAY {
+                return Err(ProposalDenial::PreventiveLimit);
             }
         } else if subject.ledger.is_hard_cap() {
-            self.can_pay(subject, Cost::STEP)?;
+            self.check_budgets(subject, RepairCost::STEP)?;
         }
-        Ok(self.can_pay(subject, self.runbook_cost(runbook))?)
+        Ok(self.check_budgets(subject, self.runbook_cost(runbook))?)
     }
 
-    /// The runbooks of a chain are one repair, so only the first waits for the subject's cool-down.
-    pub fn check_runbook_cool_down(&self, subject: &Subject<P>, runbook: &Runbook) -> Result<(), Denial> {
-        let is_cooling_down = if runbook.preventive || self.runbooks.saved.chain(&subject.name).next().is_some() {
+    /// Checks that no cool-down delays the runbook. The runbooks of a chain are one repair, so only the first waits for
+    /// the subject's cool-down.
+    pub fn check_runbook_cool_down(&self, subject: &SubjectRecord<P>, runbook: &Runbook) -> Result<(), ProposalDenial> {
+        let continues_chain = self.runbooks.saved.transaction_chain(&subject.name).next().is_some();
+        let is_cooling_down = if runbook.preventive || continues_chain {
             self.now < self.runbooks.retry_from
         } else {
             !self.cool_down_left(subject).is_zero()
         };
-        if is_cooling_down { Err(Denial::CoolDown) } else { Ok(()) }
+        if is_cooling_down { Err(ProposalDenial::CoolDown) } else { Ok(()) }
     }
 
     pub(super) fn charge_runbook(&mut self, runbook: &Runbook) {
         if runbook.preventive {
-            let accumulated = self.accumulated();
+            let accumulated = self.total_uptime();
             self.runbooks.saved.preventive_runs.charge(&runbook.name, accumulated);
         }
         self.charge(&runbook.subject, self.runbook_cost(runbook));
     }
 
-    /// The next attempt waits at most `delay`. Aborts are common here, because a unit that keeps crashing often restarts
-    /// before the runbook can start.
+    /// Refunds an aborted runbook, and limits the cool-down to `delay`. Aborts are common here, because a unit that
+    /// keeps crashing often restarts before the runbook can start.
     pub(super) fn refund_runbook(&mut self, runbook: &Runbook, charged_at: Duration, delay: Duration) {
         let cost = self.runbook_cost(runbook);
         if cost.cool_down {
@@ -305,32 +333,32 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.refund(&runbook.subject, cost, charged_at);
     }
 
-    /// Resets the ladder after a runbook that helped, and refunds its failed steps to the subject's budget. Otherwise, if
-    /// the fault returned, the ladder would use up the budget before the runbook could run again. They still count
+    /// Resets the ladder after a runbook that helped, and refunds its failed steps to the subject's budget. Otherwise,
+    /// if the fault returned, the ladder would use up the budget before the runbook could run again. They still count
     /// towards the daily limits.
     pub fn refund_ladder(&mut self, name: &SubjectName) {
         let subject = self.subject_mut(name);
-        if subject.runbook_credit != Credit::Earned || subject.under_way.is_some() {
+        if subject.runbook_credit != RunbookCredit::Earned || subject.under_way.is_some() {
             return;
         }
-        subject.runbook_credit = Credit::None;
+        subject.runbook_credit = RunbookCredit::None;
 
         let failed = subject.charged_steps().count();
-        subject.give_back(failed);
+        subject.refund_steps(failed);
         subject.ledger.reset_ladder();
         self.save_ledger(name);
     }
 
     /// Charges one repair to the subject and the node, and journals both.
-    fn charge(&mut self, name: &SubjectName, cost: Cost) {
-        let accumulated = self.accumulated();
+    fn charge(&mut self, name: &SubjectName, cost: RepairCost) {
+        let accumulated = self.total_uptime();
         if cost.node_day {
             self.node.count_today(accumulated);
         }
 
         let subject = self.subject_mut(name);
         if cost.budget {
-            subject.ledger.take_repair();
+            subject.ledger.spend_repair();
         }
         match cost.subject_day {
             DailyLimit::Steps => subject.ledger.count_today(accumulated),
@@ -342,12 +370,12 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             self.lengthen_cool_down(name);
         }
 
-        self.journal_ledger(Some(name));
-        self.journal_ledger(None);
+        self.append_ledger(Some(name));
+        self.append_ledger(None);
     }
 
     /// Refunds an aborted repair to the subject and the node, and journals both. The cool-down is not refunded.
-    fn refund(&mut self, name: &SubjectName, cost: Cost, charged_at: Duration) {
+    fn refund(&mut self, name: &SubjectName, cost: RepairCost, charged_at: Duration) {
         let subject = self.subject_mut(name);
         match cost.subject_day {
             _ if cost.budget => subject.ledger.give_back(&subject.policy.budget, charged_at),
@@ -359,30 +387,31 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             self.node.give_back(&node_budget(&self.policy), charged_at);
         }
 
-        self.journal_ledger(Some(name));
-        self.journal_ledger(None);
+        self.append_ledger(Some(name));
+        self.append_ledger(None);
     }
 
     pub(super) fn lengthen_cool_down(&mut self, name: &SubjectName) {
-        let accumulated = self.accumulated();
+        let accumulated = self.total_uptime();
         let timing = self.subjects[name].policy.paced(&self.policy.timing);
         self.subject_mut(name).ledger.lengthen_cool_down(&timing, accumulated);
     }
 
     fn wait_after_abort(&mut self, name: &SubjectName) {
-        let accumulated = self.accumulated();
+        let accumulated = self.total_uptime();
         let timing = self.subjects[name].policy.paced(&self.policy.timing);
         self.subject_mut(name).ledger.wait_after_abort(&timing, accumulated);
     }
 
-    /// Starts the cool-down over, because the executor for whose absence it has grown is back.
-    pub fn restart_cool_down(&mut self, _: Trusted, name: &SubjectName) {
+    /// Shortens the cool-down to its first length. Call this when the executor is back, because each abort during its
+    /// absence has doubled the cool-down.
+    pub fn shorten_cool_down(&mut self, _: Trusted, name: &SubjectName) {
         let first = self.policy.timing.cool_down;
         self.subject_mut(name).ledger.limit_cool_down(first);
     }
 
     /// Starts the cool-down over after a recovery, unless the budget is a hard cap. A quorum must see the subject up.
-    pub fn renew_cool_down(&mut self, name: &SubjectName) {
+    pub fn reset_cool_down_if_recovered(&mut self, name: &SubjectName) {
         let subject = &self.subjects[name];
         let is_up = subject.unit.as_ref().is_some_and(UnitState::is_running)
             && self.quorum_reports(subject, Attestation::counts_as_up);
@@ -390,7 +419,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             return;
         }
 
-        let accumulated = self.accumulated();
+        let accumulated = self.total_uptime();
         let first = subject.policy.paced(&self.policy.timing).cool_down;
         if self.subject_mut(name).ledger.renew_cool_down(first, accumulated) {
             self.save_ledger(name);
@@ -398,21 +427,24 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Whether the subject runs, no repair is in progress, and no quorum reports it down.
-    pub fn is_healthy(&self, subject: &Subject<P>) -> bool {
-        matches!(subject.state, State::Healthy | State::Suspect | State::Held(_))
+    pub fn is_healthy(&self, subject: &SubjectRecord<P>) -> bool {
+        matches!(subject.state, EpisodeState::Healthy | EpisodeState::Suspect | EpisodeState::Held(_))
             && subject.unit.as_ref().is_some_and(UnitState::is_running)
             && !VOTABLE.iter().any(|class| self.quorum_reports_down(subject, *class))
     }
 
     /// Refills the budgets, and resets the ladders of subjects that have long been healthy. `is_in_doubt` lets a
     /// proposer withhold the credit for healthy time.
-    pub fn refill_budgets(&mut self, is_in_doubt: impl Fn(&Subject<P>) -> bool) {
-        let accumulated = self.accumulated();
+    pub fn refill_budgets(&mut self, is_in_doubt: impl Fn(&SubjectRecord<P>) -> bool) {
+        let accumulated = self.total_uptime();
         let is_up = |verdict: &Attestation| verdict.verdict == Verdict::Up;
-        let observe = |subject: &Subject<P>| {
-            let awaits_up =
-                !subject.copies.is_empty() || subject.runbook_credit == Credit::Pending || subject.failed_steps > 0;
-            (self.is_healthy(subject) && !is_in_doubt(subject), awaits_up && self.quorum_reports(subject, is_up))
+        let observe = |subject: &SubjectRecord<P>| {
+            let awaits_up = !subject.copies.is_empty()
+                || subject.runbook_credit == RunbookCredit::Pending
+                || subject.failed_steps > 0;
+            let is_healthy = self.is_healthy(subject) && !is_in_doubt(subject);
+            let is_up_again = awaits_up && self.quorum_reports(subject, is_up);
+            (is_healthy, is_up_again)
         };
         let observed: Vec<_> = self.subjects.values().map(observe).collect();
 
@@ -423,14 +455,16 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
             if is_up_again && is_healthy && subject.failed_steps > 0 {
                 let failed = std::mem::take(&mut subject.failed_steps);
-                subject.give_back(failed);
+                subject.refund_steps(failed);
                 earned.push(subject.name.clone());
             }
-            subject.runbook_credit = match subject.runbook_credit {
-                _ if self.runbooks.saved.open_on(&subject.name).next().is_none() => Credit::None,
-                Credit::Pending if is_up_again => Credit::Earned,
-                unchanged => unchanged,
-            };
+
+            let has_open_runbook = self.runbooks.saved.transactions_on(&subject.name).next().is_some();
+            if !has_open_runbook {
+                subject.runbook_credit = RunbookCredit::None;
+            } else if subject.runbook_credit == RunbookCredit::Pending && is_up_again {
+                subject.runbook_credit = RunbookCredit::Earned;
+            }
 
             if subject.unit.is_none() {
                 // Keep the healthy time so far. The next state shows whether the unit kept running.
@@ -438,7 +472,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             }
             if !is_healthy {
                 subject.ledger.inactive();
-                if !subject.ledger.is_hard_cap() && subject.ledger.refill(&subject.policy.budget, accumulated) {
+                if !subject.ledger.is_hard_cap() && subject.ledger.refill_if_due(&subject.policy.budget, accumulated) {
                     earned.push(subject.name.clone());
                 }
             } else if subject.ledger.active(&subject.policy.budget, &self.policy.timing, accumulated) {
@@ -454,43 +488,46 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    /// Journals a change that a proposer has asked for, or that time has brought.
+    /// Appends the subject's ledger to the journal, unless the journal is unusable.
     pub(super) fn save_ledger(&mut self, name: &SubjectName) {
         if self.journal.is_usable() {
-            self.journal_ledger(Some(name));
+            self.append_ledger(Some(name));
         }
     }
 
     /// Appends the ledger of a subject, or of the node if that is `None`.
-    pub(super) fn journal_ledger(&mut self, subject: Option<&SubjectName>) {
-        let accumulated = self.accumulated();
+    pub(super) fn append_ledger(&mut self, subject: Option<&SubjectName>) {
+        let accumulated = self.total_uptime();
         let ledger = subject.map_or(&self.node, |name| &self.subjects[name].ledger);
         let entry = ledger.entry(subject.cloned(), accumulated);
-        let retries = (!ledger.is_hard_cap()).then(|| RetriesToday(ledger.retries_today).encode());
+        let retries = if ledger.is_hard_cap() { Vec::new() } else { RetriesToday(ledger.retries_today).encode() };
+
         self.journal.accumulated_saved = accumulated;
-        self.append_extended(retries.unwrap_or_default(), Record::Ledger(entry));
+        self.append_extended(retries, Record::Ledger(entry));
     }
 
     /// When to write the accumulated uptime to the journal next. `None` unless a repair counts against today's budget.
     ///
     /// The daily repair limit resets after a day of this uptime. Without these writes, it would never reset on a node
     /// that restarts more often than daily.
-    pub fn clock_due(&self) -> Option<Duration> {
+    pub fn next_uptime_save(&self) -> Option<Duration> {
         let saved = self.journal.accumulated_saved;
         let mut ledgers = self.subjects.values().map(|subject| &subject.ledger).chain([&self.node]);
-        let counted = ledgers.any(|ledger| ledger.spent_today(saved) > 0);
-        (counted || !self.runbooks.saved.preventive_runs.counts.is_empty()).then(|| saved + CLOCK_SAVE_INTERVAL)
+        let has_repairs_today = ledgers.any(|ledger| ledger.spent_today(saved) > 0);
+        let has_preventive_runs = !self.runbooks.saved.preventive_runs.counts.is_empty();
+
+        if has_repairs_today || has_preventive_runs { Some(saved + CLOCK_SAVE_INTERVAL) } else { None }
     }
 
-    pub fn save_clock(&mut self) {
-        if self.journal.is_usable() && self.clock_due().is_some_and(|due| due <= self.accumulated()) {
-            self.journal_ledger(None);
+    pub fn save_uptime_if_due(&mut self) {
+        if self.journal.is_usable() && self.next_uptime_save().is_some_and(|due| due <= self.total_uptime()) {
+            self.append_ledger(None);
         }
     }
 }
 
 impl PreventiveRuns {
-    pub(super) fn count(&self, runbook: &str) -> u32 {
+    pub(super) fn runs_today(&self, runbook: &str) -> u32 {
         self.counts.get(runbook).copied().unwrap_or_default()
     }
 

@@ -5,24 +5,25 @@ use crate::protocol::types::VendorId;
 
 /// The vendors that may vote on one question.
 #[derive(Clone, Copy, Debug)]
-pub struct Voters<'a> {
+pub struct EligibleVendors<'a> {
     roster: &'a Roster,
     excluded: Option<&'a VendorId>,
 }
 
+/// How many vendors agree, and how many a quorum needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Count {
+pub struct VendorCount {
     /// The number of distinct eligible vendors.
     pub voted: usize,
     pub required: usize,
 }
 
-impl<'a> Voters<'a> {
+impl<'a> EligibleVendors<'a> {
     pub fn all(roster: &'a Roster) -> Self {
         Self { roster, excluded: None }
     }
 
-    /// All but the subject's own vendor, for a question on which it has no vote.
+    /// All vendors but `own`, the subject's vendor, for a question on which that vendor has no vote.
     pub fn except(roster: &'a Roster, own: Option<&'a VendorId>) -> Self {
         Self { roster, excluded: own }
     }
@@ -32,18 +33,18 @@ impl<'a> Voters<'a> {
     }
 
     /// Counts each eligible vendor once.
-    pub fn count<'v>(self, vendors: impl IntoIterator<Item = &'v VendorId>) -> Count {
+    pub fn count<'v>(self, vendors: impl IntoIterator<Item = &'v VendorId>) -> VendorCount {
         let mut distinct = Vec::new();
         for vendor in vendors {
             if self.includes(vendor) && !distinct.contains(&vendor) {
                 distinct.push(vendor);
             }
         }
-        Count { voted: distinct.len(), required: self.roster.q() }
+        VendorCount { voted: distinct.len(), required: self.roster.q() }
     }
 }
 
-impl Count {
+impl VendorCount {
     pub const fn is_quorum(self) -> bool {
         self.voted >= self.required
     }
@@ -61,7 +62,7 @@ mod tests {
         let other = vendor("openai");
         let votes = [&own, &other, &other];
 
-        assert_eq!(Voters::all(&roster).count(votes), Count { voted: 2, required: 2 });
-        assert_eq!(Voters::except(&roster, Some(&own)).count(votes), Count { voted: 1, required: 2 });
+        assert_eq!(EligibleVendors::all(&roster).count(votes), VendorCount { voted: 2, required: 2 });
+        assert_eq!(EligibleVendors::except(&roster, Some(&own)).count(votes), VendorCount { voted: 1, required: 2 });
     }
 }

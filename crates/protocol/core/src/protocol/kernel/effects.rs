@@ -1,14 +1,14 @@
-//! What the warden asks its daemon to do. Proposers can add only the effects that change nothing.
+//! What the warden asks its daemon to do. Proposers can add only events, replies, challenges and CPU readings.
 
-use super::journal::Deferred;
+use super::journal::DeferredEffect;
 use super::{ActionPermit, Kernel};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Attempt;
 use crate::protocol::record::Record;
 use crate::protocol::rejection::Rejection;
-use crate::protocol::statement::{ActionKind, Envelope, Outcome, StateName};
+use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, StateName};
 use crate::protocol::types::{Digest, EpisodeId, Nonce, PersonaId, SessionIncarnation, SubjectName, Timestamp};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 /// Identifies the caller that waits for a [`WardenEffect::Reply`]. The daemon chooses the number.
@@ -39,7 +39,7 @@ pub enum WardenEffect {
     /// Send this statement to every agent. An agent that holds a conflicting version can then prove the equivocation.
     Show(Envelope),
     /// Answer a caller.
-    Reply { to: ReplyTo, answer: Answer },
+    Reply { to: ReplyTo, answer: WardenAnswer },
     /// Ask the process that is reported as hung to echo a nonce. Send nothing if that process is not connected to the
     /// warden.
     Challenge {
@@ -66,7 +66,7 @@ pub enum WardenEffect {
 
 /// The warden's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum WardenAnswer {
     /// The nonce for a session request.
     Nonce(Nonce),
     Session(Envelope),
@@ -108,7 +108,7 @@ pub struct GateStatus {
 #[derive(Clone, Debug, PartialEq)]
 pub enum WardenEvent {
     /// A subject's state changed.
-    StateChanged { subject: SubjectName, from: StateName, to: StateName, episode: EpisodeId, reason: Why },
+    StateChanged { subject: SubjectName, from: StateName, to: StateName, episode: EpisodeId, reason: StateReason },
     /// A statement was refused.
     Rejected {
         reason: Rejection,
@@ -134,7 +134,7 @@ pub enum WardenEvent {
     Repaired {
         subject: SubjectName,
         action: ActionKind,
-        outcome: Outcome,
+        outcome: ActionOutcome,
         /// Time from the quorum until the action ended, normally with a new process. Zero in observe mode.
         took: Duration,
         /// Time from the oldest observation in the quorum's votes until the quorum was reached.
@@ -145,28 +145,28 @@ pub enum WardenEvent {
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn report(&mut self, event: WardenEvent) {
+    pub fn emit_event(&mut self, event: WardenEvent) {
         self.out.push(WardenEffect::Event(event));
     }
 
-    pub fn reply(&mut self, to: ReplyTo, answer: Answer) {
+    pub fn reply(&mut self, to: ReplyTo, answer: WardenAnswer) {
         self.out.push(WardenEffect::Reply { to, answer });
     }
 
     /// Replies once every record so far is on disk.
-    pub fn reply_when_synced(&mut self, to: ReplyTo, answer: Answer) {
+    pub fn reply_when_synced(&mut self, to: ReplyTo, answer: WardenAnswer) {
         if self.journal.synced == self.journal.head.seq {
             return self.reply(to, answer);
         }
-        self.journal.after_sync.push_back((self.journal.head.seq, Deferred::Reply { to, answer }));
+        self.journal.after_sync.push_back((self.journal.head.seq, DeferredEffect::Reply { to, answer }));
     }
 
     pub fn send_challenge(&mut self, pid: u32, nonce: Nonce) {
         self.out.push(WardenEffect::Challenge { pid, nonce });
     }
 
-    /// See [`WardenEffect::ReadCpu`].
-    pub fn read_cpu(&mut self, pid: u32, nonce: Nonce, hear_out: bool) {
+    /// Asks the daemon for a challenged process's CPU use. [`WardenEffect::ReadCpu`] describes the arguments.
+    pub fn request_cpu_reading(&mut self, pid: u32, nonce: Nonce, hear_out: bool) {
         self.out.push(WardenEffect::ReadCpu { pid, nonce, hear_out });
     }
 }

@@ -1,24 +1,31 @@
 //! Each subject's episode: the round, nonce, step and invocation that a vote must name.
 //!
 //! An episode is published even while its subject is healthy, so that agents can vote as soon as a fault occurs.
-//! Proposers choose the state and the step, and may discard the votes. While a step is under way, they are ignored.
+//! Proposers choose the state and the step, and may discard the votes. While a step is under way, the kernel ignores
+//! those requests.
 
-use super::budgets::{Credit, MIN_RETRY_INTERVAL, recover_ledger};
+use super::budgets::{MIN_RETRY_INTERVAL, RunbookCredit, recover_ledger};
 use super::vote_keeper::VoteKeeper;
-use super::{Kernel, Recovered, Subject, Trusted, WardenEffect, WardenEvent};
+use super::{Kernel, RecoveredJournal, SubjectRecord, Trusted, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::crash_loop::CrashLoop;
-use crate::protocol::episode::{Certified, Challenged, State};
+use crate::protocol::crash_loop::CrashLoopDetector;
+use crate::protocol::episode::{CertifiedFault, EpisodeState, RunningChallenge};
 use crate::protocol::evidence::{Reason, UnitState};
 use crate::protocol::policy::{Action, SubjectKind};
 use crate::protocol::statement::{Envelope, EpisodeStatement, StateName};
 use crate::protocol::types::{EpisodeId, Incarnation, Nonce, Round, Rung, SetEpoch, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub(super) fn first_episode(&mut self, name: &SubjectName, recovered: &Recovered, plan: P) -> Subject<P> {
+    /// Builds a subject's record from the recovered journal, and opens its first episode.
+    pub(super) fn recover_subject(
+        &mut self,
+        name: &SubjectName,
+        recovered: &RecoveredJournal,
+        plan: P,
+    ) -> SubjectRecord<P> {
         let policy = self.policy.subjects[name].clone();
         let mut ledger = recover_ledger(recovered, Some(name), &policy.budget, self.accumulated_before);
         if self.default_limits.budgets.contains(name) && policy.kind != SubjectKind::K3s {
@@ -32,7 +39,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             roster: self.roster.digest(),
             policy: self.policy.digest,
             subject: name.clone(),
-            id: self.next_episode(),
+            id: self.next_episode_id(),
             round: Round(0),
             nonce: self.next_nonce(),
             set_epoch: self.set_epoch,
@@ -43,34 +50,34 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             budget: ledger.tokens,
         };
 
-        let mut subject = Subject {
+        let mut subject = SubjectRecord {
             name: name.clone(),
             policy,
             unit: None,
-            crash_loop: CrashLoop::default(),
+            crash_loop: CrashLoopDetector::default(),
             episode,
             published: None,
             votes: VoteKeeper::default(),
-            words: BTreeMap::new(),
+            verdicts: BTreeMap::new(),
             ballots: None,
             approved: None,
-            state: State::Healthy,
+            state: EpisodeState::Healthy,
             since: self.now,
-            reason: Why::Started,
+            reason: StateReason::Started,
             under_way: None,
             ledger,
             copies: BTreeSet::new(),
-            runbook_credit: Credit::None,
+            runbook_credit: RunbookCredit::None,
             failed_steps: 0,
             retry_from: self.now + MIN_RETRY_INTERVAL,
             reserve_used_until: Timestamp::ZERO,
             plan,
         };
         let has_copied = |step: &Rung| subject.is_datastore_copy(*step) && subject.ledger.has_tried(*step);
-        subject.copies = subject.steps().filter(has_copied).collect();
+        subject.copies = subject.step_numbers().filter(has_copied).collect();
         if subject.is_ladder_spent() {
-            subject.state = State::Held(HeldBy::Ladder);
-            subject.reason = Why::LadderSpent;
+            subject.state = EpisodeState::Held(HeldBy::Ladder);
+            subject.reason = StateReason::LadderSpent;
         }
         subject
     }
@@ -81,39 +88,42 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         subject.unit = state;
         let Some(unit) = state else { return false };
 
-        subject.crash_loop.count(self.now, &unit, subject.policy.exit_zero);
+        subject.crash_loop.record_unit_state(self.now, &unit, subject.policy.exit_zero);
         if unit.incarnation == subject.episode.incarnation || subject.under_way.is_some() {
             return false;
         }
 
         // Reports of a crash loop are about all its invocations, which may be shorter than a heartbeat.
         let is_looping = subject.policy.kind == SubjectKind::Unit && subject.crash_loop.is_looping(self.now);
-        subject.words.retain(|_, latest| is_looping && latest.attestation.reason == Reason::AutoRestart);
+        subject.verdicts.retain(|_, latest| is_looping && latest.attestation.reason == Reason::AutoRestart);
         subject.episode.incarnation = unit.incarnation;
         subject.approved = None;
         subject.ledger.inactive();
-        self.new_round(name);
+        self.start_round(name);
         true
     }
 
     /// The subject, unless it has a step under way.
-    fn idle_mut(&mut self, name: &SubjectName) -> Option<&mut Subject<P>> {
-        Some(self.subject_mut(name)).filter(|subject| subject.under_way.is_none())
+    fn idle_subject_mut(&mut self, name: &SubjectName) -> Option<&mut SubjectRecord<P>> {
+        let subject = self.subject_mut(name);
+        if subject.under_way.is_some() { None } else { Some(subject) }
     }
 
-    /// Enters any state but those of a step that is under way.
-    pub fn enter(&mut self, name: &SubjectName, state: State, reason: Why) {
-        if self.idle_mut(name).is_some() && !state.is_committed() {
+    /// Changes the subject's state for a proposer. Does nothing while a step is under way, or if `state` is one that
+    /// only such a step may have.
+    pub fn enter_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
+        if self.idle_subject_mut(name).is_some() && !state.is_committed() {
             self.set_state(name, state, reason);
         }
     }
 
-    pub(super) fn set_state(&mut self, name: &SubjectName, state: State, reason: Why) {
+    /// Changes the subject's state without any check, and emits an event if the state's name has changed.
+    pub(super) fn set_state(&mut self, name: &SubjectName, state: EpisodeState, reason: StateReason) {
         let now = self.now;
         let subject = self.subject_mut(name);
         let from = subject.state.name();
         let to = state.name();
-        if state == State::Healthy {
+        if state == EpisodeState::Healthy {
             // An approval covers only one fault.
             subject.approved = None;
         }
@@ -123,49 +133,53 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         if from != to {
             subject.since = now;
             let episode = subject.episode.id;
-            self.report(WardenEvent::StateChanged { subject: name.clone(), from, to, episode, reason });
+            self.emit_event(WardenEvent::StateChanged { subject: name.clone(), from, to, episode, reason });
         }
     }
 
-    pub fn challenged_mut(&mut self, name: &SubjectName) -> Option<&mut Challenged> {
-        let State::Challenged(challenged) = &mut self.subject_mut(name).state else { return None };
+    pub fn challenged_mut(&mut self, name: &SubjectName) -> Option<&mut RunningChallenge> {
+        let EpisodeState::Challenged(challenged) = &mut self.subject_mut(name).state else { return None };
         Some(challenged)
     }
 
-    pub fn certified_mut(&mut self, name: &SubjectName) -> Option<&mut Certified> {
-        let State::Certified(certified) = &mut self.subject_mut(name).state else { return None };
+    pub fn certified_mut(&mut self, name: &SubjectName) -> Option<&mut CertifiedFault> {
+        let EpisodeState::Certified(certified) = &mut self.subject_mut(name).state else { return None };
         Some(certified)
     }
 
     /// Starts the next round of this episode, with a fresh nonce and no votes.
-    pub fn new_round(&mut self, name: &SubjectName) {
+    pub fn start_round(&mut self, name: &SubjectName) {
         let nonce = self.next_nonce();
-        let Some(subject) = self.idle_mut(name) else { return };
+        let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.episode.round = Round(subject.episode.round.0.saturating_add(1));
         subject.episode.nonce = nonce;
         subject.votes.clear();
     }
 
-    pub fn new_episode(&mut self, name: &SubjectName) {
-        self.new_round(name);
-        let id = self.next_episode();
-        let Some(subject) = self.idle_mut(name) else { return };
+    /// Gives the subject a new episode ID, at round 0 and at its saved position in the ladder. Does not change a
+    /// subject whose step is under way.
+    pub fn start_episode(&mut self, name: &SubjectName) {
+        self.start_round(name);
+        let id = self.next_episode_id();
+        let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.episode.id = id;
         subject.episode.round = Round(0);
         subject.episode.rung = subject.ledger.rung;
         subject.approved = None;
     }
 
-    fn next_episode(&mut self) -> EpisodeId {
+    fn next_episode_id(&mut self) -> EpisodeId {
         self.episodes_opened += 1;
         EpisodeId::new(self.instance, self.episodes_opened)
     }
 
-    /// Drops the verdicts, if the round has not been published yet. After that, they are needed to reject a late vote.
+    /// Drops the agents' verdicts, unless the current round is already published. From then on, the verdicts are needed
+    /// to reject a late vote.
     pub fn forget_verdicts(&mut self, name: &SubjectName) {
         let subject = self.subject_mut(name);
-        if subject.published.as_ref().is_none_or(|(published, _)| published.nonce != subject.episode.nonce) {
-            subject.words.clear();
+        let is_published = subject.published.as_ref().is_some_and(|(last, _)| last.nonce == subject.episode.nonce);
+        if !is_published {
+            subject.verdicts.clear();
         }
     }
 
@@ -179,26 +193,26 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Asks for votes on this step. The saved position in the ladder does not change.
-    pub fn ask_for_step(&mut self, name: &SubjectName, step: Rung) {
-        let Some(subject) = self.idle_mut(name) else { return };
+    pub fn request_votes_on_step(&mut self, name: &SubjectName, step: Rung) {
+        let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.episode.rung = step;
         subject.approved = None;
     }
 
     /// Asks for votes on this step, and saves it as the position in the ladder. It may be past the end.
     pub fn go_to_step(&mut self, name: &SubjectName, step: Rung) {
-        self.ask_for_step(name, step);
-        let Some(subject) = self.idle_mut(name) else { return };
+        self.request_votes_on_step(name, step);
+        let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.ledger.rung = step;
         subject.ledger.exhausted = subject.step(step).is_none();
         self.save_ledger(name);
     }
 
-    /// Returns to the first step. The cool-down stays.
+    /// Returns the subject to the first step of its ladder, and keeps the cool-down.
     pub fn restart_ladder(&mut self, name: &SubjectName) {
-        let Some(subject) = self.idle_mut(name) else { return };
+        let Some(subject) = self.idle_subject_mut(name) else { return };
         subject.note_failed_steps();
-        subject.ledger.renew_steps();
+        subject.ledger.reset_steps();
         subject.episode.rung = subject.ledger.rung;
         self.save_ledger(name);
     }
@@ -211,17 +225,18 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    pub fn forget_steps(&mut self, name: &SubjectName, steps: &[Rung]) {
+    pub fn mark_steps_untried(&mut self, name: &SubjectName, steps: &[Rung]) {
         let subject = self.subject_mut(name);
         steps.iter().for_each(|step| subject.ledger.untry_rung(*step));
         self.save_ledger(name);
     }
 
     /// Signs and sends the subject's episode, if it has changed. `state` and `challenge` only inform the agents.
-    pub fn publish(&mut self, name: &SubjectName, state: StateName, challenge: Option<Nonce>) {
+    pub fn publish_episode(&mut self, name: &SubjectName, state: StateName, challenge: Option<Nonce>) {
         let subject = &self.subjects[name];
         let statement = EpisodeStatement { state, challenge, budget: subject.ledger.tokens, ..subject.episode.clone() };
-        if !self.journal.is_usable() || subject.published.as_ref().is_some_and(|(last, _)| *last == statement) {
+        let is_unchanged = subject.published.as_ref().is_some_and(|(last, _)| *last == statement);
+        if !self.journal.is_usable() || is_unchanged {
             return;
         }
 

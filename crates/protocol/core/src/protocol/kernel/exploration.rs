@@ -2,12 +2,13 @@
 //!
 //! The hash function names every field, so that a new field fails to compile until it is hashed or skipped here.
 
-use super::{Journal, Kernel, Subject, WardenEffect};
+use super::{JournalState, Kernel, SubjectRecord, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use std::hash::{Hash, Hasher};
 
 impl<C: StatementCodec + Clone, P: Clone> Kernel<C, P> {
-    /// Two real kernels on one journal could run a repair twice, which rule S2 forbids.
+    /// Returns an independent copy of the kernel, for model checking only. Two real kernels on one journal could run a
+    /// repair twice, which rule S2 forbids.
     pub(in crate::protocol) fn fork(&self) -> Self {
         Self {
             key: self.key.clone(),
@@ -74,8 +75,8 @@ impl<C: StatementCodec + Clone, P: Clone> Kernel<C, P> {
     }
 }
 
-fn hash_journal(journal: &Journal, into: &mut impl Hasher) {
-    let Journal {
+fn hash_journal(journal: &JournalState, into: &mut impl Hasher) {
+    let JournalState {
         head,
         damage,
         unsynced: _,
@@ -97,8 +98,8 @@ fn hash_journal(journal: &Journal, into: &mut impl Hasher) {
     }
 }
 
-fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
-    let Subject {
+fn hash_subject<P>(subject: &SubjectRecord<P>, into: &mut impl Hasher) {
+    let SubjectRecord {
         name,
         policy: _,
         unit,
@@ -106,7 +107,7 @@ fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
         episode,
         published,
         votes,
-        words,
+        verdicts,
         ballots,
         approved,
         state,
@@ -122,7 +123,7 @@ fn hash_subject<P>(subject: &Subject<P>, into: &mut impl Hasher) {
         plan: _,
     } = subject;
 
-    (name, unit, crash_loop, episode, words, ballots, approved).hash(into);
+    (name, unit, crash_loop, episode, verdicts, ballots, approved).hash(into);
     (state, since, under_way, ledger, copies, runbook_credit, failed_steps, retry_from, reserve_used_until).hash(into);
     published.as_ref().map(|(statement, _)| statement).hash(into);
     votes.hash_future(into);

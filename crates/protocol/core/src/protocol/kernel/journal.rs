@@ -1,6 +1,6 @@
 //! Orders, chains and signs the journal's records, and knows which of them are on disk (rules S9 and S10).
 
-use super::{Answer, Kernel, ReplyTo, Trusted, WardenEffect};
+use super::{Kernel, ReplyTo, Trusted, WardenAnswer, WardenEffect};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::FaultClass;
@@ -19,7 +19,7 @@ const MAX_KNOWN_RECEIPTS: usize = 1024;
 
 /// The state that a starting warden reads from its journal.
 #[derive(Clone, Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredJournal {
     /// The sequence number and chain hash of the last journal record.
     pub head: JournalHead,
     /// The previous warden's instance number. The starting warden uses the next number.
@@ -36,7 +36,7 @@ pub struct Recovered {
     pub quarantined: Vec<(PersonaId, EquivocationProof)>,
     /// Readmitted personas, with the equivocations that were forgiven.
     pub readmitted: Vec<(PersonaId, Forgiveness)>,
-    /// The newest receipts, oldest first, at most [`Recovered::RECEIPTS`].
+    /// The newest receipts, oldest first, at most [`RecoveredJournal::RECEIPTS`].
     pub receipts: Vec<Envelope>,
     /// Why the journal is unusable, if it is. All repairs are then paused.
     pub damage: Option<String>,
@@ -57,16 +57,19 @@ pub struct PlacedHold {
     pub placed: u64,
 }
 
-impl Recovered {
+impl RecoveredJournal {
     /// How many recent receipts are recovered, for `history`, `explain` and detecting a journal rollback.
     pub const RECEIPTS: usize = 256;
 }
 
-/// The kernel never hands out a mutable reference to it, so the public fields can only be read.
+/// The journal's position, and how much of it is on disk.
+///
+/// The kernel never hands out a mutable reference to this type, so its public fields can only be read.
 #[derive(Clone, Debug)]
-pub struct Journal {
+pub struct JournalState {
     /// The sequence number and hash of the last appended record, which may not be on disk yet.
     pub head: JournalHead,
+    /// Why the journal is unusable, if it is.
     pub damage: Option<String>,
     /// When the pending writes last made progress; `None` if no write is pending. Used to detect a hung disk.
     pub unsynced: Option<Timestamp>,
@@ -79,14 +82,15 @@ pub struct Journal {
     /// The uptime, summed over all boots, that was last written.
     pub(super) accumulated_saved: Duration,
     /// Deferred effects, each with the position of the record that must be on disk first.
-    pub(super) after_sync: VecDeque<(u64, Deferred)>,
+    pub(super) after_sync: VecDeque<(u64, DeferredEffect)>,
+    /// The position and digest of each recent receipt, oldest first.
     pub(super) known_receipts: VecDeque<(u64, Digest)>,
     /// The position from which `known_receipts` is complete. Older receipts may be missing from that list.
     pub(super) known_from: u64,
 }
 
-impl Journal {
-    pub(super) fn new(recovered: &Recovered, accumulated: Duration) -> Self {
+impl JournalState {
+    pub(super) fn new(recovered: &RecoveredJournal, accumulated: Duration) -> Self {
         Self {
             head: recovered.head,
             damage: recovered.damage.clone(),
@@ -101,7 +105,7 @@ impl Journal {
         }
     }
 
-    /// Nothing is published or authorised unless this is true.
+    /// Whether the BOOT record is on disk and the journal is undamaged. Nothing is published or authorised otherwise.
     pub fn is_usable(&self) -> bool {
         self.is_booted && self.damage.is_none()
     }
@@ -109,26 +113,26 @@ impl Journal {
 
 /// An effect that waits until a record is on disk.
 #[derive(Clone, Debug)]
-pub(super) enum Deferred {
+pub(super) enum DeferredEffect {
     PublishReceipt(Envelope),
-    Reply { to: ReplyTo, answer: Answer },
+    Reply { to: ReplyTo, answer: WardenAnswer },
 }
 
-impl From<Deferred> for WardenEffect {
-    fn from(deferred: Deferred) -> Self {
+impl From<DeferredEffect> for WardenEffect {
+    fn from(deferred: DeferredEffect) -> Self {
         match deferred {
-            Deferred::PublishReceipt(envelope) => Self::PublishReceipt(envelope),
-            Deferred::Reply { to, answer } => Self::Reply { to, answer },
+            DeferredEffect::PublishReceipt(envelope) => Self::PublishReceipt(envelope),
+            DeferredEffect::Reply { to, answer } => Self::Reply { to, answer },
         }
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn journal(&self) -> &Journal {
+    pub fn journal(&self) -> &JournalState {
         &self.journal
     }
 
-    /// All records up to `head` are on disk.
+    /// Records that all records up to `head` are on disk, and releases the effects that waited for them.
     pub fn set_synced(&mut self, _: Trusted, head: JournalHead) {
         let journal = &mut self.journal;
         journal.synced = head.seq;
@@ -170,7 +174,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         let receipt = Receipt { seq: self.journal.head.seq + 1, previous: self.journal.head.hash, ..receipt };
         payload.extend(self.codec.encode(&receipt));
         if payload.len() > Receipt::MAX_BYTES {
-            // No later warden could read the journal past it.
+            // No later warden could read the journal past a receipt of this size.
             let damage = format!("a receipt of {} bytes exceeds the limit of {}", payload.len(), Receipt::MAX_BYTES);
             self.journal.damage = Some(damage);
             return self.journal.head.seq;
@@ -181,10 +185,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         self.runbooks.receipts_since += 1;
         self.remember_receipt(&envelope);
         let seq = self.append(Record::Receipt(envelope.clone()));
-        self.journal.after_sync.push_back((seq, Deferred::PublishReceipt(envelope)));
+        self.journal.after_sync.push_back((seq, DeferredEffect::PublishReceipt(envelope)));
         seq
     }
 
+    /// A receipt for this attempt with only its identifying fields set. [`Self::append_receipt`] sets its position.
     pub(super) fn blank_receipt(
         &self,
         name: &SubjectName,
@@ -218,16 +223,17 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    pub(super) fn recover_receipts(&mut self, recovered: &Recovered) {
+    /// Remembers the recovered receipts, so that [`Self::check_for_rollback`] can look them up.
+    pub(super) fn recover_receipts(&mut self, recovered: &RecoveredJournal) {
         recovered.receipts.iter().for_each(|envelope| self.remember_receipt(envelope));
-        if recovered.receipts.len() >= Recovered::RECEIPTS {
+        if recovered.receipts.len() >= RecoveredJournal::RECEIPTS {
             // The recovered list is at its size limit, so older receipts may just have been left out.
             self.journal.known_from = self.journal.known_receipts.front().map_or(0, |(seq, _)| *seq);
         }
     }
 
     fn remember_receipt(&mut self, envelope: &Envelope) {
-        let Some(receipt) = self.own_receipt(envelope) else { return };
+        let Some(receipt) = self.open_own_receipt(envelope) else { return };
         let journal = &mut self.journal;
         journal.known_receipts.push_back((receipt.seq, envelope.digest()));
         while journal.known_receipts.len() > MAX_KNOWN_RECEIPTS {
@@ -237,7 +243,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Verifies and decodes a receipt. Returns `None` unless this warden's key signed the receipt.
-    pub fn own_receipt(&self, envelope: &Envelope) -> Option<Verified<Receipt>> {
+    pub fn open_own_receipt(&self, envelope: &Envelope) -> Option<Verified<Receipt>> {
         let key = self.roster.verifying_key(self.key.public()).ok()?;
         envelope.open::<Receipt>(&key, &self.codec).ok()
     }
@@ -245,17 +251,23 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Checks a receipt that an agent saved. A receipt that this warden signed but the journal lacks proves that the
     /// journal was rolled back.
     pub fn check_for_rollback(&mut self, _: Trusted, envelope: &Envelope) {
-        let Some(receipt) = self.own_receipt(envelope) else { return self.reject(Rejection::BadReceipt, None) };
-        let ours = receipt.cluster == *self.roster.cluster() && receipt.node == *self.roster.node();
-        if !ours || self.journal.damage.is_some() {
+        let Some(receipt) = self.open_own_receipt(envelope) else {
+            return self.report_rejection(Rejection::BadReceipt, None);
+        };
+        let is_from_this_node = receipt.cluster == *self.roster.cluster() && receipt.node == *self.roster.node();
+        if !is_from_this_node || self.journal.damage.is_some() {
             return;
         }
+
         let digest: Digest = envelope.digest();
         let known = self.journal.known_receipts.iter().find(|(seq, _)| *seq == receipt.seq).map(|(_, known)| *known);
         // Look the receipt up, rather than only checking that the journal is long enough to hold it. After a journal
         // rollback, new records may have taken the lost receipt's sequence number.
-        let lost = known.is_none() && receipt.seq >= self.journal.known_from;
-        if lost || known.is_some_and(|known| known != digest) {
+        let is_lost = match known {
+            Some(known) => known != digest,
+            None => receipt.seq >= self.journal.known_from,
+        };
+        if is_lost {
             let text = format!(
                 "the journal was rolled back: an agent holds this warden's receipt {}, but the journal ends at \
                  record {}",

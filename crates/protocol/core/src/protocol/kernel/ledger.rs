@@ -7,8 +7,8 @@
 //!   Unless the budget is a hard cap, all uptime does;
 //! * a day is 24 h of uptime summed over all boots (`accumulated`), so neither a reboot nor a clock change starts a new
 //!   day;
-//! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner, and
-//!   the cool-down too unless the budget is a hard cap.
+//! * the ladder and the cool-down reset after `ladder_reset` of active time. A recovery can renew the ladder sooner,
+//!   and the cool-down too unless the budget is a hard cap.
 //!
 //! This state survives restarts of the warden and of the node, as a [`LedgerEntry`] in the journal.
 
@@ -62,7 +62,7 @@ impl BudgetSpent {
 
 /// One subject's budget, cool-down and ladder position.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ledger {
+pub struct RepairLedger {
     /// Repairs left in the budget.
     pub tokens: u32,
     /// The number of repairs in the 24-hour period that started at `day_began`.
@@ -88,7 +88,7 @@ pub struct Ledger {
     is_hard_cap: bool,
 }
 
-impl Ledger {
+impl RepairLedger {
     /// A ledger with its whole budget available.
     pub fn full(budget: &BudgetPolicy, accumulated: Duration) -> Self {
         Self {
@@ -125,10 +125,12 @@ impl Ledger {
         }
     }
 
+    /// Makes the budget refill with all uptime, so that it is no longer a hard cap.
     pub(super) fn refill_with_uptime(&mut self) {
         self.is_hard_cap = false;
     }
 
+    /// Whether the budget refills only while the subject is healthy, and retries are charged to it.
     pub(crate) fn is_hard_cap(&self) -> bool {
         self.is_hard_cap
     }
@@ -165,10 +167,10 @@ impl Ledger {
         if self.tokens == 0 {
             return Err(BudgetSpent::Subject { capacity: budget.capacity, refill: budget.refill });
         }
-        self.allows_today(budget, accumulated)
+        self.check_daily_limit(budget, accumulated)
     }
 
-    pub(super) fn allows_today(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+    pub(super) fn check_daily_limit(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
         let spent = self.steps_today(accumulated);
         if spent >= budget.per_day {
             return Err(BudgetSpent::Day { spent, per_day: budget.per_day });
@@ -176,7 +178,7 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn allows_retry(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
+    pub(super) fn check_retry_limit(&self, budget: &BudgetPolicy, accumulated: Duration) -> Result<(), BudgetSpent> {
         let spent = self.spent_today(accumulated);
         let per_day = budget.per_day.max(PER_DAY_WITH_RETRIES);
         if spent >= per_day {
@@ -190,6 +192,7 @@ impl Ledger {
         self.retries_today += 1;
     }
 
+    /// Takes an aborted retry off today's counts.
     pub(super) fn uncount_retry(&mut self, charged_at: Duration) {
         self.uncount_today(charged_at);
         self.retries_today = self.retries_today.saturating_sub(1);
@@ -197,16 +200,17 @@ impl Ledger {
 
     /// Takes one repair from the budget and starts a cool-down twice as long as the last.
     pub fn charge(&mut self, timing: &Timing, accumulated: Duration) {
-        self.take_repair();
+        self.spend_repair();
         self.count_today(accumulated);
         self.lengthen_cool_down(timing, accumulated);
         self.inactive();
     }
 
-    pub(super) fn take_repair(&mut self) {
+    pub(super) fn spend_repair(&mut self) {
         self.tokens = self.tokens.saturating_sub(1);
     }
 
+    /// Adds one repair to today's count, after starting a new day if one is due.
     pub(super) fn count_today(&mut self, accumulated: Duration) {
         self.begin_day_if_due(accumulated);
         self.spent_today = self.spent_today.saturating_add(1);
@@ -254,7 +258,8 @@ impl Ledger {
         self.cool_down = self.cool_down.min(limit);
     }
 
-    /// Lets the next repair wait only for the `first` cool-down after the last one. Returns whether that is a change.
+    /// Shortens the cool-down to at most `first`, and clears it if that much time has already passed. Returns whether
+    /// the cool-down changed.
     pub(super) fn renew_cool_down(&mut self, first: Duration, accumulated: Duration) -> bool {
         let before = self.cool_down;
         self.limit_cool_down(first);
@@ -287,9 +292,9 @@ impl Ledger {
     /// Records that the subject is running and healthy. Enough healthy time adds one repair to its budget or resets its
     /// ladder. Returns true if either happened; the caller must then write the ledger to the journal.
     pub fn active(&mut self, budget: &BudgetPolicy, timing: &Timing, accumulated: Duration) -> bool {
-        let steady = *self.steady_from.get_or_insert(accumulated);
-        let mut earned = self.refill(budget, accumulated);
-        if self.needs_reset() && accumulated.saturating_sub(steady) >= timing.ladder_reset {
+        let steady_from = *self.steady_from.get_or_insert(accumulated);
+        let mut earned = self.refill_if_due(budget, accumulated);
+        if self.needs_reset() && accumulated.saturating_sub(steady_from) >= timing.ladder_reset {
             self.reset_ladder();
             earned = true;
         }
@@ -297,7 +302,7 @@ impl Ledger {
     }
 
     /// Adds one repair to the budget if it is due. Returns whether it was.
-    pub(super) fn refill(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
+    pub(super) fn refill_if_due(&mut self, budget: &BudgetPolicy, accumulated: Duration) -> bool {
         let from = *self.active_from.get_or_insert(accumulated);
         if self.tokens >= budget.capacity {
             self.active_from = Some(accumulated);
@@ -309,13 +314,21 @@ impl Ledger {
         false
     }
 
+    /// When the budget gains its next repair, as uptime summed over all boots. `None` if it is full or is not
+    /// refilling.
     pub(crate) fn refills_at(&self, budget: &BudgetPolicy) -> Option<Duration> {
-        self.active_from.filter(|_| self.tokens < budget.capacity).map(|from| from + budget.refill)
+        if self.tokens >= budget.capacity {
+            return None;
+        }
+        Some(self.active_from? + budget.refill)
     }
 
     /// When the next budget refill or ladder reset is due, measured as uptime summed over all boots.
     pub fn earns_at(&self, budget: &BudgetPolicy, timing: &Timing) -> Option<Duration> {
-        let reset = self.steady_from.filter(|_| self.needs_reset()).map(|from| from + timing.ladder_reset);
+        let reset = match self.steady_from {
+            Some(from) if self.needs_reset() => Some(from + timing.ladder_reset),
+            _ => None,
+        };
         self.refills_at(budget).into_iter().chain(reset).min()
     }
 
@@ -326,12 +339,12 @@ impl Ledger {
 
     /// Returns to the first repair step and clears the cool-down.
     pub fn reset_ladder(&mut self) {
-        self.renew_steps();
+        self.reset_steps();
         self.cool_down = Duration::ZERO;
     }
 
     /// Returns to the first repair step, and keeps the cool-down.
-    pub(super) fn renew_steps(&mut self) {
+    pub(super) fn reset_steps(&mut self) {
         self.rung = Rung(0);
         self.tried = 0;
         self.exhausted = false;
@@ -341,6 +354,7 @@ impl Ledger {
         self.tried != 0
     }
 
+    /// Marks a repair step as tried.
     pub fn try_rung(&mut self, rung: Rung) {
         self.tried |= 1_u32.checked_shl(rung.0).unwrap_or_default();
     }
@@ -388,7 +402,7 @@ mod tests {
     fn refunding_an_aborted_repair_never_adds_more_budget_than_it_used() {
         let timing = Timing::default();
         let budget = BudgetPolicy { capacity: 2, refill: DAY, per_day: 9 };
-        let mut ledger = Ledger::full(&budget, Duration::ZERO);
+        let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         let full = ledger.clone();
         ledger.charge(&timing, Duration::ZERO);
         ledger.give_back(&budget, Duration::ZERO);
@@ -411,7 +425,7 @@ mod tests {
     fn a_long_healthy_period_resets_the_ladder_even_without_a_cool_down() {
         let timing = Timing { cool_down: Duration::ZERO, cool_down_max: Duration::ZERO, ..Timing::default() };
         let budget = BudgetPolicy { capacity: 1, refill: MIN, per_day: 9 };
-        let mut ledger = Ledger::full(&budget, Duration::ZERO);
+        let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         ledger.try_rung(Rung(0));
         ledger.active(&budget, &timing, MIN);
         let due = ledger.earns_at(&budget, &timing).expect("a reset is scheduled");
@@ -424,7 +438,7 @@ mod tests {
     fn only_uninterrupted_running_time_refills_a_spent_budget() {
         let budget = Policy::PERSONA_BUDGET;
         let timing = Timing::default();
-        let mut ledger = Ledger::full(&budget, Duration::ZERO);
+        let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         for _ in 0..budget.capacity {
             assert_eq!(ledger.allows(&budget, MIN), Ok(()));
             ledger.charge(&timing, MIN);
@@ -442,7 +456,7 @@ mod tests {
     fn the_daily_limit_resets_after_24_hours_of_uptime() {
         let budget = BudgetPolicy { capacity: 100, refill: MIN, per_day: 2 };
         let timing = Timing::default();
-        let mut ledger = Ledger::full(&budget, Duration::ZERO);
+        let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         ledger.charge(&timing, MIN);
         ledger.charge(&timing, MIN);
         assert_eq!(ledger.allows(&budget, MIN * 2), Err(BudgetSpent::Day { spent: 2, per_day: 2 }));
@@ -453,14 +467,14 @@ mod tests {
     fn cool_downs_double_up_to_their_limit_and_are_restored_from_the_journal() {
         let budget = Policy::PERSONA_BUDGET;
         let timing = Timing::default();
-        let mut ledger = Ledger::full(&budget, Duration::ZERO);
+        let mut ledger = RepairLedger::full(&budget, Duration::ZERO);
         let mut seen = Vec::new();
         for _ in 0..10 {
             ledger.lengthen_cool_down(&timing, MIN);
             seen.push(ledger.cool_down_left(MIN).as_secs());
         }
         assert_eq!(seen, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300]);
-        let back = Ledger::from_entry(&ledger.entry(None, MIN), &budget);
+        let back = RepairLedger::from_entry(&ledger.entry(None, MIN), &budget);
         assert_eq!(back.cool_down_left(MIN), Duration::from_secs(300));
     }
 
@@ -468,7 +482,7 @@ mod tests {
     fn a_budget_restored_from_the_journal_is_capped_at_the_configured_capacity() {
         let before = Policy::PERSONA_BUDGET;
         let now = BudgetPolicy { capacity: 2, ..Policy::PERSONA_BUDGET };
-        let entry = Ledger::full(&before, Duration::ZERO).entry(None, MIN);
-        assert_eq!((entry.tokens, Ledger::from_entry(&entry, &now).tokens), (5, 2));
+        let entry = RepairLedger::full(&before, Duration::ZERO).entry(None, MIN);
+        assert_eq!((entry.tokens, RepairLedger::from_entry(&entry, &now).tokens), (5, 2));
     }
 }

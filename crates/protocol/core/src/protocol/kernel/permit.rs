@@ -1,7 +1,7 @@
 //! The token that authorises one action.
 
-use super::Subject;
-use crate::protocol::episode::{Acting, Attempt};
+use super::SubjectRecord;
+use crate::protocol::episode::{Attempt, RunningAction};
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Action;
 use crate::protocol::types::{Incarnation, SubjectName};
@@ -23,9 +23,9 @@ pub struct ActionPermit {
 }
 
 impl ActionPermit {
-    /// Call this only after the repair's start receipt (INTENT) is on disk and the unit's state has passed its final
-    /// check.
-    pub(super) fn for_step<P>(acting: &Acting, subject: &Subject<P>, action: Action) -> Self {
+    /// Creates the permit for a ladder step. Call this only after its INTENT is on disk and the unit's state has passed
+    /// its final check.
+    pub(super) fn for_step<P>(acting: &RunningAction, subject: &SubjectRecord<P>, action: Action) -> Self {
         Self {
             attempt: acting.attempt,
             subject: subject.name.clone(),
@@ -40,7 +40,7 @@ impl ActionPermit {
     /// empty, because [`Self::step`] selects the command.
     pub(super) fn for_runbook<P>(
         attempt: Attempt,
-        subject: &Subject<P>,
+        subject: &SubjectRecord<P>,
         incarnation: Incarnation,
         class: FaultClass,
         limit: Duration,

@@ -1,16 +1,16 @@
 //! The reasons for which the warden declines or aborts a repair.
 
-use super::counter::Count;
+use super::counter::VendorCount;
 use super::ledger::BudgetSpent;
-use crate::protocol::cpu::Kept;
+use crate::protocol::cpu::SilenceExcuse;
 use crate::protocol::evidence::{Reason, closed_set};
 use crate::protocol::runbook::PREVENTIVE_PER_DAY;
 use crate::protocol::types::Rung;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
-/// Why the kernel refuses a proposal. Nothing has changed then.
+/// Why the kernel refuses a proposal. A refused proposal changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denial {
+pub enum ProposalDenial {
     #[error("the journal is unusable")]
     Journal,
     #[error("the node is in the other mode")]
@@ -22,7 +22,7 @@ pub enum Denial {
     #[error("no such fault is certified or reported")]
     NoFault,
     #[error("{} of the {} required vendors have voted", .0.voted, .0.required)]
-    NotEnoughVendors(Count),
+    NotEnoughVendors(VendorCount),
     #[error("the round has not been published")]
     Unpublished,
     #[error("a voter has no session")]
@@ -83,8 +83,8 @@ closed_set!(
 );
 
 impl Refusal {
-    /// The final check found the unit under the operator's control, for this reason.
-    pub(super) const fn by_operator(reason: Reason) -> Self {
+    /// The refusal for a unit that the final check found under the operator's control, for this reason.
+    pub(super) const fn from_operator_reason(reason: Reason) -> Self {
         match reason {
             Reason::Stopped => Self::Stopped,
             Reason::Disabled => Self::Disabled,
@@ -108,7 +108,7 @@ impl From<BudgetSpent> for Refusal {
     }
 }
 
-impl From<BudgetSpent> for Why {
+impl From<BudgetSpent> for StateReason {
     fn from(spent: BudgetSpent) -> Self {
         match spent {
             BudgetSpent::Subject { .. } => Self::Budget,
@@ -119,12 +119,12 @@ impl From<BudgetSpent> for Why {
     }
 }
 
-impl From<Kept> for Refusal {
-    fn from(kept: Kept) -> Self {
+impl From<SilenceExcuse> for Refusal {
+    fn from(kept: SilenceExcuse) -> Self {
         match kept {
-            Kept::Starved => Self::Starved,
-            Kept::Blocked => Self::Blocked,
-            Kept::Traced => Self::Traced,
+            SilenceExcuse::Starved => Self::Starved,
+            SilenceExcuse::Blocked => Self::Blocked,
+            SilenceExcuse::Traced => Self::Traced,
         }
     }
 }

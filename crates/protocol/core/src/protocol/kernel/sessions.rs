@@ -1,10 +1,10 @@
 //! Admits agents.
 //!
 //! A session is opened only for the main process of the persona's agent unit, which the warden checks twice with the
-//! operating system and systemd. The request must be signed by the persona's key, over a nonce issued to that process. A
-//! new session ends the previous one.
+//! operating system and systemd. The request must be signed by the persona's key, over a nonce issued to that process.
+//! A new session ends the previous one.
 
-use super::{Answer, Kernel, Recovered, ReplyTo, Trusted, WardenEvent};
+use super::{Kernel, RecoveredJournal, ReplyTo, Trusted, WardenAnswer, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::equivocation::{ProvenEquivocation, StatementWindow};
 use crate::protocol::record::Forgiveness;
@@ -40,14 +40,16 @@ pub struct PeerUnit {
 
 /// The warden's state for one persona's agent.
 #[derive(Clone, Debug)]
-pub struct Agent {
+pub struct AgentRecord {
     pub vendor: VendorId,
     /// The agent's newest session and its recent statements. `None` if the agent has no session.
     pub(super) window: Option<StatementWindow>,
     pub heartbeat_at: Option<Timestamp>,
     /// Sequence number of the agent's latest heartbeat in this session.
     pub(super) heartbeat_seq: u64,
+    /// The agent's own slowness score, from its latest heartbeat.
     pub health: u32,
+    /// Whether the agent's latest statement named the warden's roster and policy. `None` before its first statement.
     pub policy_matches: Option<bool>,
     /// Digests from this agent's heartbeats, of peers' statements that the warden has not received yet. When such a
     /// statement arrives, the warden compares it with the digest to detect equivocation.
@@ -62,10 +64,10 @@ pub struct Agent {
     /// The session keys in use since the operator last readmitted this agent, newest last. A readmission forgives
     /// equivocations in earlier sessions, but not those signed with these keys. Otherwise a faulty agent could reuse an
     /// old key, and pass off a new equivocation as part of a forgiven session.
-    answered: VecDeque<PublicKey>,
+    voting_keys: VecDeque<PublicKey>,
 }
 
-impl Agent {
+impl AgentRecord {
     pub fn session(&self) -> Option<&VerifiedSession> {
         self.window.as_ref().map(StatementWindow::session)
     }
@@ -84,10 +86,10 @@ impl Agent {
             quarantined,
             burnt,
             forgiven,
-            answered,
+            voting_keys,
         } = self;
         (vendor, heartbeat_at, heartbeat_seq, health, policy_matches, unseen).hash(into);
-        (quarantined, burnt, forgiven, answered).hash(into);
+        (quarantined, burnt, forgiven, voting_keys).hash(into);
         if let Some(window) = window {
             window.hash_future(into);
         }
@@ -98,7 +100,7 @@ impl Agent {
     pub(super) fn readmit(&mut self, forgiven: Forgiveness) {
         self.quarantined = false;
         self.forgiven = forgiven;
-        self.answered = forgiven.answered.into_iter().collect();
+        self.voting_keys = forgiven.answered.into_iter().collect();
         if self.session().is_some_and(|session| self.burnt.contains(&session.session_key)) {
             self.window = None;
             self.heartbeat_at = None;
@@ -108,38 +110,38 @@ impl Agent {
 
     /// The equivocations that `zeta-bft readmit` would forgive now: those in sessions numbered below `next`. If the
     /// agent's current key is not banned, it can keep voting, so equivocations with that key are not forgiven.
-    pub(super) fn forgiven_from(&self, next: SessionIncarnation) -> Forgiveness {
-        let open = self.session().map(|session| session.session_key);
-        let is_burnt = |key: &PublicKey| self.burnt.contains(key);
-        let burnt = open.filter(is_burnt).or(self.burnt.last().copied());
-        Forgiveness { before: next, burnt, answered: open.filter(|key| !is_burnt(key)) }
+    pub(super) fn forgiveness_before(&self, next: SessionIncarnation) -> Forgiveness {
+        match self.session().map(|session| session.session_key) {
+            Some(key) if self.burnt.contains(&key) => Forgiveness { before: next, burnt: Some(key), answered: None },
+            current_key => Forgiveness { before: next, burnt: self.burnt.last().copied(), answered: current_key },
+        }
     }
 
     /// Whether to ignore this equivocation, because the operator forgave it or its key is already banned.
-    pub(super) fn has_forgiven(&self, proven: &ProvenEquivocation) -> bool {
-        let earlier = proven.incarnation < self.forgiven.before && !self.answered.contains(&proven.session_key);
-        self.burnt.contains(&proven.session_key) || earlier
+    pub(super) fn ignores_equivocation(&self, proven: &ProvenEquivocation) -> bool {
+        let is_forgiven = proven.incarnation < self.forgiven.before && !self.voting_keys.contains(&proven.session_key);
+        self.burnt.contains(&proven.session_key) || is_forgiven
     }
 
     /// Records that this key has a session and can vote. Readmitting an agent forgives equivocations from its earlier
     /// runs, but not those signed by a key recorded here.
     fn note_voting_key(&mut self, key: PublicKey) {
-        self.answered.retain(|known| *known != key);
-        self.answered.push_back(key);
-        if self.answered.len() > MAX_VOTING_KEYS {
-            self.answered.pop_front();
+        self.voting_keys.retain(|known| *known != key);
+        self.voting_keys.push_back(key);
+        if self.voting_keys.len() > MAX_VOTING_KEYS {
+            self.voting_keys.pop_front();
         }
     }
 }
 
 /// The initial state of every agent in the roster: no session, and quarantines restored from the journal.
-pub(super) fn agents(roster: &Roster, recovered: &Recovered) -> BTreeMap<PersonaId, Agent> {
-    let proven = |persona: &PersonaId| {
+pub(super) fn recover_agents(roster: &Roster, recovered: &RecoveredJournal) -> BTreeMap<PersonaId, AgentRecord> {
+    let equivocating_key = |persona: &PersonaId| {
         let proof = recovered.quarantined.iter().find(|(name, _)| name == persona);
         proof.map(|(_, proof)| proof.first.key)
     };
 
-    let forgiven = |persona: &PersonaId| {
+    let forgiveness = |persona: &PersonaId| {
         let readmitted = recovered.readmitted.iter().find(|(name, _)| name == persona);
         readmitted.map_or_else(Forgiveness::default, |(_, forgiven)| *forgiven)
     };
@@ -147,7 +149,9 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered) -> BTreeMap<Persona
     roster
         .members()
         .map(|member| {
-            let agent = Agent {
+            let equivocating_key = equivocating_key(&member.persona);
+            let forgiven = forgiveness(&member.persona);
+            let agent = AgentRecord {
                 vendor: member.vendor.clone(),
                 window: None,
                 heartbeat_at: None,
@@ -155,10 +159,10 @@ pub(super) fn agents(roster: &Roster, recovered: &Recovered) -> BTreeMap<Persona
                 health: 0,
                 policy_matches: None,
                 unseen: VecDeque::new(),
-                quarantined: proven(&member.persona).is_some(),
-                burnt: proven(&member.persona).or(forgiven(&member.persona).burnt).into_iter().collect(),
-                forgiven: forgiven(&member.persona),
-                answered: forgiven(&member.persona).answered.into_iter().collect(),
+                quarantined: equivocating_key.is_some(),
+                burnt: equivocating_key.or(forgiven.burnt).into_iter().collect(),
+                forgiven,
+                voting_keys: forgiven.answered.into_iter().collect(),
             };
             (member.persona.clone(), agent)
         })
@@ -176,43 +180,46 @@ const MAX_VOTING_KEYS: usize = 64;
 /// A process needs a nonce from the warden to request a session. At most this many processes may hold an unused one.
 const MAX_NONCES: usize = 64;
 
-fn refuse(reason: &'static str, text: impl Into<String>) -> Answer {
-    Answer::Refused { reason, text: text.into() }
+fn refused_answer(reason: &'static str, text: impl Into<String>) -> WardenAnswer {
+    WardenAnswer::Refused { reason, text: text.into() }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn agents(&self) -> &BTreeMap<PersonaId, Agent> {
+    pub fn agents(&self) -> &BTreeMap<PersonaId, AgentRecord> {
         &self.agents
     }
 
+    /// Replies with the nonce that this process must sign in its session request.
     pub fn issue_nonce(&mut self, _: Trusted, peer: &PeerFacts, reply: ReplyTo) {
         let answer = if let Some(damage) = &self.journal.damage {
-            refuse("journal", format!("the journal is unusable: {damage}"))
+            refused_answer("journal", format!("the journal is unusable: {damage}"))
         } else if self.journal.is_booted {
             let nonce = self.next_nonce();
             while self.nonces.len() >= MAX_NONCES {
                 self.nonces.pop_first();
             }
             self.nonces.insert(peer.pid, nonce);
-            Answer::Nonce(nonce)
+            WardenAnswer::Nonce(nonce)
         } else {
-            refuse("starting", "the warden is starting")
+            refused_answer("starting", "the warden is starting")
         };
         self.reply(reply, answer);
     }
 
+    /// Replies to a session request with a signed session, or with the reason for refusing it.
     pub fn open_session(&mut self, _: Trusted, peer: &PeerFacts, request: &Envelope, reply: ReplyTo) {
-        let answer = match self.session_for(peer, request) {
-            Ok(session) => Answer::Session(session),
+        let answer = match self.grant_session(peer, request) {
+            Ok(session) => WardenAnswer::Session(session),
             Err((reason, text)) => {
-                self.report(WardenEvent::Rejected { reason, persona: None });
-                refuse(reason.as_str(), text)
+                self.emit_event(WardenEvent::Rejected { reason, persona: None });
+                refused_answer(reason.as_str(), text)
             }
         };
         self.reply(reply, answer);
     }
 
-    fn session_for(&mut self, peer: &PeerFacts, request: &Envelope) -> Result<Envelope, (Rejection, String)> {
+    /// Checks a session request and its sender, and then signs and begins the session.
+    fn grant_session(&mut self, peer: &PeerFacts, request: &Envelope) -> Result<Envelope, (Rejection, String)> {
         let nonce = self.nonces.remove(&peer.pid).ok_or((Rejection::NoNonce, "request a nonce first".to_owned()))?;
         let unit = match (&peer.before, &peer.after) {
             (Some(before), Some(after)) if before == after => before,
@@ -233,8 +240,10 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 format!("process {} is not the main process of {} (pid {})", peer.pid, unit.subject, unit.main_pid);
             return Err((Rejection::NotMainProcess, text));
         }
-        let configured = self.policy.subject(&unit.subject).and_then(|subject| subject.uid);
-        if let Some(uid) = configured.filter(|uid| *uid != peer.uid) {
+        let configured_uid = self.policy.subject(&unit.subject).and_then(|subject| subject.uid);
+        if let Some(uid) = configured_uid
+            && uid != peer.uid
+        {
             return Err((
                 Rejection::WrongUser,
                 format!("the agent of {persona} must run as uid {uid}, but the caller is uid {}", peer.uid),
@@ -308,8 +317,8 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         agent.heartbeat_at = None;
         for subject in self.subjects.values_mut() {
             subject.votes.forget(persona);
-            subject.words.remove(persona);
+            subject.verdicts.remove(persona);
         }
-        self.report(WardenEvent::SessionOpened { persona: persona.clone(), incarnation });
+        self.emit_event(WardenEvent::SessionOpened { persona: persona.clone(), incarnation });
     }
 }

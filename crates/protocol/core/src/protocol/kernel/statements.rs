@@ -9,22 +9,22 @@
 //!
 //! After a proof:
 //!
-//! * `zeta-bft readmit` gives the vote back, and forgives conflicts in sessions that have ended. It does not cover a
-//!   run of the agent that continues, or an old run that opens a session again. The warden forgets that an old run has
-//!   returned when the warden restarts.
+//! * `zeta-bft readmit` gives the vote back, and forgives conflicts in sessions that have ended. It does not forgive
+//!   a run of the agent that continues, or an old run that opens a session again. A restart of the warden forgets
+//!   which old runs have done so.
 //! * Only the first proof is journaled, so a liar cannot fill the journal. After the warden restarts, the agents send
 //!   it their newest proof.
 
 use super::sessions::MAX_BURNT_KEYS;
-use super::vote_keeper::Ballot;
+use super::vote_keeper::VoteCriteria;
 use super::{Kernel, Trusted, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::Word;
-use crate::protocol::equivocation::{AgentStatement, Observed, StatementWindow};
+use crate::protocol::episode::ReportedVerdict;
+use crate::protocol::equivocation::{AgentStatement, StatementWindow, WindowOutcome};
 use crate::protocol::evidence::Attestation;
 use crate::protocol::record::Record;
 use crate::protocol::rejection::Rejection;
-use crate::protocol::statement::{Choice, Envelope, EquivocationProof, Head, Header, Heartbeat, Verified, Vote};
+use crate::protocol::statement::{Envelope, EquivocationProof, Head, Header, Heartbeat, Verified, Vote, VoteChoice};
 use crate::protocol::types::PersonaId;
 use std::collections::BTreeMap;
 
@@ -33,13 +33,19 @@ use std::collections::BTreeMap;
 const MAX_UNSEEN_HEADS: usize = 4 * StatementWindow::CAPACITY;
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    /// Finds a statement's author: the persona named in the header, which must have a session with the signing key.
+    /// Verifies a statement, and returns it with its author. That is the persona named in the header, which must have a
+    /// session with the signing key.
+    ///
     /// Several personas may have sessions with one key, because a session request does not prove possession of the key.
-    fn author(&self, envelope: &Envelope) -> Result<(PersonaId, AgentStatement), (Rejection, Option<PersonaId>)> {
+    fn open_statement(
+        &self,
+        envelope: &Envelope,
+    ) -> Result<(PersonaId, AgentStatement), (Rejection, Option<PersonaId>)> {
         let mut refused = (Rejection::UnknownSession, None);
         for (persona, agent) in &self.agents {
-            let windows = agent.window.iter();
-            for window in windows.filter(|window| window.session().session_key == envelope.key) {
+            if let Some(window) = &agent.window
+                && window.session().session_key == envelope.key
+            {
                 match window.open(envelope, &self.codec) {
                     Ok(statement) => return Ok((persona.clone(), statement)),
                     Err(error) => refused = (error.rejection(), Some(persona.clone())),
@@ -50,40 +56,46 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Handles a heartbeat or a vote.
-    pub fn take_statement(&mut self, trusted: Trusted, envelope: &Envelope) {
-        let (persona, statement) = match self.author(envelope) {
+    pub fn handle_statement(&mut self, trusted: Trusted, envelope: &Envelope) {
+        let (persona, statement) = match self.open_statement(envelope) {
             Ok(found) => found,
-            Err((reason, persona)) => return self.reject(reason, persona),
+            Err((reason, persona)) => return self.report_rejection(reason, persona),
         };
 
         let conflicts = self.has_conflicting_digest(&persona, statement.header(), envelope);
         let agent = self.agents.get_mut(&persona).expect("it was just found");
         let window = agent.window.as_mut().expect("its session was just compared");
-        let current = statement.header().incarnation == window.session().incarnation;
+        let is_current_session = statement.header().incarnation == window.session().incarnation;
         match window.observe(&statement) {
-            Observed::Conflict(proof) => return self.take_proof(trusted, *proof),
-            Observed::Repeated => return self.reject(Rejection::Replay, Some(persona)),
-            Observed::TooOld => return self.reject(Rejection::TooOld, Some(persona)),
-            Observed::Newest | Observed::Late if conflicts => self.out.push(WardenEffect::Show(envelope.clone())),
-            Observed::Newest | Observed::Late => {}
+            WindowOutcome::Conflict(proof) => return self.handle_proof(trusted, *proof),
+            WindowOutcome::Repeated => return self.report_rejection(Rejection::Replay, Some(persona)),
+            WindowOutcome::TooOld => return self.report_rejection(Rejection::TooOld, Some(persona)),
+            WindowOutcome::Newest | WindowOutcome::Late if conflicts => {
+                self.out.push(WardenEffect::Show(envelope.clone()))
+            }
+            WindowOutcome::Newest | WindowOutcome::Late => {}
         }
 
         let header = statement.header();
-        let of_roster = (header.roster, header.roster_epoch) == (self.roster.digest(), self.roster.epoch());
-        let matches = of_roster && header.policy == self.policy.digest;
-        agent.policy_matches = Some(matches);
-        if !current {
-            return self.reject(Rejection::OldSession, Some(persona));
+        let roster_matches = (header.roster, header.roster_epoch) == (self.roster.digest(), self.roster.epoch());
+        let policy_matches = roster_matches && header.policy == self.policy.digest;
+        agent.policy_matches = Some(policy_matches);
+        if !is_current_session {
+            return self.report_rejection(Rejection::OldSession, Some(persona));
         }
 
-        let counts = matches && !agent.quarantined;
+        let is_counted = policy_matches && !agent.quarantined;
         match statement {
             AgentStatement::Heartbeat(heartbeat) => {
-                self.compare(&persona, &heartbeat.heads);
-                self.handle_heartbeat(&persona, &heartbeat, counts);
+                self.compare_digests(&persona, &heartbeat.heads);
+                self.handle_heartbeat(&persona, &heartbeat, is_counted);
             }
-            AgentStatement::Vote(_) if agent.quarantined => self.reject(Rejection::Quarantined, Some(persona)),
-            AgentStatement::Vote(_) if !matches => self.reject(Rejection::PolicyMismatch, Some(persona)),
+            AgentStatement::Vote(_) if agent.quarantined => {
+                self.report_rejection(Rejection::Quarantined, Some(persona))
+            }
+            AgentStatement::Vote(_) if !policy_matches => {
+                self.report_rejection(Rejection::PolicyMismatch, Some(persona))
+            }
             AgentStatement::Vote(vote) => self.handle_vote(persona, vote),
         }
     }
@@ -93,21 +105,24 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// On a mismatch the warden broadcasts its copy, so that an agent with the other version can prove equivocation.
     /// Each heartbeat triggers at most one broadcast per accused agent, so forged digests cost little. Digests of
     /// statements that have not arrived yet are kept for later.
-    fn compare(&mut self, from: &PersonaId, heads: &[Head]) {
+    fn compare_digests(&mut self, from: &PersonaId, heads: &[Head]) {
         let mut contradicted = BTreeMap::new();
         let mut unseen = Vec::new();
         for head in heads.iter().filter(|head| head.persona != *from) {
             let agent = self.agents.get(&head.persona).filter(|agent| !agent.quarantined);
             let Some(agent) = agent else { continue };
-            match agent.window.as_ref().filter(|window| window.holds(&head.session_key, head.seq)) {
+            match agent.window.as_ref().filter(|window| window.contains(&head.session_key, head.seq)) {
                 Some(window) if window.contradicts(head) => {
-                    contradicted.entry(&head.persona).or_insert_with(|| window.copy_of(&head.session_key, head.seq));
+                    contradicted
+                        .entry(&head.persona)
+                        .or_insert_with(|| window.copy_envelope(&head.session_key, head.seq));
                 }
                 Some(_) => {}
                 None => unseen.push(head.clone()),
             }
         }
         self.out.extend(contradicted.into_values().flatten().map(WardenEffect::Show));
+
         let remembered = &mut self.agents.get_mut(from).expect("callers pass a member").unseen;
         remembered.extend(unseen);
         remembered.drain(..remembered.len().saturating_sub(MAX_UNSEEN_HEADS));
@@ -123,7 +138,9 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         })
     }
 
-    fn handle_heartbeat(&mut self, persona: &PersonaId, heartbeat: &Heartbeat, counts: bool) {
+    /// Stores a heartbeat's verdicts, and drops the votes that they no longer support. Unless `is_counted`, it drops
+    /// all of the persona's verdicts and votes instead.
+    fn handle_heartbeat(&mut self, persona: &PersonaId, heartbeat: &Heartbeat, is_counted: bool) {
         let now = self.now;
         let verdict_ttl = self.verdict_ttl();
         let agent = self.agents.get_mut(persona).expect("callers pass a member");
@@ -134,15 +151,15 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         let was_live = agent.heartbeat_at.is_some_and(|at| now.saturating_since(at) <= verdict_ttl);
-        self.heartbeat_news += u64::from(!was_live || !counts || agent.health != heartbeat.health);
+        self.heartbeat_news += u64::from(!was_live || !is_counted || agent.health != heartbeat.health);
         agent.heartbeat_seq = seq;
         agent.heartbeat_at = Some(now);
         agent.health = heartbeat.health;
         let vendor = agent.vendor.clone();
 
-        if !counts {
+        if !is_counted {
             for subject in self.subjects.values_mut() {
-                subject.words.remove(persona);
+                subject.verdicts.remove(persona);
                 subject.votes.forget(persona);
             }
             return;
@@ -153,47 +170,57 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         for (name, subject) in &mut self.subjects {
             // Use a binary search if the entries are sorted and unique, as a correct agent's are. Otherwise take the
             // subject's first entry and ignore duplicates.
-            let verdict = match in_order {
-                true => reported.binary_search_by(|entry| entry.subject.cmp(name)).ok().map(|at| &reported[at]),
-                false => reported.iter().find(|entry| entry.subject == *name),
+            let verdict = if in_order {
+                reported.binary_search_by(|entry| entry.subject.cmp(name)).ok().map(|at| &reported[at])
+            } else {
+                reported.iter().find(|entry| entry.subject == *name)
             };
-            let displayed = |of: &Attestation| (of.incarnation, of.verdict, of.class, of.reason, of.resume_at);
-            let before = subject.words.get(persona).map(|known| displayed(&known.attestation));
+
+            let displayed =
+                |entry: &Attestation| (entry.incarnation, entry.verdict, entry.class, entry.reason, entry.resume_at);
+            let before = subject.verdicts.get(persona).map(|known| displayed(&known.attestation));
             self.heartbeat_news += u64::from(before != verdict.map(displayed));
 
             subject.votes.heard(persona, session, seq, verdict);
-            if subject.words.get(persona).is_some_and(|latest| latest.seq > seq) {
+            if subject.verdicts.get(persona).is_some_and(|latest| latest.seq > seq) {
                 // A vote that was sent after this heartbeat has already arrived. Keep its newer verdict.
                 continue;
             }
             match verdict {
                 Some(attestation) => {
-                    let verdict = Word { attestation: attestation.clone(), seq, vendor: vendor.clone(), heard_at: now };
-                    subject.words.insert(persona.clone(), verdict);
+                    let verdict = ReportedVerdict {
+                        attestation: attestation.clone(),
+                        seq,
+                        vendor: vendor.clone(),
+                        heard_at: now,
+                    };
+                    subject.verdicts.insert(persona.clone(), verdict);
                 }
                 None => {
-                    subject.words.remove(persona);
+                    subject.verdicts.remove(persona);
                 }
             }
         }
     }
 
-    pub fn heartbeat_news(&self) -> u64 {
+    /// A counter that grows whenever a heartbeat changes the displayed status.
+    pub fn status_version(&self) -> u64 {
         self.heartbeat_news
     }
 
+    /// Stores a vote, or reports why it is rejected.
     fn handle_vote(&mut self, persona: PersonaId, vote: Verified<Vote>) {
         let now = self.now;
         let vendor = self.agents[&persona].vendor.clone();
         let Some(subject) = self.subjects.get(&vote.subject) else {
-            return self.reject(Rejection::UnknownSubject, Some(persona));
+            return self.report_rejection(Rejection::UnknownSubject, Some(persona));
         };
 
         let ttl = self.vote_ttl(subject, vote.class);
         let name = vote.subject.clone();
         let kind = vote.choice.as_str();
         let subject = self.subjects.get_mut(&name).expect("it was just found");
-        let ballot = Ballot {
+        let criteria = VoteCriteria {
             episode: &subject.episode,
             kind: &subject.policy.kind,
             vendor: subject.policy.excluded_vendor(),
@@ -201,44 +228,46 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         };
 
         let seq = vote.header.seq;
-        let reported = (vote.choice == Choice::Approve).then(|| vote.attestation.clone());
-        let is_superseded = subject.words.get(&persona).is_some_and(|latest| {
-            let stands = latest.attestation.repairable_fault() == Some(vote.class)
+        let reported = (vote.choice == VoteChoice::Approve).then(|| vote.attestation.clone());
+        let is_superseded = subject.verdicts.get(&persona).is_some_and(|latest| {
+            let reports_same_fault = latest.attestation.repairable_fault() == Some(vote.class)
                 && latest.attestation.incarnation == vote.incarnation;
-            latest.seq > seq && !stands
+            latest.seq > seq && !reports_same_fault
         });
         if reported.is_some() && is_superseded {
-            return self.reject(Rejection::Stale, Some(persona));
+            return self.report_rejection(Rejection::Stale, Some(persona));
         }
 
-        match subject.votes.take(now, vote, &vendor, ballot) {
+        match subject.votes.take(now, vote, &vendor, criteria) {
             Ok(()) => {
                 // Store the observation in an APPROVE vote as the agent's latest verdict.
                 if let Some(attestation) = reported {
-                    subject.words.insert(persona.clone(), Word { attestation, seq, vendor, heard_at: now });
+                    subject
+                        .verdicts
+                        .insert(persona.clone(), ReportedVerdict { attestation, seq, vendor, heard_at: now });
                 }
-                self.report(WardenEvent::VoteCounted { subject: name, persona, kind });
+                self.emit_event(WardenEvent::VoteCounted { subject: name, persona, kind });
             }
-            Err(error) => self.reject(error.rejection(), Some(persona)),
+            Err(error) => self.report_rejection(error.rejection(), Some(persona)),
         }
     }
 
-    pub(super) fn reject(&mut self, reason: Rejection, persona: Option<PersonaId>) {
-        self.report(WardenEvent::Rejected { reason, persona });
+    pub(super) fn report_rejection(&mut self, reason: Rejection, persona: Option<PersonaId>) {
+        self.emit_event(WardenEvent::Rejected { reason, persona });
     }
 
     /// Verifies a proof of equivocation in full, whatever its source, and quarantines the signer.
-    pub fn take_proof(&mut self, _: Trusted, proof: EquivocationProof) {
+    pub fn handle_proof(&mut self, _: Trusted, proof: EquivocationProof) {
         let proven = match proof.check(&self.roster, &self.codec) {
             Ok(proven) => proven,
-            Err(error) => return self.reject(error.rejection(), None),
+            Err(error) => return self.report_rejection(error.rejection(), None),
         };
         let persona = proven.persona.clone();
         let Some(agent) = self.agents.get_mut(&persona) else { return };
 
         // A proof of equivocation stays valid after the agent restarts, unless the operator has forgiven it. Otherwise
         // a faulty agent could escape quarantine through a restart of itself or of the warden.
-        if agent.has_forgiven(&proven) || self.journal.damage.is_some() {
+        if agent.ignores_equivocation(&proven) || self.journal.damage.is_some() {
             return;
         }
         if agent.quarantined {
@@ -255,11 +284,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         agent.burnt.push(proven.session_key);
         for subject in self.subjects.values_mut() {
             subject.votes.forget(&persona);
-            subject.words.remove(&persona);
+            subject.verdicts.remove(&persona);
         }
 
         self.raise_set_epoch();
         self.append(Record::Quarantine { persona: persona.clone(), proof });
-        self.report(WardenEvent::Equivocated { persona });
+        self.emit_event(WardenEvent::Equivocated { persona });
     }
 }

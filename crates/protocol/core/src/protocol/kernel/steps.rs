@@ -1,17 +1,18 @@
 //! Takes a ladder step from its proposal to its permit. [`super::outcomes`] takes it from there to the next round.
 
 use super::outcomes::StepEnd;
-use super::{ActionPermit, Denial, Kernel, Refusal, Subject, Trusted, WardenEffect, WardenEvent};
+use super::{ActionPermit, Kernel, ProposalDenial, Refusal, SubjectRecord, Trusted, WardenEffect, WardenEvent};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Acting, Attempt, Certified, Phase, State};
+use crate::protocol::episode::{ActionPhase, Attempt, CertifiedFault, EpisodeState, RunningAction};
 use crate::protocol::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
 use crate::protocol::policy::{Action, Consent, Mode};
-use crate::protocol::statement::{ActionCertificate, Outcome, Receipt, ReceiptKind};
+use crate::protocol::statement::{ActionCertificate, ActionOutcome, Receipt, ReceiptKind};
 use crate::protocol::types::SubjectName;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
-/// Selects the [budgets](super::budgets) that a step counts against.
+/// Whether a step runs as part of the ladder or as a retry. That selects the [budgets](super::budgets) that it counts
+/// against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StepKind {
     Ladder,
@@ -21,7 +22,7 @@ pub enum StepKind {
 
 impl StepKind {
     /// The `detail` of the step's INTENT receipt. It is stored, so it must not be reworded.
-    pub const fn detail(self) -> &'static str {
+    pub const fn receipt_detail(self) -> &'static str {
         match self {
             Self::Ladder => "",
             Self::Retry => "retry",
@@ -32,106 +33,115 @@ impl StepKind {
 impl<C: StatementCodec, P> Kernel<C, P> {
     /// Whether fewer than f repairs are under way (rule S5).
     pub fn has_free_slot(&self) -> bool {
-        let taken = self.subjects.values().filter(|subject| subject.state.holds_slot(self.now)).count();
-        let taken = taken + usize::from(self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout));
-        taken < self.roster.f()
+        let steps = self.subjects.values().filter(|subject| subject.state.holds_slot(self.now)).count();
+        let commands = usize::from(self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout));
+        steps + commands < self.roster.f()
     }
 
-    /// The conditions of every action: a step, a runbook or an undo.
-    pub(super) fn check_may_act(&self, subject: &Subject<P>) -> Result<(), Denial> {
+    /// Checks the conditions that apply to every action: a step, a runbook or an undo.
+    pub(super) fn check_may_act(&self, subject: &SubjectRecord<P>) -> Result<(), ProposalDenial> {
         if !self.journal.is_usable() {
-            Err(Denial::Journal)
+            Err(ProposalDenial::Journal)
         } else if self.policy.mode != Mode::Act {
-            Err(Denial::OtherMode)
+            Err(ProposalDenial::OtherMode)
         } else if self.is_busy(subject) {
-            Err(Denial::Busy)
+            Err(ProposalDenial::Busy)
         } else {
             Ok(())
         }
     }
 
     /// Whether the system is shutting down, all slots are taken, or the subject has an action under way.
-    pub fn is_busy(&self, subject: &Subject<P>) -> bool {
+    pub fn is_busy(&self, subject: &SubjectRecord<P>) -> bool {
         self.stopping
             || !self.has_free_slot()
             || subject.under_way.is_some()
-            || self.runbooks.running(Some(&subject.name)).is_some()
+            || self.runbooks.running_runbook(Some(&subject.name)).is_some()
     }
 
-    /// Checks everything but the votes.
-    fn check_step(&self, subject: &Subject<P>, class: FaultClass, kind: StepKind) -> Result<(), Denial> {
+    /// Checks every condition of the episode's current step, except for the votes.
+    fn check_step(&self, subject: &SubjectRecord<P>, class: FaultClass, kind: StepKind) -> Result<(), ProposalDenial> {
         self.check_may_act(subject)?;
         if self.hold_on(&subject.name).is_some() {
-            return Err(Denial::Operator);
+            return Err(ProposalDenial::Operator);
         }
 
         let number = subject.episode.rung;
-        let step = subject.step(number).filter(|step| step.action != Action::Page).ok_or(Denial::NoSuchStep(number))?;
-        if kind == StepKind::Retry && !(step.action.kind().is_restart() && step.consent == Consent::Quorum) {
-            return Err(Denial::NoSuchStep(number));
+        let step = subject
+            .step(number)
+            .filter(|step| step.action != Action::Page)
+            .ok_or(ProposalDenial::NoSuchStep(number))?;
+        let suits_retry = step.action.kind().is_restart() && step.consent == Consent::Quorum;
+        if kind == StepKind::Retry && !suits_retry {
+            return Err(ProposalDenial::NoSuchStep(number));
         }
         if step.consent == Consent::QuorumAndOperator && !self.is_approved(subject, class) {
-            return Err(Denial::NotApproved);
+            return Err(ProposalDenial::NotApproved);
         }
         self.check_step_budgets(subject, kind)
     }
 
     /// The fault that the proposers have certified, and the votes that are valid for it now (rules S1 and S4).
-    fn certificate(&self, subject: &Subject<P>) -> Result<(Certified, ActionCertificate), Denial> {
-        let State::Certified(certified) = &subject.state else { return Err(Denial::NoFault) };
+    fn build_certificate(
+        &self,
+        subject: &SubjectRecord<P>,
+    ) -> Result<(CertifiedFault, ActionCertificate), ProposalDenial> {
+        let EpisodeState::Certified(certified) = &subject.state else { return Err(ProposalDenial::NoFault) };
         let tally = self.tally(subject, certified.class);
         let count = self.voters_on(subject).count(&tally.vendors);
         if !count.is_quorum() {
-            return Err(Denial::NotEnoughVendors(count));
+            return Err(ProposalDenial::NotEnoughVendors(count));
         }
 
         // The receipt must verify, so the signed episode must be the one that the votes name.
         let is_current = |id, round, rung| Attempt { episode: id, round, rung } == subject.attempt();
-        let published = subject.published.as_ref().filter(|(it, _)| is_current(it.id, it.round, it.rung));
-        let (_, episode) = published.cloned().ok_or(Denial::Unpublished)?;
+        let published = subject.published.as_ref().filter(|(last, _)| is_current(last.id, last.round, last.rung));
+        let (_, episode) = published.cloned().ok_or(ProposalDenial::Unpublished)?;
 
         let session_of = |persona| Some(self.agents.get(persona)?.session()?.envelope().clone());
         let sessions = tally.votes.iter().map(|vote| session_of(&vote.header.persona)).collect::<Option<_>>();
-        let sessions = sessions.ok_or(Denial::NoSession)?;
+        let sessions = sessions.ok_or(ProposalDenial::NoSession)?;
         let votes = tally.votes.iter().map(|vote| vote.envelope().clone()).collect();
         Ok((certified.clone(), ActionCertificate { episode, votes, sessions }))
     }
 
-    /// Starts the episode's current step, for the fault of its state `Certified`: charges the budgets, and appends INTENT.
-    pub fn authorise_step(&mut self, name: &SubjectName, kind: StepKind) -> Result<(), Denial> {
+    /// Starts the episode's current step: checks the votes and limits, charges the budgets, and appends INTENT. The
+    /// subject must be in the state `Certified`, which names the fault.
+    pub fn authorise_step(&mut self, name: &SubjectName, kind: StepKind) -> Result<(), ProposalDenial> {
         let subject = &self.subjects[name];
-        let (Certified { class, at: certified_at, detection, .. }, certificate) = self.certificate(subject)?;
+        let (CertifiedFault { class, at: certified_at, detection, .. }, certificate) =
+            self.build_certificate(subject)?;
         self.check_step(subject, class, kind)?;
 
         let attempt = subject.attempt();
         let incarnation = subject.episode.incarnation;
         let on_persona = subject.policy.kind.persona().is_some();
         let longest = subject.step(attempt.rung).map_or(Duration::ZERO, |step| subject.policy.longest(&step.action));
-        let time_limit = longest + subject.policy.time_to_stop(class);
+        let time_limit = longest + subject.policy.extra_stop_time(class);
         self.charge_step(name, kind);
 
         let blank = self.blank_receipt(name, ReceiptKind::Intent, attempt, class, incarnation);
-        let detail = kind.detail().to_owned();
+        let detail = kind.receipt_detail().to_owned();
         let intent = self.append_receipt(Receipt { certificate: Some(certificate), detail, ..blank });
         if on_persona {
             self.raise_set_epoch();
         }
 
         let slot_until = self.now + self.policy.timing.act_timeout;
-        let acting = Acting {
+        let acting = RunningAction {
             attempt,
             incarnation,
             class,
-            phase: Phase::Intending,
+            phase: ActionPhase::Intending,
             intent,
             certified_at,
             detection,
             deadline: slot_until + time_limit,
             slot_until,
-            charged_at: self.accumulated(),
+            charged_at: self.total_uptime(),
             output: None,
         };
-        self.set_state(name, State::Acting(acting), Why::Intent);
+        self.set_state(name, EpisodeState::Acting(acting), StateReason::Intent);
         self.subject_mut(name).under_way = Some(kind);
         Ok(())
     }
@@ -139,51 +149,58 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     /// Asks for the unit to be read again, if the subject's INTENT has reached the disk (rule S2).
     pub fn request_reread(&mut self, name: &SubjectName) {
         let synced = self.journal.synced;
-        if let State::Acting(acting) = &mut self.subject_mut(name).state
-            && acting.phase == Phase::Intending
+        if let EpisodeState::Acting(acting) = &mut self.subject_mut(name).state
+            && acting.phase == ActionPhase::Intending
             && acting.intent <= synced
         {
-            acting.phase = Phase::Rereading;
+            acting.phase = ActionPhase::Rereading;
             let attempt = acting.attempt;
             self.out.push(WardenEffect::Reread { attempt, subject: name.clone() });
         }
     }
 
-    /// The subject whose step `attempt` is in this phase.
-    pub fn acting_on(&self, attempt: Attempt, phase: &Phase) -> Option<(&Subject<P>, &Acting)> {
+    /// Finds the subject that is running the step `attempt`, if that step is in this phase.
+    pub fn find_acting_subject(
+        &self,
+        attempt: Attempt,
+        phase: &ActionPhase,
+    ) -> Option<(&SubjectRecord<P>, &RunningAction)> {
         self.subjects.values().find_map(|subject| match &subject.state {
-            State::Acting(acting) if acting.attempt == attempt && acting.phase == *phase => Some((subject, acting)),
+            EpisodeState::Acting(acting) if acting.attempt == attempt && acting.phase == *phase => {
+                Some((subject, acting))
+            }
             _ => None,
         })
     }
 
-    /// Makes the final check with the unit state just read, and then the permit. `is_vetoed` lets a proposer abort.
+    /// Makes the final check with the unit state just read, and then issues the permit. If the check fails, or a
+    /// proposer has set `is_vetoed`, aborts the step and returns its end.
     ///
     /// The state is not stored, because systemd's signals may already have delivered a newer one.
-    pub fn take_reread(
+    pub fn permit_or_abort_step(
         &mut self,
         _: Trusted,
         attempt: Attempt,
         state: Option<UnitState>,
         is_vetoed: bool,
     ) -> Option<StepEnd> {
-        let (subject, acting) = self.acting_on(attempt, &Phase::Rereading)?;
+        let (subject, acting) = self.find_acting_subject(attempt, &ActionPhase::Rereading)?;
         let name = subject.name.clone();
-        let permit = match self.check_again(subject, acting, state, is_vetoed) {
+        let permit = match self.check_unchanged_since_vote(subject, acting, state, is_vetoed) {
             Ok(action) => ActionPermit::for_step(acting, subject, action),
-            Err(why) => return self.abort(&name, why, why.as_str()),
+            Err(why) => return self.abort_step(&name, why, why.as_str()),
         };
 
-        self.acting_mut(&name)?.phase = Phase::Executing;
+        self.acting_mut(&name)?.phase = ActionPhase::Executing;
         self.out.push(WardenEffect::Act(permit));
         None
     }
 
     /// Returns the action, unless anything has changed since the vote (rule S3).
-    fn check_again(
+    fn check_unchanged_since_vote(
         &self,
-        subject: &Subject<P>,
-        acting: &Acting,
+        subject: &SubjectRecord<P>,
+        acting: &RunningAction,
         state: Option<UnitState>,
         is_vetoed: bool,
     ) -> Result<Action, Refusal> {
@@ -207,41 +224,49 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         } else if unit.job_pending && !is_hung_start {
             Err(Refusal::JobPending)
         } else if let UnitReading::Operator(reason) = reading {
-            Err(Refusal::by_operator(reason))
+            Err(Refusal::from_operator_reason(reason))
         } else if !as_certified || is_vetoed {
             Err(Refusal::StateChanged)
         } else {
-            let step = subject.step(acting.attempt.rung).filter(|_| self.now < acting.slot_until);
-            step.map(|step| step.action.clone()).ok_or(Refusal::TooLate)
+            match subject.step(acting.attempt.rung) {
+                Some(step) if self.now < acting.slot_until => Ok(step.action.clone()),
+                _ => Err(Refusal::TooLate),
+            }
         }
     }
 
-    pub(super) fn acting_mut(&mut self, name: &SubjectName) -> Option<&mut Acting> {
-        let State::Acting(acting) = &mut self.subject_mut(name).state else { return None };
+    pub(super) fn acting_mut(&mut self, name: &SubjectName) -> Option<&mut RunningAction> {
+        let EpisodeState::Acting(acting) = &mut self.subject_mut(name).state else { return None };
         Some(acting)
     }
 
     /// Observe mode: records the step that would have run, and starts a new round. Returns the fault's class.
-    pub fn record_would_act(&mut self, name: &SubjectName) -> Result<FaultClass, Denial> {
+    pub fn record_would_act(&mut self, name: &SubjectName) -> Result<FaultClass, ProposalDenial> {
         let subject = &self.subjects[name];
-        let (Certified { class, detection, .. }, certificate) = self.certificate(subject)?;
+        let (CertifiedFault { class, detection, .. }, certificate) = self.build_certificate(subject)?;
         if !self.journal.is_usable() {
-            return Err(Denial::Journal);
+            return Err(ProposalDenial::Journal);
         }
         if self.policy.mode != Mode::Observe {
-            return Err(Denial::OtherMode);
+            return Err(ProposalDenial::OtherMode);
         }
 
-        let outcome = Outcome::WouldAct;
+        let outcome = ActionOutcome::WouldAct;
         let blank =
             self.blank_receipt(name, ReceiptKind::WouldAct, subject.attempt(), class, subject.episode.incarnation);
         let action = blank.action;
         self.append_receipt(Receipt { outcome: Some(outcome), certificate: Some(certificate), ..blank });
-        self.report(WardenEvent::Repaired { subject: name.clone(), action, outcome, took: Duration::ZERO, detection });
+        self.emit_event(WardenEvent::Repaired {
+            subject: name.clone(),
+            action,
+            outcome,
+            took: Duration::ZERO,
+            detection,
+        });
 
         // WOULD_ACT receipts are written no more often than real repairs could run.
         self.lengthen_cool_down(name);
-        self.new_round(name);
+        self.start_round(name);
         Ok(class)
     }
 }

@@ -1,28 +1,30 @@
 //! The kernel's record of one subject, and what its unit's state means.
 
-use super::ballots::Ballots;
-use super::budgets::Credit;
-use super::ledger::Ledger;
+use super::ballots::BallotBox;
+use super::budgets::RunbookCredit;
+use super::ledger::RepairLedger;
 use super::vote_keeper::VoteKeeper;
 use super::{Kernel, StepKind};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::crash_loop::CrashLoop;
-use crate::protocol::episode::{Approved, Attempt, State, Word};
+use crate::protocol::crash_loop::CrashLoopDetector;
+use crate::protocol::episode::{Attempt, EpisodeState, GrantedApproval, ReportedVerdict};
 use crate::protocol::evidence::{Activity, UnitReading, UnitState, read_unit};
 use crate::protocol::policy::{Action, RungPolicy, SubjectKind, SubjectPolicy};
 use crate::protocol::statement::{ActionKind, Envelope, EpisodeStatement};
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The kernel never hands out a mutable reference to it, so the public fields can only be read.
+/// Everything that the warden knows of one subject.
+///
+/// The kernel never hands out a mutable reference to this type, so its public fields can only be read.
 #[derive(Clone, Debug)]
-pub struct Subject<P> {
+pub struct SubjectRecord<P> {
     pub name: SubjectName,
     pub policy: SubjectPolicy,
     /// The latest state from systemd; `None` if it cannot be read.
     pub unit: Option<UnitState>,
-    pub(in crate::protocol) crash_loop: CrashLoop,
+    pub(in crate::protocol) crash_loop: CrashLoopDetector,
 
     /// The episode that votes must match. Its `state`, `challenge` and `budget` fields are set only in the copy that is
     /// published to the agents.
@@ -32,37 +34,37 @@ pub struct Subject<P> {
     /// The votes of this round.
     pub votes: VoteKeeper,
     /// Each agent's latest verdict.
-    pub words: BTreeMap<PersonaId, Word>,
-    /// `None` if the subject has no runbooks.
-    pub ballots: Option<Ballots>,
+    pub verdicts: BTreeMap<PersonaId, ReportedVerdict>,
+    /// The ballots on its runbooks. `None` if it has no runbooks.
+    pub ballots: Option<BallotBox>,
     /// The operator's approval of the current step, if any.
-    pub approved: Option<Approved>,
+    pub approved: Option<GrantedApproval>,
 
-    pub state: State,
+    pub state: EpisodeState,
     /// When the subject entered `state`.
     pub since: Timestamp,
     /// Why the subject entered `state`.
-    pub reason: Why,
+    pub reason: StateReason,
     /// Set from a step's INTENT until its end is on disk. Meanwhile, no proposer can change the state or the episode.
     pub(super) under_way: Option<StepKind>,
 
     /// The subject's repair budget, cool-down and next repair step.
-    pub ledger: Ledger,
+    pub ledger: RepairLedger,
     /// The steps that have copied k3s's datastore since it last worked.
     pub(super) copies: BTreeSet<Rung>,
-    pub(super) runbook_credit: Credit,
+    pub(super) runbook_credit: RunbookCredit,
     /// The failed steps of earlier ladders. They return to the budget once a quorum sees the subject up.
     pub(super) failed_steps: usize,
     /// The earliest time for the next retry.
     pub retry_from: Timestamp,
-    /// Until then, no further retry may use the node's reserve of repairs.
+    /// Until this time, no further retry of this subject may use the node's reserve of repairs.
     pub(super) reserve_used_until: Timestamp,
 
     /// The proposers' own state.
     pub plan: P,
 }
 
-impl<P> Subject<P> {
+impl<P> SubjectRecord<P> {
     /// The ID of the action that a quorum would authorise now.
     pub fn attempt(&self) -> Attempt {
         Attempt { episode: self.episode.id, rung: self.episode.rung, round: self.episode.round }
@@ -73,15 +75,16 @@ impl<P> Subject<P> {
     }
 
     /// The numbers of the ladder's steps.
-    pub fn steps(&self) -> impl Iterator<Item = Rung> + use<P> {
+    pub fn step_numbers(&self) -> impl Iterator<Item = Rung> + use<P> {
         (0..).map(Rung).take(self.policy.ladder.len())
     }
 
-    /// A step past the end of the ladder counts as a page.
+    /// The kind of action that this step runs. A step past the end of the ladder counts as a page.
     pub fn action_kind(&self, number: Rung) -> ActionKind {
         self.step(number).map_or(ActionKind::Page, |step| step.action.kind())
     }
 
+    /// Whether this step copies k3s's datastore aside.
     pub fn is_datastore_copy(&self, number: Rung) -> bool {
         let action = self.step(number).map(|step| &step.action);
         self.policy.kind == SubjectKind::K3s && matches!(action, Some(Action::CopyAside { .. }))
@@ -95,19 +98,21 @@ impl<P> Subject<P> {
         self.unit.is_some_and(|unit| unit.activity == Activity::Failed)
     }
 
-    /// Whether systemd may still be stopping or starting the unit. No unit can be read while systemd reloads. A k3s that
-    /// hangs in its start is left to its ladder.
-    pub fn may_be_in_job(&self) -> bool {
+    /// Whether systemd may still be stopping or starting the unit.
+    ///
+    /// That includes a unit whose state is unknown, because no unit can be read while systemd reloads. It excludes k3s,
+    /// whose ladder handles a start that hangs.
+    pub fn may_have_systemd_job(&self) -> bool {
         self.policy.kind != SubjectKind::K3s && self.unit.is_none_or(|unit| unit.job_pending && !unit.is_running())
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn subjects(&self) -> &BTreeMap<SubjectName, Subject<P>> {
+    pub fn subjects(&self) -> &BTreeMap<SubjectName, SubjectRecord<P>> {
         &self.subjects
     }
 
-    pub(super) fn subject_mut(&mut self, name: &SubjectName) -> &mut Subject<P> {
+    pub(super) fn subject_mut(&mut self, name: &SubjectName) -> &mut SubjectRecord<P> {
         self.subjects.get_mut(name).expect("callers pass a configured subject")
     }
 
@@ -115,35 +120,37 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         &mut self.subject_mut(name).plan
     }
 
-    /// In the order of [`Self::subjects`].
+    /// The proposers' state for each subject, in the order of [`Self::subjects`].
     pub fn plans_mut(&mut self) -> impl Iterator<Item = &mut P> {
         self.subjects.values_mut().map(|subject| &mut subject.plan)
     }
 
     /// Classifies the unit's systemd state, with the same code that agents use.
-    pub fn reading(&self, subject: &Subject<P>) -> Option<UnitReading> {
+    pub fn unit_reading(&self, subject: &SubjectRecord<P>) -> Option<UnitReading> {
         subject.unit.as_ref().map(|unit| read_unit(unit, subject.policy.exit_zero, self.now))
     }
 
-    pub fn has_crashed(&self, subject: &Subject<P>) -> bool {
-        matches!(self.reading(subject), Some(UnitReading::Crashed(_)))
+    pub fn has_crashed(&self, subject: &SubjectRecord<P>) -> bool {
+        matches!(self.unit_reading(subject), Some(UnitReading::Crashed(_)))
     }
 
     /// Whether the subject is held, or its unit is stopped, disabled or masked.
-    pub fn is_with_operator(&self, subject: &Subject<P>) -> bool {
-        self.hold_on(&subject.name).is_some() || matches!(self.reading(subject), Some(UnitReading::Operator(_)))
+    pub fn is_held_or_stopped(&self, subject: &SubjectRecord<P>) -> bool {
+        self.hold_on(&subject.name).is_some() || matches!(self.unit_reading(subject), Some(UnitReading::Operator(_)))
     }
 
-    /// Whether systemd keeps restarting the unit. k3s's crash loops are left to its fault table, which knows their
-    /// causes. An agent's show as a missing vote.
-    pub fn is_crash_looping(&self, subject: &Subject<P>) -> bool {
+    /// Whether systemd keeps restarting a plain unit or a wrapper.
+    ///
+    /// k3s's crash loops are left to its fault table, which knows their causes. An agent's crash loop shows as a
+    /// missing vote.
+    pub fn is_crash_looping(&self, subject: &SubjectRecord<P>) -> bool {
         matches!(subject.policy.kind, SubjectKind::Unit | SubjectKind::Wrapper(_))
             && subject.crash_loop.is_looping(self.now)
-            && !matches!(self.reading(subject), Some(UnitReading::Operator(_)))
+            && !matches!(self.unit_reading(subject), Some(UnitReading::Operator(_)))
     }
 
     /// Whether the subject is in a crash loop that the agents can report, which they do for plain units.
-    pub fn is_looping_service(&self, subject: &Subject<P>) -> bool {
+    pub fn is_crash_looping_service(&self, subject: &SubjectRecord<P>) -> bool {
         subject.policy.kind == SubjectKind::Unit && !subject.is_failed() && self.is_crash_looping(subject)
     }
 }

@@ -12,8 +12,9 @@
 //! | Undoing | the undo's result was lost | UndoLost, which a proposer can only end |
 //! | Undoing | the undo failed or timed out | ended: the subject is held |
 //!
-//! A command runs only after its INTENT is on disk, and never twice (rule S2). The step's INTENT holds the undo command.
-//! Just before the step, the executor checks that the unit has not restarted (rule S3) and that the precondition holds.
+//! A command runs only after its INTENT is on disk, and never twice (rule S2). The step's INTENT holds the undo
+//! command. Just before the step, the executor checks that the unit has not restarted (rule S3) and that the
+//! precondition holds.
 //!
 //! The safety properties hold for runbooks as follows:
 //!
@@ -36,36 +37,41 @@
 mod commands;
 mod entries;
 
-pub use commands::{CommandEnd, Sequel};
+pub use commands::{CommandEnd, RunbookFate};
 
-use super::{Denial, Kernel, Proposal, Subject, Trusted};
+use super::{Kernel, ProposalDenial, RunbookProposal, SubjectRecord, Trusted};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::Mode;
-use crate::protocol::runbook::entry::{Authority, Event, Mark, Order, Phase, Saved, Transaction};
-use crate::protocol::runbook::{Runbook, fault_in};
-use crate::protocol::statement::{Outcome, Receipt, ReceiptKind};
+use crate::protocol::runbook::entry::{
+    RunbookAuthority, RunbookEvent, RunbookMark, RunbookOrder, RunbookTransaction, SavedRunbookState, TransactionPhase,
+};
+use crate::protocol::runbook::{Runbook, reported_fault};
+use crate::protocol::statement::{ActionOutcome, Receipt, ReceiptKind};
 use crate::protocol::types::{SubjectName, Timestamp};
-use commands::Command;
+use commands::RunbookCommand;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use zeta_bft_policy::steps::RunbookStep;
 
-const BY_OPERATOR: &str = "the operator ordered the undo";
+const ORDERED_UNDO_REASON: &str = "the operator ordered the undo";
 
-/// The kernel never hands out a mutable reference to it, so the public fields can only be read.
+/// The node's runbooks, their open transactions, and the command that is running.
+///
+/// The kernel never hands out a mutable reference to this type, so its public fields can only be read.
 #[derive(Clone, Debug, Default, Hash)]
-pub struct Runbooks {
+pub struct RunbookStore {
     pub list: Arc<[Runbook]>,
-    pub saved: Saved,
+    /// The state that survives a restart of the warden.
+    pub saved: SavedRunbookState,
     /// `saved` as it was last written to the journal.
-    journaled: Saved,
+    journaled: SavedRunbookState,
     /// How many receipts have been written since the last one that recorded `saved`.
     pub(super) receipts_since: usize,
     /// The operator's request to run or undo a runbook, and when it was made.
-    pub order: Option<(Order, Timestamp)>,
-    command: Option<Command>,
+    pub order: Option<(RunbookOrder, Timestamp)>,
+    command: Option<RunbookCommand>,
     /// After an abort, the earliest time for an undo, or for a step that has no cool-down.
     pub retry_from: Timestamp,
     /// Until this time, a command whose result was lost keeps its slot, because it may still be starting.
@@ -74,9 +80,9 @@ pub struct Runbooks {
     aborts: BTreeMap<String, u32>,
 }
 
-impl Runbooks {
+impl RunbookStore {
     /// A subject's runbooks, with their indexes.
-    pub fn of(&self, subject: &SubjectName) -> impl Iterator<Item = (usize, &Runbook)> {
+    pub fn for_subject(&self, subject: &SubjectName) -> impl Iterator<Item = (usize, &Runbook)> {
         self.list.iter().enumerate().filter(move |(_, runbook)| runbook.subject == *subject)
     }
 
@@ -85,106 +91,122 @@ impl Runbooks {
     }
 
     /// The runbook whose command is running for `subject`, or for any subject if that is `None`.
-    pub fn running(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
-        let open = self.saved.acting().filter(|_| self.command.is_some())?;
-        subject.is_none_or(|subject| *subject == open.runbook.subject).then_some(&open.runbook)
+    pub fn running_runbook(&self, subject: Option<&SubjectName>) -> Option<&Runbook> {
+        let open = self.saved.acting_transaction()?;
+        let is_for_subject = subject.is_none_or(|subject| *subject == open.runbook.subject);
+        if self.command.is_some() && is_for_subject { Some(&open.runbook) } else { None }
     }
 
+    /// Whether a runbook's command occupies a repair slot, or may still do so after its result was lost.
     pub(super) fn holds_slot(&self, now: Timestamp, act_timeout: Duration) -> bool {
-        now < self.interrupted_until || self.command.as_ref().is_some_and(|it| now < it.started_at + act_timeout)
+        now < self.interrupted_until
+            || self.command.as_ref().is_some_and(|command| now < command.started_at + act_timeout)
     }
 
-    fn enter(&mut self, runbook: &str, phase: Phase, failure: Option<String>) {
-        if let Some(open) = self.saved.open_mut(runbook) {
+    fn set_phase(&mut self, runbook: &str, phase: TransactionPhase, failure: Option<String>) {
+        if let Some(open) = self.saved.transaction_mut(runbook) {
             open.phase = phase;
             open.failure = failure;
         }
     }
 
-    fn close(&mut self, runbook: &str) {
+    fn close_transaction(&mut self, runbook: &str) {
         self.saved.transactions.retain(|open| open.runbook.name != runbook);
     }
 
     /// The runbook's transaction, unless its command is running.
-    fn idle(&self, runbook: &str) -> Option<&Transaction> {
-        self.saved.open(runbook).filter(|_| self.running(None).is_none_or(|running| running.name != runbook))
+    fn idle_transaction(&self, runbook: &str) -> Option<&RunbookTransaction> {
+        let is_running = self.running_runbook(None).is_some_and(|running| running.name == runbook);
+        if is_running { None } else { self.saved.transaction(runbook) }
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub fn runbooks(&self) -> &Runbooks {
+    pub fn runbooks(&self) -> &RunbookStore {
         &self.runbooks
     }
 
-    pub(super) fn runbook(&self, index: usize) -> Result<(&Runbook, &Subject<P>), Denial> {
-        let runbook = self.runbooks.list.get(index).ok_or(Denial::NoSuchRunbook)?;
-        Ok((runbook, self.subjects.get(&runbook.subject).ok_or(Denial::NoSuchRunbook)?))
+    pub(super) fn runbook_and_subject(&self, index: usize) -> Result<(&Runbook, &SubjectRecord<P>), ProposalDenial> {
+        let runbook = self.runbooks.list.get(index).ok_or(ProposalDenial::NoSuchRunbook)?;
+        let subject = self.subjects.get(&runbook.subject).ok_or(ProposalDenial::NoSuchRunbook)?;
+        Ok((runbook, subject))
     }
 
-    /// The node runs one command at a time, so runbooks take at most one slot. One whose result was lost counts too.
-    pub fn is_busy_for_command(&self, subject: &Subject<P>) -> bool {
+    /// Whether a runbook's step or undo must wait. The node runs one command at a time, so runbooks take at most one
+    /// slot. A command whose result was lost counts too.
+    pub fn is_busy_for_command(&self, subject: &SubjectRecord<P>) -> bool {
         self.is_busy(subject) || self.runbooks.command.is_some() || self.now < self.runbooks.interrupted_until
     }
 
-    /// The executor's handling of the unit depends on `class`, so that must be UNKNOWN or a fault that was shown.
-    fn check_command(&self, subject: &Subject<P>, class: FaultClass) -> Result<(), Denial> {
+    /// Checks the conditions that a runbook's step and its undo share. The executor's handling of the unit depends on
+    /// `class`, so that must be UNKNOWN, or a fault that systemd or a quorum has shown.
+    fn check_command(&self, subject: &SubjectRecord<P>, class: FaultClass) -> Result<(), ProposalDenial> {
         self.check_may_act(subject)?;
         if self.is_busy_for_command(subject) {
-            return Err(Denial::Busy);
+            return Err(ProposalDenial::Busy);
         }
 
         let is_shown = class == FaultClass::Unknown
-            || (class == FaultClass::Crash && self.is_looping_service(subject))
-            || self.quorum_reports(subject, |verdict| fault_in(verdict) == Some(class));
-        if is_shown { Ok(()) } else { Err(Denial::NoFault) }
+            || (class == FaultClass::Crash && self.is_crash_looping_service(subject))
+            || self.quorum_reports(subject, |verdict| reported_fault(verdict) == Some(class));
+        if is_shown { Ok(()) } else { Err(ProposalDenial::NoFault) }
     }
 
-    fn check_run(&self, index: usize, class: FaultClass) -> Result<(&Runbook, &Subject<P>), Denial> {
-        let (runbook, subject) = self.runbook(index)?;
+    fn check_runbook_step(
+        &self,
+        index: usize,
+        class: FaultClass,
+    ) -> Result<(&Runbook, &SubjectRecord<P>), ProposalDenial> {
+        let (runbook, subject) = self.runbook_and_subject(index)?;
         self.check_command(subject, class)?;
-        if self.runbooks.saved.open(&runbook.name).is_some() {
-            Err(Denial::Busy)
-        } else if self.is_with_operator(subject) {
-            Err(Denial::Operator)
+        if self.runbooks.saved.transaction(&runbook.name).is_some() {
+            Err(ProposalDenial::Busy)
+        } else if self.is_held_or_stopped(subject) {
+            Err(ProposalDenial::Operator)
         } else {
             Ok((runbook, subject))
         }
     }
 
-    /// Starts a runbook that a quorum wants. `healthy_before` is only stored, for the judgement of its step.
-    pub fn authorise_runbook(&mut self, proposal: &Proposal, healthy_before: Vec<String>) -> Result<(), Denial> {
-        let authority = self.quorum_for(proposal)?;
-        let (runbook, subject) = self.check_run(proposal.index, proposal.class)?;
-        self.can_pay_runbook(subject, runbook)?;
+    /// Starts a runbook if a quorum's ballots and the limits allow it. The kernel only stores `healthy_before`, for the
+    /// proposers that judge the step.
+    pub fn authorise_runbook(
+        &mut self,
+        proposal: &RunbookProposal,
+        healthy_before: Vec<String>,
+    ) -> Result<(), ProposalDenial> {
+        let authority = self.check_ballot_quorum(proposal)?;
+        let (runbook, subject) = self.check_runbook_step(proposal.index, proposal.class)?;
+        self.check_runbook_budgets(subject, runbook)?;
         self.check_runbook_cool_down(subject, runbook)?;
 
-        self.start_run(proposal.index, proposal.class, authority, healthy_before);
+        self.start_runbook_step(proposal.index, proposal.class, authority, healthy_before);
         Ok(())
     }
 
     /// Observe mode: records the runbook that would have run.
-    pub fn record_would_run(&mut self, proposal: &Proposal) -> Result<(), Denial> {
-        let authority = self.quorum_for(proposal)?;
+    pub fn record_would_run(&mut self, proposal: &RunbookProposal) -> Result<(), ProposalDenial> {
+        let authority = self.check_ballot_quorum(proposal)?;
         if !self.journal.is_usable() {
-            return Err(Denial::Journal);
+            return Err(ProposalDenial::Journal);
         }
         if self.policy.mode != Mode::Observe {
-            return Err(Denial::OtherMode);
+            return Err(ProposalDenial::OtherMode);
         }
 
         let runbook = self.runbooks.list[proposal.index].clone();
-        self.runbooks.saved.marks.insert(runbook.name.clone(), Mark::Observed);
+        self.runbooks.saved.marks.insert(runbook.name.clone(), RunbookMark::Observed);
         let step = RunbookStep { index: proposal.index, undo: false };
         let blank = self.runbook_receipt(&runbook.subject, ReceiptKind::WouldAct, step, proposal.class);
 
         let name = runbook.name.clone();
-        let event = Event::Started { runbook: Box::new(runbook), authority };
-        self.append_entry(Receipt { outcome: Some(Outcome::WouldAct), ..blank }, Some(&name), event);
+        let event = RunbookEvent::Started { runbook: Box::new(runbook), authority };
+        self.append_runbook_entry(Receipt { outcome: Some(ActionOutcome::WouldAct), ..blank }, Some(&name), event);
         Ok(())
     }
 
-    /// Stores the operator's order until a proposer has it carried out or dropped.
-    pub fn take_runbook_order(&mut self, _: Trusted, order: Order) {
+    /// Stores the operator's order until a proposer asks to carry it out or to drop it.
+    pub fn store_runbook_order(&mut self, _: Trusted, order: RunbookOrder) {
         self.runbooks.order = Some((order, self.now));
     }
 
@@ -193,19 +215,19 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Carries out the operator's order. It needs no ballots, and costs no budget.
-    pub fn authorise_order(&mut self, class: FaultClass, healthy_before: Vec<String>) -> Result<(), Denial> {
-        let (order, _) = self.runbooks.order.clone().ok_or(Denial::NoOrder)?;
-        let index = self.runbooks.index_of(&order.runbook).ok_or(Denial::NoSuchRunbook)?;
+    pub fn authorise_order(&mut self, class: FaultClass, healthy_before: Vec<String>) -> Result<(), ProposalDenial> {
+        let (order, _) = self.runbooks.order.clone().ok_or(ProposalDenial::NoOrder)?;
+        let index = self.runbooks.index_of(&order.runbook).ok_or(ProposalDenial::NoSuchRunbook)?;
         if order.undo {
-            let (runbook, subject) = self.runbook(index)?;
+            let (runbook, subject) = self.runbook_and_subject(index)?;
             self.check_command(subject, class)?;
             if runbook.undo.is_empty() || !self.runbooks.saved.applied.contains(&runbook.name) {
-                return Err(Denial::NothingToUndo);
+                return Err(ProposalDenial::NothingToUndo);
             }
             self.start_undo(index, class, Some(order));
         } else {
-            self.check_run(index, class)?;
-            self.start_run(index, class, Authority::Operator(order), healthy_before);
+            self.check_runbook_step(index, class)?;
+            self.start_runbook_step(index, class, RunbookAuthority::Operator(order), healthy_before);
         }
 
         self.runbooks.order = None;
@@ -213,71 +235,90 @@ impl<C: StatementCodec, P> Kernel<C, P> {
     }
 
     /// Starts the undo of a step that has run, if the configuration still has the undo command of its INTENT.
-    pub fn authorise_undo(&mut self, index: usize, class: FaultClass) -> Result<(), Denial> {
-        let (runbook, subject) = self.runbook(index)?;
+    pub fn authorise_undo(&mut self, index: usize, class: FaultClass) -> Result<(), ProposalDenial> {
+        let (runbook, subject) = self.runbook_and_subject(index)?;
         self.check_command(subject, class)?;
 
-        let is_due = self.runbooks.saved.open(&runbook.name).is_some_and(|open| {
-            open.phase == Phase::UndoDue && open.runbook.subject == runbook.subject && open.runbook.undo == runbook.undo
+        let is_due = self.runbooks.saved.transaction(&runbook.name).is_some_and(|open| {
+            open.phase == TransactionPhase::UndoDue
+                && open.runbook.subject == runbook.subject
+                && open.runbook.undo == runbook.undo
         });
         if !is_due || runbook.undo.is_empty() {
-            return Err(Denial::NothingToUndo);
+            return Err(ProposalDenial::NothingToUndo);
         }
         if self.now < self.runbooks.retry_from {
-            return Err(Denial::CoolDown);
+            return Err(ProposalDenial::CoolDown);
         }
 
         self.start_undo(index, class, None);
         Ok(())
     }
 
-    fn start_run(&mut self, index: usize, class: FaultClass, authority: Authority, healthy_before: Vec<String>) {
+    /// Opens the runbook's transaction and appends the INTENT of its step. Only a run that a quorum authorised is
+    /// charged.
+    fn start_runbook_step(
+        &mut self,
+        index: usize,
+        class: FaultClass,
+        authority: RunbookAuthority,
+        healthy_before: Vec<String>,
+    ) {
         let runbook = self.runbooks.list[index].clone();
         let saved_before = self.runbooks.saved.clone();
-        let charged = matches!(authority, Authority::Quorum { .. });
+        let charged = matches!(authority, RunbookAuthority::Quorum { .. });
         if charged {
             self.charge_runbook(&runbook);
         }
 
-        let event = Event::Started { runbook: Box::new(runbook.clone()), authority };
+        let event = RunbookEvent::Started { runbook: Box::new(runbook.clone()), authority };
         let saved = &mut self.runbooks.saved;
-        saved.marks.insert(runbook.name.clone(), Mark::Tried);
+        saved.marks.insert(runbook.name.clone(), RunbookMark::Tried);
         if !runbook.undo.is_empty() && !saved.applied.contains(&runbook.name) {
             saved.applied.push(runbook.name.clone());
         }
-        saved.transactions.push(Transaction { runbook, phase: Phase::Running, healthy_before, charged, failure: None });
+        saved.transactions.push(RunbookTransaction {
+            runbook,
+            phase: TransactionPhase::Running,
+            healthy_before,
+            charged,
+            failure: None,
+        });
         self.start_command(RunbookStep { index, undo: false }, class, event, saved_before);
     }
 
-    fn start_undo(&mut self, index: usize, class: FaultClass, order: Option<Order>) {
+    /// Appends the INTENT of a runbook's undo. Opens a new transaction if the step's own has already ended.
+    fn start_undo(&mut self, index: usize, class: FaultClass, order: Option<RunbookOrder>) {
         let runbook = self.runbooks.list[index].clone();
         let saved_before = self.runbooks.saved.clone();
-        let phase = Phase::Undoing;
-        let failure = order.as_ref().map(|_| BY_OPERATOR.to_owned());
+        let phase = TransactionPhase::Undoing;
+        let failure = order.as_ref().map(|_| ORDERED_UNDO_REASON.to_owned());
 
-        match saved_before.open(&runbook.name) {
-            Some(open) => self.runbooks.enter(&runbook.name, phase, failure.or(open.failure.clone())),
+        match saved_before.transaction(&runbook.name) {
+            Some(open) => self.runbooks.set_phase(&runbook.name, phase, failure.or(open.failure.clone())),
             None => {
-                let open = Transaction { runbook, phase, healthy_before: Vec::new(), charged: false, failure };
+                let open = RunbookTransaction { runbook, phase, healthy_before: Vec::new(), charged: false, failure };
                 self.runbooks.saved.transactions.push(open);
             }
         }
-        self.start_command(RunbookStep { index, undo: true }, class, Event::UndoStarted(order), saved_before);
+        self.start_command(RunbookStep { index, undo: true }, class, RunbookEvent::UndoStarted(order), saved_before);
     }
 
     /// Records a proposer's judgement of a step. An undo that may have run never becomes due again.
-    pub fn judge_runbook(&mut self, runbook: &str, phase: Phase, failure: Option<String>) {
-        let Some(open) = self.runbooks.idle(runbook) else { return };
-        let may_have_been_undone = matches!(open.phase, Phase::Undoing | Phase::UndoLost);
-        if phase == open.phase || (matches!(phase, Phase::Verifying | Phase::UndoDue) && !may_have_been_undone) {
-            self.runbooks.enter(runbook, phase, failure);
+    pub fn record_judgement(&mut self, runbook: &str, phase: TransactionPhase, failure: Option<String>) {
+        let Some(open) = self.runbooks.idle_transaction(runbook) else { return };
+        let may_have_been_undone = matches!(open.phase, TransactionPhase::Undoing | TransactionPhase::UndoLost);
+        let is_allowed_change =
+            matches!(phase, TransactionPhase::Verifying | TransactionPhase::UndoDue) && !may_have_been_undone;
+        if phase == open.phase || is_allowed_change {
+            self.runbooks.set_phase(runbook, phase, failure);
         }
     }
 
     /// Ends a runbook's transaction, unless its command is running. Returns its subject.
     pub fn close_runbook(&mut self, runbook: &str) -> Option<SubjectName> {
-        let subject = self.runbooks.idle(runbook)?.runbook.subject.clone();
-        self.runbooks.close(runbook);
+        let subject = self.runbooks.idle_transaction(runbook)?.runbook.subject.clone();
+        self.runbooks.close_transaction(runbook);
         Some(subject)
     }
 
@@ -289,13 +330,14 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
     }
 
-    /// The kernel only stores the marks, for the proposers.
-    pub fn marks_mut(&mut self) -> &mut BTreeMap<String, Mark> {
+    /// Each runbook's mark, by name. The kernel only stores the marks for the proposers, so they may change them.
+    pub fn marks_mut(&mut self) -> &mut BTreeMap<String, RunbookMark> {
         &mut self.runbooks.saved.marks
     }
 
-    /// The same holds for the subjects that were healthy before a step.
+    /// The subjects that were healthy before this runbook's step. The kernel only stores the list for the proposers, so
+    /// they may change it.
     pub fn healthy_before_mut(&mut self, runbook: &str) -> Option<&mut Vec<String>> {
-        Some(&mut self.runbooks.saved.open_mut(runbook)?.healthy_before)
+        Some(&mut self.runbooks.saved.transaction_mut(runbook)?.healthy_before)
     }
 }

@@ -10,12 +10,12 @@
 //! A vote replaces the voter's earlier vote. A vote is removed when its voter sends a withdrawal, even for another
 //! round, or a later heartbeat that no longer reports the fault. A new round removes all votes.
 
-use super::counter::Voters;
+use super::counter::EligibleVendors;
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::roster::Roster;
-use crate::protocol::statement::{Choice, EpisodeStatement, Verified, Vote};
+use crate::protocol::statement::{EpisodeStatement, Verified, Vote, VoteChoice};
 use crate::protocol::types::{PersonaId, SessionIncarnation, Timestamp, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl VoteRejection {
 
 /// The episode and limits that a vote is checked against.
 #[derive(Clone, Copy, Debug)]
-pub struct Ballot<'a> {
+pub struct VoteCriteria<'a> {
     /// The episode, as the warden published it to the agents.
     pub episode: &'a EpisodeStatement,
     pub kind: &'a SubjectKind,
@@ -74,17 +74,16 @@ pub struct Ballot<'a> {
     pub ttl: Duration,
 }
 
-impl Ballot<'_> {
+impl VoteCriteria<'_> {
     fn is_fresh(&self, now: Timestamp, attestation: &Attestation) -> bool {
         attestation.observed_at.age_at(now).is_some_and(|age| age <= self.ttl)
     }
 
     /// Runs the checks that do not depend on other votes.
-    fn admit(&self, now: Timestamp, vote: &Vote, voter: &VendorId) -> Result<(), VoteRejection> {
+    fn check_vote(&self, now: Timestamp, vote: &Vote, voter: &VendorId) -> Result<(), VoteRejection> {
         let episode = self.episode;
-        if (vote.episode, vote.round, vote.nonce) != (episode.id, episode.round, episode.nonce)
-            || vote.subject != episode.subject
-        {
+        let is_same_round = (vote.episode, vote.round, vote.nonce) == (episode.id, episode.round, episode.nonce);
+        if !is_same_round || vote.subject != episode.subject {
             return Err(VoteRejection::OtherRound);
         }
         if vote.incarnation != episode.incarnation {
@@ -97,7 +96,7 @@ impl Ballot<'_> {
             return Err(VoteRejection::OwnVendor);
         }
 
-        if vote.choice == Choice::Withdraw {
+        if vote.choice == VoteChoice::Withdraw {
             return Ok(());
         }
 
@@ -122,6 +121,7 @@ impl Ballot<'_> {
 
 #[derive(Clone, Debug)]
 struct LatestVote {
+    /// `None` once the vote is withdrawn. The entry stays, so that an older vote which arrives late is rejected.
     vote: Option<Verified<Vote>>,
     vendor: VendorId,
     session: SessionIncarnation,
@@ -135,23 +135,23 @@ pub struct VoteKeeper {
 }
 
 impl VoteKeeper {
-    /// Stores a vote, unless it fails the checks of `ballot` or its voter has already sent a newer statement.
+    /// Stores a vote, unless it fails the `criteria` or its voter has already sent a newer statement.
     pub fn take(
         &mut self,
         now: Timestamp,
         vote: Verified<Vote>,
         vendor: &VendorId,
-        ballot: Ballot<'_>,
+        criteria: VoteCriteria<'_>,
     ) -> Result<(), VoteRejection> {
         let persona = vote.header.persona.clone();
         let session = vote.header.incarnation;
         let seq = vote.header.seq;
-        if let Err(refused) = ballot.admit(now, &vote, vendor) {
-            if vote.choice == Choice::Withdraw {
+        if let Err(refused) = criteria.check_vote(now, &vote, vendor) {
+            if vote.choice == VoteChoice::Withdraw {
                 // A WITHDRAW cancels its voter's earlier votes even if it fails the checks. This includes earlier votes
                 // that arrive after the WITHDRAW.
-                let none = LatestVote { vote: None, vendor: vendor.clone(), session, seq };
-                self.latest.entry(persona.clone()).or_insert(none);
+                let withdrawn = LatestVote { vote: None, vendor: vendor.clone(), session, seq };
+                self.latest.entry(persona.clone()).or_insert(withdrawn);
                 self.heard(&persona, session, seq, None);
             }
             return Err(refused);
@@ -163,22 +163,26 @@ impl VoteKeeper {
             return Err(VoteRejection::Stale);
         }
 
-        let vote = (vote.choice == Choice::Approve).then_some(vote);
+        let vote = (vote.choice == VoteChoice::Approve).then_some(vote);
         self.latest.insert(persona, LatestVote { vote, vendor: vendor.clone(), session, seq });
         Ok(())
     }
 
     /// Updates a persona's vote from its later heartbeat. The vote is dropped unless the heartbeat reports the same
     /// fault in the same unit invocation.
-    pub fn heard(&mut self, persona: &PersonaId, session: SessionIncarnation, seq: u64, word: Option<&Attestation>) {
+    pub fn heard(&mut self, persona: &PersonaId, session: SessionIncarnation, seq: u64, verdict: Option<&Attestation>) {
         let Some(entry) = self.latest.get_mut(persona) else { return };
         if (entry.session, entry.seq) >= (session, seq) {
             return;
         }
-        let holds = entry.vote.as_ref().is_some_and(|vote| {
-            word.is_some_and(|said| said.repairable_fault() == Some(vote.class) && said.incarnation == vote.incarnation)
-        });
-        if !holds {
+
+        let is_still_supported = match (&entry.vote, verdict) {
+            (Some(vote), Some(verdict)) => {
+                verdict.repairable_fault() == Some(vote.class) && verdict.incarnation == vote.incarnation
+            }
+            _ => false,
+        };
+        if !is_still_supported {
             entry.vote = None;
             entry.session = session;
             entry.seq = seq;
@@ -196,12 +200,12 @@ impl VoteKeeper {
     }
 
     /// Counts the currently valid votes for one fault class.
-    pub fn tally(&self, now: Timestamp, class: FaultClass, ballot: Ballot<'_>) -> Tally<'_> {
-        let mut tally = Tally::default();
+    pub fn tally(&self, now: Timestamp, class: FaultClass, criteria: VoteCriteria<'_>) -> VoteTally<'_> {
+        let mut tally = VoteTally::default();
         for entry in self.latest.values() {
             let Some(vote) = &entry.vote else { continue };
             if vote.class == class
-                && ballot.admit(now, vote, &entry.vendor).is_ok()
+                && criteria.check_vote(now, vote, &entry.vendor).is_ok()
                 && tally.vendors.insert(entry.vendor.clone())
             {
                 tally.votes.push(vote);
@@ -229,17 +233,17 @@ impl VoteKeeper {
 
 /// The valid votes for one fault class.
 #[derive(Clone, Debug, Default)]
-pub struct Tally<'a> {
+pub struct VoteTally<'a> {
     /// The distinct eligible vendors that voted.
     pub vendors: BTreeSet<VendorId>,
     /// One vote per vendor.
     pub votes: Vec<&'a Verified<Vote>>,
 }
 
-impl Tally<'_> {
+impl VoteTally<'_> {
     /// Whether at least q vendors voted.
     pub fn is_quorum(&self, roster: &Roster) -> bool {
-        Voters::all(roster).count(&self.vendors).is_quorum()
+        EligibleVendors::all(roster).count(&self.vendors).is_quorum()
     }
 
     /// The time of the votes' oldest observation.

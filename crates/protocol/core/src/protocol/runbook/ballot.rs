@@ -1,7 +1,7 @@
 //! An agent's signed vote on the runbooks of one subject.
 
-use super::question::{ModelAnswer, Note, Question};
-use super::{ChosenBy, Runbook, fault_or_crash_loop_in, to_json};
+use super::question::{EvidenceNote, ModelAnswer, ModelQuestion};
+use super::{ChosenBy, Runbook, reported_fault_or_crash_loop, to_json};
 use crate::protocol::evidence::{Attestation, FaultClass};
 use crate::protocol::rejection::check_fields;
 use crate::protocol::roster::{Member, Roster};
@@ -21,7 +21,7 @@ const MAX_BYTES: usize = 2560;
 
 /// The warden's request that agents send ballots (their votes on runbooks) for one subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Call {
+pub struct BallotRequest {
     #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
@@ -33,20 +33,21 @@ pub struct Call {
     pub open: bool,
     /// Whether a quorum sees the subject working, and the warden is not still verifying a runbook's effect on it.
     pub healthy: bool,
-    pub question: Option<Question>,
+    pub question: Option<ModelQuestion>,
     /// The personas whose models are asked to choose a runbook.
     pub asked: Vec<String>,
 }
 
+/// An agent's vote on the runbooks of one subject: its precondition results, and its model's answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Ballot {
+pub struct RunbookBallot {
     /// The digest of the agent's policy.
     pub policy: String,
     #[serde(with = "super::subject_name")]
     pub subject: SubjectName,
     pub episode: String,
-    /// The [`Call::nonce`] of the warden's request that this ballot answers. It keeps stale precondition results from
-    /// counting.
+    /// The [`BallotRequest::nonce`] of the warden's request that this ballot answers. It keeps stale precondition
+    /// results from counting.
     pub nonce: String,
     /// The boot and the invocation of the subject's unit that the agent observed.
     pub incarnation: String,
@@ -56,23 +57,24 @@ pub struct Ballot {
     pub signed_at: u64,
     /// Whether each precondition holds, by the runbook's index. A check that could not run is left out.
     pub checks: BTreeMap<usize, bool>,
-    /// When each precondition that lacks only time will hold, in nanoseconds of `CLOCK_BOOTTIME`. It authorises nothing.
+    /// For each precondition that is false only because too little time has passed: when it will hold, in nanoseconds
+    /// of `CLOCK_BOOTTIME`. It authorises nothing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub due: BTreeMap<usize, u64>,
     pub answer: Option<ModelAnswer>,
 }
 
-impl Ballot {
+impl RunbookBallot {
     /// Creates a ballot from the agent's current `verdict` on the subject. It has no precondition results or model
     /// answer yet.
-    pub fn new(call: &Call, policy: Digest, verdict: &Attestation, now: Timestamp) -> Self {
+    pub fn new(call: &BallotRequest, policy: Digest, verdict: &Attestation, now: Timestamp) -> Self {
         Self {
             policy: policy.to_string(),
             subject: call.subject.clone(),
             episode: call.episode.clone(),
             nonce: call.nonce.clone(),
             incarnation: incarnation_text(verdict.incarnation),
-            fault: fault_or_crash_loop_in(verdict).map(|class| class.to_string()),
+            fault: reported_fault_or_crash_loop(verdict).map(|class| class.to_string()),
             signed_at: now.as_nanos(),
             checks: BTreeMap::new(),
             due: BTreeMap::new(),
@@ -87,20 +89,21 @@ impl Ballot {
         SignedBallot { persona: persona.to_string(), payload, signature }
     }
 
+    /// Whether the ballot was signed at most [`BALLOT_TTL`] before `now`, and not after it.
     pub fn is_fresh(&self, now: Timestamp) -> bool {
         Timestamp::from_nanos(self.signed_at).age_at(now).is_some_and(|age| age <= BALLOT_TTL)
     }
 
     /// The name of the first field that stops this ballot from counting for `motion`, or `None` if the ballot counts.
     /// Both the warden and the offline receipt check call this.
-    pub fn mismatch(&self, motion: &Motion<'_>) -> Option<&'static str> {
-        let Motion { runbook, terms, .. } = motion;
-        let chose = |answer: &ModelAnswer| {
+    pub fn mismatched_field(&self, motion: &RunbookMotion<'_>) -> Option<&'static str> {
+        let RunbookMotion { runbook, terms, .. } = motion;
+        let chooses_runbook = |answer: &ModelAnswer| {
             Some(&answer.question) == terms.question.as_ref() && answer.runbook.as_ref() == Some(&runbook.name)
         };
         let is_chosen = match runbook.chosen_by {
             ChosenBy::Check => true,
-            ChosenBy::Models => self.answer.as_ref().is_some_and(chose),
+            ChosenBy::Models => self.answer.as_ref().is_some_and(chooses_runbook),
             ChosenBy::Operator => false,
         };
 
@@ -131,10 +134,10 @@ fn incarnation_text(incarnation: Incarnation) -> String {
 
 /// A proposal to start one runbook. Only ballots that match it count.
 #[derive(Clone, Copy, Debug)]
-pub struct Motion<'a> {
+pub struct RunbookMotion<'a> {
     pub runbook: &'a Runbook,
     pub index: usize,
-    pub terms: &'a Terms,
+    pub terms: &'a BallotTerms,
     pub episode: EpisodeId,
     pub incarnation: Incarnation,
     pub class: FaultClass,
@@ -144,12 +147,12 @@ pub struct Motion<'a> {
 /// The policy digest, nonce and question that a ballot must name in order to count. They are stored separately from the
 /// other values to match, such as the episode, because a receipt has no fields for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct BallotTerms {
     pub policy: String,
     pub nonce: String,
     /// The digest of the question that the models answered, if they were asked.
     pub question: Option<String>,
-    /// systemd keeps restarting the unit, so a ballot may name any invocation of this boot.
+    /// Whether systemd keeps restarting the unit. If so, a ballot may name any invocation of this boot.
     #[serde(default)]
     pub crash_loop: bool,
 }
@@ -157,7 +160,7 @@ pub struct Terms {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SignedBallot {
     pub persona: String,
-    /// The [`Ballot`] as JSON, exactly as it was signed.
+    /// The [`RunbookBallot`] as JSON, exactly as it was signed.
     pub payload: String,
     /// The ballot's signature, in base64.
     pub signature: String,
@@ -165,19 +168,26 @@ pub struct SignedBallot {
 
 impl SignedBallot {
     /// Verifies the signature, then parses the ballot. Returns `None` if it is invalid or too large.
-    pub fn open<'a>(&self, roster: &'a Roster) -> Option<(&'a Member, Ballot)> {
-        let member =
-            roster.member(&PersonaId::new(&self.persona).ok()?).filter(|_| to_json(self).len() <= MAX_BYTES)?;
+    pub fn open<'a>(&self, roster: &'a Roster) -> Option<(&'a Member, RunbookBallot)> {
+        let persona = PersonaId::new(&self.persona).ok()?;
+        let member = roster.member(&persona)?;
+        if to_json(self).len() > MAX_BYTES {
+            return None;
+        }
+
         let signature = BASE64.decode(self.signature.as_bytes()).ok()?.try_into().ok()?;
-        verify_tagged(&roster.verifying_key(member.key).ok()?, DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
-        Some((member, serde_json::from_str(&self.payload).ok()?))
+        let key = roster.verifying_key(member.key).ok()?;
+        verify_tagged(&key, DST_BALLOT, self.payload.as_bytes(), &signature).ok()?;
+
+        let ballot = serde_json::from_str(&self.payload).ok()?;
+        Some((member, ballot))
     }
 }
 
 /// An agent's ballot on one subject's runbooks, with its evidence, as sent to the warden.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct BallotReport {
     pub ballot: SignedBallot,
-    /// Evidence for the models that choose a runbook. Its JSON may be at most [`Note::MAX_PER_AGENT`] bytes long.
-    pub notes: Vec<Note>,
+    /// Evidence for the models that choose a runbook. Its JSON may be at most [`EvidenceNote::MAX_PER_AGENT`] bytes.
+    pub notes: Vec<EvidenceNote>,
 }

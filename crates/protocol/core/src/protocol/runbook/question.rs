@@ -13,7 +13,7 @@ pub const NONE: &str = "none";
 /// The evidence from which the models choose a runbook. Every model gets the same question, which never changes once
 /// asked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Question {
+pub struct ModelQuestion {
     pub subject: String,
     /// The kind of subject: `persona`, `agent`, `k3s` or `unit`.
     pub kind: String,
@@ -31,12 +31,12 @@ pub struct Question {
     /// The ladder steps and runbooks that have not helped.
     pub tried: Vec<String>,
     /// The runbooks whose precondition holds.
-    pub runbooks: Vec<Offer>,
+    pub runbooks: Vec<OfferedRunbook>,
     /// Text from the agents and from logs, which an attacker may have written.
-    pub untrusted: Vec<Note>,
+    pub untrusted: Vec<EvidenceNote>,
 }
 
-impl Question {
+impl ModelQuestion {
     /// The SHA-256 of the question as compact JSON, in hex.
     pub fn digest(&self) -> String {
         Digest::of(to_json(self).as_bytes()).to_string()
@@ -45,7 +45,7 @@ impl Question {
 
 /// A runbook that a model may choose.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Offer {
+pub struct OfferedRunbook {
     pub name: String,
     pub description: String,
     pub has_undo: bool,
@@ -53,7 +53,7 @@ pub struct Offer {
 
 /// One line of evidence from an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Note {
+pub struct EvidenceNote {
     pub kind: NoteKind,
     pub text: String,
 }
@@ -68,15 +68,17 @@ pub enum NoteKind {
     Log,
 }
 
-impl Note {
+impl EvidenceNote {
+    /// The maximum size of one agent's notes, in bytes of JSON.
     pub const MAX_PER_AGENT: usize = 4096;
 
     /// Keeps `notes` in order, skipping duplicates and any note that would take the total above `limit` bytes of JSON.
-    pub fn fitting(notes: impl IntoIterator<Item = Self>, mut limit: usize) -> Vec<Self> {
+    pub fn select_within_limit(notes: impl IntoIterator<Item = Self>, mut limit: usize) -> Vec<Self> {
         let mut kept = Vec::new();
         for note in notes {
-            if let Some(left) = limit.checked_sub(to_json(&note).len() + 1).filter(|_| !kept.contains(&note)) {
-                limit = left;
+            let size = to_json(&note).len() + 1;
+            if size <= limit && !kept.contains(&note) {
+                limit -= size;
                 kept.push(note);
             }
         }
@@ -84,9 +86,10 @@ impl Note {
     }
 }
 
+/// One model's choice of a runbook.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ModelAnswer {
-    /// The [`Question::digest`] of the question that was answered.
+    /// The [`ModelQuestion::digest`] of the question that was answered.
     pub question: String,
     /// The chosen runbook's name, or the string [`NONE`] if the model declined them all. `Option::None` means that the
     /// model gave no valid answer.

@@ -1,4 +1,4 @@
-//! The runbook state that survives a restart of the warden. Every [`super::entry::Entry`] holds all of it.
+//! The runbook state that survives a restart of the warden. Every [`super::entry::RunbookEntry`] holds all of it.
 
 use super::{Runbook, to_json};
 use crate::protocol::types::SubjectName;
@@ -11,68 +11,85 @@ pub const MAX_OPEN_BYTES: usize = 8192;
 /// The most that a transaction's keys, phase and failure add to its size.
 const TRANSACTION_OVERHEAD: usize = 200;
 
+/// The state of all runbooks, as the warden saves it in its journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(from = "Stored")]
-pub struct Saved {
+#[serde(from = "AnyVersionState")]
+pub struct SavedRunbookState {
     /// The runbooks that must not start automatically, by name, each with the reason.
-    pub marks: BTreeMap<String, Mark>,
+    pub marks: BTreeMap<String, RunbookMark>,
     /// The names of the runbooks whose change is still in effect and can be undone.
     pub applied: Vec<String>,
     /// The runbooks that have started and not ended, oldest first.
-    pub transactions: Vec<Transaction>,
+    pub transactions: Vec<RunbookTransaction>,
     pub preventive_runs: PreventiveRuns,
 }
 
-/// [`Saved`] in any version of the entry.
+/// A [`SavedRunbookState`] as it is read from an entry of any version.
 #[derive(Deserialize)]
-struct Stored {
-    marks: BTreeMap<String, Mark>,
+struct AnyVersionState {
+    marks: BTreeMap<String, RunbookMark>,
     applied: Vec<String>,
     /// Version 1 had at most one transaction.
-    transaction: Option<Transaction>,
+    transaction: Option<RunbookTransaction>,
     #[serde(default)]
-    transactions: Vec<Transaction>,
+    transactions: Vec<RunbookTransaction>,
     #[serde(default)]
     preventive_runs: PreventiveRuns,
 }
 
-impl From<Stored> for Saved {
-    fn from(Stored { marks, applied, transaction, mut transactions, preventive_runs }: Stored) -> Self {
+impl From<AnyVersionState> for SavedRunbookState {
+    fn from(state: AnyVersionState) -> Self {
+        let AnyVersionState { marks, applied, transaction, mut transactions, preventive_runs } = state;
         transactions.extend(transaction);
         Self { marks, applied, transactions, preventive_runs }
     }
 }
 
-impl Saved {
-    pub fn open(&self, runbook: &str) -> Option<&Transaction> {
+impl SavedRunbookState {
+    /// The open transaction of the runbook with this name, if it has one.
+    pub fn transaction(&self, runbook: &str) -> Option<&RunbookTransaction> {
         self.transactions.iter().find(|open| open.runbook.name == runbook)
     }
 
-    pub(crate) fn open_mut(&mut self, runbook: &str) -> Option<&mut Transaction> {
+    pub(crate) fn transaction_mut(&mut self, runbook: &str) -> Option<&mut RunbookTransaction> {
         self.transactions.iter_mut().find(|open| open.runbook.name == runbook)
     }
 
-    pub(crate) fn open_on(&self, subject: &SubjectName) -> impl DoubleEndedIterator<Item = &Transaction> {
+    /// The open transactions of the subject's runbooks, oldest first.
+    pub(crate) fn transactions_on(
+        &self,
+        subject: &SubjectName,
+    ) -> impl DoubleEndedIterator<Item = &RunbookTransaction> {
         self.transactions.iter().filter(move |open| open.runbook.subject == *subject)
     }
 
-    /// The subject's open transactions that are kept or undone together, oldest first.
-    pub(crate) fn chain(&self, subject: &SubjectName) -> impl DoubleEndedIterator<Item = &Transaction> {
-        self.open_on(subject).filter(|open| !open.runbook.preventive)
+    /// The subject's open transactions that are kept or undone together, oldest first. These are all but the
+    /// preventive ones.
+    pub(crate) fn transaction_chain(
+        &self,
+        subject: &SubjectName,
+    ) -> impl DoubleEndedIterator<Item = &RunbookTransaction> {
+        self.transactions_on(subject).filter(|open| !open.runbook.preventive)
     }
 
     /// The newest transaction that must end before `open` can.
-    pub(crate) fn later_in_chain(&self, open: &Transaction) -> Option<&Transaction> {
-        let newest = self.chain(&open.runbook.subject).next_back();
-        newest.filter(|newest| !open.runbook.preventive && newest.runbook.name != open.runbook.name)
+    pub(crate) fn later_in_chain(&self, open: &RunbookTransaction) -> Option<&RunbookTransaction> {
+        if open.runbook.preventive {
+            return None;
+        }
+        let newest = self.transaction_chain(&open.runbook.subject).next_back();
+        newest.filter(|newest| newest.runbook.name != open.runbook.name)
     }
 
     /// The transaction whose step or undo is under way. There is at most one.
-    pub fn acting(&self) -> Option<&Transaction> {
-        self.transactions.iter().find(|open| matches!(open.phase, Phase::Running | Phase::Undoing))
+    pub fn acting_transaction(&self) -> Option<&RunbookTransaction> {
+        self.transactions
+            .iter()
+            .find(|open| matches!(open.phase, TransactionPhase::Running | TransactionPhase::Undoing))
     }
 
-    /// Whether a receipt has space for one more transaction, which watches these subjects.
+    /// Whether a receipt has space for one more transaction, of `runbook`. `watched` are the subjects that the
+    /// transaction would list as healthy before it.
     pub fn has_space_for<'a>(&self, runbook: &Runbook, watched: impl IntoIterator<Item = &'a SubjectName>) -> bool {
         if self.transactions.is_empty() {
             return true;
@@ -95,7 +112,7 @@ pub struct PreventiveRuns {
 /// Why a runbook does not start automatically. Every mark except `Undone` is cleared when the episode ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mark {
+pub enum RunbookMark {
     Tried,
     /// In observe mode, the warden has already recorded that the runbook would have run.
     Observed,
@@ -107,9 +124,9 @@ pub enum Mark {
 
 /// A runbook that has started and is not yet kept or undone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Transaction {
+pub struct RunbookTransaction {
     pub runbook: Runbook,
-    pub phase: Phase,
+    pub phase: TransactionPhase,
     /// The subjects that were healthy before the runbook ran. If one of them now fails, the runbook counts as harmful.
     pub healthy_before: Vec<String>,
     /// Whether this run was charged to the repair budgets. A run that the operator ordered is not charged.
@@ -120,7 +137,7 @@ pub struct Transaction {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+pub enum TransactionPhase {
     Running,
     Verifying,
     UndoDue,
@@ -129,14 +146,15 @@ pub enum Phase {
     UndoLost,
 }
 
-impl Transaction {
+impl RunbookTransaction {
     /// Whether the step ran because of a fault, and not on a healthy subject.
     pub(crate) fn had_fault(&self) -> bool {
         !self.healthy_before.iter().any(|name| name == self.runbook.subject.as_str())
     }
 
-    /// Whether the subject's ladder must wait. A preventive runbook can take long to verify, so it holds up nothing.
+    /// Whether the subject's ladder must wait for this transaction. It need not wait while a preventive runbook is
+    /// being verified, because that can take long.
     pub(crate) fn blocks_ladder(&self) -> bool {
-        !(self.runbook.preventive && matches!(self.phase, Phase::Verifying | Phase::UndoLost))
+        !(self.runbook.preventive && matches!(self.phase, TransactionPhase::Verifying | TransactionPhase::UndoLost))
     }
 }

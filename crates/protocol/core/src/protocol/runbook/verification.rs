@@ -24,8 +24,9 @@ const MIN_WORKING: Duration = Duration::from_secs(10);
 /// during the gap.
 const MAX_SAMPLE: Duration = Duration::from_secs(2);
 
+/// The subject's health at one moment of a verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Health {
+pub enum SampledHealth {
     /// A quorum reports that the subject works.
     Healthy,
     Unknown,
@@ -35,9 +36,10 @@ pub enum Health {
     Dead,
 }
 
+/// What the warden knows of the subject at one moment of a verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Sample {
-    pub health: Health,
+pub struct VerificationSample {
+    pub health: SampledHealth,
     /// systemd's count of automatic restarts, which reveals a crash between two verdicts.
     pub restarts: Option<u32>,
     pub run: Incarnation,
@@ -47,17 +49,22 @@ pub struct Sample {
     pub is_paused: bool,
 }
 
-impl Sample {
+impl VerificationSample {
     pub const fn is_failing(&self) -> bool {
-        matches!(self.health, Health::Failing | Health::Dead)
+        matches!(self.health, SampledHealth::Failing | SampledHealth::Dead)
     }
 }
 
+/// What the verification of a runbook's step has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum VerificationResult {
+    /// The subject has been healthy for long enough.
     Keep,
+    /// The subject stays down or keeps failing.
     NotHelped,
+    /// A subject that was healthy before the step keeps failing.
     Worse,
+    /// The time limit has passed without lasting health.
     Unconfirmed,
     /// The operator restarted the unit after it had failed, so a recovery may be the operator's work.
     Restarted,
@@ -65,19 +72,19 @@ pub enum Decision {
 
 /// Tracks how long the subject has been healthy, failing, dead or paused since the runbook ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Verification {
-    previous: Option<(Timestamp, Sample)>,
+pub(crate) struct RunbookVerification {
+    previous: Option<(Timestamp, VerificationSample)>,
     restarts: Option<u32>,
     healthy: Duration,
     /// Time that did not help to confirm the runbook's success: the subject was not known to be healthy, or was healthy
-    /// but failed again later. Too much of it leads to [`Decision::Unconfirmed`].
+    /// but failed again later. Too much of it leads to [`VerificationResult::Unconfirmed`].
     wasted: Duration,
     failing: Duration,
     dead: Duration,
     worse: Duration,
     /// The current invocation, and systemd's count of automatic restarts when it was first seen.
     run: Option<(Incarnation, u32)>,
-    /// The invocation that the step found.
+    /// The unit's invocation before the step.
     run_before: Incarnation,
     crashes: u32,
     follows_undo: bool,
@@ -87,12 +94,14 @@ pub(crate) struct Verification {
     pub has_worked: bool,
 }
 
-impl Verification {
+impl RunbookVerification {
+    /// Starts verifying a step that has just run. `run_before` is the unit's invocation before the step.
     pub(crate) fn after_step(run_before: Incarnation) -> Self {
         Self { run_before, ..Self::default() }
     }
 
-    /// For a step that did not help, once the step after it is undone. It has already had its time.
+    /// Starts verifying an earlier step again, after a later step was undone. The earlier step has already failed to
+    /// help once, so the subject may now fail for only [`MIN_FAULT`].
     pub(crate) fn after_undo() -> Self {
         Self { follows_undo: true, ..Self::default() }
     }
@@ -102,11 +111,16 @@ impl Verification {
         self.elapsed >= MIN_FAULT && self.run.is_some_and(|(run, _)| run != self.run_before)
     }
 
-    /// Notes the unit's invocation. Returns whether it is a new one that systemd did not start by itself.
-    fn follow_run(&mut self, sample: Sample) -> bool {
+    /// Records the unit's invocation. Returns whether it is a new one that systemd did not start automatically.
+    fn detect_manual_restart(&mut self, sample: VerificationSample) -> bool {
         let is_new = self.run.is_none_or(|(run, _)| run != sample.run);
-        let Some(restarts) = sample.restarts.filter(|_| is_new) else { return false };
-        self.run.replace((sample.run, restarts)).is_some_and(|(_, before)| restarts <= before)
+        if !is_new {
+            return false;
+        }
+        let Some(restarts) = sample.restarts else { return false };
+
+        let previous_run = self.run.replace((sample.run, restarts));
+        previous_run.is_some_and(|(_, restarts_before)| restarts <= restarts_before)
     }
 
     /// Whether a process that started after the step has crashed. The first crash may be of an older process.
@@ -114,16 +128,18 @@ impl Verification {
         self.crashes >= 2
     }
 
-    pub(crate) fn step(
+    /// Adds the time since the last sample to the counters, and applies the rules at the top of this module. Returns
+    /// `None` while it is too early to decide.
+    pub(crate) fn record_sample(
         &mut self,
         now: Timestamp,
-        sample: Sample,
+        sample: VerificationSample,
         verify: Duration,
         patience: Duration,
-    ) -> Option<Decision> {
-        if self.follow_run(sample) && self.failing >= MIN_FAULT {
+    ) -> Option<VerificationResult> {
+        if self.detect_manual_restart(sample) && self.failing >= MIN_FAULT {
             *self = Self { elapsed: self.elapsed, ..Self::default() };
-            return Some(Decision::Restarted);
+            return Some(VerificationResult::Restarted);
         }
 
         let (at, previous) = self.previous.replace((now, sample)).unwrap_or((now, sample));
@@ -132,16 +148,20 @@ impl Verification {
         let is_failing = sample.is_failing();
         let has_crashed = self.restarts.is_some() && sample.restarts > self.restarts;
         self.restarts = sample.restarts.or(self.restarts);
+
         if is_failing || has_crashed {
             self.wasted += std::mem::take(&mut self.healthy);
         }
-        if (previous.health, sample.health) == (Health::Healthy, Health::Healthy) {
+        if (previous.health, sample.health) == (SampledHealth::Healthy, SampledHealth::Healthy) {
             self.healthy += passed;
         } else if !sample.is_paused {
             self.wasted += passed;
-            self.failing += streak(Duration::ZERO, is_failing);
+            if is_failing {
+                self.failing += passed;
+            }
         }
-        self.dead = streak(self.dead, sample.health == Health::Dead && !sample.is_paused);
+
+        self.dead = streak(self.dead, sample.health == SampledHealth::Dead && !sample.is_paused);
         self.worse = streak(self.worse, sample.is_worse && !sample.is_paused);
         self.paused = streak(self.paused, sample.is_paused);
         self.crashes = self.crashes.saturating_add(u32::from(has_crashed && !sample.is_paused));
@@ -149,17 +169,19 @@ impl Verification {
         self.has_worked |= self.healthy >= MIN_WORKING;
 
         let max_failing = if self.follows_undo { MIN_FAULT } else { verify.max(MIN_FAULT) };
-        if sample.health == Health::Healthy && self.healthy >= verify && !sample.is_worse {
-            Some(Decision::Keep)
+        let is_healthy = sample.health == SampledHealth::Healthy;
+        if is_healthy && self.healthy >= verify && !sample.is_worse {
+            Some(VerificationResult::Keep)
         } else if sample.is_paused {
             None
         } else if self.worse >= verify.clamp(MIN_FAULT, MAX_WORSE) {
-            Some(Decision::Worse)
+            Some(VerificationResult::Worse)
         } else if self.dead >= MIN_FAULT || (is_failing && self.failing >= max_failing) {
-            Some(Decision::NotHelped)
+            Some(VerificationResult::NotHelped)
+        } else if self.wasted >= patience && (!is_healthy || has_crashed) {
+            Some(VerificationResult::Unconfirmed)
         } else {
-            (self.wasted >= patience && (sample.health != Health::Healthy || has_crashed))
-                .then_some(Decision::Unconfirmed)
+            None
         }
     }
 }

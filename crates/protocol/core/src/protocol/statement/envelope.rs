@@ -65,7 +65,7 @@ pub trait Statement: Sized {
 /// protobuf.
 pub trait Codec<T>: Signatures {
     fn encode(&self, statement: &T) -> Vec<u8>;
-    /// Fails if a field is missing or out of range.
+    /// Decodes a statement. Fails if a field is missing or out of range.
     fn decode(&self, bytes: &[u8]) -> Result<T, DecodeError>;
 }
 

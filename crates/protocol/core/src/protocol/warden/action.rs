@@ -1,64 +1,66 @@
 //! Proposes a ladder step to the kernel, and follows up on what becomes of it.
 
-use super::facts::{Obstacle, SetbackKind};
-use super::{Refusal, State, Warden};
+use super::facts::{RepairObstacle, SetbackKind};
+use super::{EpisodeState, Refusal, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Attempt, Fruitless};
+use crate::protocol::episode::{Attempt, NoRepairCause};
 use crate::protocol::evidence::FaultClass;
-use crate::protocol::kernel::{Ending, NextRound, StepEnd, StepKind};
+use crate::protocol::kernel::{NextRound, StepEnd, StepEnding, StepKind};
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::statement::{ActionKind, Outcome};
+use crate::protocol::statement::{ActionKind, ActionOutcome};
 use crate::protocol::types::SubjectName;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
+use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
-    /// If the kernel refuses, the subject stays certified until its deadline.
+    /// Asks the kernel to start the subject's current step. If it refuses, the subject stays certified until its
+    /// deadline.
     pub(super) fn propose_step(&mut self, name: &SubjectName) {
         let kind = if self.subject(name).is_retrying() { StepKind::Retry } else { StepKind::Ladder };
         if self.kernel.authorise_step(name, kind).is_ok() {
-            self.note_repair(name);
-            self.plan_mut(name).acted = true;
+            self.note_repair_start(name);
+            self.plan_mut(name).has_acted = true;
         }
     }
 
     /// Continues the actions whose records have reached the disk.
     pub(super) fn continue_actions(&mut self) {
-        for name in &self.names() {
+        for name in &self.subject_names() {
             self.kernel.request_reread(name);
-            if let Some(next) = self.kernel.next_round(name) {
-                self.begin_round(name, next);
+            if let Some(next) = self.kernel.start_round_after_step(name) {
+                self.handle_round_after_step(name, next);
             }
         }
 
         let end = self.kernel.permit_command();
-        self.command_ended(end);
+        self.handle_command_end(end);
     }
 
-    /// Notes what a step has done, if one has ended.
-    pub(super) fn step_ended(&mut self, end: Option<StepEnd>) {
+    /// Records the setback, obstacle or rollback that a step has left behind. Does nothing if `end` is `None`.
+    pub(super) fn handle_step_end(&mut self, end: Option<StepEnd>) {
         let Some(StepEnd { subject: name, step, action, ending, detail }) = end else { return };
         let name = &name;
         let now = self.now();
 
         let subject = self.subject(name);
         let setback = match (action, ending) {
-            (_, Ending::Aborted(why)) => {
+            (_, StepEnding::Aborted(why)) => {
                 if why == Refusal::NotAsked {
-                    self.note_obstacle(name, Some(Obstacle::NoExecutor(detail)));
+                    self.note_obstacle(name, Some(RepairObstacle::NoExecutor(detail)));
                 }
-                return self.plan_mut(name).came_to(Fruitless::Abort, now);
+                return self.plan_mut(name).note_fruitless_quorum(NoRepairCause::Abort, now);
             }
-            (ActionKind::CopyAside, Ending::Ran(outcome)) => Some(SetbackKind::Copied { outcome, detail }),
-            (ActionKind::CopyAside, Ending::Reconciled(_)) => {
+            (ActionKind::CopyAside, StepEnding::Ran(outcome)) => Some(SetbackKind::Copied { outcome, detail }),
+            (ActionKind::CopyAside, StepEnding::Reconciled(_)) => {
                 let detail = "the warden was restarted during the copy".to_owned();
-                Some(SetbackKind::Copied { outcome: Outcome::Unconfirmed, detail })
+                Some(SetbackKind::Copied { outcome: ActionOutcome::Unconfirmed, detail })
             }
-            (ActionKind::Stop, Ending::Reconciled(_)) if subject.unit.is_some_and(|unit| unit.is_running()) => None,
+            (ActionKind::Stop, StepEnding::Reconciled(_)) if subject.unit.is_some_and(|unit| unit.is_running()) => None,
             (ActionKind::Stop, _) => Some(SetbackKind::Stopped),
             _ => None,
         };
 
-        if let Ending::Ran(outcome) | Ending::Reconciled(outcome) = ending
+        if let StepEnding::Ran(outcome) | StepEnding::Reconciled(outcome) = ending
             && subject.step(step).is_some_and(|step| step.action.is_rollback())
         {
             self.note_rollback(name, outcome);
@@ -66,31 +68,32 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(setback) = setback {
             self.note_setback(name, setback);
         }
-        if let Ending::Ran(_) = ending {
+        if let StepEnding::Ran(_) = ending {
             self.note_obstacle(name, None);
             self.plan_mut(name).accused = None;
         }
     }
 
-    fn begin_round(&mut self, name: &SubjectName, next: NextRound) {
+    /// Chooses the subject's state once its step's end is on disk: Settling if the step ran, and otherwise Suspect.
+    fn handle_round_after_step(&mut self, name: &SubjectName, next: NextRound) {
         let NextRound { attempt, class, not_run, replaced_run } = next;
         if let Some(run) = replaced_run {
-            let soft_from = self.soft_from;
-            self.plan_mut(name).follow_new_run(soft_from);
+            let grace_until = self.grace_until;
+            self.plan_mut(name).reset_challenges(grace_until);
             if class == FaultClass::Broken && not_run.is_none() {
                 self.count_slow_restart(name, run);
             }
         }
 
         match not_run {
-            Some(reason) => self.enter(name, State::Suspect, reason),
-            None => self.settle(name, attempt, class),
+            Some(reason) => self.enter_state(name, EpisodeState::Suspect, reason),
+            None => self.start_settling(name, attempt, class),
         }
     }
 
     /// Starts waiting for the agents to report whether the repair helped.
-    fn settle(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
-        self.count_retry(name);
+    fn start_settling(&mut self, name: &SubjectName, attempt: Attempt, class: FaultClass) {
+        self.lengthen_retry_interval(name);
         let plan = self.plan_mut(name);
         plan.has_lost_credit = false;
         plan.incidents.repairs.has_run_step = true;
@@ -99,8 +102,8 @@ impl<C: StatementCodec> Warden<C> {
         let timing = &self.policy.timing;
         // A probe's failures do not count during its grace, so nothing can be judged before that ends.
         let is_probed = class == FaultClass::Broken && policy.kind == SubjectKind::Unit;
-        let grace = policy.written.grace.filter(|_| is_probed);
-        let settle = timing.settle(class, &policy.kind) + grace.unwrap_or_default();
+        let grace = if is_probed { policy.written.grace.unwrap_or_default() } else { Duration::ZERO };
+        let settle = timing.settle(class, &policy.kind) + grace;
 
         // The repair of a BROKEN persona is confirmed by its next finished tick, which may take up to `tick_limit`.
         let judged_by_tick = class == FaultClass::Broken && matches!(policy.kind, SubjectKind::Wrapper(_));
@@ -111,46 +114,46 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         if self.kernel.hold_on(name).is_some() {
-            self.new_episode(name);
-            self.enter(name, State::Healthy, Why::Hold);
+            self.start_episode(name);
+            self.enter_state(name, EpisodeState::Healthy, StateReason::Hold);
         } else {
-            self.enter(name, State::Settling { attempt, class, until }, Why::Acted);
+            self.enter_state(name, EpisodeState::Settling { attempt, class, until }, StateReason::Acted);
         }
     }
 
-    /// Returns the subjects whose last repair was aborted. Each abort without an executor has lengthened the
-    /// cool-down, although nothing ran.
-    pub(super) fn executor_returned(&mut self) -> Vec<SubjectName> {
+    /// Forgets that the executor was missing, and which subjects' last repair was aborted. Returns those subjects,
+    /// because each abort without an executor has lengthened their cool-down although nothing ran.
+    pub(super) fn take_aborted_subjects(&mut self) -> Vec<SubjectName> {
         self.forget_missing_executor();
-        let mut aborted = self.names();
+        let mut aborted = self.subject_names();
         aborted.retain(|name| {
             let accused = &mut self.plan_mut(name).accused;
-            accused.take_if(|it| matches!(it.fruitless, Some((Fruitless::Abort, ..)))).is_some()
+            accused.take_if(|accused| matches!(accused.fruitless, Some((NoRepairCause::Abort, ..)))).is_some()
         });
         aborted
     }
 
     /// Observe mode: records the repair that would have run. There is no result to wait for.
-    pub(super) fn would_act(&mut self, name: &SubjectName) {
+    pub(super) fn record_would_act(&mut self, name: &SubjectName) {
         let Ok(class) = self.kernel.record_would_act(name) else { return };
         let run = self.subject(name).episode.incarnation;
 
         let plan = self.plan_mut(name);
-        plan.would_have_acted(run, class);
-        plan.acted = true;
+        plan.note_would_act(run, class);
+        plan.has_acted = true;
         plan.accused = None;
-        self.enter(name, State::Suspect, Why::WouldAct);
+        self.enter_state(name, EpisodeState::Suspect, StateReason::WouldAct);
     }
 
     /// Observe mode: reports that no step applies to the fault. The saved budget and ladder position do not change, so
     /// a later switch to act mode is unaffected.
-    pub(super) fn would_give_up(&mut self, name: &SubjectName) {
+    pub(super) fn record_would_give_up(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let run = subject.episode.incarnation;
         if let Some(class) = subject.state.class() {
-            self.plan_mut(name).would_have_acted(run, class);
+            self.plan_mut(name).note_would_act(run, class);
         }
         self.report_refusal(name, Refusal::Ladder);
-        self.enter(name, State::Suspect, Why::LadderSpent);
+        self.enter_state(name, EpisodeState::Suspect, StateReason::LadderSpent);
     }
 }

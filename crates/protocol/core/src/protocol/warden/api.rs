@@ -5,13 +5,13 @@ use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::{UnitContext, UnitState};
-use crate::protocol::kernel::{NotDone, PeerFacts, Recovered, ReplyTo};
+use crate::protocol::kernel::{ActionError, PeerFacts, RecoveredJournal, ReplyTo};
 use crate::protocol::policy::{DefaultLimits, Policy};
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::Runbook;
-use crate::protocol::runbook::ballot::Report;
-use crate::protocol::runbook::entry::Order;
+use crate::protocol::runbook::ballot::BallotReport;
+use crate::protocol::runbook::entry::RunbookOrder;
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{Envelope, EquivocationProof, JournalHead};
 use crate::protocol::types::{BootId, Nonce, SubjectName};
@@ -29,7 +29,7 @@ pub struct WardenConfig<C: StatementCodec> {
     pub codec: C,
     /// Secret random seed for nonces. Never used for keys.
     pub entropy: [u8; 32],
-    pub recovered: Recovered,
+    pub recovered: RecoveredJournal,
     pub options: WardenOptions,
 }
 
@@ -37,8 +37,8 @@ pub struct WardenConfig<C: StatementCodec> {
 #[derive(Clone, Debug, Default)]
 pub struct WardenOptions {
     pub default_limits: DefaultLimits,
-    /// The day's retries of each subject whose newest ledger record counts them. The released [`Recovered`] has no
-    /// field for that.
+    /// The day's retries of each subject whose newest ledger record counts them. The released [`RecoveredJournal`] has
+    /// no field for that.
     pub stored_retries: BTreeMap<SubjectName, u32>,
     pub runbooks: Vec<Runbook>,
     /// Makes untrusted text safe to include in a receipt or a fact. Without it, such text is only escaped.
@@ -58,7 +58,7 @@ pub enum WardenInput {
         /// `None` if the state cannot be read.
         state: Option<UnitState>,
     },
-    /// The context that goes with the [`Self::UnitChanged`] that follows.
+    /// Further facts about a unit, such as its dependencies. They belong to the [`Self::UnitChanged`] that follows.
     UnitContextRead { subject: SubjectName, context: UnitContext },
     /// An agent asks for a nonce to sign in its session request.
     NonceWanted { peer: PeerFacts, reply: ReplyTo },
@@ -74,7 +74,8 @@ pub enum WardenInput {
     ChallengeLeft { pid: u32, nonce: Nonce },
     /// A challenge was answered. `pid` is from the connection's peer credentials.
     ChallengeAnswered { pid: u32, nonce: Nonce },
-    /// Replaces the last [`Self::CpuRead`] of a challenge if the daemon has refused the silent process's connection.
+    /// The challenged process could not answer, because the daemon refused its connection. The daemon sends this in
+    /// place of the challenge's last [`Self::CpuRead`].
     ChallengeUnanswerable { nonce: Nonce },
     /// The kernel's CPU scheduling statistics for a process that the warden challenged.
     CpuRead {
@@ -92,7 +93,7 @@ pub enum WardenInput {
     /// The executor finished an action.
     Acted {
         attempt: Attempt,
-        result: Result<(), NotDone>,
+        result: Result<(), ActionError>,
         /// The output of a `run` step.
         output: String,
     },
@@ -101,10 +102,10 @@ pub enum WardenInput {
     /// An executor that was stopped is back.
     ExecutorReturned,
     /// An agent's vote on runbooks. `pid` is from the connection's peer credentials.
-    BallotCast { pid: u32, report: Box<Report>, reply: ReplyTo },
+    BallotCast { pid: u32, report: Box<BallotReport>, reply: ReplyTo },
     /// The operator asks to run or undo a runbook. With `dry_run`, the order is only checked.
-    RunbookOrdered { order: Order, dry_run: bool, reply: ReplyTo },
-    /// The fleet process has reported, and waits for [`super::Answer::Gate`].
+    RunbookOrdered { order: RunbookOrder, dry_run: bool, reply: ReplyTo },
+    /// The fleet process has reported, and waits for [`super::WardenAnswer::Gate`].
     FleetReported { report: FleetReport, reply: ReplyTo },
     /// The fleet-wide hold that is now in force, if any.
     FleetHoldSet { hold: Option<FleetHold>, reply: ReplyTo },

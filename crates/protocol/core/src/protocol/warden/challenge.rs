@@ -10,24 +10,25 @@
 //! * a timeout counts only after all received input has been read, and not if the process could not run
 //!   ([`crate::protocol::cpu`]) or the warden itself was late. A process that repeatedly cannot run causes a page.
 
-use super::facts::Obstacle;
+use super::facts::RepairObstacle;
 use super::moves::Move;
-use super::{Refusal, State, Subject, VOTABLE, Warden, WardenEvent};
+use super::{EpisodeState, Refusal, Subject, VOTABLE, Warden, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
-use crate::protocol::episode::{Challenged, Fruitless};
+use crate::protocol::episode::{NoRepairCause, RunningChallenge};
 use crate::protocol::evidence::{Evidence, FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::types::{Nonce, SubjectName};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 /// Page after this many consecutive challenges that the process had no chance to answer.
 const MAX_STARVED_CHALLENGES: u32 = 10;
 
 impl Subject {
-    /// The unit's `MainPID`, which is 0 if it has no main process. A SysV script has none, but its probe can still fail.
+    /// The unit's `MainPID`, which is 0 if it has no main process. A SysV script has none, but its probe can still
+    /// fail.
     fn main_pid(&self) -> u32 {
         self.unit.and_then(|unit| unit.main_pid).unwrap_or_default()
     }
@@ -37,66 +38,77 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the subject may be challenged now. Its HANG and BROKEN repairs must not be paused, no other challenge
     /// may be running, and no other subject may have waited longer.
     pub(super) fn may_challenge(&self, subject: &Subject) -> bool {
-        self.ready_for_challenge(subject)
-            && !self.subjects().any(|other| {
-                matches!(other.state, State::Challenged(_))
-                    || (other.name != subject.name
-                        && (other.since, &other.name) < (subject.since, &subject.name)
-                        && self.ready_for_challenge(other))
-            })
+        let goes_first = |other: &Subject| {
+            let has_waited_longer =
+                other.name != subject.name && (other.since, &other.name) < (subject.since, &subject.name);
+            matches!(other.state, EpisodeState::Challenged(_))
+                || (has_waited_longer && self.is_ready_for_challenge(other))
+        };
+        self.is_ready_for_challenge(subject) && !self.subjects().any(goes_first)
     }
 
-    fn ready_for_challenge(&self, subject: &Subject) -> bool {
-        subject.state == State::Suspect
+    /// Whether a quorum has voted HANG or BROKEN, and nothing about the subject itself rules out a challenge.
+    fn is_ready_for_challenge(&self, subject: &Subject) -> bool {
+        let has_quorum = |class: &FaultClass| {
+            class.evidence() == Evidence::Soft
+                && !self.has_recorded_would_act(subject, *class)
+                && self.kernel.has_quorum_of_votes(subject, *class)
+        };
+
+        subject.state == EpisodeState::Suspect
             && !self.is_frozen(subject)
-            && self.now() >= subject.plan.soft_from
-            && Self::may_be_unwell(subject, self.kernel.reading(subject))
+            && self.now() >= subject.plan.challenge_from
+            && Self::may_be_hung_or_broken(subject, self.kernel.unit_reading(subject))
             && (subject.main_pid() != 0 || subject.policy.kind == SubjectKind::Unit)
-            && VOTABLE.iter().filter(|class| class.evidence() == Evidence::Soft).any(|class| {
-                !self.is_already_recorded(subject, *class) && self.kernel.has_quorum_of_votes(subject, *class)
-            })
+            && VOTABLE.iter().any(has_quorum)
     }
 
-    pub(super) fn challenge(&mut self, name: &SubjectName, class: FaultClass, detection: Duration) {
+    /// Starts the re-check of a HANG or BROKEN fault. For HANG, it reads the process's CPU use and sends it a nonce.
+    pub(super) fn start_challenge(&mut self, name: &SubjectName, class: FaultClass, detection: Duration) {
         let nonce = self.kernel.next_nonce();
         let subject = self.subject(name);
         let pid = subject.main_pid();
-        let wait = self.policy.timing.class(class, &subject.policy.kind).map_or(Duration::ZERO, |t| t.challenge);
-        let deadline = self.now() + wait;
+        let timing = self.policy.timing.class(class, &subject.policy.kind);
+        let deadline = self.now() + timing.map_or(Duration::ZERO, |timing| timing.challenge);
+
         if class == FaultClass::Hang {
-            self.kernel.read_cpu(pid, nonce, false);
+            self.kernel.request_cpu_reading(pid, nonce, false);
             self.kernel.send_challenge(pid, nonce);
         }
-        let challenged = Challenged { class, nonce, pid, deadline, detection, cpu_before: None, silent: false };
-        self.enter(name, State::Challenged(challenged), Why::Challenged);
+        let challenged = RunningChallenge { class, nonce, pid, deadline, detection, cpu_before: None, silent: false };
+        self.enter_state(name, EpisodeState::Challenged(challenged), StateReason::Challenged);
     }
 
     /// Restarts the challenge's time limit and takes a new CPU baseline once the challenge is actually sent. The warden
     /// may have been starved of CPU since it decided to challenge, and that delay must not count against the process.
-    pub(super) fn challenge_sent(&mut self, pid: u32, nonce: Nonce) {
+    pub(super) fn handle_challenge_sent(&mut self, pid: u32, nonce: Nonce) {
         let deadline = self.now() + self.policy.timing.hang.challenge;
-        let Some(name) = self.challenged_as_hung(pid, nonce) else { return };
+        let Some(name) = self.find_hang_challenge(pid, nonce) else { return };
         let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
         challenged.deadline = deadline;
         challenged.silent = false;
-        self.kernel.read_cpu(pid, nonce, false);
+        self.kernel.request_cpu_reading(pid, nonce, false);
     }
 
-    fn challenged_as_hung(&self, pid: u32, nonce: Nonce) -> Option<SubjectName> {
-        self.challenged_with(|c| c.class == FaultClass::Hang && c.pid == pid && c.nonce == nonce)
+    /// The subject whose process `pid` was sent this nonce in a HANG challenge.
+    fn find_hang_challenge(&self, pid: u32, nonce: Nonce) -> Option<SubjectName> {
+        self.find_challenged_subject(|open| open.class == FaultClass::Hang && open.pid == pid && open.nonce == nonce)
     }
 
-    fn challenged_with(&self, test: impl Fn(&Challenged) -> bool) -> Option<SubjectName> {
-        self.names_where(|subject| matches!(&subject.state, State::Challenged(challenged) if test(challenged))).pop()
+    fn find_challenged_subject(&self, test: impl Fn(&RunningChallenge) -> bool) -> Option<SubjectName> {
+        self.subject_names_where(
+            |subject| matches!(&subject.state, EpisodeState::Challenged(challenged) if test(challenged)),
+        )
+        .pop()
     }
 
     /// Handles a challenge answer, which shows that the process is not hung. Discards the votes and delays the next
     /// challenge.
-    pub(super) fn challenge_answered(&mut self, pid: u32, nonce: Nonce) {
-        let Some(name) = self.challenged_as_hung(pid, nonce) else {
-            return self.kernel.report(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None });
+    pub(super) fn handle_challenge_answer(&mut self, pid: u32, nonce: Nonce) {
+        let Some(name) = self.find_hang_challenge(pid, nonce) else {
+            return self.kernel.emit_event(WardenEvent::Rejected { reason: Rejection::UnaskedAnswer, persona: None });
         };
-        self.kernel.new_round(&name);
+        self.kernel.start_round(&name);
         self.kernel.forget_verdicts(&name);
 
         // The subject answered, so it was not hung. Back off before challenging it again: wait 2, 4 and then 8 hang
@@ -104,27 +116,27 @@ impl<C: StatementCodec> Warden<C> {
         let patience = self.policy.timing.hang.patience;
         let now = self.now();
         let plan = self.plan_mut(&name);
-        plan.answered = (plan.answered + 1).min(3);
-        plan.soft_from = now + patience * ((1 << plan.answered) - 1);
-        plan.came_to(Fruitless::Answer, now);
+        plan.answered_challenges = (plan.answered_challenges + 1).min(3);
+        plan.challenge_from = now + patience * ((1 << plan.answered_challenges) - 1);
+        plan.note_fruitless_quorum(NoRepairCause::Answer, now);
         if !plan.needs_good_tick {
             plan.downtime.since = None;
         }
 
         self.note_obstacle(&name, None);
         self.report_refusal(&name, Refusal::ChallengeAnswered);
-        self.enter(&name, State::Healthy, Why::ChallengeAnswered);
+        self.enter_state(&name, EpisodeState::Healthy, StateReason::ChallengeAnswered);
     }
 
     /// Delays the next challenge after an inconclusive challenge.
     pub(super) fn delay_next_challenge(&mut self, name: &SubjectName, wait: Duration) {
         let until = self.now() + wait;
         let plan = self.plan_mut(name);
-        plan.soft_from = plan.soft_from.max(until);
+        plan.challenge_from = plan.challenge_from.max(until);
     }
 
     /// Handles a challenge timeout: reads the process's CPU use to see whether it could have answered.
-    pub(super) fn challenge_timed_out(&mut self, name: &SubjectName) {
+    pub(super) fn handle_challenge_timeout(&mut self, name: &SubjectName) {
         let wait = self.policy.timing.hang.challenge;
         let now = self.now();
         let Some(challenged) = self.kernel.challenged_mut(name) else { return };
@@ -132,29 +144,31 @@ impl<C: StatementCodec> Warden<C> {
         challenged.deadline = now + wait;
         let pid = challenged.pid;
         let nonce = challenged.nonce;
-        self.kernel.read_cpu(pid, nonce, true);
+        self.kernel.request_cpu_reading(pid, nonce, true);
     }
 
     /// The subject and the pid of the process that let this challenge time out.
     pub fn silent_process(&self, nonce: Nonce) -> Option<(&SubjectName, u32)> {
         self.subjects().find_map(|subject| match &subject.state {
-            State::Challenged(open) if open.nonce == nonce && open.silent => Some((&subject.name, open.pid)),
+            EpisodeState::Challenged(open) if open.nonce == nonce && open.silent => Some((&subject.name, open.pid)),
             _ => None,
         })
     }
 
     /// Cancels a timed-out challenge that the process had no way to answer, because its connection was rejected.
-    pub(super) fn excuse_silence(&mut self, nonce: Nonce) {
-        let Some(name) = self.silent_process(nonce).map(|(name, _)| name.clone()) else { return };
-        self.note_obstacle(&name, Some(Obstacle::ConnectionRefused));
-        self.dismiss_challenge(&name, Refusal::ConnectionRefused, Why::ConnectionRefused);
+    pub(super) fn dismiss_unanswerable_challenge(&mut self, nonce: Nonce) {
+        let Some((name, _)) = self.silent_process(nonce) else { return };
+        let name = name.clone();
+
+        self.note_obstacle(&name, Some(RepairObstacle::ConnectionRefused));
+        self.dismiss_challenge(&name, Refusal::ConnectionRefused, StateReason::ConnectionRefused);
     }
 
     /// Handles a CPU reading. A reading from before the challenge is stored as the baseline. A reading from after the
     /// timeout decides whether the process is hung.
-    pub(super) fn cpu_read(&mut self, nonce: Nonce, reading: Option<CpuReading>) {
+    pub(super) fn handle_cpu_reading(&mut self, nonce: Nonce, reading: Option<CpuReading>) {
         let time = self.policy.timing.hang.challenge;
-        let Some(name) = self.challenged_with(|challenged| challenged.nonce == nonce) else { return };
+        let Some(name) = self.find_challenged_subject(|challenged| challenged.nonce == nonce) else { return };
         let Some(challenged) = self.kernel.challenged_mut(&name) else { return };
 
         if !challenged.silent {
@@ -165,13 +179,13 @@ impl<C: StatementCodec> Warden<C> {
         let class = challenged.class;
         let detection = challenged.detection;
         let Some((before, after)) = challenged.cpu_before.zip(reading) else {
-            self.note_obstacle(&name, Some(Obstacle::CpuTimeUnknown));
-            return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown, Why::CpuTimeUnknown);
+            self.note_obstacle(&name, Some(RepairObstacle::CpuTimeUnknown));
+            return self.dismiss_challenge(&name, Refusal::CpuTimeUnknown, StateReason::CpuTimeUnknown);
         };
 
         match after.kept_since(before, time) {
             None => {
-                self.plan_mut(&name).kept = 0;
+                self.plan_mut(&name).starved_challenges = 0;
                 self.note_obstacle(&name, None);
                 let subject = self.subject(&name);
                 if self.kernel.has_quorum_of_votes(subject, class) {
@@ -180,9 +194,9 @@ impl<C: StatementCodec> Warden<C> {
             }
             Some(kept) => {
                 let plan = self.plan_mut(&name);
-                plan.kept = plan.kept.saturating_add(1);
-                if plan.kept >= MAX_STARVED_CHALLENGES {
-                    self.note_obstacle(&name, Some(Obstacle::KeptFromAnswering(kept)));
+                plan.starved_challenges = plan.starved_challenges.saturating_add(1);
+                if plan.starved_challenges >= MAX_STARVED_CHALLENGES {
+                    self.note_obstacle(&name, Some(RepairObstacle::KeptFromAnswering(kept)));
                 }
                 self.dismiss_challenge(&name, kept.into(), kept.into());
             }
@@ -190,49 +204,52 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Ends an inconclusive challenge: discards the votes and delays the next challenge.
-    fn dismiss_challenge(&mut self, name: &SubjectName, refusal: Refusal, reason: Why) {
+    fn dismiss_challenge(&mut self, name: &SubjectName, refusal: Refusal, reason: StateReason) {
         self.report_refusal(name, refusal);
-        self.kernel.new_round(name);
+        self.kernel.start_round(name);
         self.delay_next_challenge(name, self.policy.timing.hang.patience);
         self.plan_mut(name).accused = None;
-        self.enter(name, State::Suspect, reason);
+        self.enter_state(name, EpisodeState::Suspect, reason);
     }
 
+    /// The next transition of a subject whose challenge is running.
     pub(super) fn challenged_move(
         &self,
         subject: &Subject,
-        challenged: &Challenged,
+        challenged: &RunningChallenge,
         reading: Option<UnitReading>,
     ) -> Option<Move> {
-        let Challenged { class, nonce, deadline, detection, silent, pid, .. } = challenged;
-        if !Self::may_be_unwell(subject, reading) || subject.main_pid() != *pid {
-            return Some(Move::To(State::Suspect, Why::UnitChanged));
+        let RunningChallenge { class, nonce, deadline, detection, silent, pid, .. } = challenged;
+        if !Self::may_be_hung_or_broken(subject, reading) || subject.main_pid() != *pid {
+            return Some(Move::To(EpisodeState::Suspect, StateReason::UnitChanged));
         }
         if self.is_frozen(subject) {
-            return Some(Move::To(State::Suspect, Why::Frozen));
+            return Some(Move::To(EpisodeState::Suspect, StateReason::Frozen));
         }
 
         let tally = self.kernel.tally(subject, *class);
         if !tally.is_quorum(self.kernel.roster()) {
-            return Some(Move::To(State::Suspect, Why::VotesGone));
+            return Some(Move::To(EpisodeState::Suspect, StateReason::VotesGone));
         }
 
         if *class == FaultClass::Broken {
             if self.is_confirmed_by_voters(&tally, *nonce) {
                 return Some(Move::Certify(*class, Some(*nonce), *detection));
             }
-            return (self.now() >= *deadline).then_some(Move::To(State::Suspect, Why::NotObservedAgain));
+            return (self.now() >= *deadline).then_some(Move::To(EpisodeState::Suspect, StateReason::NotObservedAgain));
         }
 
-        match (self.now() >= *deadline, silent) {
-            (false, _) => None,
+        if self.now() < *deadline {
+            None
+        } else if *silent {
+            // The CPU reading that follows the timeout has not arrived in time.
+            Some(Move::To(EpisodeState::Suspect, StateReason::CpuTimeUnknown))
+        } else if self.now().saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 {
             // The warden itself is running late, so an answer may have arrived in time and still be unread. Ignore the
             // timeout.
-            (true, false) if self.now().saturating_since(*deadline) > self.policy.timing.hang.challenge / 2 => {
-                Some(Move::To(State::Suspect, Why::WardenLate))
-            }
-            (true, false) => Some(Move::ChallengeTimedOut),
-            (true, true) => Some(Move::To(State::Suspect, Why::CpuTimeUnknown)),
+            Some(Move::To(EpisodeState::Suspect, StateReason::WardenLate))
+        } else {
+            Some(Move::ChallengeTimedOut)
         }
     }
 }

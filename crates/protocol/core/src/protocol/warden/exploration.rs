@@ -2,7 +2,7 @@
 //!
 //! The hash function names every field, so that a new field fails to compile until it is hashed or skipped here.
 
-use super::{Plan, Warden, WardenEffect, WardenInput};
+use super::{ProposerState, Warden, WardenEffect, WardenInput};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::kernel::Kernel;
 use crate::protocol::types::Timestamp;
@@ -15,7 +15,7 @@ impl<C: StatementCodec + Clone> Warden<C> {
         now: Timestamp,
         wall_ms: u64,
         input: WardenInput,
-        propose: impl FnOnce(&mut Kernel<C, Plan>),
+        propose: impl FnOnce(&mut Kernel<C, ProposerState>),
     ) -> Vec<WardenEffect> {
         self.step_with(now, wall_ms, input, |warden| propose(&mut warden.kernel))
     }
@@ -38,9 +38,9 @@ impl<C: StatementCodec + Clone> Warden<C> {
             kernel,
             token: _,
             policy: _,
-            certified,
-            places,
-            soft_from,
+            faults_certified,
+            places_assigned,
+            grace_until,
             mass_accusation,
             blind_since: _,
             gate,
@@ -48,32 +48,33 @@ impl<C: StatementCodec + Clone> Warden<C> {
         } = self;
 
         kernel.hash_future(into);
-        (certified, places, soft_from, mass_accusation, gate, runbooks).hash(into);
+        (faults_certified, places_assigned, grace_until, mass_accusation, gate, runbooks).hash(into);
         kernel.subjects().values().for_each(|subject| hash_plan(&subject.plan, into));
     }
 }
 
-fn hash_plan(plan: &Plan, into: &mut impl Hasher) {
-    let Plan {
+fn hash_plan(plan: &ProposerState, into: &mut impl Hasher) {
+    let ProposerState {
         downtime,
         incidents,
         circumstances,
         observed: _,
         retries,
         retry_interval,
-        acted,
+        has_acted,
         unjudged,
         needs_good_tick,
         was_rolled_back,
         has_lost_credit: _,
-        asked,
+        approval_request,
         accused: _,
-        answered,
-        kept,
-        soft_from,
-        would_have,
+        answered_challenges,
+        starved_challenges,
+        challenge_from,
+        recorded_faults,
     } = plan;
 
     (downtime, &incidents.repairs, circumstances, retries, retry_interval).hash(into);
-    (acted, unjudged, needs_good_tick, was_rolled_back, asked, answered, kept, soft_from, would_have).hash(into);
+    (has_acted, unjudged, needs_good_tick, was_rolled_back, approval_request).hash(into);
+    (answered_challenges, starved_challenges, challenge_from, recorded_faults).hash(into);
 }

@@ -3,7 +3,7 @@
 //! The alerter decides from these facts when to page, and the status crate puts them into words. No vote or repair
 //! depends on this module, and nothing here has a time limit for a page.
 //!
-//! * [`health`] computes each subject's [`Health`] once in each step, and dates its [`Outage`].
+//! * [`health`] computes each subject's [`SubjectHealth`] once in each step, and when its [`Outage`] began.
 //! * [`next`] says what will happen to the subject, and [`plan`] which repair of k3s comes later.
 //! * [`setbacks`] keeps what has gone wrong during its repair.
 //! * [`runs`] keeps how its unit's runs have ended, and [`excuse`] since when it reloads or has a job queued.
@@ -18,27 +18,28 @@ mod runs;
 mod setbacks;
 
 pub use super::fault::Fault;
-pub use super::gate::Fleet;
+pub use super::gate::FleetFacts;
 pub use super::restraints::Restraint;
-pub use super::retries::Outlook;
-pub use excuse::Excuse;
-pub use plan::{Plan, RestartBlocker};
-pub use runs::Runs;
+pub use super::retries::RetryOutlook;
+pub use excuse::ExcusedWait;
+pub use plan::{PlannedRepair, RestartBlocker};
+pub use runs::RunHistory;
 
-use crate::protocol::cpu::Kept;
+use crate::protocol::cpu::SilenceExcuse;
 use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason};
 use crate::protocol::policy::SubjectKind;
-use crate::protocol::statement::{ActionKind, Outcome};
+use crate::protocol::statement::{ActionKind, ActionOutcome};
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, WardenInstance};
 use crate::protocol::view::HeldBy;
 use std::time::Duration;
 
+/// What the warden knows of its node and of each subject, as of its last step.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct WardenFacts {
     /// The time of the warden's last step.
     pub at: Timestamp,
     pub instance: WardenInstance,
-    /// No repair runs while there is one.
+    /// Why the journal cannot be written, if it cannot. No repair runs meanwhile.
     pub journal: Option<JournalFault>,
     /// Why no subject can be judged, if none can.
     pub blindness: Option<Blindness>,
@@ -50,11 +51,11 @@ pub struct Facts {
     pub dissents: Vec<(PersonaId, SubjectName)>,
     /// Whether the operator holds every subject of this node.
     pub is_all_held: bool,
-    pub fleet: Option<Fleet>,
+    pub fleet: Option<FleetFacts>,
     pub subjects: Vec<SubjectFacts>,
 }
 
-impl Facts {
+impl WardenFacts {
     pub fn subject(&self, name: &str) -> Option<&SubjectFacts> {
         self.subjects.iter().find(|subject| subject.name.as_str() == name)
     }
@@ -67,6 +68,7 @@ pub enum JournalFault {
     Stalled(Duration),
 }
 
+/// Why the warden cannot judge any subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blindness {
     /// The warden's BOOT record is not on disk.
@@ -80,76 +82,79 @@ pub enum Blindness {
 pub struct SubjectFacts {
     pub name: SubjectName,
     pub kind: SubjectKind,
-    pub health: Health,
-    /// Whether the operator of this node holds it. A fleet hold is unsigned, so it is only an [`Obstacle`].
+    pub health: SubjectHealth,
+    /// Whether the operator of this node holds it. A fleet hold is unsigned, so it is only an [`RepairObstacle`].
     pub is_held: bool,
-    /// `None` while the subject is shown to work, stopped or held.
+    /// The current outage. `None` while the subject is shown to work, is stopped or is held.
     pub outage: Option<Outage>,
     /// How often it has worked again after a fault, since the warden started.
     pub recoveries: u32,
-    /// The last fault of this outage, which stays known while the unit restarts. A subject that works can have one too.
+    /// The last fault of this outage, which stays known while the unit restarts. A working subject can have one too.
     pub fault: Option<Fault>,
     /// Whether it is `Down` only because it has not been seen to work since its fault, as during a first tick.
     pub is_fault_past: bool,
-    pub next: Next,
+    pub next: NextAction,
     /// No step starts sooner than this, even after a release.
     pub cool_down_left: Duration,
     /// Whether a daily limit of the node or of its vendor is reached, which only `release --all` resets.
     pub is_at_shared_limit: bool,
     /// Whether a step of its ladder needs the operator's approval.
     pub has_approval_step: bool,
-    pub plan: Option<Plan>,
+    /// The repair of k3s that comes later, or what blocks it.
+    pub plan: Option<PlannedRepair>,
     pub setbacks: Vec<Setback>,
     /// How often the operator has resumed or approved its repairs, since the warden started.
     pub orders: u32,
     /// systemd's own restarts during this outage.
-    pub restarts: Option<Restarts>,
-    pub runs: Runs,
+    pub restarts: Option<AutoRestarts>,
+    pub runs: RunHistory,
     /// The `grace` that the operator wrote, while the unit is within it.
     pub start_grace: Option<Duration>,
     /// Whether a preventive runbook's problem may still exist, such as a disk that fills up.
     pub needs_runbook: bool,
-    /// `None` unless the subject is an agent.
-    pub vote: Option<Vote>,
+    /// Whether this agent's vote counts. `None` unless the subject is an agent.
+    pub vote: Option<VoteStatus>,
 }
 
 impl SubjectFacts {
     /// systemd's restarts of an agent, if it still has no vote and one of them came long after its outage began.
-    pub fn failing_agent_restarts(&self) -> Option<Restarts> {
+    pub fn failing_agent_restarts(&self) -> Option<AutoRestarts> {
         /// An agent that was killed, or has exited to load new settings, is restarted well within this time.
         const FIRST_RESTART: Duration = Duration::from_secs(5);
 
         let restarts = self.restarts?;
         let has_failed_again = restarts.latest? >= self.outage?.since + FIRST_RESTART;
-        (has_failed_again && self.vote == Some(Vote::Missing) && !self.health.is_up()).then_some(restarts)
+        let is_failing = has_failed_again && self.vote == Some(VoteStatus::Missing) && !self.health.is_up();
+        is_failing.then_some(restarts)
     }
 
     /// Whether some agent reports a fault, although a quorum sees the subject up.
     pub const fn has_dissent(&self) -> bool {
-        matches!(self.next, Next::Votes { .. }) && self.health.is_up() && self.fault.is_none()
+        matches!(self.next, NextAction::Votes { .. }) && self.health.is_up() && self.fault.is_none()
     }
 
     /// [`Self::fault`], unless that is a single crash after which the service runs again.
     pub fn present_fault(&self) -> Option<Fault> {
-        let runs_again = self.runs.since().zip(self.outage).is_some_and(|(run, outage)| run > outage.since);
-        let is_loop = self.restarts.is_some_and(|restarts| restarts.is_crash_loop) || self.runs.loop_run().is_some();
+        let runs_again = self.runs.running_since().zip(self.outage).is_some_and(|(run, outage)| run > outage.since);
+        let is_loop =
+            self.restarts.is_some_and(|restarts| restarts.is_crash_loop) || self.runs.crash_loop_run_time().is_some();
         let is_crash_over = self.kind == SubjectKind::Unit && runs_again && !is_loop;
 
         self.fault.filter(|fault| fault.class != Some(FaultClass::Crash) || !is_crash_over)
     }
 
-    /// Whether nothing will get better without a person. Every "a person must act" rests on this.
+    /// Whether nothing will get better without a person. Every message that asks a person to act is based on this.
     pub fn needs_person(&self) -> bool {
-        let is_planned = matches!(self.plan, Some(Plan::Restart { .. } | Plan::Runbook { .. }));
+        let is_planned = matches!(self.plan, Some(PlannedRepair::Restart { .. } | PlannedRepair::Runbook { .. }));
         (self.next.needs_person() && !is_planned) || self.setbacks.iter().any(|setback| setback.needs_person(self))
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum SubjectHealth {
     /// It is shown to work: q vendors report its current run UP, and it has recovered from any fault.
     Works,
-    /// As for `Works` or `Recovering`, but it is a persona without a good tick yet.
+    /// It is a persona that would be `Works` or `Recovering`, but has had no good tick yet.
     Runs,
     /// A quorum has seen it work since its fault, but not for long enough.
     Recovering,
@@ -157,7 +162,7 @@ pub enum Health {
     Down,
     /// It is not shown to work, although no quorum has reported a fault since it last was.
     Unproven,
-    /// As for `Unproven`, but the node's [`Blindness`] explains that.
+    /// It is not shown to work, and the node's [`Blindness`] explains why.
     #[default]
     Unseen,
     /// Its unit shows that it is meant to be stopped, disabled, masked or frozen.
@@ -167,27 +172,29 @@ pub enum Health {
     },
 }
 
-impl Health {
+impl SubjectHealth {
     pub const fn is_up(self) -> bool {
         matches!(self, Self::Works | Self::Runs | Self::Recovering)
     }
 }
 
-/// The time in which a subject is neither shown to work nor left to the operator. No change of state restarts it.
+/// A period in which a subject is not shown to work, and the operator has neither held nor stopped it. It continues
+/// across changes of the subject's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub since: Timestamp,
-    /// When the problem began, in Unix milliseconds. That is before `since` after a hold, or if failing ticks led to
-    /// the outage. It is later if the unit crashed while no subject could be judged.
+    /// When the problem began, in Unix milliseconds. It is earlier than `since` after a hold, or if failing ticks led
+    /// to the outage. It is later than `since` if the unit crashed while no subject could be judged.
     pub since_ms: u64,
     /// Whether it has lasted since the warden started, and so may be older.
     pub is_inherited: bool,
-    /// Whether `since_ms` is only when the warden started, because nothing dates an inherited outage.
+    /// Whether `since_ms` is merely the warden's start, because the real start of an inherited outage is unknown.
     pub is_only_noticed: bool,
 }
 
+/// The restarts that systemd has made by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restarts {
+pub struct AutoRestarts {
     /// systemd's `NRestarts`.
     pub count: u32,
     /// When the latest one ran, if any has.
@@ -195,8 +202,9 @@ pub struct Restarts {
     pub is_crash_loop: bool,
 }
 
+/// Whether an agent's vote counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Vote {
+pub enum VoteStatus {
     Counts,
     /// The agent is silent, or has loaded another policy.
     Missing,
@@ -205,12 +213,12 @@ pub enum Vote {
 
 /// What will happen to a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextAction {
     /// No repair is due.
     Nothing,
     /// Some agent reports a fault, but no quorum has voted for one repair.
     Votes {
-        /// How long the agents may take for that: the cool-down, and a running tick if only ticks fail.
+        /// How long the agents may take to form a quorum: the cool-down, plus a running tick if only ticks fail.
         delay: Duration,
         /// Whether too few agents can vote for there to be a quorum.
         lacks_voters: bool,
@@ -235,19 +243,19 @@ pub enum Next {
     /// The ladder or the budget is spent.
     Paused {
         by: HeldBy,
-        outlook: Outlook,
+        outlook: RetryOutlook,
     },
-    NoRepair(Obstacle),
+    NoRepair(RepairObstacle),
 }
 
-impl Next {
+impl NextAction {
     pub fn needs_person(&self) -> bool {
         match self {
             Self::Nothing | Self::Step | Self::Unconfirmed | Self::Slot { .. } | Self::Runbook => false,
             Self::Votes { lacks_voters, .. } => *lacks_voters,
             Self::Approval(_) | Self::RunbookApproval { .. } => true,
             Self::Paused { outlook, .. } => outlook.next_attempt().is_none(),
-            Self::NoRepair(obstacle) => !obstacle.may_pass(),
+            Self::NoRepair(obstacle) => !obstacle.may_clear_by_itself(),
         }
     }
 
@@ -259,7 +267,7 @@ impl Next {
 
 /// Why a subject gets no repair.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum RepairObstacle {
     /// A restart would not remove the cause.
     Environment {
         /// `None` unless a quorum agrees on one.
@@ -313,12 +321,12 @@ pub enum Obstacle {
     /// It did not answer a challenge, and its CPU time cannot be read.
     CpuTimeUnknown,
     /// It has missed many challenges in a row while it was unable to run.
-    KeptFromAnswering(Kept),
+    KeptFromAnswering(SilenceExcuse),
 }
 
-impl Obstacle {
+impl RepairObstacle {
     /// Whether the subject may work again without a person.
-    pub fn may_pass(&self) -> bool {
+    pub fn may_clear_by_itself(&self) -> bool {
         match self {
             Self::Environment { reason, .. } => {
                 use Reason::{Quota, TickHollow, TickNotStarted, TickTimeout, VendorDown, VendorSilent};
@@ -348,19 +356,19 @@ pub enum SetbackKind {
     Stopped,
     /// A `copy-aside` step has ended. `detail` is the copy's path or the error.
     Copied {
-        outcome: Outcome,
+        outcome: ActionOutcome,
         detail: String,
     },
     RunbookFailed {
         name: String,
         why: String,
-        undo: Undo,
+        undo: UndoResult,
     },
 }
 
 /// What became of a failed runbook's step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Undo {
+pub enum UndoResult {
     Done,
     /// It was not undone, for this reason.
     Skipped(String),
@@ -374,7 +382,7 @@ impl Setback {
     fn needs_person(&self, subject: &SubjectFacts) -> bool {
         match self.kind {
             SetbackKind::PageStep => false,
-            SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => subject.is_held,
+            SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => subject.is_held,
             SetbackKind::Stopped | SetbackKind::Copied { .. } => !subject.health.is_up(),
             SetbackKind::RunbookFailed { .. } => {
                 !subject.next.is_repair() && (subject.needs_runbook || !subject.health.is_up())

@@ -1,28 +1,29 @@
 //! Tells one fault of a subject from another.
 //!
 //! A fault is known by its symptom, which is the class and reason of a quorum's verdicts, and by a detail if there is
-//! one: the exit status that systemd reports, the cause that the agents found in k3s, or that a login would be the first.
-//! No single vendor can change either.
+//! one: the exit status that systemd reports, the cause that the agents found in k3s, or that a login would be the
+//! first. No single vendor can change either.
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, LastExit, Reason, Remedy, Verdict};
-use crate::protocol::meaning::Meaning;
+use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::{KindName, SubjectKind};
-use crate::protocol::runbook::fault_in;
+use crate::protocol::runbook::reported_fault;
 use crate::protocol::types::Digest;
 use data_encoding::HEXLOWER;
 use std::fmt;
 
+/// Identifies a subject's fault by its class, its reason and, if known, one detail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
     pub class: Option<FaultClass>,
     pub reason: Reason,
-    detail: Option<Detail>,
+    detail: Option<FaultDetail>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Detail {
+enum FaultDetail {
     ExitCode(i32),
     Signal(i32),
     /// The observation digest that a quorum shares.
@@ -33,7 +34,7 @@ enum Detail {
 
 impl Fault {
     /// This fault of k3s, as the agents report it when they ask for a trial restart.
-    pub(super) const fn unexplained(self) -> Self {
+    pub(super) const fn to_unexplained(self) -> Self {
         Self { class: Some(FaultClass::Broken), reason: Reason::CannotSee, ..self }
     }
 
@@ -45,19 +46,19 @@ impl Fault {
         let [class, reason, ref detail @ ..] = words[..] else { return None };
         let detail = match detail {
             [] => None,
-            ["first"] => Some(Detail::FirstLogin),
-            ["code", code] => Some(Detail::ExitCode(code.parse().ok()?)),
-            ["signal", signal] => Some(Detail::Signal(signal.parse().ok()?)),
-            ["cause", hex] => Some(Detail::Cause(Digest::from_slice(&HEXLOWER.decode(hex.as_bytes()).ok()?)?)),
+            ["first"] => Some(FaultDetail::FirstLogin),
+            ["code", code] => Some(FaultDetail::ExitCode(code.parse().ok()?)),
+            ["signal", signal] => Some(FaultDetail::Signal(signal.parse().ok()?)),
+            ["cause", hex] => Some(FaultDetail::Cause(Digest::from_slice(&HEXLOWER.decode(hex.as_bytes()).ok()?)?)),
             _ => return None,
         };
         Some(Self { class: FaultClass::from_word(class), reason: Reason::from_word(reason)?, detail })
     }
 
     /// The fault in one agent's verdict. A k3s that works but needs attention has one too.
-    pub(super) fn in_verdict(kind: &SubjectKind, verdict: &Attestation) -> Option<Self> {
+    pub(super) fn from_verdict(kind: &SubjectKind, verdict: &Attestation) -> Option<Self> {
         let is_k3s = *kind == SubjectKind::K3s;
-        if fault_in(verdict).is_none() && !(is_k3s && verdict.reason.calls_human()) {
+        if reported_fault(verdict).is_none() && !(is_k3s && verdict.reason.calls_human()) {
             return None;
         }
 
@@ -66,18 +67,26 @@ impl Fault {
         // An OPERATOR verdict rests on systemd's state alone.
         let has_cause =
             is_k3s && verdict.class != Some(FaultClass::Operator) && verdict.observation != Digest::default();
-        let cause = has_cause.then_some(Detail::Cause(verdict.observation));
-        let first_login = verdict.awaits_first_login().then_some(Detail::FirstLogin);
-        Some(Self { class: verdict.class, reason, detail: cause.or(first_login) })
+        let detail = if has_cause {
+            Some(FaultDetail::Cause(verdict.observation))
+        } else if verdict.awaits_first_login() {
+            Some(FaultDetail::FirstLogin)
+        } else {
+            None
+        };
+        Some(Self { class: verdict.class, reason, detail })
     }
 
-    /// The most exact fault among `reports` that `has_quorum` accepts. It gets a test for the reports that support one.
-    pub(super) fn agreed(
+    /// The most exact fault among `reports` that a quorum supports: with its detail if possible, and otherwise only its
+    /// symptom. `has_quorum` is given a test, and says whether the reports of a quorum pass it.
+    pub(super) fn find_agreed(
         reports: impl Iterator<Item = Self> + Clone,
         has_quorum: impl Fn(&dyn Fn(Self) -> bool) -> bool,
     ) -> Option<Self> {
-        let exact = reports.clone().find(|fault| has_quorum(&|other| other == *fault));
-        exact.or_else(|| reports.map(Self::symptom).find(|fault| has_quorum(&|other| other.symptom() == *fault)))
+        if let Some(exact) = reports.clone().find(|fault| has_quorum(&|other| other == *fault)) {
+            return Some(exact);
+        }
+        reports.map(Self::symptom).find(|fault| has_quorum(&|other| other.symptom() == *fault))
     }
 
     /// Whether there is evidence that these are two faults. The details decide if both are known, because one cause
@@ -90,8 +99,9 @@ impl Fault {
     }
 
     /// The fault as it is known after the report `newer`, which may lack a detail that was seen before.
-    pub(super) fn updated(self, newer: Self) -> Self {
-        // One good tick makes a persona no longer new, but may be too few to end its incident.
+    pub(super) fn updated_with(self, newer: Self) -> Self {
+        // Do not carry `FirstLogin` over. One good tick shows that the persona has worked, even if that tick is not
+        // enough to end its incident.
         if self.differs_from(newer) || self.is_first_login() {
             return newer;
         }
@@ -99,22 +109,23 @@ impl Fault {
     }
 
     pub fn is_first_login(self) -> bool {
-        self.detail == Some(Detail::FirstLogin)
+        self.detail == Some(FaultDetail::FirstLogin)
     }
 
-    pub fn meaning(self, kind: &SubjectKind) -> Meaning {
+    pub fn meaning(self, kind: &SubjectKind) -> VerdictMeaning {
         let verdict = match self.class {
             None => Verdict::Up,
             Some(FaultClass::Operator | FaultClass::Unknown) => Verdict::Unknown,
             Some(_) => Verdict::Down,
         };
-        Meaning::decode(KindName::of(kind), verdict, self.class, self.reason)
+        VerdictMeaning::decode(KindName::from_kind(kind), verdict, self.class, self.reason)
     }
 
     pub(super) fn is_repairable(self) -> bool {
         self.class.is_some_and(FaultClass::is_votable)
     }
 
+    /// This fault without its detail.
     fn symptom(self) -> Self {
         Self { detail: None, ..self }
     }
@@ -126,24 +137,28 @@ impl fmt::Display for Fault {
         write!(f, "{} {}", self.class.map_or("-", FaultClass::as_str), self.reason)?;
         match self.detail {
             None => Ok(()),
-            Some(Detail::ExitCode(code)) => write!(f, " code {code}"),
-            Some(Detail::Signal(signal)) => write!(f, " signal {signal}"),
-            Some(Detail::FirstLogin) => f.write_str(" first"),
-            Some(Detail::Cause(digest)) => write!(f, " cause {digest}"),
+            Some(FaultDetail::ExitCode(code)) => write!(f, " code {code}"),
+            Some(FaultDetail::Signal(signal)) => write!(f, " signal {signal}"),
+            Some(FaultDetail::FirstLogin) => f.write_str(" first"),
+            Some(FaultDetail::Cause(digest)) => write!(f, " cause {digest}"),
         }
     }
 }
 
 impl Subject {
     /// How the unit's last run ended. k3s exits with status 1 for any error, so only a signal says something about it.
-    fn exit(&self) -> Option<Detail> {
-        let unit = self.unit.filter(|unit| !matches!(unit.activity, Activity::Active | Activity::Activating))?;
+    fn exit_detail(&self) -> Option<FaultDetail> {
+        let unit = self.unit?;
+        if matches!(unit.activity, Activity::Active | Activity::Activating) {
+            return None;
+        }
+
         match unit.last_exit {
             // A restart ends the run with a signal of its own, and resets the result, which then reads as status 0.
             _ if unit.job_pending => None,
             LastExit::Code(0) => None,
-            LastExit::Signal(signal) => Some(Detail::Signal(signal)),
-            LastExit::Code(code) => (self.policy.kind != SubjectKind::K3s).then_some(Detail::ExitCode(code)),
+            LastExit::Signal(signal) => Some(FaultDetail::Signal(signal)),
+            LastExit::Code(code) => (self.policy.kind != SubjectKind::K3s).then_some(FaultDetail::ExitCode(code)),
             LastExit::None | LastExit::StartLimit | LastExit::Dependency => None,
         }
     }
@@ -152,14 +167,16 @@ impl Subject {
 impl<C: StatementCodec> Warden<C> {
     /// The fault that a quorum reports now, or the crash loop that systemd shows.
     pub(super) fn current_fault(&self, subject: &Subject) -> Option<Fault> {
-        let read = |verdict: &Attestation| Fault::in_verdict(&subject.policy.kind, verdict);
+        let read = |verdict: &Attestation| Fault::from_verdict(&subject.policy.kind, verdict);
         let fault = if self.kernel.is_crash_looping(subject) {
             Fault::CRASH
         } else {
-            let reports = subject.words.values().filter_map(|word| read(&word.attestation));
-            Fault::agreed(reports, |supports| self.kernel.quorum_reports(subject, |it| read(it).is_some_and(supports)))?
+            let reports = subject.verdicts.values().filter_map(|latest| read(&latest.attestation));
+            Fault::find_agreed(reports, |supports| {
+                self.kernel.quorum_reports(subject, |verdict| read(verdict).is_some_and(supports))
+            })?
         };
 
-        Some(if fault == Fault::CRASH { Fault { detail: subject.exit(), ..fault } } else { fault })
+        Some(if fault == Fault::CRASH { Fault { detail: subject.exit_detail(), ..fault } } else { fault })
     }
 }

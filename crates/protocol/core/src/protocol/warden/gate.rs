@@ -1,6 +1,6 @@
 //! The fleet gate limits k3s restarts across nodes. With `[fleet]` configured, the repair of a running k3s needs a slot
 //! as well as a quorum. A slot is one of the fleet's limited permissions to restart, and the fleet process passes it to
-//! the warden as a [`Grant`].
+//! the warden as a [`SlotGrant`].
 //!
 //! * The gate is the last check before the repair's start receipt (INTENT) is written, and can only delay a repair.
 //!   Votes are counted again when it opens.
@@ -11,17 +11,17 @@
 pub use crate::protocol::kernel::{FleetHold, GateStatus};
 
 use super::moves::Move;
-use super::{PageCause, Recovered, State, Subject, VOTABLE, Warden};
+use super::{EpisodeState, PageCause, RecoveredJournal, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Acting, Phase};
+use crate::protocol::episode::{ActionPhase, RunningAction};
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind};
 use crate::protocol::types::{EpisodeId, SubjectName, Timestamp};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
-/// How long a permission to restart k3s ([`Grant`]) stays valid at most. The time counts from just before the fleet
+/// How long a permission to restart k3s ([`SlotGrant`]) stays valid at most. The time counts from just before the fleet
 /// process claims the repair slot in etcd.
 pub const GRANT_LIFE: Duration = Duration::from_secs(5);
 /// `zeta-bft fleet override` lets a k3s repair run without a fleet slot. The repair still needs fresh votes, and the
@@ -30,7 +30,7 @@ const OVERRIDE_TTL: Duration = Duration::from_secs(600);
 
 /// The fleet process's permission for one k3s restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Grant {
+pub struct SlotGrant {
     pub episode: EpisodeId,
     pub until: Timestamp,
 }
@@ -38,7 +38,7 @@ pub struct Grant {
 /// What the warden of a fleet node starts with.
 #[derive(Clone, Debug, Default)]
 pub struct FleetOptions {
-    /// See [`last_restart`].
+    /// The result of [`last_restart_seq`].
     pub last_restart: u64,
     pub hold: Option<FleetHold>,
 }
@@ -46,7 +46,7 @@ pub struct FleetOptions {
 /// A report from the fleet process to the warden.
 #[derive(Clone, Debug, Default)]
 pub struct FleetReport {
-    pub grant: Option<Grant>,
+    pub grant: Option<SlotGrant>,
     /// Why the fleet has not granted this node a repair slot, the permission to restart k3s. The text is used in pages.
     pub blocker: Option<String>,
     pub alerts: Vec<FleetAlert>,
@@ -56,7 +56,7 @@ pub struct FleetReport {
 
 /// The fleet process's latest report.
 #[derive(Clone, Debug, Default, Hash)]
-pub struct Fleet {
+pub struct FleetFacts {
     /// Before the first report, this is when the warden started.
     pub reported_at: Timestamp,
     /// When the fleet process last reported that etcd is reachable.
@@ -74,34 +74,35 @@ pub struct FleetAlert {
     /// When the problem began, in Unix milliseconds, if the fleet process knows.
     pub since_ms: Option<u64>,
     /// The missing nodes, if the alert is about any.
-    pub absences: Vec<Absence>,
+    pub absences: Vec<NodeAbsence>,
 }
 
 /// A node of the fleet that does not report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Absence {
+pub struct NodeAbsence {
     pub node: String,
     /// When it went missing, in Unix milliseconds.
     pub since_ms: u64,
-    /// The same for the first of its recent absences.
+    /// When the first of its recent absences began, in Unix milliseconds.
     pub first_ms: u64,
     /// The number of those absences, including this one.
     pub count: u32,
 }
 
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Gate {
+pub(super) struct SlotGate {
     /// The subject whose repairs must wait for the fleet's permission. `None` on a node without k3s.
     k3s: Option<SubjectName>,
-    grant: Option<Grant>,
-    overridden: Option<Grant>,
+    grant: Option<SlotGrant>,
+    /// The operator's permission to repair without a slot.
+    overridden: Option<SlotGrant>,
     last_restart: u64,
     blocker: Option<String>,
-    fleet: Fleet,
+    fleet: FleetFacts,
 }
 
 /// The journal position of the latest repair of a running (not crashed) k3s that was not aborted; 0 if there is none.
-pub fn last_restart(recovered: &Recovered, k3s: &SubjectName, codec: &impl StatementCodec) -> u64 {
+pub fn last_restart_seq(recovered: &RecoveredJournal, k3s: &SubjectName, codec: &impl StatementCodec) -> u64 {
     let receipts = recovered.receipts.iter().rev();
     let receipts = receipts.filter_map(|envelope| Codec::<Receipt>::decode(codec, &envelope.payload).ok());
     let mut aborted = None;
@@ -119,21 +120,21 @@ impl<C: StatementCodec> Warden<C> {
     /// Makes repairs of a running k3s wait for a fleet slot, which limits how many nodes restart k3s at once.
     pub(super) fn join_fleet(&mut self, last_restart: u64) {
         let k3s = self.subjects().find(|subject| subject.policy.kind == SubjectKind::K3s);
-        self.gate = Some(Gate {
+        self.gate = Some(SlotGate {
             k3s: k3s.map(|subject| subject.name.clone()),
             last_restart,
-            fleet: Fleet { reported_at: self.now(), reachable_at: self.now(), ..Fleet::default() },
-            ..Gate::default()
+            fleet: FleetFacts { reported_at: self.now(), reachable_at: self.now(), ..FleetFacts::default() },
+            ..SlotGate::default()
         });
     }
 
-    /// Stores a report from the fleet process. Returns the status that the
-    /// fleet process needs to decide on this node's repair slot. Returns `None` without a fleet, while the warden is
-    /// starting, or if the journal is unusable.
-    pub(super) fn take_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
+    /// Stores a report from the fleet process, and returns the status that it needs to decide on this node's slot.
+    /// Returns `None` without a fleet, while the warden is starting, or if the journal is unusable.
+    pub(super) fn handle_fleet_report(&mut self, report: FleetReport) -> Option<GateStatus> {
         let status = self.gate_status();
         let now = self.now();
         let gate = self.gate.as_mut()?;
+
         if report.cleared.contains(&PageCause::FleetUnreachable) {
             gate.fleet.reachable_at = now;
         }
@@ -141,7 +142,9 @@ impl<C: StatementCodec> Warden<C> {
         gate.fleet.reported_at = now;
         gate.blocker = report.blocker;
         gate.fleet.cleared = Some(report.cleared);
-        if let Some(grant) = report.grant.filter(|grant| grant.until <= now + GRANT_LIFE) {
+        if let Some(grant) = report.grant
+            && grant.until <= now + GRANT_LIFE
+        {
             gate.grant = Some(grant);
         }
         status
@@ -154,16 +157,20 @@ impl<C: StatementCodec> Warden<C> {
             self.gated_subject().filter(|subject| self.awaits_slot(subject) && self.kernel.journal().damage.is_none());
         let episode = waiting.ok_or("no repair on this node is waiting for a fleet slot")?.episode.id;
         if let Some(gate) = &mut self.gate {
-            gate.overridden = Some(Grant { episode, until: self.kernel.now() + OVERRIDE_TTL });
+            gate.overridden = Some(SlotGrant { episode, until: self.kernel.now() + OVERRIDE_TTL });
         }
         Ok(episode)
     }
 
     fn gate_status(&self) -> Option<GateStatus> {
-        let gate = self.gate.as_ref().filter(|_| self.kernel.journal().is_usable())?;
+        let gate = self.gate.as_ref()?;
+        if !self.kernel.journal().is_usable() {
+            return None;
+        }
         let Some(k3s) = self.gated_subject() else {
             return Some(GateStatus { at: self.now(), ..GateStatus::default() });
         };
+
         let committed = k3s.state.is_committed();
         Some(GateStatus {
             at: self.now(),
@@ -173,19 +180,20 @@ impl<C: StatementCodec> Warden<C> {
                 || self.kernel.runbooks().may_act_on(&k3s.name),
             last_restart: gate.last_restart,
             healthy: !committed
-                && self.kernel.reading(k3s) == Some(UnitReading::Running)
+                && self.kernel.unit_reading(k3s) == Some(UnitReading::Running)
                 && self.quorum_reports_working(k3s)
                 && !VOTABLE.iter().any(|class| self.kernel.quorum_reports_down(k3s, *class)),
         })
     }
 
+    /// The k3s subject whose repairs need a fleet slot. `None` without a fleet or without k3s.
     fn gated_subject(&self) -> Option<&Subject> {
         self.kernel.subjects().get(self.gate.as_ref()?.k3s.as_ref()?)
     }
 
     /// Whether the subject has a confirmed fault, but lacks the fleet slot that the repair needs.
     pub(super) fn is_gated(&self, subject: &Subject) -> bool {
-        matches!(&subject.state, State::Certified(certified) if certified.class != FaultClass::Crash)
+        matches!(&subject.state, EpisodeState::Certified(certified) if certified.class != FaultClass::Crash)
             && self.lacks_grant(subject)
     }
 
@@ -193,21 +201,25 @@ impl<C: StatementCodec> Warden<C> {
     /// needs either a grant from the fleet process or an operator's override.
     pub(super) fn lacks_grant(&self, subject: &Subject) -> bool {
         let Some(gate) = &self.gate else { return false };
-        let opens = |grant: &Grant| grant.episode == subject.episode.id && self.now() < grant.until;
+        let opens = |grant: &SlotGrant| grant.episode == subject.episode.id && self.now() < grant.until;
         subject.policy.kind == SubjectKind::K3s && !gate.grant.iter().chain(&gate.overridden).any(opens)
     }
 
     /// Whether the subject's repair has passed every other check and is waiting for a fleet slot.
     pub(super) fn awaits_slot(&self, subject: &Subject) -> bool {
-        (self.gate.is_some() && matches!(subject.state, State::Certified(_)) && subject.reason == Why::FleetSlot)
-            || self.runbooks.wants_slot.as_ref() == Some(&subject.name)
+        let step_waits = self.gate.is_some()
+            && matches!(subject.state, EpisodeState::Certified(_))
+            && subject.reason == StateReason::FleetSlot;
+        let runbook_waits = self.runbooks.wants_slot.as_ref() == Some(&subject.name);
+        step_waits || runbook_waits
     }
 
     /// Records a runbook's action on a running k3s as a restart. The node then keeps its fleet slot, which limits how
     /// many nodes restart k3s at once, until k3s is healthy.
-    pub(super) fn note_restart(&mut self, name: &SubjectName, class: FaultClass, intent: u64) {
-        if let Some(gate) =
-            self.gate.as_mut().filter(|gate| gate.k3s.as_ref() == Some(name) && class != FaultClass::Crash)
+    pub(super) fn note_runbook_restart(&mut self, name: &SubjectName, class: FaultClass, intent: u64) {
+        if let Some(gate) = &mut self.gate
+            && gate.k3s.as_ref() == Some(name)
+            && class != FaultClass::Crash
         {
             gate.last_restart = intent;
         }
@@ -216,15 +228,21 @@ impl<C: StatementCodec> Warden<C> {
     /// Returns the transition that marks the subject as waiting for this node's turn to restart k3s (a fleet slot), or
     /// `None` if it is already waiting.
     pub(super) fn gated_move(&self, subject: &Subject) -> Option<Move> {
-        (!self.awaits_slot(subject)).then(|| Move::To(subject.state.clone(), Why::FleetSlot))
+        if self.awaits_slot(subject) {
+            return None;
+        }
+        Some(Move::To(subject.state.clone(), StateReason::FleetSlot))
     }
 
     /// Keeps a confirmed k3s fault from expiring while this node waits for its turn to restart (a fleet slot). An
     /// expired fault would be challenged again, which would delay other subjects because challenges run one at a time.
     pub(super) fn extend_wait_for_slot(&mut self) {
-        let Some(name) = self.gated_subject().filter(|k3s| self.awaits_slot(k3s)).map(|k3s| k3s.name.clone()) else {
+        let Some(k3s) = self.gated_subject() else { return };
+        if !self.awaits_slot(k3s) {
             return;
-        };
+        }
+
+        let name = k3s.name.clone();
         let deadline = self.now() + self.policy.timing.act_timeout;
         if let Some(certified) = self.kernel.certified_mut(&name) {
             certified.deadline = deadline;
@@ -234,20 +252,27 @@ impl<C: StatementCodec> Warden<C> {
     /// Updates the fleet's restart gate at the end of each [`Warden::step`]. Drops the permission to restart k3s
     /// (`grant`) once it is not needed, and records finished k3s restarts.
     pub(super) fn update_gate(&mut self) {
-        let k3s = self.gated_subject().map(|k3s| (k3s.state.clone(), self.awaits_slot(k3s)));
+        let Some(k3s) = self.gated_subject() else { return };
+        let state = k3s.state.clone();
+        let waits = self.awaits_slot(k3s);
         let Some(gate) = &mut self.gate else { return };
-        if let Some((state, waits)) = k3s {
-            if !waits {
-                gate.grant = None;
-            }
-            if !waits && !matches!(state, State::Suspect | State::Challenged(_) | State::Certified(_)) {
-                gate.overridden = None;
-            }
-            if let State::Acting(Acting { phase: Phase::Closing { aborted: false, .. }, class, intent, .. }) = state
-                && class != FaultClass::Crash
-            {
-                gate.last_restart = intent;
-            }
+
+        if !waits {
+            gate.grant = None;
+        }
+        if !waits && !matches!(state, EpisodeState::Suspect | EpisodeState::Challenged(_) | EpisodeState::Certified(_))
+        {
+            gate.overridden = None;
+        }
+        if let EpisodeState::Acting(RunningAction {
+            phase: ActionPhase::Closing { aborted: false, .. },
+            class,
+            intent,
+            ..
+        }) = state
+            && class != FaultClass::Crash
+        {
+            gate.last_restart = intent;
         }
     }
 
@@ -256,7 +281,7 @@ impl<C: StatementCodec> Warden<C> {
         self.gate.as_ref()?.blocker.clone()
     }
 
-    pub(super) fn fleet_facts(&self) -> Option<Fleet> {
+    pub(super) fn fleet_facts(&self) -> Option<FleetFacts> {
         self.gate.as_ref().map(|gate| gate.fleet.clone())
     }
 }

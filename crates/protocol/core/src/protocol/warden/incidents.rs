@@ -4,7 +4,6 @@
 //! * If the next incident has a [different fault](super::fault), the last repair keeps its credit, and the steps and
 //!   runbooks that were tried are available again. The daily count stays as it is (rule S6).
 //! * Within an incident, a new symptom renews no step.
-//!
 //! * k3s's steps are renewed if the first repairable fault of an incident differs from every fault that was repaired
 //!   within `ladder_reset`. A restarted warden reads the last such fault from the votes in its receipts.
 //! * They are also renewed after a recovery if every step was used, or if k3s was BROKEN and still works when `settle`
@@ -12,28 +11,28 @@
 
 use super::fault::Fault;
 use super::moves::Move;
-use super::{Recovered, State, Subject, Warden};
+use super::{EpisodeState, RecoveredJournal, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::statement::{Codec, Receipt, ReceiptKind, Vote};
 use crate::protocol::types::{SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 /// A run that ends sooner does not show that the repair before it helped.
-const MIN_WORK: Duration = Duration::from_secs(2);
+const MIN_WORKING_RUN: Duration = Duration::from_secs(2);
 
 /// What the warden remembers of one subject's incidents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Incidents {
     is_open: bool,
-    pub(super) repairs: Repairs,
+    pub(super) repairs: RepairHistory,
 }
 
 /// The part of [`Incidents`] that decides repairs.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Repairs {
+pub(super) struct RepairHistory {
     /// The last fault that was seen in this incident. It stays known while the unit restarts.
     pub(super) fault: Option<Fault>,
     /// The last fault of the previous incident, until this one has a fault.
@@ -54,9 +53,9 @@ enum Aftermath {
     #[default]
     Settled,
     Down,
-    /// A quorum has seen it run. So does a unit that exits at once.
+    /// A quorum has seen it run. That proves little, because a unit that exits at once also runs for a moment.
     Ran,
-    /// A quorum has seen it work for [`MIN_WORK`], which is too short for a recovery.
+    /// A quorum has seen it work for [`MIN_WORKING_RUN`], which is too short for a recovery.
     Worked,
     Recovered {
         /// Whether the repair brought that about, with no further failure or restart in between.
@@ -70,10 +69,10 @@ impl Incidents {
     }
 
     /// Notes the present fault. Returns whether it is the first since a recovery from a different one.
-    fn observe(&mut self, seen: Fault) -> bool {
+    fn record_fault(&mut self, seen: Fault) -> bool {
         let repairs = &mut self.repairs;
         let follows_another = repairs.previous.take().is_some_and(|previous| previous.differs_from(seen));
-        let fault = repairs.fault.map_or(seen, |known| known.updated(seen));
+        let fault = repairs.fault.map_or(seen, |known| known.updated_with(seen));
         repairs.fault = Some(fault);
 
         if fault.is_repairable() && repairs.first_repairable.is_none_or(|first| !first.differs_from(fault)) {
@@ -83,28 +82,33 @@ impl Incidents {
     }
 }
 
-impl Repairs {
+impl RepairHistory {
     fn has_recovered(&self) -> bool {
         matches!(self.aftermath, Aftermath::Recovered { .. })
     }
 
     /// Whether the subject has worked since its last repair, and now has another fault than that repair was for.
-    pub(super) fn has_moved_on(&self) -> bool {
-        let is_other = |(fault, (repaired, _)): (Fault, &(Fault, Timestamp))| fault.differs_from(*repaired);
-        (self.has_recovered() || self.aftermath == Aftermath::Worked)
-            && self.fault.zip(self.repaired.last()).is_some_and(is_other)
+    pub(super) fn has_new_fault_since_repair(&self) -> bool {
+        let Some(fault) = self.fault else { return false };
+        let Some((last_repaired, _)) = self.repaired.last() else { return false };
+
+        let has_worked = self.has_recovered() || self.aftermath == Aftermath::Worked;
+        has_worked && fault.differs_from(*last_repaired)
     }
 
     fn deserves_new_steps(&self) -> bool {
-        self.first_repairable.is_some_and(|first| self.renews_steps(first))
+        self.first_repairable.is_some_and(|first| self.renews_steps_for(first))
     }
 
     /// Whether the steps will be renewed once the agents ask for a trial restart for the present fault.
     pub(super) fn will_renew_steps_for_trial(&self) -> bool {
-        self.first_repairable.or(self.fault.map(Fault::unexplained)).is_some_and(|first| self.renews_steps(first))
+        let first = self.first_repairable.or(self.fault.map(Fault::to_unexplained));
+        first.is_some_and(|first| self.renews_steps_for(first))
     }
 
-    fn renews_steps(&self, first: Fault) -> bool {
+    /// Whether an incident whose first repairable fault is `first` gets the used steps back. The subject must have
+    /// recovered, and the fault must differ from every fault that was recently repaired.
+    fn renews_steps_for(&self, first: Fault) -> bool {
         let is_new = self.repaired.iter().all(|(repaired, _)| first.differs_from(*repaired));
         self.has_recovered() && !self.repaired.is_empty() && is_new
     }
@@ -112,16 +116,21 @@ impl Repairs {
 
 impl<C: StatementCodec> Warden<C> {
     /// Reads from the receipts which fault k3s's used steps were for. Other subjects keep no steps after a recovery.
-    pub(super) fn recover_incidents(&mut self, name: &SubjectName, recovered: &Recovered) {
+    pub(super) fn recover_incidents(&mut self, name: &SubjectName, recovered: &RecoveredJournal) {
         let subject = self.subject(name);
         if subject.policy.kind != SubjectKind::K3s || !subject.ledger.has_tried_any() {
             return;
         }
 
-        let mut newest_first = recovered.receipts.iter().rev().filter_map(|it| self.kernel.own_receipt(it));
-        let repaired = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt)).zip(Some(self.now()));
+        let mut newest_first =
+            recovered.receipts.iter().rev().filter_map(|envelope| self.kernel.open_own_receipt(envelope));
+        let last_repaired = newest_first.find_map(|receipt| self.voted_fault(subject, &receipt));
+
+        let now = self.now();
         let repairs = &mut self.plan_mut(name).incidents.repairs;
-        repairs.repaired.extend(repaired);
+        if let Some(fault) = last_repaired {
+            repairs.repaired.push((fault, now));
+        }
         repairs.aftermath = Aftermath::Down;
     }
 
@@ -135,11 +144,11 @@ impl<C: StatementCodec> Warden<C> {
         let votes = votes.filter_map(|envelope| Codec::<Vote>::decode(self.kernel.codec(), &envelope.payload).ok());
         let read = |vote: Vote| {
             let member = self.kernel.roster().member(&vote.header.persona)?;
-            Some((&member.vendor, Fault::in_verdict(&subject.policy.kind, &vote.attestation)?))
+            Some((&member.vendor, Fault::from_verdict(&subject.policy.kind, &vote.attestation)?))
         };
         let faults: Vec<_> = votes.filter_map(read).collect();
 
-        Fault::agreed(faults.iter().map(|(_, fault)| *fault), |supports| {
+        Fault::find_agreed(faults.iter().map(|(_, fault)| *fault), |supports| {
             let supporters = faults.iter().filter(|(_, fault)| supports(*fault)).map(|(vendor, _)| *vendor);
             self.kernel.all_voters().count(supporters).is_quorum()
         })
@@ -151,23 +160,25 @@ impl<C: StatementCodec> Warden<C> {
             return;
         }
 
-        let see = |subject: &Subject| {
+        let assess = |subject: &Subject| {
             let fault = self.current_fault(subject);
             let aftermath = match subject.plan.incidents.repairs.aftermath {
                 unchanged if fault.is_some() => unchanged,
                 Aftermath::Down if self.works_steadily(subject) => Aftermath::Ran,
-                Aftermath::Ran if subject.plan.downtime.is_up_for(MIN_WORK, self.now()) => Aftermath::Worked,
+                Aftermath::Ran if subject.plan.downtime.is_up_for(MIN_WORKING_RUN, self.now()) => Aftermath::Worked,
                 unchanged => unchanged,
             };
             (subject.name.clone(), fault, aftermath)
         };
-        let seen: Vec<_> = self.subjects().map(see).collect();
+        let assessed: Vec<_> = self.subjects().map(assess).collect();
 
         let mut with_new_fault = Vec::new();
-        for (plan, (name, fault, aftermath)) in self.kernel.plans_mut().zip(seen) {
+        for (plan, (name, fault, aftermath)) in self.kernel.plans_mut().zip(assessed) {
             plan.incidents.is_open |= plan.downtime.since.is_some();
             plan.incidents.repairs.aftermath = aftermath;
-            if fault.is_some_and(|fault| plan.incidents.observe(fault)) {
+            if let Some(fault) = fault
+                && plan.incidents.record_fault(fault)
+            {
                 with_new_fault.push(name);
             }
         }
@@ -177,8 +188,8 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Call this when a ladder step or a runbook starts for the subject's fault.
-    pub(super) fn note_repair(&mut self, name: &SubjectName) {
+    /// Records the fault for which a ladder step or a runbook has just started.
+    pub(super) fn note_repair_start(&mut self, name: &SubjectName) {
         let now = self.now();
         let memory = self.policy.timing.ladder_reset;
         let repairs = &mut self.plan_mut(name).incidents.repairs;
@@ -186,10 +197,12 @@ impl<C: StatementCodec> Warden<C> {
 
         let fault = repairs.fault;
         repairs.repaired.retain(|(earlier, at)| Some(*earlier) != fault && now < *at + memory);
-        repairs.repaired.extend(fault.map(|fault| (fault, now)));
+        if let Some(fault) = fault {
+            repairs.repaired.push((fault, now));
+        }
     }
 
-    /// Call this when the subject has recovered.
+    /// Closes the incident of a subject that has recovered, and records whether its last repair gets the credit.
     pub(super) fn end_incident(&mut self, name: &SubjectName) {
         let has_credit = !self.subject(name).plan.has_lost_credit;
         let incidents = &mut self.plan_mut(name).incidents;
@@ -202,26 +215,28 @@ impl<C: StatementCodec> Warden<C> {
             unchanged => unchanged,
         };
         let repaired = std::mem::take(&mut incidents.repairs.repaired);
-        incidents.repairs = Repairs { previous: incidents.repairs.fault, repaired, aftermath, ..Repairs::default() };
+        incidents.repairs =
+            RepairHistory { previous: incidents.repairs.fault, repaired, aftermath, ..RepairHistory::default() };
         incidents.is_open = false;
 
         self.renew_datastore_copy(name);
     }
 
-    /// Leaves the last incident's repair behind, if the subject has recovered from it and now has a different fault.
+    /// The transition for a subject that has recovered from its last repair, and now has a different fault. It ends the
+    /// judgement of that repair, or gives k3s its used steps back.
     pub(super) fn new_incident_move(&self, subject: &Subject) -> Option<Move> {
         let repairs = &subject.plan.incidents.repairs;
         let Aftermath::Recovered { has_credit } = repairs.aftermath else { return None };
 
         match subject.state {
-            State::Settling { .. } if repairs.has_moved_on() => {
-                Some(Move::EndJudgement(if has_credit { Why::Recovered } else { Why::RecoveredLater }))
+            EpisodeState::Settling { .. } if repairs.has_new_fault_since_repair() => {
+                Some(Move::EndJudgement(if has_credit { StateReason::Recovered } else { StateReason::RecoveredLater }))
             }
-            State::Healthy
-            | State::Suspect
-            | State::Held(HeldBy::Ladder)
-            | State::Challenged(_)
-            | State::Certified(_) => {
+            EpisodeState::Healthy
+            | EpisodeState::Suspect
+            | EpisodeState::Held(HeldBy::Ladder)
+            | EpisodeState::Challenged(_)
+            | EpisodeState::Certified(_) => {
                 let is_due = subject.policy.kind == SubjectKind::K3s
                     && subject.ledger.has_tried_any()
                     && repairs.deserves_new_steps()
@@ -251,18 +266,19 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Ends the judgement of a repair from which the subject has recovered. As after any recovery, a ladder that was
     /// used up starts over.
-    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: Why) {
+    pub(super) fn end_judgement(&mut self, name: &SubjectName, reason: StateReason) {
         if self.subject(name).needs_new_ladder() {
             self.kernel.restart_ladder(name);
         }
         self.plan_mut(name).retries = None;
-        self.new_episode(name);
-        self.enter(name, State::Healthy, reason);
+        self.start_episode(name);
+        self.enter_state(name, EpisodeState::Healthy, reason);
     }
 
+    /// Gives a new incident the whole ladder, in a new episode.
     pub(super) fn renew_steps(&mut self, name: &SubjectName) {
         self.plan_mut(name).incidents.repairs.aftermath = Aftermath::Settled;
         self.kernel.restart_ladder(name);
-        self.end_judgement(name, Why::NewIncident);
+        self.end_judgement(name, StateReason::NewIncident);
     }
 }

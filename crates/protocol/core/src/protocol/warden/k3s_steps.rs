@@ -1,6 +1,6 @@
 //! The two k3s steps that have limits of their own (rule S6 in docs/protocol.md).
 //!
-//! * Copying a damaged datastore, which also stops k3s, is no repair: it keeps further starts from doing more damage.
+//! * Copying a damaged datastore also stops k3s. It repairs nothing, but keeps further starts from doing more damage.
 //!   It therefore costs no budget, and runs even if the ladder is spent or a runbook is being verified. It runs once,
 //!   and again only after k3s has recovered. Holds, observe mode and the cool-down apply as to any step.
 //!   After a release it waits for systemd's next start, because the operator may have restored the datastore.
@@ -12,14 +12,14 @@ use super::moves::Move;
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, Remedy};
-use crate::protocol::meaning::Meaning;
+use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::{Action, Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 impl Subject {
-    fn datastore_copies(&self) -> impl Iterator<Item = Rung> {
-        self.steps().filter(|step| self.is_datastore_copy(*step))
+    fn datastore_copy_steps(&self) -> impl Iterator<Item = Rung> {
+        self.step_numbers().filter(|step| self.is_datastore_copy(*step))
     }
 
     /// Whether the next step for a fault that a restart may fix is a plain restart.
@@ -34,48 +34,49 @@ impl Subject {
 impl<C: StatementCodec> Warden<C> {
     /// The copy step, if a quorum reports that k3s has exited on a damaged datastore which has not been copied yet.
     pub(super) fn due_datastore_copy(&self, subject: &Subject) -> Option<Rung> {
-        let step = subject.datastore_copies().find(|step| !subject.ledger.has_tried(*step))?;
+        let step = subject.datastore_copy_steps().find(|step| !subject.ledger.has_tried(*step))?;
         let is_damaged = |verdict: &Attestation| {
             verdict.repairable_fault() == Some(FaultClass::Crash) && verdict.reason == Reason::Datastore
         };
         let is_due = self.policy.mode == Mode::Act
             && self.kernel.quorum_reports(subject, is_damaged)
             && self.kernel.has_crashed(subject)
-            && !self.kernel.is_with_operator(subject)
-            && self.kernel.runbooks().running(Some(&subject.name)).is_none();
+            && !self.kernel.is_held_or_stopped(subject)
+            && self.kernel.runbooks().running_runbook(Some(&subject.name)).is_none();
         is_due.then_some(step)
     }
 
     /// Asks for votes on the copy, although the ladder or the budget is spent.
     pub(super) fn late_copy_move(&self, subject: &Subject) -> Option<Move> {
-        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, Why::DatastoreDamaged))
+        self.due_datastore_copy(subject).map(|step| Move::Rung(step.0 as usize, StateReason::DatastoreDamaged))
     }
 
-    pub(super) fn note_release(&mut self, name: &SubjectName) {
+    /// Remembers at a release which run of k3s has already exited, so that its exit triggers no copy of the datastore.
+    pub(super) fn note_released_run(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
-        let has_exited = subject.policy.kind == SubjectKind::K3s && subject.auto_restart().is_some();
-        let run = subject.unit.filter(|_| has_exited).map(|unit| unit.incarnation);
+        let has_exited = subject.policy.kind == SubjectKind::K3s && subject.auto_restart_at().is_some();
+        let run = if has_exited { subject.unit.map(|unit| unit.incarnation) } else { None };
         self.plan_mut(name).downtime.released_run = run;
     }
 
     /// Whether the next step is the copy for an exit from before a release, and systemd is about to start k3s again.
     pub(super) fn copy_awaits_next_run(&self, subject: &Subject) -> bool {
         subject.is_datastore_copy(subject.episode.rung)
-            && subject.auto_restart().is_some()
+            && subject.auto_restart_at().is_some()
             && subject.plan.downtime.released_run == subject.unit.map(|unit| unit.incarnation)
     }
 
     /// Allows another copy. Call this when k3s has recovered, because any later damage is new.
     pub(super) fn renew_datastore_copy(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
-        let used: Vec<_> = subject.datastore_copies().filter(|step| subject.ledger.has_tried(*step)).collect();
+        let used: Vec<_> = subject.datastore_copy_steps().filter(|step| subject.ledger.has_tried(*step)).collect();
         if !used.is_empty() {
-            self.kernel.forget_steps(name, &used);
+            self.kernel.mark_steps_untried(name, &used);
         }
     }
 
     pub(super) fn quorum_reports_unexplained(&self, subject: &Subject) -> bool {
-        self.quorum_means(subject, |meaning| meaning == Meaning::Unexplained)
+        self.quorum_reports_meaning(subject, |meaning| meaning == VerdictMeaning::Unexplained)
     }
 
     /// Whether the subject's fault gets no ladder step, because that would do harm or has no prospect of helping.
@@ -89,10 +90,10 @@ impl<C: StatementCodec> Warden<C> {
         if subject.plan.incidents.repairs.has_run_step {
             return Err(RestartBlocker::Tried);
         }
-        // A release lifts only the budget, so that comes last.
+        // A release lifts only the budget's limit, so report the budget only if nothing else blocks the restart.
         if !subject.has_restart_left(is_renewed) {
             return Err(RestartBlocker::Ladder);
         }
-        self.budget_allows(subject).map_err(RestartBlocker::Budget)
+        self.check_ladder_budgets(subject).map_err(RestartBlocker::Budget)
     }
 }

@@ -3,51 +3,54 @@
 //! The quorum's reason can select the step: for k3s, a restart, a move or a copy. A BROKEN verdict with `resume_at` 0
 //! asks for a rollback.
 
-use super::{Refusal, State, Subject, Warden};
+use super::{EpisodeState, Refusal, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::{Rung, SubjectName};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn advance_ladder(&mut self, name: &SubjectName, reason: Why) {
+    /// Moves on to the next step, because the current one did not help or is skipped. A retry just ends, and observe
+    /// mode only starts a new round.
+    pub(super) fn advance_ladder(&mut self, name: &SubjectName, reason: StateReason) {
         let subject = self.subject(name);
         if subject.is_retrying() {
             return self.end_retry(name, reason);
         }
         if self.policy.mode == Mode::Observe {
-            self.kernel.new_round(name);
-            return self.enter(name, State::Suspect, reason);
+            self.kernel.start_round(name);
+            return self.enter_state(name, EpisodeState::Suspect, reason);
         }
 
         // For k3s the fault's cause selects the step, so earlier steps may have been skipped. After the last step, wrap
         // around if any step is still untried.
-        let next = subject.next_step();
-        let any_untried = subject.steps().any(|step| !subject.ledger.has_tried(step));
+        let next = subject.next_step_index();
+        let any_untried = subject.step_numbers().any(|step| !subject.ledger.has_tried(step));
         let wraps = subject.policy.kind == SubjectKind::K3s && next >= subject.policy.ladder.len() && any_untried;
         self.go_to_step(name, if wraps { 0 } else { next }, reason);
     }
 
     /// Starts a new round at repair step `rung`. If `rung` is past the last step, repairs of the subject are paused.
-    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: Why) {
-        self.kernel.new_round(name);
+    pub(super) fn go_to_step(&mut self, name: &SubjectName, rung: usize, reason: StateReason) {
+        self.kernel.start_round(name);
         let is_exhausted = rung >= self.subject(name).policy.ladder.len();
         if is_exhausted && self.policy.mode == Mode::Observe {
-            return self.would_give_up(name);
+            return self.record_would_give_up(name);
         }
 
         self.plan_mut(name).unjudged = None;
         self.kernel.go_to_step(name, Rung(u32::try_from(rung).unwrap_or(u32::MAX)));
         if is_exhausted {
             self.report_refusal(name, Refusal::Ladder);
-            self.enter(name, State::Held(HeldBy::Ladder), reason);
+            self.enter_state(name, EpisodeState::Held(HeldBy::Ladder), reason);
         } else {
-            self.enter(name, State::Suspect, reason);
+            self.enter_state(name, EpisodeState::Suspect, reason);
         }
     }
 
+    /// Moves past the current step, which is `page`. Records a setback unless it is the ladder's last step.
     pub(super) fn pass_page_step(&mut self, name: &SubjectName) {
         self.kernel.pass_page_step(name);
         let subject = self.subject(name);
@@ -55,19 +58,21 @@ impl<C: StatementCodec> Warden<C> {
         if next < subject.policy.ladder.len() {
             self.note_page_step(name);
         }
-        self.go_to_step(name, next, Why::CalledHuman);
+        self.go_to_step(name, next, StateReason::CalledHuman);
     }
 
     /// Ends the episode, because the fault is gone after a repair. The reason says whether the repair has earned the
     /// credit.
-    pub(super) fn recover(&mut self, name: &SubjectName) {
+    pub(super) fn end_recovered_episode(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let was_broken = subject.state.class() == Some(FaultClass::Broken);
         let works = self.quorum_reports_working(subject);
-        let reason = match subject.plan.has_lost_credit {
-            _ if was_broken && !works => Why::Blocked,
-            true => Why::RecoveredLater,
-            false => Why::Recovered,
+        let reason = if was_broken && !works {
+            StateReason::Blocked
+        } else if subject.plan.has_lost_credit {
+            StateReason::RecoveredLater
+        } else {
+            StateReason::Recovered
         };
 
         // After a BROKEN fault, reset the ladder only if a quorum reports that the subject does its work again. A
@@ -75,29 +80,35 @@ impl<C: StatementCodec> Warden<C> {
         if was_broken && works && !subject.is_retrying() {
             self.kernel.restart_ladder(name);
         }
-        self.new_episode(name);
-        self.enter(name, State::Healthy, reason);
+        self.start_episode(name);
+        self.enter_state(name, EpisodeState::Healthy, reason);
     }
 
     /// Ends the episode when the unit runs but no quorum can tell whether the repair helped.
-    pub(super) fn end_unconfirmed(&mut self, name: &SubjectName) {
+    pub(super) fn end_unconfirmed_episode(&mut self, name: &SubjectName) {
         self.kernel.record_unconfirmed(name);
-        self.new_episode(name);
-        self.enter(name, State::Healthy, Why::Unconfirmed);
+        self.start_episode(name);
+        self.enter_state(name, EpisodeState::Healthy, StateReason::Unconfirmed);
     }
 
-    /// Notes a confirmed fault. For a wrapper, BROKEN means that its ticks fail.
+    /// Records whether a confirmed fault needs a good tick to count as fixed. That is so for a BROKEN wrapper, whose
+    /// ticks fail.
     pub(super) fn note_fault(&mut self, name: &SubjectName, class: FaultClass) {
-        let Some(subject) = self.kernel.subjects().get(name).filter(|_| class.is_votable()) else { return };
+        let Some(subject) = self.kernel.subjects().get(name) else { return };
+        if !class.is_votable() {
+            return;
+        }
+
         let has_ticks = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
         self.plan_mut(name).needs_good_tick = has_ticks && class == FaultClass::Broken;
     }
 
     /// Judges the steps whose subject hung before a tick could show whether they helped. If a good tick now does, the
-    /// next fault starts at the first step, as after [`Self::recover`].
+    /// next fault starts at the first step, as after [`Self::end_recovered_episode`].
     pub(super) fn judge_deferred_steps(&mut self) {
-        let is_judged = |it: &Subject| it.plan.unjudged.is_some() && self.quorum_reports_up(it, FaultClass::Broken);
-        for name in &self.names_where(is_judged) {
+        let is_judged =
+            |subject: &Subject| subject.plan.unjudged.is_some() && self.quorum_reports_up(subject, FaultClass::Broken);
+        for name in &self.subject_names_where(is_judged) {
             self.plan_mut(name).unjudged = None;
             if self.quorum_reports_working(self.subject(name)) {
                 self.kernel.restart_ladder(name);
@@ -118,12 +129,12 @@ impl<C: StatementCodec> Warden<C> {
                 && self.kernel.is_healthy(subject)
                 && !subject.is_retrying()
         };
-        for name in &self.names_where(has_good_tick) {
+        for name in &self.subject_names_where(has_good_tick) {
             self.plan_mut(name).needs_good_tick = false;
             let subject = self.subject(name);
             if subject.ledger.rung != Rung(0) || subject.has_rolled_back() {
                 self.kernel.restart_ladder(name);
-                self.kernel.new_round(name);
+                self.kernel.start_round(name);
             }
         }
     }

@@ -44,26 +44,26 @@
 //! | Held | The subject recovers | Healthy |
 //! | any | The warden restarts and finds an INTENT with no outcome | Reconciling; the step is never repeated |
 
-use super::{State, Subject, VOTABLE, Warden};
+use super::{EpisodeState, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::{Attempt, Certified};
+use crate::protocol::episode::{Attempt, CertifiedFault};
 use crate::protocol::evidence::{FaultClass, Remedy, UnitReading};
 use crate::protocol::kernel::ledger::BudgetSpent;
-use crate::protocol::kernel::vote_keeper::Tally;
-use crate::protocol::kernel::{Cost, StepKind};
+use crate::protocol::kernel::vote_keeper::VoteTally;
+use crate::protocol::kernel::{RepairCost, StepKind};
 use crate::protocol::policy::{Action, Consent, Mode, RungPolicy, SubjectKind};
 use crate::protocol::types::{Incarnation, Nonce, Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 /// A transition, chosen by [`Warden::next_move`] and applied by [`Warden::apply_move`].
 #[derive(Debug)]
 pub(super) enum Move {
     /// Enters a state and keeps the votes.
-    To(State, Why),
+    To(EpisodeState, StateReason),
     /// Enters a state in a new round, which discards the votes.
-    NewRound(State, Why),
+    NewRound(EpisodeState, StateReason),
     /// Returns to Healthy, because no DOWN verdict or vote remains.
     ClearSuspicion,
     /// Re-checks the fault before a repair. For HANG the process itself must answer; for BROKEN the voters must observe
@@ -84,11 +84,11 @@ pub(super) enum Move {
     /// The kernel has to handle a step that has missed its deadline, or that an earlier warden began.
     FollowStep,
     /// The repair did not help; go to the next step.
-    NextStep(Why),
+    NextStep(StateReason),
     /// Jumps to the repair step that suits the fault. An index past the last step means that no step is suitable.
-    Rung(usize, Why),
+    Rung(usize, StateReason),
     /// Runs this repair step out of order, in a new round. The saved position in the ladder does not change.
-    Detour(Rung, Why),
+    Detour(Rung, StateReason),
     /// The current step cannot change anything; go to the next one.
     Skip,
     /// Asks for votes on this restart step, although the ladder or the budget is spent.
@@ -98,7 +98,7 @@ pub(super) enum Move {
     /// The repair helped: the episode ends.
     Recover,
     /// The subject has recovered since its repair, and now has a different fault: the episode ends.
-    EndJudgement(Why),
+    EndJudgement(StateReason),
     /// Makes the steps that an earlier incident has used available again.
     RenewSteps,
     /// The subject hung before a tick showed whether the repair helped. Handle the hang first.
@@ -110,8 +110,8 @@ pub(super) enum Move {
 impl<C: StatementCodec> Warden<C> {
     /// Picks the subject's next transition, if one is due.
     pub(super) fn next_move(&self, subject: &Subject) -> Option<Move> {
-        let reading = self.kernel.reading(subject);
-        if let Some(next) = self.yield_to_operator(subject, reading) {
+        let reading = self.kernel.unit_reading(subject);
+        if let Some(next) = self.abandon_move(subject, reading) {
             return Some(next);
         }
         if !self.kernel.journal().is_usable() {
@@ -122,57 +122,70 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         match &subject.state {
-            State::Healthy | State::Operator(_) if subject.is_retrying() => Some(Move::EndRetry),
-            State::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => Some(Move::EndRetry),
-            State::Healthy | State::Held(_) if self.awaits_runbook(subject) => None,
-            State::Suspect if self.awaits_runbook(subject) => Some(Move::NewRound(State::Healthy, Why::Runbook)),
-            State::Healthy => self.healthy_move(subject),
-            State::Suspect => self.suspect_move(subject, reading),
-            State::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
-            State::Certified(certified) => self.certified_move(subject, certified, reading),
-            State::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
-            State::Acting(_) | State::Reconciling { .. } => {
-                self.kernel.is_step_due(subject).then_some(Move::FollowStep)
+            EpisodeState::Healthy | EpisodeState::Operator(_) if subject.is_retrying() => Some(Move::EndRetry),
+            EpisodeState::Suspect if subject.is_retrying() && !self.quorum_wants_retry(subject) => Some(Move::EndRetry),
+            EpisodeState::Healthy | EpisodeState::Held(_) if self.awaits_runbook(subject) => None,
+            EpisodeState::Suspect if self.awaits_runbook(subject) => {
+                Some(Move::NewRound(EpisodeState::Healthy, StateReason::Runbook))
             }
-            State::Settling { class, until, attempt } => self.settling_move(subject, *class, *until, *attempt, reading),
-            State::Unconfirmed { class, until, incarnation, .. } => {
+            EpisodeState::Healthy => self.healthy_move(subject),
+            EpisodeState::Suspect => self.suspect_move(subject, reading),
+            EpisodeState::Challenged(challenged) => self.challenged_move(subject, challenged, reading),
+            EpisodeState::Certified(certified) => self.certified_move(subject, certified, reading),
+            EpisodeState::AwaitingApproval { class, until } => self.approval_move(subject, *class, *until, reading),
+            EpisodeState::Acting(_) | EpisodeState::Reconciling { .. } => {
+                self.kernel.is_step_overdue(subject).then_some(Move::FollowStep)
+            }
+            EpisodeState::Settling { class, until, attempt } => {
+                self.settling_move(subject, *class, *until, *attempt, reading)
+            }
+            EpisodeState::Unconfirmed { class, until, incarnation, .. } => {
                 self.unconfirmed_move(subject, *class, *until, *incarnation, reading)
             }
-            State::Held(held_by) => self.held_move(subject, *held_by),
-            State::Operator(stopped) => self.stopped_move(subject, *stopped, reading),
+            EpisodeState::Held(held_by) => self.held_move(subject, *held_by),
+            EpisodeState::Operator(stopped) => self.stopped_move(subject, *stopped, reading),
         }
     }
 
-    /// Abandons the episode if the operator has stopped or held the subject, or its repair would do harm. A running action is not interrupted.
-    fn yield_to_operator(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
-        if subject.state.is_open() || matches!(subject.state, State::Settling { .. } | State::Unconfirmed { .. }) {
+    /// Abandons the episode if the operator has stopped or held the subject, or if its repair would do harm. A running
+    /// action is not interrupted.
+    fn abandon_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
+        let is_being_judged = matches!(subject.state, EpisodeState::Settling { .. } | EpisodeState::Unconfirmed { .. });
+        if subject.state.is_open() || is_being_judged {
             if let Some(UnitReading::Operator(reason)) = reading {
-                return Some(Move::NewRound(State::Operator(subject.episode.incarnation), Why::left_alone(reason)));
+                return Some(Move::NewRound(
+                    EpisodeState::Operator(subject.episode.incarnation),
+                    StateReason::from_operator_reason(reason),
+                ));
             }
-            if self.kernel.hold_on(&subject.name).is_some() && subject.state != State::Healthy {
-                return Some(Move::NewRound(State::Healthy, Why::Hold));
+            if self.kernel.hold_on(&subject.name).is_some() && subject.state != EpisodeState::Healthy {
+                return Some(Move::NewRound(EpisodeState::Healthy, StateReason::Hold));
             }
         }
-        if subject.state.is_open() && subject.state != State::Healthy && self.is_held_back(subject) {
-            return Some(Move::NewRound(State::Healthy, Why::Restrained));
+        if subject.state.is_open() && subject.state != EpisodeState::Healthy && self.is_held_back(subject) {
+            return Some(Move::NewRound(EpisodeState::Healthy, StateReason::Restrained));
         }
         None
     }
 
+    /// Whether the subject's ladder must wait for an open runbook. The copy of a damaged datastore does not wait.
     fn awaits_runbook(&self, subject: &Subject) -> bool {
         self.kernel.runbooks().blocks_ladder(&subject.name) && self.due_datastore_copy(subject).is_none()
     }
 
     fn healthy_move(&self, subject: &Subject) -> Option<Move> {
-        let held = self.kernel.hold_on(&subject.name).is_some();
-        (!held && self.is_accused(subject) && !self.is_held_back(subject))
-            .then_some(Move::To(State::Suspect, Why::Accused))
+        let is_held = self.kernel.hold_on(&subject.name).is_some();
+        if is_held || !self.is_accused(subject) || self.is_held_back(subject) {
+            return None;
+        }
+        Some(Move::To(EpisodeState::Suspect, StateReason::Accused))
     }
 
+    /// Certifies or challenges the fault once a quorum has voted, or returns to Healthy once no agent reports one.
     fn suspect_move(&self, subject: &Subject, reading: Option<UnitReading>) -> Option<Move> {
         for class in VOTABLE {
             let tally = self.kernel.tally(subject, class);
-            if !tally.is_quorum(self.kernel.roster()) || self.is_already_recorded(subject, class) {
+            if !tally.is_quorum(self.kernel.roster()) || self.has_recorded_would_act(subject, class) {
                 continue;
             }
             let detection = tally.oldest().map_or(Duration::ZERO, |oldest| self.now().saturating_since(oldest));
@@ -186,15 +199,23 @@ impl<C: StatementCodec> Warden<C> {
                 _ => {}
             }
         }
-        (!self.is_accused(subject)).then_some(Move::ClearSuspicion)
+
+        if self.is_accused(subject) { None } else { Some(Move::ClearSuspicion) }
     }
 
-    fn certified_move(&self, subject: &Subject, certified: &Certified, reading: Option<UnitReading>) -> Option<Move> {
+    /// Takes a confirmed fault towards its repair: checks that it still stands, picks the step, and starts that step
+    /// once approval, budget and slots allow it.
+    fn certified_move(
+        &self,
+        subject: &Subject,
+        certified: &CertifiedFault,
+        reading: Option<UnitReading>,
+    ) -> Option<Move> {
         let class = certified.class;
         let tally = self.kernel.tally(subject, class);
         let fault_persists = match class {
             FaultClass::Crash => matches!(reading, Some(UnitReading::Crashed(_))),
-            _ => Self::may_be_unwell(subject, reading),
+            _ => Self::may_be_hung_or_broken(subject, reading),
         };
         let agreed = match certified.challenge {
             Some(challenge) => self.is_confirmed_by_voters(&tally, challenge),
@@ -209,18 +230,19 @@ impl<C: StatementCodec> Warden<C> {
             return None;
         }
         if !fault_persists || !agreed {
-            return Some(Move::To(State::Suspect, Why::VotesGone));
+            return Some(Move::To(EpisodeState::Suspect, StateReason::VotesGone));
         }
         if class != FaultClass::Crash && self.is_frozen(subject) {
-            return Some(Move::To(State::Suspect, Why::Frozen));
+            return Some(Move::To(EpisodeState::Suspect, StateReason::Frozen));
         }
         if self.now() >= certified.deadline {
-            return Some(Move::NewRound(State::Suspect, Why::WaitedTooLong));
+            return Some(Move::NewRound(EpisodeState::Suspect, StateReason::WaitedTooLong));
         }
 
         if subject.is_retrying() {
-            let is_wanted = self.quorum_votes(&tally, |seen| subject.is_worth_a_retry(seen));
-            let may_run = is_wanted && subject.auto_restart().is_none() && self.kernel.can_pay_retry(subject).is_ok();
+            let is_wanted = self.quorum_votes_match(&tally, |verdict| subject.is_worth_a_retry(verdict));
+            let may_run =
+                is_wanted && subject.auto_restart_at().is_none() && self.kernel.check_retry_budgets(subject).is_ok();
             return if may_run { self.start_move(subject, certified) } else { Some(Move::EndRetry) };
         }
         if let Some(detour) = self.rollback_move(subject, &tally) {
@@ -231,10 +253,10 @@ impl<C: StatementCodec> Warden<C> {
         // `None`, and the warden waits for more votes until `certified.deadline`.
         let wanted = self.wanted_step(subject, &tally)?;
         if wanted != subject.episode.rung.0 as usize {
-            return Some(Move::Rung(wanted, Why::AnotherRungAnswers));
+            return Some(Move::Rung(wanted, StateReason::AnotherRungAnswers));
         }
         let Some(rung) = subject.policy.ladder.get(wanted) else {
-            return Some(Move::NextStep(Why::LadderSpent));
+            return Some(Move::NextStep(StateReason::LadderSpent));
         };
 
         let cooled_down = self.kernel.cool_down_left(subject).is_zero();
@@ -242,10 +264,10 @@ impl<C: StatementCodec> Warden<C> {
             return cooled_down.then_some(Move::WouldAct);
         }
         if class == FaultClass::Broken && subject.plan.unjudged == Some(subject.episode.rung) {
-            return Some(Move::NextStep(Why::NotHelped));
+            return Some(Move::NextStep(StateReason::NotHelped));
         }
         if class == FaultClass::Broken && self.has_step_failed(subject) {
-            return Some(Move::NextStep(Why::NotHelped));
+            return Some(Move::NextStep(StateReason::NotHelped));
         }
         if self.is_futile(subject, subject.episode.rung, &tally) {
             return Some(Move::Skip);
@@ -259,10 +281,10 @@ impl<C: StatementCodec> Warden<C> {
 
         if rung.consent == Consent::QuorumAndOperator && !self.kernel.is_approved(subject, class) {
             let until = self.now() + self.policy.timing.approval;
-            return Some(Move::To(State::AwaitingApproval { class, until }, Why::NeedsApproval));
+            return Some(Move::To(EpisodeState::AwaitingApproval { class, until }, StateReason::NeedsApproval));
         }
-        if let Err(spent) = self.kernel.can_pay(subject, Cost::of_step(subject, subject.episode.rung, StepKind::Ladder))
-        {
+        let cost = RepairCost::for_step(subject, subject.episode.rung, StepKind::Ladder);
+        if let Err(spent) = self.kernel.check_budgets(subject, cost) {
             return Some(Move::OutOfBudget(spent));
         }
 
@@ -270,15 +292,19 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Starts an authorised repair once its cool-down is over and it has the slots that it needs.
-    fn start_move(&self, subject: &Subject, certified: &Certified) -> Option<Move> {
-        let cooled_down = self.kernel.cool_down_left(subject).is_zero();
-        if cooled_down && self.is_gated(subject) {
+    fn start_move(&self, subject: &Subject, certified: &CertifiedFault) -> Option<Move> {
+        if !self.kernel.cool_down_left(subject).is_zero() {
+            return None;
+        }
+        if self.is_gated(subject) {
             return self.gated_move(subject);
         }
-        (cooled_down && !self.kernel.is_busy(subject) && self.is_next_in_queue(subject, certified))
-            .then_some(Move::Propose)
+
+        let has_turn = !self.kernel.is_busy(subject) && self.is_next_in_queue(subject, certified);
+        has_turn.then_some(Move::Propose)
     }
 
+    /// Ends the wait for the operator's approval if the subject has recovered, or the request has expired.
     fn approval_move(
         &self,
         subject: &Subject,
@@ -291,9 +317,11 @@ impl<C: StatementCodec> Warden<C> {
         let is_down =
             matches!(reading, Some(UnitReading::Crashed(_))) || self.kernel.quorum_reports_down(subject, class);
         if !is_down && self.quorum_reports_up(subject, class) {
-            Some(Move::NewRound(State::Healthy, Why::Recovered))
+            Some(Move::NewRound(EpisodeState::Healthy, StateReason::Recovered))
+        } else if self.now() >= until {
+            Some(Move::NewRound(EpisodeState::Suspect, StateReason::ApprovalExpired))
         } else {
-            (self.now() >= until).then_some(Move::NewRound(State::Suspect, Why::ApprovalExpired))
+            None
         }
     }
 
@@ -306,17 +334,18 @@ impl<C: StatementCodec> Warden<C> {
         attempt: Attempt,
         reading: Option<UnitReading>,
     ) -> Option<Move> {
-        let due = self.now() >= until;
+        let is_due = self.now() >= until;
         if matches!(reading, Some(UnitReading::Crashed(_))) {
-            let may_be_unrelated = !due && self.awaits_new_fault(subject);
-            return (!may_be_unrelated).then_some(Move::NextStep(Why::CrashedWhileSettling));
+            let may_be_unrelated = !is_due && self.awaits_new_fault(subject);
+            return if may_be_unrelated { None } else { Some(Move::NextStep(StateReason::CrashedWhileSettling)) };
         }
 
         // A BROKEN persona's repair can be judged as soon as a tick ends. Other repairs first get their
         // recovery time (`settle`). The `not_helped` check below ignores BROKEN verdicts from just after the
         // step. They may be stale: if the step started no new process, agents repeat them until they learn that
         // the step has ended.
-        let can_judge = due || (class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_)));
+        let is_judged_by_tick = class == FaultClass::Broken && matches!(subject.policy.kind, SubjectKind::Wrapper(_));
+        let can_judge = is_due || is_judged_by_tick;
 
         // For a service with a health probe, accept the repair as soon as the probe passes. A failing probe
         // counts against the repair only once the recovery time is over.
@@ -328,17 +357,17 @@ impl<C: StatementCodec> Warden<C> {
             Some(Move::DeferJudgement)
         } else if can_judge && self.quorum_reports_not_helped(subject, class, subject.since + self.kernel.verdict_ttl())
         {
-            Some(Move::NextStep(Why::NotHelped))
+            Some(Move::NextStep(StateReason::NotHelped))
+        } else if is_due {
+            let state = EpisodeState::Unconfirmed {
+                attempt,
+                class,
+                until: self.now() + self.policy.timing.unconfirmed_max,
+                incarnation: subject.episode.incarnation,
+            };
+            Some(Move::To(state, StateReason::NoQuorumOfVerdicts))
         } else {
-            due.then(|| {
-                let state = State::Unconfirmed {
-                    attempt,
-                    class,
-                    until: self.now() + self.policy.timing.unconfirmed_max,
-                    incarnation: subject.episode.incarnation,
-                };
-                Move::To(state, Why::NoQuorumOfVerdicts)
-            })
+            None
         }
     }
 
@@ -352,33 +381,35 @@ impl<C: StatementCodec> Warden<C> {
         reading: Option<UnitReading>,
     ) -> Option<Move> {
         if matches!(reading, Some(UnitReading::Crashed(_))) {
-            Some(Move::NextStep(Why::CrashedWhileSettling))
+            Some(Move::NextStep(StateReason::CrashedWhileSettling))
         } else if self.quorum_reports_up(subject, class) {
             Some(Move::Recover)
         } else if self.is_hung_instead(subject, class) {
             Some(Move::DeferJudgement)
         } else if self.quorum_reports_not_helped(subject, class, Timestamp::ZERO) {
-            Some(Move::NextStep(Why::NotHelped))
+            Some(Move::NextStep(StateReason::NotHelped))
         } else if self.now() < until || reading.is_none() {
             None
         } else if reading == Some(UnitReading::Running) && subject.episode.incarnation == incarnation {
             Some(Move::Unconfirmed)
         } else {
-            Some(Move::NextStep(Why::NotActive))
+            Some(Move::NextStep(StateReason::NotActive))
         }
     }
 
+    /// The next transition of a subject whose ladder or budget is spent: a datastore copy, a return to Healthy, a
+    /// rollback or a retry.
     fn held_move(&self, subject: &Subject, held_by: HeldBy) -> Option<Move> {
         if let Some(copy) = self.late_copy_move(subject) {
             return Some(copy);
         }
 
         match held_by {
-            HeldBy::Budget if self.budget_allows(subject).is_ok() => {
-                Some(Move::NewRound(State::Healthy, Why::BudgetRefilled))
+            HeldBy::Budget if self.check_ladder_budgets(subject).is_ok() => {
+                Some(Move::NewRound(EpisodeState::Healthy, StateReason::BudgetRefilled))
             }
             HeldBy::Budget => self.retry_move(subject),
-            _ if !subject.is_ladder_spent() => Some(Move::NewRound(State::Healthy, Why::WellAgain)),
+            _ if !subject.is_ladder_spent() => Some(Move::NewRound(EpisodeState::Healthy, StateReason::WellAgain)),
             _ => self.late_rollback_move(subject).or_else(|| self.retry_move(subject)),
         }
     }
@@ -386,78 +417,83 @@ impl<C: StatementCodec> Warden<C> {
     /// Resumes guarding a unit that was left alone, once it has started again or needs a repair after all.
     fn stopped_move(&self, subject: &Subject, stopped: Incarnation, reading: Option<UnitReading>) -> Option<Move> {
         if subject.episode.incarnation == stopped && self.has_become_a_crash(subject) {
-            return Some(Move::NewRound(State::Healthy, Why::NotStopped));
+            return Some(Move::NewRound(EpisodeState::Healthy, StateReason::NotStopped));
         }
 
         let restarted = subject.episode.incarnation != stopped;
         let running = matches!(reading, Some(UnitReading::Running));
         let stopped_or_unknown = matches!(reading, Some(UnitReading::Operator(_)) | None);
-        (running || (restarted && !stopped_or_unknown)).then_some(Move::NewRound(State::Healthy, Why::StartedAgain))
+        let has_started_again = running || (restarted && !stopped_or_unknown);
+        has_started_again.then_some(Move::NewRound(EpisodeState::Healthy, StateReason::StartedAgain))
     }
 
     /// Applies the transition that [`Self::next_move`] picked.
     pub(super) fn apply_move(&mut self, name: &SubjectName, next: Move) {
         match next {
             Move::To(state, reason) => {
-                if matches!(self.subject(name).state, State::Challenged(_)) {
+                if matches!(self.subject(name).state, EpisodeState::Challenged(_)) {
                     self.delay_next_challenge(name, self.policy.timing.broken.challenge);
                 }
-                if let State::AwaitingApproval { class, .. } = state {
+                if let EpisodeState::AwaitingApproval { class, .. } = state {
                     self.assign_approval_id(name, class);
                 }
-                self.enter(name, state, reason);
+                self.enter_state(name, state, reason);
             }
             Move::NewRound(state, reason) => {
-                if matches!(state, State::Healthy | State::Operator(_)) && self.subject(name).plan.acted {
-                    self.new_episode(name);
+                if matches!(state, EpisodeState::Healthy | EpisodeState::Operator(_))
+                    && self.subject(name).plan.has_acted
+                {
+                    self.start_episode(name);
                 } else {
-                    self.kernel.new_round(name);
+                    self.kernel.start_round(name);
                 }
-                self.enter(name, state, reason);
+                self.enter_state(name, state, reason);
             }
             Move::ClearSuspicion => {
                 // Start a new episode only if a repair ran in this one. Otherwise keep the episode ID.
-                if self.subject(name).plan.acted {
-                    self.new_episode(name);
+                if self.subject(name).plan.has_acted {
+                    self.start_episode(name);
                 }
-                self.enter(name, State::Healthy, Why::Quiet);
+                self.enter_state(name, EpisodeState::Healthy, StateReason::Quiet);
             }
-            Move::Challenge(class, detection) => self.challenge(name, class, detection),
-            Move::ChallengeTimedOut => self.challenge_timed_out(name),
-            Move::Certify(class, challenge, detection) => self.certify(name, class, challenge, detection),
+            Move::Challenge(class, detection) => self.start_challenge(name, class, detection),
+            Move::ChallengeTimedOut => self.handle_challenge_timeout(name),
+            Move::Certify(class, challenge, detection) => self.certify_fault(name, class, challenge, detection),
             Move::Propose => self.propose_step(name),
-            Move::WouldAct => self.would_act(name),
+            Move::WouldAct => self.record_would_act(name),
             Move::Page => self.pass_page_step(name),
             Move::OutOfBudget(spent) => {
                 self.report_refusal(name, spent.into());
-                self.enter(name, State::Held(HeldBy::Budget), spent.into());
+                self.enter_state(name, EpisodeState::Held(HeldBy::Budget), spent.into());
             }
             Move::FollowStep => {
-                let end = self.kernel.follow_step(name);
-                self.step_ended(end);
+                let end = self.kernel.handle_overdue_step(name);
+                self.handle_step_end(end);
             }
             Move::NextStep(reason) => self.advance_ladder(name, reason),
             Move::Rung(rung, reason) => self.go_to_step(name, rung, reason),
-            Move::Detour(rung, reason) => self.detour(name, rung, reason),
-            Move::Skip => self.advance_ladder(name, Why::FutileStep),
+            Move::Detour(rung, reason) => self.start_detour(name, rung, reason),
+            Move::Skip => self.advance_ladder(name, StateReason::FutileStep),
             Move::Retry(step) => self.start_retry(name, step),
-            Move::EndRetry => self.end_retry(name, Why::RetryEnded),
-            Move::Recover => self.recover(name),
+            Move::EndRetry => self.end_retry(name, StateReason::RetryEnded),
+            Move::Recover => self.end_recovered_episode(name),
             Move::EndJudgement(reason) => self.end_judgement(name, reason),
             Move::RenewSteps => self.renew_steps(name),
             Move::DeferJudgement => {
                 self.plan_mut(name).unjudged = Some(self.subject(name).episode.rung);
-                self.kernel.new_round(name);
-                self.enter(name, State::Suspect, Why::SilentWhileSettling);
+                self.kernel.start_round(name);
+                self.enter_state(name, EpisodeState::Suspect, StateReason::SilentWhileSettling);
             }
-            Move::Unconfirmed => self.end_unconfirmed(name),
+            Move::Unconfirmed => self.end_unconfirmed_episode(name),
         }
     }
 
     /// Whether the unit is in a state in which it can be reported as HANG or BROKEN.
-    pub(super) fn may_be_unwell(subject: &Subject, reading: Option<UnitReading>) -> bool {
-        let unit = subject.unit.as_ref().zip(reading);
-        unit.is_some_and(|(unit, reading)| subject.policy.may_be_unwell(unit, reading))
+    pub(super) fn may_be_hung_or_broken(subject: &Subject, reading: Option<UnitReading>) -> bool {
+        match (&subject.unit, reading) {
+            (Some(unit), Some(reading)) => subject.policy.may_be_unwell(unit, reading),
+            _ => false,
+        }
     }
 
     /// The index of the repair step that suits the fault (rule S7 in `docs/protocol.md`). For any subject other than
@@ -465,16 +501,19 @@ impl<C: StatementCodec> Warden<C> {
     ///
     /// For k3s, the reasons in the votes determine a remedy, and the first untried step with that remedy is chosen.
     /// Returns `None` until a quorum agrees on the remedy, so that no single vendor can choose or skip a step.
-    pub(super) fn wanted_step(&self, subject: &Subject, tally: &Tally<'_>) -> Option<usize> {
+    pub(super) fn wanted_step(&self, subject: &Subject, tally: &VoteTally<'_>) -> Option<usize> {
         if subject.policy.kind != SubjectKind::K3s {
             return Some(subject.episode.rung.0 as usize);
         }
-        let is_agreed = |remedy: &&Remedy| self.quorum_votes(tally, |seen| seen.reason.remedy() == **remedy);
+
+        let is_agreed =
+            |remedy: &&Remedy| self.quorum_votes_match(tally, |verdict| verdict.reason.remedy() == **remedy);
         let remedy = Remedy::ALL.iter().find(is_agreed)?;
+
         let ladder = &subject.policy.ladder;
-        let serves =
-            |(number, rung): (u32, &RungPolicy)| rung.action.serves(*remedy) && !subject.ledger.has_tried(Rung(number));
-        let is_useful = |(number, rung)| serves((number, rung)) && !self.is_futile(subject, Rung(number), tally);
-        Some((0..).zip(ladder).position(is_useful).unwrap_or(ladder.len()))
+        let is_useful = |(number, step): (Rung, &RungPolicy)| {
+            step.action.serves(*remedy) && !subject.ledger.has_tried(number) && !self.is_futile(subject, number, tally)
+        };
+        Some(subject.step_numbers().zip(ladder).position(is_useful).unwrap_or(ladder.len()))
     }
 }

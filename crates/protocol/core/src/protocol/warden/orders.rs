@@ -4,21 +4,21 @@
 //! after the step could have begun. A fault that awaits approval, and returns within ten minutes of disappearing, keeps
 //! its episode number.
 
-use super::{State, Warden};
+use super::{EpisodeState, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::Asked;
+use crate::protocol::episode::RequestedApproval;
 use crate::protocol::evidence::FaultClass;
-use crate::protocol::kernel::{Applied, Hold, Release, SAME_FAULT_WINDOW};
+use crate::protocol::kernel::{AppliedOrder, Hold, ReleaseProof, SAME_FAULT_WINDOW};
 use crate::protocol::record::OperatorOrder;
 use crate::protocol::types::{EpisodeId, SubjectName};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 /// Maximum length of `--reason` in bytes. The limit exists because the reason is written to the journal.
-const MAX_REASON: usize = 1024;
+const MAX_REASON_BYTES: usize = 1024;
 
 impl<C: StatementCodec> Warden<C> {
-    /// The error has a label from a fixed set, and the message.
+    /// Checks that an operator's command can be applied now. An error holds a label from a fixed set, and the message.
     pub(super) fn check_order(&self, order: &OperatorOrder, reason: &str) -> Result<(), (&'static str, String)> {
         if let Some(damage) = &self.kernel.journal().damage {
             return Err(("journal", format!("cannot record the command because the journal is unusable: {damage}")));
@@ -26,14 +26,14 @@ impl<C: StatementCodec> Warden<C> {
         if !self.kernel.journal().is_booted {
             return Err(("starting", "the warden is starting; try again".to_owned()));
         }
-        if reason.len() > MAX_REASON {
+        if reason.len() > MAX_REASON_BYTES {
             return Err((
                 "reason_too_long",
-                format!("--reason is limited to {MAX_REASON} bytes, got {}", reason.len()),
+                format!("--reason is limited to {MAX_REASON_BYTES} bytes, got {}", reason.len()),
             ));
         }
 
-        let known = |subject: &Option<SubjectName>| match subject {
+        let check_configured = |subject: &Option<SubjectName>| match subject {
             Some(name) if !self.kernel.subjects().contains_key(name) => {
                 let names: Vec<_> = self.kernel.subjects().keys().map(SubjectName::as_str).collect();
                 Err(("unknown_subject", format!("unknown subject `{name}`; known subjects: {}", names.join(", "))))
@@ -44,7 +44,7 @@ impl<C: StatementCodec> Warden<C> {
         match order {
             // A hold can be released even after its subject was removed from the configuration.
             OperatorOrder::Release { subject } if self.kernel.holds().contains_key(subject) => Ok(()),
-            OperatorOrder::Hold { subject, .. } | OperatorOrder::Release { subject } => known(subject),
+            OperatorOrder::Hold { subject, .. } | OperatorOrder::Release { subject } => check_configured(subject),
             OperatorOrder::Approve { episode } if self.kernel.awaiting_approval(*episode).is_some() => Ok(()),
             OperatorOrder::Approve { episode } => Err(("not_waiting", self.not_waiting_error(*episode))),
             OperatorOrder::Readmit { persona } => match self.kernel.agents().get(persona) {
@@ -57,26 +57,26 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    /// Returns the reply for the operator.
-    pub(super) fn follow_order(&mut self, applied: &Applied) -> String {
+    /// Updates the proposers' state after the kernel has applied a command. Returns the reply for the operator.
+    pub(super) fn complete_order(&mut self, applied: &AppliedOrder) -> String {
         match applied {
-            Applied::Held(subject) => self.describe_hold(subject.as_ref()),
-            Applied::AlreadyHeld(subject, hold) => {
+            AppliedOrder::Held(subject) => self.describe_hold(subject.as_ref()),
+            AppliedOrder::AlreadyHeld(subject, hold) => {
                 let held = self.describe_hold(subject.as_ref());
                 format!("{held}. An earlier, longer hold stays. Its reason: {}", hold.reason)
             }
-            Applied::Released(release, ended) => {
-                let resumed = self.release(release);
-                let effects = describe_effects(release, ended.as_ref(), &resumed);
+            AppliedOrder::Released(release, ended) => {
+                let resumed = self.apply_release(release);
+                let effects = describe_release_effects(release, ended.as_ref(), &resumed);
                 format!("{}. {effects}", self.describe_release(release.subject()))
             }
-            Applied::Approved(episode, None) => self.not_waiting_error(*episode),
-            Applied::Approved(episode, Some(name)) => {
+            AppliedOrder::Approved(episode, None) => self.not_waiting_error(*episode),
+            AppliedOrder::Approved(episode, Some(name)) => {
                 self.note_order(name);
-                self.enter(name, State::Suspect, Why::Approved);
+                self.enter_state(name, EpisodeState::Suspect, StateReason::Approved);
                 format!("episode {episode} of {name} is approved; the repair starts when a quorum votes for it again")
             }
-            Applied::Readmitted(persona) => format!(
+            AppliedOrder::Readmitted(persona) => format!(
                 "{persona} is readmitted and can vote again; restart its agent if it has not restarted since the \
                  quarantine"
             ),
@@ -88,7 +88,7 @@ impl<C: StatementCodec> Warden<C> {
             Some(name) => format!("{name} is held: it will not be repaired until the hold ends"),
             None => "all subjects are held: nothing will be repaired until the hold ends".to_owned(),
         };
-        if let Some(runbook) = self.kernel.runbooks().running(subject) {
+        if let Some(runbook) = self.kernel.runbooks().running_runbook(subject) {
             let name = &runbook.name;
             let subject = &runbook.subject;
             text += &format!(". Runbook {name} has already begun; it will finish, and may then restart {subject}");
@@ -98,37 +98,42 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Resumes the repairs of each released subject that has no hold of its own, if its ladder or budget was spent.
     /// Returns those subjects.
-    fn release(&mut self, release: &Release) -> Vec<SubjectName> {
-        self.start_over_if_safe(|runbook| release.covers(&runbook.subject));
+    fn apply_release(&mut self, release: &ReleaseProof) -> Vec<SubjectName> {
+        self.rearm_runbooks_if_safe(|runbook| release.covers(&runbook.subject));
 
         let mut resumed = Vec::new();
-        for name in &self.names_where(|subject| release.covers(&subject.name)) {
-            self.note_release(name);
+        for name in &self.subject_names_where(|subject| release.covers(&subject.name)) {
+            self.note_released_run(name);
 
             let subject = self.subject(name);
             // A budget can be spent in any state, but only the next fault would make the subject Held.
-            let lacks_budget = subject.ledger.allows(&subject.policy.budget, self.kernel.accumulated()).is_err();
-            let is_in_repair = subject.state != State::Healthy && self.paused_by(subject).is_none();
-            let paused_by = self.paused_by(subject).or(lacks_budget.then_some(HeldBy::Budget));
-            let paused_by = paused_by.filter(|_| self.kernel.hold_of(Some(name)).is_none());
+            let lacks_budget = subject.ledger.allows(&subject.policy.budget, self.kernel.total_uptime()).is_err();
+            let is_in_repair = subject.state != EpisodeState::Healthy && self.paused_by(subject).is_none();
+            let has_own_hold = self.kernel.exact_hold(Some(name)).is_some();
+            let paused_by = match self.paused_by(subject) {
+                _ if has_own_hold => None,
+                None if lacks_budget => Some(HeldBy::Budget),
+                paused_by => paused_by,
+            };
 
             self.kernel.release_budget(release, name, paused_by);
             if paused_by.is_some() && !is_in_repair {
                 self.resume_repairs(name);
             }
-            if paused_by.is_some() && self.budget_allows(self.subject(name)).is_ok() {
+            if paused_by.is_some() && self.check_ladder_budgets(self.subject(name)).is_ok() {
                 resumed.push(name.clone());
             }
         }
         resumed
     }
 
+    /// Forgets the subject's failed attempts after a release, and returns it to Healthy unless a step is under way.
     fn resume_repairs(&mut self, name: &SubjectName) {
         self.note_order(name);
         let plan = self.plan_mut(name);
         plan.unjudged = None;
         plan.retry_interval = 0;
-        plan.downtime.start_over();
+        plan.downtime.reset();
         // A rollback may run again if the last one succeeded, so forget that success. A release may allow only one
         // repair, which could otherwise be the same rollback every time.
         plan.was_rolled_back = false;
@@ -136,13 +141,13 @@ impl<C: StatementCodec> Warden<C> {
         // A retry that has begun is finished first.
         if !self.subject(name).state.is_committed() {
             self.plan_mut(name).retries = None;
-            self.new_episode(name);
-            self.enter(name, State::Healthy, Why::Released);
+            self.start_episode(name);
+            self.enter_state(name, EpisodeState::Healthy, StateReason::Released);
         }
     }
 
     fn describe_release(&self, which: Option<&SubjectName>) -> String {
-        let names = self.kernel.subjects().keys().filter(|name| self.kernel.hold_of(Some(name)).is_some());
+        let names = self.kernel.subjects().keys().filter(|name| self.kernel.exact_hold(Some(name)).is_some());
         let still_held: Vec<_> = names.map(SubjectName::as_str).collect();
 
         match which {
@@ -158,7 +163,7 @@ impl<C: StatementCodec> Warden<C> {
                      --all`"
                 )
             }
-            Some(name) => match self.budget_allows(self.subject(name)) {
+            Some(name) => match self.check_ladder_budgets(self.subject(name)) {
                 Ok(()) => format!("{name} is released"),
                 Err(spent) => {
                     format!("{name} is released, but {spent}; `zeta-bft release --all` resets the daily limits")
@@ -175,7 +180,7 @@ impl<C: StatementCodec> Warden<C> {
     /// The error message for approving an outdated episode ID. It lists the pending approvals, because a newer fault
     /// may have replaced the one that the operator meant.
     fn not_waiting_error(&self, episode: EpisodeId) -> String {
-        let waiting = self.subjects().filter(|subject| matches!(subject.state, State::AwaitingApproval { .. }));
+        let waiting = self.subjects().filter(|subject| matches!(subject.state, EpisodeState::AwaitingApproval { .. }));
         let waiting: Vec<_> =
             waiting.map(|subject| format!("{} (episode {})", subject.name, subject.episode.id)).collect();
         let others = if waiting.is_empty() {
@@ -195,29 +200,36 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn assign_approval_id(&mut self, name: &SubjectName, class: FaultClass) {
         let now = self.now();
         let subject = self.subject(name);
-        let earlier = subject.plan.asked.filter(|asked| asked.episode == subject.episode.id);
-        let is_same = |asked: Asked| {
+        let earlier = subject.plan.approval_request.filter(|asked| asked.episode == subject.episode.id);
+        let is_same = |asked: RequestedApproval| {
             (asked.class, asked.rung) == (class, subject.episode.rung)
                 && now.saturating_since(asked.until) < SAME_FAULT_WINDOW
         };
         if earlier.is_some_and(|asked| !is_same(asked)) {
-            self.new_episode(name);
+            self.start_episode(name);
         }
 
         let episode = self.subject(name).episode.id;
         let rung = self.subject(name).episode.rung;
-        self.plan_mut(name).asked = Some(Asked { episode, class, rung, until: now });
+        self.plan_mut(name).approval_request = Some(RequestedApproval { episode, class, rung, until: now });
     }
 }
 
-fn describe_effects(release: &Release, ended: Option<&Hold>, resumed: &[SubjectName]) -> String {
-    let names = Vec::from_iter(resumed.iter().map(SubjectName::as_str)).join(", ");
-    let effects = [
-        (!resumed.is_empty()).then(|| format!("The paused repairs of {names} resume")),
-        release.subject().is_none().then(|| "The daily limits are reset".to_owned()),
-        ended.map(|hold| format!("That ended the hold of {}: {}", hold.by, hold.reason)),
-    ];
+fn describe_release_effects(release: &ReleaseProof, ended: Option<&Hold>, resumed: &[SubjectName]) -> String {
+    let mut effects = Vec::new();
+    if !resumed.is_empty() {
+        let names = Vec::from_iter(resumed.iter().map(SubjectName::as_str)).join(", ");
+        effects.push(format!("The paused repairs of {names} resume"));
+    }
+    if release.subject().is_none() {
+        effects.push("The daily limits are reset".to_owned());
+    }
+    if let Some(hold) = ended {
+        effects.push(format!("That ended the hold of {}: {}", hold.by, hold.reason));
+    }
 
-    let effects = effects.into_iter().flatten().reduce(|all, next| format!("{all}. {next}"));
-    effects.unwrap_or_else(|| "It had no hold of its own, and no repair resumes".to_owned())
+    if effects.is_empty() {
+        return "It had no hold of its own, and no repair resumes".to_owned();
+    }
+    effects.join(". ")
 }

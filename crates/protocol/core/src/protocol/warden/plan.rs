@@ -1,28 +1,29 @@
 //! What the proposers remember of one subject.
 
 use super::downtime::Downtime;
-use super::facts::health::Observed;
+use super::facts::health::TrackedFacts;
 use super::incidents::Incidents;
-use super::restraints::Circumstances;
+use super::restraints::UnitCircumstances;
 use super::retries::Retries;
-use crate::protocol::episode::{Accused, Asked, Fruitless};
+use crate::protocol::episode::{AccusationRecord, NoRepairCause, RequestedApproval};
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::types::{Incarnation, Rung, Timestamp};
 use std::collections::BTreeSet;
 
+/// What the proposers remember of one subject. The kernel stores it, but never reads it.
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub struct ProposerState {
     pub(super) downtime: Downtime,
     pub(super) incidents: Incidents,
-    pub(super) circumstances: Circumstances,
-    pub(super) observed: Observed,
+    pub(super) circumstances: UnitCircumstances,
+    pub(super) observed: TrackedFacts,
     /// `None` unless the ladder or the budget has been spent since the subject last recovered.
     pub(super) retries: Option<Retries>,
     /// The position of the next retry in the list of intervals. It outlasts a brief recovery.
     pub(super) retry_interval: usize,
 
     /// Whether a repair was started in this episode. If so, the next fault after recovery gets a new episode ID.
-    pub(super) acted: bool,
+    pub(super) has_acted: bool,
     /// The step that last ran to repair a BROKEN fault, if it is still unknown whether it helped. This happens when the
     /// subject hangs before its next tick ends.
     pub(super) unjudged: Option<Rung>,
@@ -34,34 +35,36 @@ pub struct Plan {
     pub(super) has_lost_credit: bool,
 
     /// The last request for approval.
-    pub(super) asked: Option<Asked>,
+    pub(super) approval_request: Option<RequestedApproval>,
     /// Set while the subject is reported down and no repair has followed.
-    pub(super) accused: Option<Accused>,
+    pub(super) accused: Option<AccusationRecord>,
     /// How many challenges the current process has answered, up to 3. Each answer doubles the wait before the next
     /// challenge.
-    pub(super) answered: u32,
+    pub(super) answered_challenges: u32,
     /// How many challenges in a row the process had no chance to answer, for example for lack of CPU time.
-    pub(super) kept: u32,
+    pub(super) starved_challenges: u32,
     /// The subject is not challenged for HANG or BROKEN before this time.
-    pub(super) soft_from: Timestamp,
+    pub(super) challenge_from: Timestamp,
     /// In observe mode, the faults already recorded in a WOULD_ACT receipt. They are not recorded again.
-    pub(super) would_have: BTreeSet<(Incarnation, FaultClass)>,
+    pub(super) recorded_faults: BTreeSet<(Incarnation, FaultClass)>,
 }
 
-impl Plan {
+impl ProposerState {
     /// Forgets the challenges of the unit's previous invocation.
-    pub(super) fn follow_new_run(&mut self, soft_from: Timestamp) {
-        self.answered = 0;
-        self.kept = 0;
-        self.soft_from = soft_from;
+    pub(super) fn reset_challenges(&mut self, challenge_from: Timestamp) {
+        self.answered_challenges = 0;
+        self.starved_challenges = 0;
+        self.challenge_from = challenge_from;
     }
 
-    pub(super) fn came_to(&mut self, fruitless: Fruitless, now: Timestamp) {
-        self.accused = self.accused.map(|accused| accused.came_to(fruitless, now));
+    /// Records why a quorum led to no repair, if the subject is still reported down.
+    pub(super) fn note_fruitless_quorum(&mut self, fruitless: NoRepairCause, now: Timestamp) {
+        self.accused = self.accused.map(|accused| accused.with_fruitless_quorum(fruitless, now));
     }
 
-    pub(super) fn would_have_acted(&mut self, run: Incarnation, class: FaultClass) {
-        self.would_have.retain(|(of, _)| *of == run);
-        self.would_have.insert((run, class));
+    /// Observe mode: remembers that this fault is recorded for this invocation, and forgets those of earlier ones.
+    pub(super) fn note_would_act(&mut self, run: Incarnation, class: FaultClass) {
+        self.recorded_faults.retain(|(recorded_run, _)| *recorded_run == run);
+        self.recorded_faults.insert((run, class));
     }
 }

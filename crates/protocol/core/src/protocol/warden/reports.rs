@@ -3,50 +3,57 @@
 use super::{Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading};
-use crate::protocol::health::Reported;
-use crate::protocol::kernel::vote_keeper::Tally;
-use crate::protocol::meaning::Meaning;
+use crate::protocol::health::ReportedHealth;
+use crate::protocol::kernel::vote_keeper::VoteTally;
+use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::{Mode, SubjectKind};
 use crate::protocol::types::{Nonce, Timestamp, VendorId};
 
 impl<C: StatementCodec> Warden<C> {
-    /// The other vendors whose latest verdict passes `test`. A vendor may be listed more than once.
-    pub(super) fn others_reporting<'a>(
+    /// The vendors, apart from the subject's own, whose latest verdict passes `test`. A vendor may be listed more than
+    /// once.
+    pub(super) fn other_vendors_reporting<'a>(
         &self,
         subject: &'a Subject,
         test: impl Fn(&Attestation) -> bool,
     ) -> impl Iterator<Item = &'a VendorId> {
-        self.kernel.reporters(subject, test).filter(|vendor| self.kernel.other_vendors(subject).includes(vendor))
+        self.kernel
+            .reporting_vendors(subject, test)
+            .filter(|vendor| self.kernel.other_vendors(subject).includes(vendor))
     }
 
-    pub(super) fn any_reports(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
+    pub(super) fn any_agent_reports(&self, subject: &Subject, test: impl Fn(&Attestation) -> bool) -> bool {
         self.kernel.count_reports(subject, test).voted > 0
     }
 
     /// Whether a quorum of the votes in `tally` has an attestation that passes `test`.
-    pub(super) fn quorum_votes(&self, tally: &Tally<'_>, test: impl Fn(&Attestation) -> bool) -> bool {
+    pub(super) fn quorum_votes_match(&self, tally: &VoteTally<'_>, test: impl Fn(&Attestation) -> bool) -> bool {
         self.kernel.count_votes(tally, |vote| test(&vote.attestation)).is_quorum()
     }
 
-    pub(super) fn quorum_means(&self, subject: &Subject, test: impl Fn(Meaning) -> bool) -> bool {
-        self.kernel.quorum_reports(subject, |verdict| test(subject.policy.meaning(verdict)))
+    /// Whether the [`VerdictMeaning`] of a quorum's latest verdicts passes `test`.
+    pub(super) fn quorum_reports_meaning(&self, subject: &Subject, test: impl Fn(VerdictMeaning) -> bool) -> bool {
+        self.kernel.quorum_reports(subject, |verdict| test(subject.policy.verdict_meaning(verdict)))
     }
 
-    pub(super) fn reported_health(&self, subject: &Subject) -> Reported {
+    /// The subject's health according to the agents' verdicts, as far as a quorum agrees.
+    pub(super) fn reported_health(&self, subject: &Subject) -> ReportedHealth {
         let has_process = subject.unit.is_some_and(|unit| unit.main_pid.is_some());
-        Reported::by_quorum(|test| self.quorum_means(subject, |meaning| test(Reported::by_one(meaning, has_process))))
+        ReportedHealth::agreed_by_quorum(|test| {
+            self.quorum_reports_meaning(subject, |meaning| test(ReportedHealth::from_meaning(meaning, has_process)))
+        })
     }
 
     /// Whether at least one agent reports a repairable fault in the unit's current invocation, in a verdict or a vote.
     /// Ignores faults that observe mode has already recorded.
     pub(super) fn is_accused(&self, subject: &Subject) -> bool {
-        let fault = |verdict: &Attestation| {
-            verdict.repairable_fault().is_some_and(|class| !self.is_already_recorded(subject, class))
+        let reports_new_fault = |verdict: &Attestation| {
+            verdict.repairable_fault().is_some_and(|class| !self.has_recorded_would_act(subject, class))
         };
-        self.any_reports(subject, fault)
-            || VOTABLE.iter().any(|class| {
-                !self.is_already_recorded(subject, *class) && !self.kernel.tally(subject, *class).vendors.is_empty()
-            })
+        let has_new_vote = |class: &FaultClass| {
+            !self.has_recorded_would_act(subject, *class) && !self.kernel.tally(subject, *class).vendors.is_empty()
+        };
+        self.any_agent_reports(subject, reports_new_fault) || VOTABLE.iter().any(has_new_vote)
     }
 
     /// Whether a quorum reports that a repair for `class` helped.
@@ -61,7 +68,7 @@ impl<C: StatementCodec> Warden<C> {
             _ => {
                 verdict.counts_as_up()
                     || verdict.repairable_fault() == Some(FaultClass::Broken)
-                    || subject.policy.runs_without_pass(verdict)
+                    || subject.policy.runs_without_passing_probe(verdict)
             }
         };
         self.kernel.quorum_reports(subject, is_up)
@@ -76,13 +83,13 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn works_steadily(&self, subject: &Subject) -> bool {
         let works =
             |verdict: &Attestation| subject.policy.says_it_works(verdict) && verdict.reason != Reason::AutoRestart;
-        self.kernel.reading(subject) == Some(UnitReading::Running)
+        self.kernel.unit_reading(subject) == Some(UnitReading::Running)
             && !self.kernel.is_crash_looping(subject)
             && self.kernel.quorum_reports(subject, works)
     }
 
     /// Whether a quorum of the voters has observed the fault again in answer to this challenge.
-    pub(super) fn is_confirmed_by_voters(&self, tally: &Tally<'_>, challenge: Nonce) -> bool {
+    pub(super) fn is_confirmed_by_voters(&self, tally: &VoteTally<'_>, challenge: Nonce) -> bool {
         self.kernel.count_votes(tally, |vote| vote.challenge == Some(challenge)).is_quorum()
     }
 
@@ -94,7 +101,7 @@ impl<C: StatementCodec> Warden<C> {
         let unresponsive = [FaultClass::Crash, FaultClass::Hang];
         let was_broken_k3s = class == FaultClass::Broken && subject.policy.kind == SubjectKind::K3s;
         let needs_operator = |verdict: &Attestation| {
-            subject.policy.meaning(verdict) == Meaning::NeedsOperator && verdict.observed_at >= from
+            subject.policy.verdict_meaning(verdict) == VerdictMeaning::NeedsOperator && verdict.observed_at >= from
         };
 
         unresponsive.iter().any(|class| reports(*class, Timestamp::ZERO))
@@ -115,7 +122,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// True in observe mode if the warden has already recorded that it would repair this fault class in this unit
     /// invocation (a WOULD_ACT receipt).
-    pub(super) fn is_already_recorded(&self, subject: &Subject, class: FaultClass) -> bool {
-        self.policy.mode == Mode::Observe && subject.plan.would_have.contains(&(subject.episode.incarnation, class))
+    pub(super) fn has_recorded_would_act(&self, subject: &Subject, class: FaultClass) -> bool {
+        self.policy.mode == Mode::Observe
+            && subject.plan.recorded_faults.contains(&(subject.episode.incarnation, class))
     }
 }

@@ -5,9 +5,11 @@
 
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_intended};
-use crate::protocol::meaning::Restart;
-use crate::protocol::policy::{SubjectKind, page_after};
+use crate::protocol::evidence::{
+    Attestation, DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_intended,
+};
+use crate::protocol::meaning::RestartCaution;
+use crate::protocol::policy::{SubjectKind, paging_delay};
 use crate::protocol::types::{Incarnation, SubjectName, Timestamp};
 use std::time::Duration;
 
@@ -16,16 +18,17 @@ const MAX_DOUBLINGS: u32 = 8;
 
 /// What the warden knows of a unit besides its state.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Circumstances {
+pub(super) struct UnitCircumstances {
     context: UnitContext,
     /// The last invocation that a quorum has seen UP. Tracked only if a slow start is waited for.
     proven_run: Option<Incarnation>,
     /// How many invocations in a row were restarted before they had passed their probe.
     slow_restarts: u32,
-    /// The last invocation that was left alone for another reason than its own clean exit.
+    /// The last invocation that was left alone for any reason other than its own clean exit, such as a stop.
     stopped_run: Option<Incarnation>,
 }
 
+/// Why a repair is held back although a quorum would authorise it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Restraint {
     /// A restart would start this unit, which was shut down.
@@ -64,7 +67,7 @@ impl Restraint {
 }
 
 impl Subject {
-    pub(super) fn context(&self) -> &UnitContext {
+    pub(super) fn unit_context(&self) -> &UnitContext {
         &self.plan.circumstances.context
     }
 
@@ -73,14 +76,15 @@ impl Subject {
         self.unit.is_none() && self.plan.circumstances.stopped_run == Some(self.episode.incarnation)
     }
 
-    /// Whether only a pass of its probe shows that a start has ended. A written `grace` says how long a start takes.
+    /// Whether this is a plain unit whose start has ended only once its probe passes. That is not so if the operator
+    /// has configured a `grace`, which says how long a start takes.
     fn may_start_slowly(&self) -> bool {
         self.policy.kind == SubjectKind::Unit && self.policy.written.grace.is_none()
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn set_context(&mut self, name: &SubjectName, context: UnitContext) {
+    pub(super) fn set_unit_context(&mut self, name: &SubjectName, context: UnitContext) {
         if self.kernel.subjects().contains_key(name) {
             self.plan_mut(name).circumstances.context = context;
         }
@@ -88,7 +92,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// What would hold back a repair of the subject now.
     pub(super) fn restraint(&self, subject: &Subject) -> Option<Restraint> {
-        let context = subject.context();
+        let context = subject.unit_context();
         for other in &context.would_start {
             if other.subject.as_ref().is_some_and(|name| self.kernel.hold_on(name).is_some()) {
                 return Some(Restraint::NeedsHeld(other.unit.clone()));
@@ -105,69 +109,86 @@ impl<C: StatementCodec> Warden<C> {
             Some(DownCause::PreventsRestart) => Some(Restraint::PreventsRestart),
             Some(DownCause::AnnouncedStop) => Some(Restraint::AnnouncedStop),
             _ if context.is_job && !subject.policy.written.ladder => Some(Restraint::Job),
-            _ => self.restraint_by_probe(subject),
+            _ => self.probe_restraint(subject),
         }
     }
 
-    /// The restraint on a fault that a quorum reports. Agents that have restarted take an announced stop for a real one,
-    /// so that fault needs no quorum.
+    /// The restraint that holds back the repair of a present fault, which a quorum must report.
+    ///
+    /// [`Restraint::AnnouncedStop`] needs no quorum, because agents that have restarted mistake it for the operator's
+    /// stop.
     pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint> {
-        let is_moot = subject.state.is_committed() || self.kernel.reading(subject).is_none_or(is_intended);
-        self.restraint(subject).filter(|_| !is_moot).filter(|restraint| {
-            *restraint == Restraint::AnnouncedStop
-                || self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some())
-        })
+        let is_moot = subject.state.is_committed() || self.kernel.unit_reading(subject).is_none_or(is_intended);
+        if is_moot {
+            return None;
+        }
+
+        let restraint = self.restraint(subject)?;
+        let has_fault = restraint == Restraint::AnnouncedStop
+            || self.kernel.quorum_reports(subject, |verdict| verdict.repairable_fault().is_some());
+        has_fault.then_some(restraint)
     }
 
     /// Holds back the restart of a running service, unless a quorum's probes suggest that it would help.
-    fn restraint_by_probe(&self, subject: &Subject) -> Option<Restraint> {
+    fn probe_restraint(&self, subject: &Subject) -> Option<Restraint> {
         if subject.policy.kind != SubjectKind::Unit {
             return None;
         }
-        let is_ahead = |end: &Timestamp| self.now() < *end;
-        let slow_start = self.end_of_slow_start(subject).filter(is_ahead).map(|until| Restraint::SlowStart { until });
-        let doubt = || self.end_of_doubt(subject).filter(is_ahead).map(|until| Restraint::Unclear { until });
+
+        let slow_start = match self.slow_start_deadline(subject) {
+            Some(until) if self.now() < until => Some(Restraint::SlowStart { until }),
+            _ => None,
+        };
 
         match self.agreed_restart(subject) {
-            None | Some(Restart::AtOnce | Restart::OnlyOnce) => slow_start,
-            Some(Restart::AfterWait) => slow_start.or_else(doubt),
-            Some(Restart::Never) => Some(Restraint::Unavailable),
+            None | Some(RestartCaution::AtOnce | RestartCaution::OnlyOnce) => slow_start,
+            Some(RestartCaution::AfterWait) if slow_start.is_some() => slow_start,
+            Some(RestartCaution::AfterWait) => {
+                let until = self.unclear_probe_deadline(subject)?;
+                (self.now() < until).then_some(Restraint::Unclear { until })
+            }
+            Some(RestartCaution::Never) => Some(Restraint::Unavailable),
         }
     }
 
     /// The least cautious restart that a quorum's BROKEN verdicts allow.
-    fn agreed_restart(&self, subject: &Subject) -> Option<Restart> {
-        Restart::ALL.into_iter().find(|restart| {
-            self.kernel.quorum_reports(subject, |verdict| {
-                verdict.class == Some(FaultClass::Broken)
-                    && subject.policy.meaning(verdict).restart().is_some_and(|allowed| allowed <= *restart)
-            })
-        })
+    fn agreed_restart(&self, subject: &Subject) -> Option<RestartCaution> {
+        let allows = |verdict: &Attestation, restart: RestartCaution| {
+            verdict.class == Some(FaultClass::Broken)
+                && subject.policy.verdict_meaning(verdict).restart_caution().is_some_and(|allowed| allowed <= restart)
+        };
+        RestartCaution::ALL
+            .into_iter()
+            .find(|restart| self.kernel.quorum_reports(subject, |verdict| allows(verdict, *restart)))
     }
 
     /// How long the subject's start may take.
     fn start_allowance(&self, subject: &Subject) -> Duration {
         let doublings = subject.plan.circumstances.slow_restarts;
-        subject.policy.written.grace.unwrap_or(page_after(&self.policy.timing) * (2 << doublings))
+        subject.policy.written.grace.unwrap_or(paging_delay(&self.policy.timing) * (2 << doublings))
     }
 
-    /// When a service may be restarted although nothing shows that it is dead.
-    fn end_of_doubt(&self, subject: &Subject) -> Option<Timestamp> {
+    /// When a running service whose probe fails may be restarted, although nothing shows that it is dead.
+    fn unclear_probe_deadline(&self, subject: &Subject) -> Option<Timestamp> {
         let failing_since = subject.plan.downtime.since.unwrap_or(self.now());
         Some(failing_since.max(subject.unit?.active_since?) + self.start_allowance(subject))
     }
 
-    /// When the running invocation may be restarted. `None` if it has passed its probe, or is not waited for.
-    pub(super) fn end_of_slow_start(&self, subject: &Subject) -> Option<Timestamp> {
-        let known = &subject.plan.circumstances;
-        let unit =
-            subject.unit.filter(|unit| subject.may_start_slowly() && known.proven_run != Some(unit.incarnation))?;
+    /// When an invocation that has never passed its probe may be restarted. `None` if it has passed, or if the warden
+    /// does not wait for this subject's slow starts.
+    pub(super) fn slow_start_deadline(&self, subject: &Subject) -> Option<Timestamp> {
+        let unit = subject.unit?;
+        let has_passed_probe = subject.plan.circumstances.proven_run == Some(unit.incarnation);
+        if has_passed_probe || !subject.may_start_slowly() {
+            return None;
+        }
         Some(unit.active_since? + self.start_allowance(subject))
     }
 
-    /// Whether a unit that was left alone has turned out to have crashed. It has if it only exited cleanly before its
-    /// automatic restart, or if its cause shows a failure. After a stop, it must first run again,
-    /// or be refused a start by its start limit.
+    /// Whether a unit that was left alone turns out to have crashed.
+    ///
+    /// systemd must show a crash. If this invocation was stopped, that is not enough: its cause must show a failure, or
+    /// its start limit must have refused a start.
     pub(super) fn has_become_a_crash(&self, subject: &Subject) -> bool {
         let known = &subject.plan.circumstances;
         let shows_failure = matches!(
@@ -176,23 +197,27 @@ impl<C: StatementCodec> Warden<C> {
         );
         let was_refused_start =
             known.context.hit_start_limit() || subject.unit.is_some_and(|unit| unit.last_exit == LastExit::StartLimit);
-        self.kernel.has_crashed(subject)
-            && (shows_failure || was_refused_start || known.stopped_run != Some(subject.episode.incarnation))
+        let was_stopped = known.stopped_run == Some(subject.episode.incarnation);
+
+        self.kernel.has_crashed(subject) && (shows_failure || was_refused_start || !was_stopped)
     }
 
     /// Notes the invocations that were stopped, and those that have passed their probe.
     pub(super) fn track_runs(&mut self) {
-        let is_stopped = |it: &Subject| matches!(self.kernel.reading(it), Some(UnitReading::Operator(reason)) if reason != Reason::Exited);
-        for name in &self.names_where(is_stopped) {
+        let is_stopped = |subject: &Subject| {
+            let reading = self.kernel.unit_reading(subject);
+            matches!(reading, Some(UnitReading::Operator(reason)) if reason != Reason::Exited)
+        };
+        for name in &self.subject_names_where(is_stopped) {
             self.plan_mut(name).circumstances.stopped_run = self.subject(name).unit.map(|unit| unit.incarnation);
         }
 
-        let has_first_pass = |it: &Subject| {
-            it.may_start_slowly()
-                && it.plan.circumstances.proven_run != Some(it.episode.incarnation)
-                && self.reported_health(it).is_up()
+        let has_first_pass = |subject: &Subject| {
+            subject.may_start_slowly()
+                && subject.plan.circumstances.proven_run != Some(subject.episode.incarnation)
+                && self.reported_health(subject).is_up()
         };
-        for name in &self.names_where(has_first_pass) {
+        for name in &self.subject_names_where(has_first_pass) {
             let run = self.subject(name).episode.incarnation;
             let known = &mut self.plan_mut(name).circumstances;
             known.proven_run = Some(run);

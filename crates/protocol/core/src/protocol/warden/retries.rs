@@ -9,24 +9,25 @@
 //! * A retry runs one of the ladder's own restart steps, and never one that needs approval (rule S7).
 
 use super::moves::Move;
-use super::{State, Subject, Warden};
+use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, Attestation, FaultClass, Reason, Remedy};
-use crate::protocol::kernel::Cost;
+use crate::protocol::kernel::RepairCost;
 use crate::protocol::kernel::ledger::BudgetSpent;
-use crate::protocol::meaning::Restart;
+use crate::protocol::meaning::RestartCaution;
 use crate::protocol::policy::{Action, Consent, Mode, SubjectKind};
-use crate::protocol::runbook::fault_in;
+use crate::protocol::runbook::reported_fault;
 use crate::protocol::statement::ActionKind;
 use crate::protocol::types::{Rung, SubjectName, Timestamp};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 /// The minutes before the first retry, the second, and so on. The last interval repeats.
 const SHORT_INTERVALS: [u64; 5] = [1, 2, 4, 5, 5];
 const LONG_INTERVALS: [u64; 5] = [1, 3, 9, 27, 60];
-/// Far longer than a recovery, so that a unit which dies soon after every start is not retried every minute.
+/// The intervals start over after this much health. It is far longer than a recovery, so that a unit which dies soon
+/// after every start is not retried every minute.
 const START_OVER_AFTER: Duration = Duration::from_mins(10);
 /// The wait after a retry that was called off before it ran.
 const POSTPONEMENT: Duration = Duration::from_secs(10);
@@ -46,7 +47,7 @@ pub(super) struct Retries {
 
 /// What happens next to a subject whose ladder or budget is spent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outlook {
+pub enum RetryOutlook {
     Retry(Timestamp),
     SystemdRestarts(Timestamp),
     Refill(Timestamp),
@@ -55,7 +56,7 @@ pub enum Outlook {
     NeedsOperator,
 }
 
-impl Outlook {
+impl RetryOutlook {
     pub const fn next_attempt(self) -> Option<Timestamp> {
         match self {
             Self::Retry(at) | Self::SystemdRestarts(at) | Self::Refill(at) => Some(at),
@@ -76,15 +77,15 @@ impl Subject {
             Some(FaultClass::Broken) => self.policy.kind.persona().is_none(),
             fault => fault.is_some(),
         };
-        let may_repeat = match self.policy.meaning(verdict).restart() {
-            Some(Restart::AtOnce | Restart::AfterWait) => true,
-            Some(Restart::OnlyOnce | Restart::Never) | None => false,
+        let may_repeat = match self.policy.verdict_meaning(verdict).restart_caution() {
+            Some(RestartCaution::AtOnce | RestartCaution::AfterWait) => true,
+            Some(RestartCaution::OnlyOnce | RestartCaution::Never) | None => false,
         };
         is_down && may_repeat && verdict.reason.remedy() == Remedy::Restart
     }
 
     /// When systemd will restart the unit, if it does so often enough by itself.
-    pub(super) fn auto_restart(&self) -> Option<Timestamp> {
+    pub(super) fn auto_restart_at(&self) -> Option<Timestamp> {
         match self.unit?.activity {
             Activity::AutoRestart { due, wait } if wait <= MAX_AUTO_RESTART => Some(due),
             _ => None,
@@ -123,35 +124,39 @@ impl Subject {
 
 impl<C: StatementCodec> Warden<C> {
     /// Checks that the subject, its vendor and the node each have a repair left for a ladder step.
-    pub(super) fn budget_allows(&self, subject: &Subject) -> Result<(), BudgetSpent> {
-        self.kernel.can_pay(subject, Cost::STEP)
+    pub(super) fn check_ladder_budgets(&self, subject: &Subject) -> Result<(), BudgetSpent> {
+        self.kernel.check_budgets(subject, RepairCost::STEP)
     }
 
     /// Whether the subject's ladder is paused, and by what. It stays paused during a retry.
     pub(super) fn paused_by(&self, subject: &Subject) -> Option<HeldBy> {
         match subject.state {
-            State::Held(by) => Some(by),
+            EpisodeState::Held(by) => Some(by),
             _ if !subject.is_retrying() => None,
             _ if subject.is_ladder_spent() => Some(HeldBy::Ladder),
-            _ => self.budget_allows(subject).is_err().then_some(HeldBy::Budget),
+            _ if self.check_ladder_budgets(subject).is_err() => Some(HeldBy::Budget),
+            _ => None,
         }
     }
 
-    pub(super) fn outlook(&self, subject: &Subject) -> Outlook {
-        let retry = subject.plan.retries.filter(|retries| self.can_retry(subject, retries));
-        match (retry, subject.auto_restart(), self.kernel.can_pay_retry(subject)) {
-            (Some(_), Some(due), _) => Outlook::SystemdRestarts(due),
-            (Some(retries), None, Ok(())) => {
-                let cooled_down = self.now() + self.kernel.cool_down_left(subject);
-                let unrestrained = self.restraint(subject).and_then(|it| it.until()).unwrap_or_default();
-                let waited = retries.waits_from.map_or(self.now(), |from| from + self.retry_interval(subject));
-                Outlook::Retry(
-                    waited.max(retries.postponed_until).max(subject.retry_from).max(cooled_down).max(unrestrained),
-                )
-            }
-            (Some(_), None, Err(spent)) => Outlook::NoBudget(spent),
-            (None, ..) => self.refill_while_down(subject).map_or(Outlook::NeedsOperator, Outlook::Refill),
+    /// When a subject whose ladder or budget is spent gets its next restart, or why it gets none.
+    pub(super) fn retry_outlook(&self, subject: &Subject) -> RetryOutlook {
+        let Some(retries) = subject.plan.retries.filter(|retries| self.can_retry(subject, retries)) else {
+            return self.next_refill_while_down(subject).map_or(RetryOutlook::NeedsOperator, RetryOutlook::Refill);
+        };
+        if let Some(due) = subject.auto_restart_at() {
+            return RetryOutlook::SystemdRestarts(due);
         }
+        if let Err(spent) = self.kernel.check_retry_budgets(subject) {
+            return RetryOutlook::NoBudget(spent);
+        }
+
+        let cooled_down = self.now() + self.kernel.cool_down_left(subject);
+        let unrestrained = self.restraint(subject).and_then(|restraint| restraint.until()).unwrap_or_default();
+        let waited = retries.waits_from.map_or(self.now(), |from| from + self.retry_interval(subject));
+        RetryOutlook::Retry(
+            waited.max(retries.postponed_until).max(subject.retry_from).max(cooled_down).max(unrestrained),
+        )
     }
 
     fn retry_interval(&self, subject: &Subject) -> Duration {
@@ -160,13 +165,14 @@ impl<C: StatementCodec> Warden<C> {
         Duration::from_mins(minutes[subject.plan.retry_interval])
     }
 
+    /// Whether the subject's fault may be retried at all, leaving the timing and the budgets aside.
     fn can_retry(&self, subject: &Subject, retries: &Retries) -> bool {
         // Just after a restart there are no verdicts yet, so the fault is taken to be the same as before.
-        let has_other_fault =
-            subject.plan.needs_good_tick || self.kernel.quorum_reports(subject, |verdict| fault_in(verdict).is_some());
+        let has_other_fault = subject.plan.needs_good_tick
+            || self.kernel.quorum_reports(subject, |verdict| reported_fault(verdict).is_some());
         self.policy.mode == Mode::Act
             && !retries.has_damaged_datastore
-            && !subject.context().is_job
+            && !subject.unit_context().is_job
             && self.restraint(subject).is_none_or(|restraint| restraint.until().is_some())
             && subject.retry_step().is_some()
             && (self.quorum_wants_retry(subject) || !has_other_fault)
@@ -177,40 +183,47 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// When a refill lets the ladder continue even though the subject is down.
-    fn refill_while_down(&self, subject: &Subject) -> Option<Timestamp> {
+    fn next_refill_while_down(&self, subject: &Subject) -> Option<Timestamp> {
         let continues = !subject.ledger.is_hard_cap()
             && !subject.is_ladder_spent()
-            && self.kernel.can_pay(subject, Cost::RUNBOOK).is_ok();
-        let due = subject.ledger.refills_at(&subject.policy.budget).filter(|_| continues)?;
-        Some(self.now() + due.saturating_sub(self.kernel.accumulated()))
+            && self.kernel.check_budgets(subject, RepairCost::RUNBOOK).is_ok();
+        if !continues {
+            return None;
+        }
+
+        let due = subject.ledger.refills_at(&subject.policy.budget)?;
+        Some(self.now() + due.saturating_sub(self.kernel.total_uptime()))
     }
 
     /// Starts a retry of a Held subject, if one is due.
     pub(super) fn retry_move(&self, subject: &Subject) -> Option<Move> {
-        let is_due = matches!(self.outlook(subject), Outlook::Retry(due) if due <= self.now())
+        let is_due = matches!(self.retry_outlook(subject), RetryOutlook::Retry(due) if due <= self.now())
             && self.quorum_wants_retry(subject)
-            && !self.kernel.is_with_operator(subject)
+            && !self.kernel.is_held_or_stopped(subject)
             && !self.expects_runbook(&subject.name);
-        subject.retry_step().filter(|_| is_due).map(Move::Retry)
+        if is_due { subject.retry_step().map(Move::Retry) } else { None }
     }
 
     /// Schedules the first retry of each Held subject, and notes what rules out further ones.
     pub(super) fn schedule_retries(&mut self) {
-        let accumulated = self.kernel.accumulated();
-        let is_steady =
-            |it: &Subject| it.plan.retry_interval > 0 && it.ledger.is_steady_for(START_OVER_AFTER, accumulated);
-        for name in &self.names_where(is_steady) {
+        let accumulated = self.kernel.total_uptime();
+        let is_steady = |subject: &Subject| {
+            subject.plan.retry_interval > 0 && subject.ledger.is_steady_for(START_OVER_AFTER, accumulated)
+        };
+        for name in &self.subject_names_where(is_steady) {
             self.plan_mut(name).retry_interval = 0;
         }
 
         // A report of a damaged datastore takes a subject out of Held, for the copy.
-        let is_held = |it: &Subject| matches!(it.state, State::Held(_)) || it.plan.retries.is_some();
-        for name in &self.names_where(is_held) {
+        let is_held =
+            |subject: &Subject| matches!(subject.state, EpisodeState::Held(_)) || subject.plan.retries.is_some();
+        for name in &self.subject_names_where(is_held) {
             let subject = self.subject(name);
             let has_damaged_datastore =
                 self.kernel.quorum_reports(subject, |verdict| verdict.reason == Reason::Datastore);
-            // A start that has not passed its probe has its own wait, as a restraint.
-            let waits_from = self.end_of_slow_start(subject).is_none().then_some(self.now());
+            // A start that has not passed its probe needs no interval, because a restraint already delays its retry.
+            let is_slow_start = self.slow_start_deadline(subject).is_some();
+            let waits_from = if is_slow_start { None } else { Some(self.now()) };
 
             let retries = self.plan_mut(name).retries.get_or_insert(Retries {
                 waits_from,
@@ -226,29 +239,32 @@ impl<C: StatementCodec> Warden<C> {
         if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = true;
         }
-        self.detour(name, step, Why::Retry);
+        self.start_detour(name, step, StateReason::Retry);
     }
 
     /// Lengthens the interval, if the repair that has just run was a retry.
-    pub(super) fn count_retry(&mut self, name: &SubjectName) {
+    pub(super) fn lengthen_retry_interval(&mut self, name: &SubjectName) {
         let now = self.now();
         let plan = self.plan_mut(name);
-        if let Some(retries) = plan.retries.as_mut().filter(|retries| retries.is_under_way) {
+        if let Some(retries) = &mut plan.retries
+            && retries.is_under_way
+        {
             retries.waits_from = Some(now);
             plan.retry_interval = (plan.retry_interval + 1).min(LONG_INTERVALS.len() - 1);
         }
     }
 
-    pub(super) fn end_retry(&mut self, name: &SubjectName, reason: Why) {
-        let state = self.paused_by(self.subject(name)).map_or(State::Healthy, State::Held);
+    /// Ends or calls off a retry. The subject returns to Held, or to Healthy if its ladder is no longer paused.
+    pub(super) fn end_retry(&mut self, name: &SubjectName, reason: StateReason) {
+        let state = self.paused_by(self.subject(name)).map_or(EpisodeState::Healthy, EpisodeState::Held);
         let earliest = self.now() + POSTPONEMENT;
         if let Some(retries) = &mut self.plan_mut(name).retries {
             retries.is_under_way = false;
             retries.postponed_until = earliest;
         }
 
-        self.kernel.new_round(name);
-        self.kernel.ask_for_step(name, self.subject(name).ledger.rung);
-        self.enter(name, state, reason);
+        self.kernel.start_round(name);
+        self.kernel.request_votes_on_step(name, self.subject(name).ledger.rung);
+        self.enter_state(name, state, reason);
     }
 }

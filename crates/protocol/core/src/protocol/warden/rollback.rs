@@ -10,14 +10,15 @@
 //!   a detour.
 
 use super::moves::Move;
-use super::{State, Subject, Warden};
+use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::kernel::vote_keeper::Tally;
+use crate::protocol::evidence::Attestation;
+use crate::protocol::kernel::vote_keeper::VoteTally;
 use crate::protocol::markers::CliReport as _;
 use crate::protocol::policy::Mode;
-use crate::protocol::statement::Outcome;
+use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::{Rung, SubjectName};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 impl Subject {
     /// Whether the current repair step is a rollback that runs out of ladder order.
@@ -30,8 +31,8 @@ impl Subject {
         self.policy.rollback_step().is_some_and(|step| self.ledger.has_tried(step))
     }
 
-    /// The position of the next step, after the current step did not help.
-    pub(super) fn next_step(&self) -> usize {
+    /// The index of the step to try after the current one did not help. It skips a rollback that has already run.
+    pub(super) fn next_step_index(&self) -> usize {
         let next = Rung(self.ledger.rung.0.saturating_add(u32::from(!self.is_on_detour())));
         next.0 as usize + usize::from(self.policy.rollback_step() == Some(next) && self.has_rolled_back())
     }
@@ -39,42 +40,45 @@ impl Subject {
 
 impl<C: StatementCodec> Warden<C> {
     /// Starts or ends an out-of-order rollback, depending on how many vendors blame a CLI update.
-    pub(super) fn rollback_move(&self, subject: &Subject, tally: &Tally<'_>) -> Option<Move> {
+    pub(super) fn rollback_move(&self, subject: &Subject, tally: &VoteTally<'_>) -> Option<Move> {
         let step = subject.policy.rollback_step()?;
         let blaming = self.kernel.count_votes(tally, |vote| vote.attestation.blames_update());
         let may_run = self.may_roll_back(subject);
         if subject.is_on_detour() {
-            (blaming.voted == 0 || !may_run).then_some(Move::Detour(subject.ledger.rung, Why::LadderContinues))
+            let is_called_off = blaming.voted == 0 || !may_run;
+            is_called_off.then_some(Move::Detour(subject.ledger.rung, StateReason::LadderContinues))
         } else {
             let is_due = blaming.is_quorum() && subject.episode.rung != step && may_run;
-            is_due.then_some(Move::Detour(step, Why::RollbackFirst))
+            is_due.then_some(Move::Detour(step, StateReason::RollbackFirst))
         }
     }
 
     /// Starts a rollback although the ladder is spent, because a bad update is a new fault.
     pub(super) fn late_rollback_move(&self, subject: &Subject) -> Option<Move> {
         let step = subject.policy.rollback_step()?;
+        let blames_update = |verdict: &Attestation| verdict.blames_update() && verdict.repairable_fault().is_some();
         let is_due = self.policy.mode == Mode::Act
             && self.may_roll_back(subject)
-            && self
-                .kernel
-                .quorum_reports(subject, |verdict| verdict.blames_update() && verdict.repairable_fault().is_some())
-            && !self.kernel.is_with_operator(subject);
-        is_due.then_some(Move::Detour(step, Why::RollbackFirst))
+            && self.kernel.quorum_reports(subject, blames_update)
+            && !self.kernel.is_held_or_stopped(subject);
+        is_due.then_some(Move::Detour(step, StateReason::RollbackFirst))
     }
 
+    /// Whether the rollback step may run: it has not been tried, or its last run did not fail.
     fn may_roll_back(&self, subject: &Subject) -> bool {
         !subject.has_rolled_back() || subject.plan.was_rolled_back
     }
 
-    pub(super) fn note_rollback(&mut self, name: &SubjectName, outcome: Outcome) {
-        self.plan_mut(name).was_rolled_back = matches!(outcome, Outcome::Ok | Outcome::Inferred | Outcome::Unconfirmed);
+    pub(super) fn note_rollback(&mut self, name: &SubjectName, outcome: ActionOutcome) {
+        self.plan_mut(name).was_rolled_back =
+            matches!(outcome, ActionOutcome::Ok | ActionOutcome::Inferred | ActionOutcome::Unconfirmed);
     }
 
-    pub(super) fn detour(&mut self, name: &SubjectName, step: Rung, reason: Why) {
-        self.kernel.new_round(name);
-        self.kernel.ask_for_step(name, step);
+    /// Asks for votes on `step` in a new round, without changing the saved position in the ladder.
+    pub(super) fn start_detour(&mut self, name: &SubjectName, step: Rung, reason: StateReason) {
+        self.kernel.start_round(name);
+        self.kernel.request_votes_on_step(name, step);
         self.plan_mut(name).unjudged = None;
-        self.enter(name, State::Suspect, reason);
+        self.enter_state(name, EpisodeState::Suspect, reason);
     }
 }

@@ -6,8 +6,8 @@
 //! 4. [`judgement`] verifies the step, and decides whether it is kept or undone. The subject's ladder waits meanwhile.
 //! 5. [`blame`] tells whether the step harmed another subject.
 //!
-//! The operator's order goes first. Next come those with `chosen_by = "check"`, sorted by name, and then
-//! the models' choice. Only one step or undo runs at a time on a node.
+//! The operator's order goes first. Next come the runbooks with `chosen_by = "check"`, sorted by name, and then the
+//! models' choice. Only one step or undo runs at a time on a node.
 
 mod blame;
 mod choice;
@@ -18,29 +18,30 @@ mod limits;
 mod models;
 mod reporting;
 
-use super::{State, Warden};
+use super::{EpisodeState, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::kernel;
 use crate::protocol::runbook::Runbook;
-use crate::protocol::runbook::ballot::Ballot;
-use crate::protocol::runbook::entry::{Mark, Transaction};
-use crate::protocol::runbook::verification::Verification;
+use crate::protocol::runbook::ballot::RunbookBallot;
+use crate::protocol::runbook::entry::{RunbookMark, RunbookTransaction};
+use crate::protocol::runbook::verification::RunbookVerification;
 use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp};
 use std::collections::BTreeMap;
 
+/// What the proposers remember of the node's runbooks. None of it is journaled.
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Runbooks {
+pub(super) struct RunbookProposer {
     /// Makes untrusted text safe to put in a page.
     quote: Option<fn(&str) -> String>,
-    cases: BTreeMap<SubjectName, Case>,
+    cases: BTreeMap<SubjectName, RunbookCase>,
     /// For each runbook that is barred from starting automatically (`saved.marks`), the time since which its problem
     /// has been gone.
     solved_since: BTreeMap<String, Timestamp>,
     /// What has been seen since each open runbook's step, by name.
-    verifications: BTreeMap<String, Verification>,
+    verifications: BTreeMap<String, RunbookVerification>,
     /// The runbooks that are undone because another subject failed, by name.
-    blamed: BTreeMap<String, blame::Blame>,
+    blamed: BTreeMap<String, blame::BlamedStep>,
     /// The subject whose runbook is ready to start and waits only for a repair slot, the fleet's permission to restart
     /// k3s.
     pub(super) wants_slot: Option<SubjectName>,
@@ -48,7 +49,7 @@ pub(super) struct Runbooks {
 
 /// The state of the vote on which runbook to run for one subject.
 #[derive(Clone, Debug, Default, Hash)]
-struct Case {
+struct RunbookCase {
     /// When the subject's problem was first seen, or when the latest runbook step ended. `None` if no vote is open.
     opened_at: Option<Timestamp>,
     /// When the problem was last seen.
@@ -57,20 +58,25 @@ struct Case {
     hung_since: Option<Timestamp>,
     /// When each runbook last applied, by index. In a crash loop, a runbook applies only part of the time.
     applied_at: BTreeMap<usize, Timestamp>,
-    poll: Option<models::Poll>,
+    poll: Option<models::ModelPoll>,
     /// Why no runbook was chosen automatically, so that the operator must decide. This text is added to the page.
     declined_because: Option<String>,
 }
 
-impl Runbooks {
+impl RunbookProposer {
+    /// Makes untrusted text safe to put in a page.
     fn quoted(&self, text: &str) -> String {
-        self.quote.map_or_else(|| format!("{text:?}"), |quote| quote(text))
+        match self.quote {
+            Some(quote) => quote(text),
+            None => format!("{text:?}"),
+        }
     }
 }
 
 /// What the kernel's state means to the proposers.
-impl kernel::Runbooks {
-    fn mark(&self, runbook: &Runbook) -> Option<Mark> {
+impl kernel::RunbookStore {
+    /// Why this runbook does not start automatically, if it is barred.
+    fn mark(&self, runbook: &Runbook) -> Option<RunbookMark> {
         self.saved.marks.get(&runbook.name).copied()
     }
 
@@ -80,70 +86,81 @@ impl kernel::Runbooks {
         !self.saved.transactions.is_empty() || self.order.is_some()
     }
 
+    /// Whether any runbook has an open transaction on the subject.
     pub(super) fn is_working_on(&self, subject: &SubjectName) -> bool {
-        self.saved.open_on(subject).next().is_some()
+        self.saved.transactions_on(subject).next().is_some()
     }
 
     pub(super) fn blocks_ladder(&self, subject: &SubjectName) -> bool {
-        self.saved.open_on(subject).any(Transaction::blocks_ladder)
+        self.saved.transactions_on(subject).any(RunbookTransaction::blocks_ladder)
     }
 
     /// Whether a runbook's step or undo is running on the subject, or an undo may still follow. While this is true, the
     /// node keeps its fleet slot (its permission to restart k3s).
     pub(super) fn may_act_on(&self, subject: &SubjectName) -> bool {
-        self.saved.open_on(subject).any(|open| !open.runbook.undo.is_empty()) || self.running(Some(subject)).is_some()
+        self.saved.transactions_on(subject).any(|open| !open.runbook.undo.is_empty())
+            || self.running_runbook(Some(subject)).is_some()
     }
 
     /// The state to display for a subject whose runbook has started but has not yet been kept or undone. `own` is the
     /// state of its ladder, which shows instead if the ladder is at work.
-    pub(super) fn state_of(&self, subject: &SubjectName, own: &State) -> Option<StateName> {
-        let state = if self.running(Some(subject)).is_some() { StateName::Acting } else { StateName::Settling };
-        (self.blocks_ladder(subject) || (*own == State::Healthy && self.is_working_on(subject))).then_some(state)
+    pub(super) fn displayed_state(&self, subject: &SubjectName, own: &EpisodeState) -> Option<StateName> {
+        let is_shown = self.blocks_ladder(subject) || (*own == EpisodeState::Healthy && self.is_working_on(subject));
+        if !is_shown {
+            None
+        } else if self.running_runbook(Some(subject)).is_some() {
+            Some(StateName::Acting)
+        } else {
+            Some(StateName::Settling)
+        }
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn use_runbooks(&mut self, quote: Option<fn(&str) -> String>) {
-        let with_runbooks = self.names_where(|subject| subject.ballots.is_some());
-        self.runbooks.cases = with_runbooks.into_iter().map(|name| (name, Case::default())).collect();
+    pub(super) fn init_runbook_cases(&mut self, quote: Option<fn(&str) -> String>) {
+        let with_runbooks = self.subject_names_where(|subject| subject.ballots.is_some());
+        self.runbooks.cases = with_runbooks.into_iter().map(|name| (name, RunbookCase::default())).collect();
         self.runbooks.quote = quote;
     }
 
-    /// Like [`Self::start_over`], but excludes a runbook that was tried and not undone, because a second run could
-    /// overwrite the files that its undo needs.
-    pub(super) fn start_over_if_safe(&mut self, test: impl Fn(&Runbook) -> bool) {
+    /// Lets the runbooks that pass `test` start automatically again, like [`Self::rearm_runbooks`]. It skips a runbook
+    /// that was tried and not undone, because a second run could overwrite the files that its undo needs. It also skips
+    /// the runbooks of a subject with an open chain.
+    pub(super) fn rearm_runbooks_if_safe(&mut self, test: impl Fn(&Runbook) -> bool) {
         let before = self.kernel.runbooks().saved.clone();
-        self.start_over(|runbook| {
-            test(runbook)
-                && !(before.applied.contains(&runbook.name) && before.marks.get(&runbook.name) == Some(&Mark::Tried))
-                && before.chain(&runbook.subject).next().is_none()
+        self.rearm_runbooks(|runbook| {
+            let is_still_applied =
+                before.applied.contains(&runbook.name) && before.marks.get(&runbook.name) == Some(&RunbookMark::Tried);
+            test(runbook) && !is_still_applied && before.transaction_chain(&runbook.subject).next().is_none()
         });
     }
 
     /// Allows the runbooks selected by the predicate `test` to start automatically again, except those that have
     /// not ended or that the operator undid.
-    fn start_over(&mut self, test: impl Fn(&Runbook) -> bool) {
+    fn rearm_runbooks(&mut self, test: impl Fn(&Runbook) -> bool) {
         for runbook in self.kernel.runbooks().list.clone().iter().filter(|runbook| test(runbook)) {
-            if self.kernel.runbooks().saved.open(&runbook.name).is_none() {
-                self.kernel.marks_mut().retain(|name, mark| *name != runbook.name || *mark == Mark::Undone);
+            if self.kernel.runbooks().saved.transaction(&runbook.name).is_none() {
+                self.kernel.marks_mut().retain(|name, mark| *name != runbook.name || *mark == RunbookMark::Undone);
             }
         }
     }
 
-    /// Gives a new incident its own vote on runbooks, and its own attempts. If a runbook is still being verified, its
-    /// judgement does that.
+    /// Gives a new incident its own vote on runbooks, and its own attempts. If a runbook is still being verified, this
+    /// is left to the judgement of that runbook.
     pub(super) fn renew_runbooks(&mut self, name: &SubjectName) {
         if self.runbooks.cases.contains_key(name) && !self.kernel.runbooks().is_working_on(name) {
-            self.start_over_if_safe(|runbook| runbook.subject == *name && !runbook.preventive);
-            self.renew_case(name, false);
+            self.rearm_runbooks_if_safe(|runbook| runbook.subject == *name && !runbook.preventive);
+            self.reset_case_and_ballots(name, false);
         }
     }
 
     /// Passes the model's answer in a verified ballot to the open question, if there is one.
-    pub(super) fn note_answer(&mut self, persona: &PersonaId, ballot: &Ballot) {
+    pub(super) fn note_model_answer(&mut self, persona: &PersonaId, ballot: &RunbookBallot) {
         let poll = self.runbooks.cases.get_mut(&ballot.subject).and_then(|case| case.poll.as_mut());
-        if let Some((poll, answer)) = poll.zip(ballot.answer.as_ref()) {
-            poll.take(persona, answer);
+        if let Some(poll) = poll
+            && let Some(answer) = &ballot.answer
+        {
+            poll.record_answer(persona, answer);
         }
     }
 
@@ -155,13 +172,13 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         self.follow_runbook_order();
-        let end = self.kernel.time_out_command();
-        self.command_ended(end);
+        let end = self.kernel.end_command_if_overdue();
+        self.handle_command_end(end);
 
         self.judge_transactions();
         self.review_blame();
         for name in self.runbooks.cases.keys().cloned().collect::<Vec<_>>() {
-            self.update_case(&name);
+            self.update_runbook_case(&name);
             self.choose_runbook(&name);
         }
         self.kernel.save_runbooks();

@@ -4,17 +4,17 @@
 //!   its subjects cannot crowd out another vendor's (rule L4 in docs/protocol.md).
 //! * During a *freeze*, HANG and BROKEN reports are ignored, but CRASH reports still count. A freeze applies after a
 //!   resume from suspend, and while a quorum blames the host.
-//! * A freeze of at most `pair_freeze` applies while q vendors report most of the node's subjects down. "Most" leaves out
-//!   the subjects of any f vendors, since f vendors may fail on a healthy host. The node is frozen again only after such
-//!   reports have been absent for `pair_freeze`.
+//! * A freeze of at most `pair_freeze` applies while q vendors report most of the node's subjects down. "Most" leaves
+//!   out the subjects of any f vendors, since f vendors may fail on a healthy host. The node is frozen again only after
+//!   such reports have been absent for `pair_freeze`.
 
-use super::{State, Subject, VOTABLE, Warden};
+use super::{EpisodeState, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::Certified;
+use crate::protocol::episode::CertifiedFault;
 use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
 use crate::protocol::types::{Nonce, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::HeldBy;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,11 +28,12 @@ pub(super) struct MassAccusation {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    /// Subjects ahead of it do not count while they wait for a cool-down or for the fleet's permission.
-    pub(super) fn is_next_in_queue(&self, subject: &Subject, certified: &Certified) -> bool {
+    /// Whether it is this subject's turn to be repaired. Subjects ahead of it do not count while they wait for a
+    /// cool-down or for the fleet's permission.
+    pub(super) fn is_next_in_queue(&self, subject: &Subject, certified: &CertifiedFault) -> bool {
         let Some(place) = certified.place else { return false };
         let ready_before = self.subjects().any(|other| match &other.state {
-            State::Certified(waiting) => {
+            EpisodeState::Certified(waiting) => {
                 other.name != subject.name
                     && !self.is_gated(other)
                     && waiting.place.is_some_and(|theirs| theirs < place)
@@ -47,18 +48,19 @@ impl<C: StatementCodec> Warden<C> {
     /// the queue.
     pub(super) fn assign_queue_places(&mut self) {
         let has_place = |subject: &Subject| match &subject.state {
-            State::Certified(certified) => certified.place.is_some(),
+            EpisodeState::Certified(certified) => certified.place.is_some(),
             _ => subject.state.holds_slot(self.now()),
         };
-        let mut taken: BTreeSet<VendorId> =
-            self.subjects().filter(|s| has_place(s)).filter_map(|s| s.policy.vendor.clone()).collect();
+        let queued = self.subjects().filter(|subject| has_place(subject));
+        let mut queued_vendors: BTreeSet<VendorId> =
+            queued.filter_map(|subject| subject.policy.vendor.clone()).collect();
 
         let mut waiting: Vec<_> = self
             .subjects()
             .filter_map(|subject| match &subject.state {
                 // Do not queue a subject during its cool-down. It cannot be repaired yet, but would take its vendor's
                 // only place in the queue and block that vendor's other subjects.
-                State::Certified(certified)
+                EpisodeState::Certified(certified)
                     if certified.place.is_none() && self.kernel.cool_down_left(subject).is_zero() =>
                 {
                     Some((certified.order, subject.name.clone(), subject.policy.vendor.clone()))
@@ -69,54 +71,61 @@ impl<C: StatementCodec> Warden<C> {
         waiting.sort();
 
         for (_, name, vendor) in waiting {
-            if vendor.is_some_and(|vendor| !taken.insert(vendor)) {
+            if let Some(vendor) = vendor
+                && !queued_vendors.insert(vendor)
+            {
                 continue;
             }
-            self.places += 1;
+            self.places_assigned += 1;
             if let Some(certified) = self.kernel.certified_mut(&name) {
-                certified.place = Some(self.places);
+                certified.place = Some(self.places_assigned);
             }
         }
     }
 
-    pub(super) fn certify(
+    /// Marks the fault as confirmed, so that the subject can queue for its repair.
+    pub(super) fn certify_fault(
         &mut self,
         name: &SubjectName,
         class: FaultClass,
         challenge: Option<Nonce>,
         detection: Duration,
     ) {
-        self.certified += 1;
+        self.faults_certified += 1;
         self.note_fault(name, class);
-        let cool_down = self.subject(name).ledger.cool_down_left(self.kernel.accumulated());
-        let certified = Certified {
+        let cool_down = self.subject(name).ledger.cool_down_left(self.kernel.total_uptime());
+        let certified = CertifiedFault {
             class,
             at: self.now(),
-            order: self.certified,
+            order: self.faults_certified,
             place: None,
             challenge,
             detection,
             deadline: self.now() + self.policy.timing.act_timeout + cool_down,
         };
-        self.enter(name, State::Certified(certified), Why::Quorum);
+        self.enter_state(name, EpisodeState::Certified(certified), StateReason::Quorum);
     }
 
     /// Whether HANG and BROKEN reports on this subject are ignored now, because the host or the reporting agents may be
     /// at fault.
     pub(super) fn is_frozen(&self, subject: &Subject) -> bool {
-        self.now() < self.soft_from || self.mass_freeze().is_some() || self.host_is_in_doubt(subject)
+        self.now() < self.grace_until || self.mass_freeze_end().is_some() || self.is_host_in_doubt(subject)
     }
 
-    /// Repairs pause for a limited time while most subjects are reported down. Returns when that limit expires, or
-    /// `None` if there is no such pause now.
-    pub(super) fn mass_freeze(&self) -> Option<Timestamp> {
-        let mass = self.mass_accusation.filter(|mass| mass.seen == self.now())?;
+    /// When the freeze that applies while most subjects are reported down will end. `None` if there is no such freeze
+    /// now.
+    pub(super) fn mass_freeze_end(&self) -> Option<Timestamp> {
+        let mass = self.mass_accusation?;
+        if mass.seen != self.now() {
+            return None;
+        }
+
         let until = mass.since + self.policy.timing.pair_freeze;
         (self.now() < until).then_some(until)
     }
 
     /// Whether a quorum reports that the host's clock or network may be causing the subject's fault.
-    pub(super) fn host_is_in_doubt(&self, subject: &Subject) -> bool {
+    pub(super) fn is_host_in_doubt(&self, subject: &Subject) -> bool {
         let blames_host = |verdict: &Attestation| verdict.reason == Reason::HostInDoubt;
         self.kernel.quorum_reports(subject, blames_host)
     }
@@ -125,17 +134,21 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn detect_mass_accusation(&mut self) {
         let mut accused_by: BTreeMap<&VendorId, BTreeSet<&SubjectName>> = BTreeMap::new();
         for subject in self.subjects() {
-            let soft = |class: Option<FaultClass>| class.is_some_and(|class| class.evidence() == Evidence::Soft);
-            for vendor in self.others_reporting(subject, |verdict| soft(verdict.repairable_fault())) {
+            let is_soft = |class: FaultClass| class.evidence() == Evidence::Soft;
+            for vendor in
+                self.other_vendors_reporting(subject, |verdict| verdict.repairable_fault().is_some_and(is_soft))
+            {
                 accused_by.entry(vendor).or_default().insert(&subject.name);
             }
         }
+
         let accusers = accused_by.iter().filter(|(accuser, accused)| self.accuses_majority(accuser, accused));
         let now = self.now();
         if self.kernel.all_voters().count(accusers.map(|(accuser, _)| *accuser)).is_quorum() {
             let since = self.mass_accusation.map_or(now, |mass| mass.since);
             self.mass_accusation = Some(MassAccusation { since, seen: now });
         }
+
         // When most subjects are reported down at once, HANG and BROKEN repairs pause for up to `pair_freeze`. Forget
         // the event only once such reports have been absent for that long. Otherwise reports that come and go would
         // start a new pause each time.
@@ -149,56 +162,60 @@ impl<C: StatementCodec> Warden<C> {
     fn accuses_majority(&self, accuser: &VendorId, accused: &BTreeSet<&SubjectName>) -> bool {
         // Score +1 for each subject reported down and -1 for each other subject, so that a positive sum means a
         // majority. Also sum per vendor, so that the f highest-scoring vendors can be left out.
-        let mut all = 0;
-        let mut of_vendor = BTreeMap::<&VendorId, i64>::new();
-        for subject in self.subjects().filter(|s| s.policy.vendor.as_ref() != Some(accuser)) {
-            let one = if accused.contains(&subject.name) { 1 } else { -1 };
-            all += one;
+        let mut total = 0;
+        let mut by_vendor = BTreeMap::<&VendorId, i64>::new();
+        for subject in self.subjects().filter(|subject| subject.policy.vendor.as_ref() != Some(accuser)) {
+            let score = if accused.contains(&subject.name) { 1 } else { -1 };
+            total += score;
             if let Some(vendor) = &subject.policy.vendor {
-                *of_vendor.entry(vendor).or_default() += one;
+                *by_vendor.entry(vendor).or_default() += score;
             }
         }
-        let mut left_out: Vec<_> = of_vendor.into_values().filter(|surplus| *surplus > 0).collect();
+
+        let mut left_out: Vec<_> = by_vendor.into_values().filter(|surplus| *surplus > 0).collect();
         left_out.sort_by_key(|surplus| Reverse(*surplus));
-        all > left_out.into_iter().take(self.kernel.roster().f()).sum()
+        total > left_out.into_iter().take(self.kernel.roster().f()).sum()
     }
 
     /// When [`super::WardenInput::Timer`] is due next.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let mut due: Vec<Timestamp> = Vec::new();
-        let on_clock = |accumulated: Duration| self.now() + accumulated.saturating_sub(self.kernel.accumulated());
+        let uptime_to_timestamp =
+            |accumulated: Duration| self.now() + accumulated.saturating_sub(self.kernel.total_uptime());
 
         for subject in self.subjects() {
             due.extend(subject.state.deadline());
-            if subject.state.is_open() && subject.state != State::Healthy {
+            if subject.state.is_open() && subject.state != EpisodeState::Healthy {
                 due.extend(
                     VOTABLE.iter().filter_map(|class| {
                         subject.votes.expires_at(self.now(), self.kernel.vote_ttl(subject, *class))
                     }),
                 );
-                let expiries = subject.words.values().map(|verdict| verdict.heard_at + self.kernel.verdict_ttl());
+                let expiries = subject.verdicts.values().map(|verdict| verdict.heard_at + self.kernel.verdict_ttl());
                 due.extend(expiries.map(|at| at + Duration::from_nanos(1)));
-                due.push(subject.plan.soft_from);
-                due.push(self.soft_from);
+                due.push(subject.plan.challenge_from);
+                due.push(self.grace_until);
             }
 
-            if let State::Acting(acting) = &subject.state {
+            if let EpisodeState::Acting(acting) = &subject.state {
                 due.push(acting.slot_until);
             }
-            if let State::Certified(_) = subject.state {
+            if let EpisodeState::Certified(_) = subject.state {
                 due.push(self.now() + self.kernel.cool_down_left(subject));
             }
-            due.extend(subject.ledger.earns_at(&subject.policy.budget, &self.policy.timing).map(on_clock));
-            if subject.state == State::Held(HeldBy::Budget) {
+            due.extend(subject.ledger.earns_at(&subject.policy.budget, &self.policy.timing).map(uptime_to_timestamp));
+            if subject.state == EpisodeState::Held(HeldBy::Budget) {
                 // Check again in a minute, because the daily repair limit may have reset by then.
                 due.push(self.now() + Duration::from_secs(60));
             }
         }
 
-        due.extend(self.mass_freeze());
-        due.extend(self.kernel.runbooks().needs_timer().then(|| self.now() + Duration::from_secs(1)));
+        due.extend(self.mass_freeze_end());
+        if self.kernel.runbooks().needs_timer() {
+            due.push(self.now() + Duration::from_secs(1));
+        }
         due.extend(self.kernel.holds().values().filter_map(|hold| hold.ends));
-        due.extend(self.kernel.clock_due().map(on_clock));
+        due.extend(self.kernel.next_uptime_save().map(uptime_to_timestamp));
 
         due.into_iter().filter(|at| *at > self.now()).min()
     }

@@ -19,13 +19,13 @@ mod rollback;
 mod settling;
 mod votes;
 
-use super::facts::{Next, Obstacle, Outlook, Restraint, SubjectFacts};
+use super::facts::{NextAction, RepairObstacle, Restraint, RetryOutlook, SubjectFacts};
 use super::*;
-use crate::alerter::{self, Alerter, Notice, Now, Topic};
+use crate::alerter::{self, Alerter, ClockReading, Notice, Topic};
 use crate::protocol::certificate::check_receipt;
-use crate::protocol::cpu::{CpuReading, Standing};
+use crate::protocol::cpu::{CpuReading, SchedulerState};
 use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, UnitState, Verdict};
-use crate::protocol::kernel::ledger::Ledger;
+use crate::protocol::kernel::ledger::RepairLedger;
 use crate::protocol::policy::{
     Action, BudgetPolicy, Consent, DefaultLimits, Mode, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys,
 };
@@ -34,8 +34,8 @@ use crate::protocol::roster::fixture::{self, PERSONAS, key, persona, subject};
 use crate::protocol::roster::{Roster, RosterStatement};
 use crate::protocol::signing::SigningKey;
 use crate::protocol::statement::{
-    Choice, Codec, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat, JournalHead, Outcome,
-    Receipt, ReceiptKind, Session, SessionRequest, StateName, Statement, Vote,
+    ActionOutcome, Codec, Envelope, EpisodeStatement, EquivocationProof, Head, Header, Heartbeat, JournalHead, Receipt,
+    ReceiptKind, Session, SessionRequest, StateName, Statement, Vote, VoteChoice,
 };
 use crate::protocol::types::{
     BootId, Digest, Incarnation, InvocationId, NodeId, Nonce, PersonaId, Round, Rung, SessionIncarnation, SetEpoch,

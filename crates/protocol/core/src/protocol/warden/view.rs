@@ -1,22 +1,22 @@
 //! Builds the warden's status view.
 
-use super::retries::Outlook;
-use super::{State, Subject, Warden};
+use super::retries::RetryOutlook;
+use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::episode::Word;
+use crate::protocol::episode::ReportedVerdict;
 use crate::protocol::evidence::{Evidence, FaultClass, Reason, UnitReading};
-use crate::protocol::kernel::Agent;
+use crate::protocol::kernel::AgentRecord;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::statement::StateName;
 use crate::protocol::types::{PersonaId, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::{HeldBy, HoldStatus, PersonaStatus, SubjectStatus, WardenView};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl<C: StatementCodec> Warden<C> {
     /// The state to display for a subject. Its own state can be overridden by a hold, a damaged journal, a runbook in
     /// progress, or `Frozen`, which means that the warden has paused HANG and BROKEN repairs.
-    pub(super) fn state_name(&self, subject: &Subject) -> StateName {
+    pub(super) fn displayed_state(&self, subject: &Subject) -> StateName {
         let own = subject.state.name();
         if self.kernel.journal().damage.is_some() {
             return StateName::Held;
@@ -24,28 +24,32 @@ impl<C: StatementCodec> Warden<C> {
         if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
             return StateName::Held;
         }
-        if let Some(state) =
-            self.kernel.runbooks().state_of(&subject.name, &subject.state).filter(|_| own != StateName::Operator)
+        if own != StateName::Operator
+            && let Some(state) = self.kernel.runbooks().displayed_state(&subject.name, &subject.state)
         {
             return state;
         }
-        let soft = subject
-            .state
-            .class()
-            .or_else(|| self.reported_class(&subject.words))
-            .is_some_and(|class| class.evidence() == Evidence::Soft && class.is_votable());
-        let gathering = matches!(own, StateName::Suspect | StateName::Challenged);
-        let in_doubt = own == StateName::Healthy && self.host_is_in_doubt(subject);
-        if in_doubt || (gathering && soft && self.is_frozen(subject)) { StateName::Frozen } else { own }
+
+        let class = subject.state.class().or_else(|| self.reported_class(&subject.verdicts));
+        let is_soft_fault = class.is_some_and(|class| class.evidence() == Evidence::Soft && class.is_votable());
+        let is_frozen = match own {
+            StateName::Healthy => self.is_host_in_doubt(subject),
+            StateName::Suspect | StateName::Challenged => is_soft_fault && self.is_frozen(subject),
+            _ => false,
+        };
+        if is_frozen { StateName::Frozen } else { own }
     }
 
+    /// What pauses the subject's repairs, for display.
     fn held_by(&self, subject: &Subject) -> Option<HeldBy> {
         if self.kernel.journal().damage.is_some() {
             Some(HeldBy::Journal)
         } else if !subject.state.is_committed() && self.kernel.hold_on(&subject.name).is_some() {
             Some(HeldBy::Operator)
+        } else if self.kernel.runbooks().blocks_ladder(&subject.name) {
+            None
         } else {
-            self.paused_by(subject).filter(|_| !self.kernel.runbooks().blocks_ladder(&subject.name))
+            self.paused_by(subject)
         }
     }
 
@@ -83,10 +87,10 @@ impl<C: StatementCodec> Warden<C> {
             })
             .collect();
 
-        let frozen_until = if let Some(until) = self.mass_freeze() {
+        let frozen_until = if let Some(until) = self.mass_freeze_end() {
             Some((until, "mass_accusation"))
-        } else if now < self.soft_from {
-            Some((self.soft_from, "grace"))
+        } else if now < self.grace_until {
+            Some((self.grace_until, "grace"))
         } else {
             None
         };
@@ -104,28 +108,32 @@ impl<C: StatementCodec> Warden<C> {
 
     /// A counter that grows whenever a heartbeat changes the status. The daemon uses it to avoid rebuilding status
     /// views.
-    pub fn heartbeat_news(&self) -> u64 {
-        self.kernel.heartbeat_news()
+    pub fn status_version(&self) -> u64 {
+        self.kernel.status_version()
     }
 
     /// The subjects whose budgets allow no repair now.
     pub fn spent_budgets(&self) -> impl Iterator<Item = (SubjectName, BudgetSpent)> {
-        self.subjects().filter_map(|subject| Some((subject.name.clone(), self.budget_allows(subject).err()?)))
+        self.subjects().filter_map(|subject| Some((subject.name.clone(), self.check_ladder_budgets(subject).err()?)))
     }
 
-    /// The reason for [`Self::state_name`].
-    fn shown_reason(&self, subject: &Subject) -> Why {
+    /// The reason to display with [`Self::displayed_state`].
+    fn displayed_reason(&self, subject: &Subject) -> StateReason {
         match self.held_by(subject) {
-            Some(HeldBy::Operator) => Why::Hold,
-            Some(HeldBy::Journal) => Why::Journal,
-            None if self.kernel.runbooks().state_of(&subject.name, &subject.state).is_some() => Why::Runbook,
-            Some(_) if self.kernel.reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => Why::Stopped,
-            Some(_) if matches!(subject.state, State::Held(_)) => {
-                self.limit_in_the_way(subject).map_or(subject.reason, Why::from)
+            Some(HeldBy::Operator) => StateReason::Hold,
+            Some(HeldBy::Journal) => StateReason::Journal,
+            None if self.kernel.runbooks().displayed_state(&subject.name, &subject.state).is_some() => {
+                StateReason::Runbook
+            }
+            Some(_) if self.kernel.unit_reading(subject) == Some(UnitReading::Operator(Reason::Stopped)) => {
+                StateReason::Stopped
+            }
+            Some(_) if matches!(subject.state, EpisodeState::Held(_)) => {
+                self.blocking_limit(subject).map_or(subject.reason, StateReason::from)
             }
             // Why a unit is left alone can change, as when the unit that it was stopped with runs again.
-            None if matches!(subject.state, State::Operator(_)) => match self.kernel.reading(subject) {
-                Some(UnitReading::Operator(reason)) => Why::left_alone(reason),
+            None if matches!(subject.state, EpisodeState::Operator(_)) => match self.kernel.unit_reading(subject) {
+                Some(UnitReading::Operator(reason)) => StateReason::from_operator_reason(reason),
                 _ => subject.reason,
             },
             Some(HeldBy::Ladder | HeldBy::Budget) | None => subject.reason,
@@ -144,25 +152,27 @@ impl<C: StatementCodec> Warden<C> {
 
         SubjectStatus {
             subject: subject.name.clone(),
-            state: self.state_name(subject),
+            state: self.displayed_state(subject),
             held_by: self.held_by(subject),
-            reason: self.shown_reason(subject).as_str(),
+            reason: self.displayed_reason(subject).as_str(),
             episode: subject.episode.id,
             round: subject.episode.round,
             rung: subject.episode.rung,
             incarnation: subject.unit.map_or(subject.episode.incarnation, |unit| unit.incarnation),
             pid: subject.unit.and_then(|unit| unit.main_pid),
-            class: subject.state.class().or_else(|| self.reported_class(&subject.words)),
+            class: subject.state.class().or_else(|| self.reported_class(&subject.verdicts)),
             verdicts: subject
-                .words
+                .verdicts
                 .iter()
                 .map(|(persona, latest)| (persona.clone(), latest.attestation.clone()))
                 .collect(),
             votes,
             budget: subject.ledger.tokens,
             deadline: match (&subject.state, self.held_by(subject)) {
-                (State::Held(_), Some(HeldBy::Ladder | HeldBy::Budget)) if !self.kernel.is_with_operator(subject) => {
-                    self.outlook(subject).next_attempt()
+                (EpisodeState::Held(_), Some(HeldBy::Ladder | HeldBy::Budget))
+                    if !self.kernel.is_held_or_stopped(subject) =>
+                {
+                    self.retry_outlook(subject).next_attempt()
                 }
                 (state, _) => state.deadline(),
             },
@@ -172,26 +182,28 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// The limit that keeps a Held subject from its next step or retry.
-    fn limit_in_the_way(&self, subject: &Subject) -> Option<BudgetSpent> {
-        match self.outlook(subject) {
-            Outlook::NoBudget(spent) => Some(spent),
-            _ => self.budget_allows(subject).err().filter(|_| subject.state == State::Held(HeldBy::Budget)),
+    fn blocking_limit(&self, subject: &Subject) -> Option<BudgetSpent> {
+        match self.retry_outlook(subject) {
+            RetryOutlook::NoBudget(spent) => Some(spent),
+            _ if subject.state == EpisodeState::Held(HeldBy::Budget) => self.check_ladder_budgets(subject).err(),
+            _ => None,
         }
     }
 
-    pub(super) fn can_vote(&self, agent: &Agent, now: Timestamp) -> bool {
+    /// Whether an agent is live, and has not shown a roster or policy that differs from the warden's.
+    pub(super) fn can_vote(&self, agent: &AgentRecord, now: Timestamp) -> bool {
         self.is_live(agent, now) && agent.policy_matches != Some(false)
     }
 
     /// Whether an agent has a session and a recent heartbeat, and is not quarantined.
-    pub(super) fn is_live(&self, agent: &Agent, now: Timestamp) -> bool {
-        let fresh =
-            agent.heartbeat_at.and_then(|at| at.age_at(now)).is_some_and(|age| age <= self.kernel.verdict_ttl());
-        fresh && agent.session().is_some() && !agent.quarantined
+    pub(super) fn is_live(&self, agent: &AgentRecord, now: Timestamp) -> bool {
+        let heartbeat_age = agent.heartbeat_at.and_then(|at| at.age_at(now));
+        let is_fresh = heartbeat_age.is_some_and(|age| age <= self.kernel.verdict_ttl());
+        is_fresh && agent.session().is_some() && !agent.quarantined
     }
 
     /// The most common fault class among the fresh verdicts. Used only for display.
-    fn reported_class(&self, verdicts: &BTreeMap<PersonaId, Word>) -> Option<FaultClass> {
+    fn reported_class(&self, verdicts: &BTreeMap<PersonaId, ReportedVerdict>) -> Option<FaultClass> {
         let mut counts: BTreeMap<FaultClass, usize> = BTreeMap::new();
         let fresh = verdicts
             .values()

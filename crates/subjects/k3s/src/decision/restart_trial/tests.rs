@@ -18,7 +18,7 @@ struct Case {
     config: K3sConfig,
     has_fleet: bool,
     word: UnitWord,
-    restartable: Result<RestartFacts, Objection>,
+    restartable: Result<RestartFacts, RestartObjection>,
     restores_cni_file: bool,
 }
 
@@ -105,9 +105,10 @@ fn the_restart_comes_at_the_time_that_the_first_failed_sample_announces() {
 
 #[test]
 fn the_plan_names_what_blocks_the_restart() {
-    let edited = Case { restartable: Err(Objection::Edited), ..Case::of(SOLE) };
+    let edited = Case { restartable: Err(RestartObjection::Edited), ..Case::of(SOLE) };
 
-    for (case, objection) in [(edited, Objection::Edited), (Case::of(MEMBER), Objection::OthersUnlisted)] {
+    for (case, objection) in [(edited, RestartObjection::Edited), (Case::of(MEMBER), RestartObjection::OthersUnlisted)]
+    {
         assert_eq!(case.plan_at(200, not_ready_from_200), Some(TrialRestart::Blocked(objection)));
     }
 }
@@ -151,7 +152,8 @@ fn an_obstacle_just_before_the_failure_is_confirmed_is_followed_by_the_grace_per
     let mut decider =
         Decider::new(&Case::of(SOLE).config, TrialRestartPolicy { wait: Duration::from_mins(5), has_fleet: false });
 
-    let samples = [(0, well(), Ok(SOLE)), (200, well(), Err(Objection::NoNetwork)), (205, not_ready(), Ok(SOLE))];
+    let samples =
+        [(0, well(), Ok(SOLE)), (200, well(), Err(RestartObjection::NoNetwork)), (205, not_ready(), Ok(SOLE))];
     let plans = samples.map(|(second, sample, restartable)| {
         let sample = Sample { at: sample.at + Duration::from_secs(second), ..sample };
         let prospects = RestartProspects { restartable, restores_cni_file: true, own_address: None };
@@ -209,7 +211,7 @@ fn nothing_may_speak_against_the_restart() {
         assert_eq!(Case::of(facts).restart(|_| sample.clone()), None, "{why}");
     }
 
-    let edited = Case { restartable: Err(Objection::Edited), ..Case::of(SOLE) };
+    let edited = Case { restartable: Err(RestartObjection::Edited), ..Case::of(SOLE) };
     assert_eq!(edited.restart(|_| not_ready()), None);
 
     let rule = "[[faults]]\nname = 'ours'\nwhen = { node_ready = false }\nclass = 'UNKNOWN'\npage = true\nsays = 'x'";

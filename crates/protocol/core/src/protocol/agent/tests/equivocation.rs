@@ -88,7 +88,7 @@ fn equivocation_is_detected_even_if_another_agent_has_a_session_with_the_same_ke
     let seq = alone.speaking.remove("vera").unwrap() - 1;
     alone.speaking.remove("otto");
     alone.peer("otto", mint("otto", &session_key("vera"), 21));
-    assert!(alone.machine.held(&persona("vera"), &session_key("vera").public(), seq).is_some());
+    assert!(alone.machine.stored_statement(&persona("vera"), &session_key("vera").public(), seq).is_some());
     alone.step(AgentInput::FromWarden(heartbeat_of("vera", seq, 1, Vec::new())));
     assert_eq!(alone.proofs(), 1);
 }
@@ -103,7 +103,9 @@ fn statements_of_agents_that_share_a_key_are_fetched_by_author() {
     alone.peer("otto", mint("otto", &shared, 21));
     let ottos = heartbeat_by(&shared, 21, "otto", seq, 0, Vec::new());
     alone.peer("otto", ottos.clone());
-    let held = |name: &str| alone.machine.held(&persona(name), &shared.public(), seq).map(|(_, statement)| statement);
+    let held = |name: &str| {
+        alone.machine.stored_statement(&persona(name), &shared.public(), seq).map(|(_, statement)| statement)
+    };
     assert_eq!(held("otto"), Some(ottos));
     assert!(held("vera").is_some_and(|veras| Some(veras) != held("otto")));
 }
@@ -119,7 +121,7 @@ fn the_next_heartbeat_lists_every_new_statement_of_a_peer() {
     let named = alone.named("otto");
     assert!((next..next + 3).all(|seq| named.contains(&seq)), "{named:?}");
     assert!(
-        alone.machine.held(&persona("otto"), &session_key("otto").public(), next).is_some(),
+        alone.machine.stored_statement(&persona("otto"), &session_key("otto").public(), next).is_some(),
         "and a peer can fetch it"
     );
 }
@@ -171,7 +173,10 @@ fn opening_new_sessions_does_not_hide_an_earlier_equivocation() {
         }
         alone.run(300);
         assert!(alone.named("otto").contains(&seq));
-        assert!(alone.machine.held(&persona("otto"), &run().public(), seq).is_some(), "and a peer can fetch it");
+        assert!(
+            alone.machine.stored_statement(&persona("otto"), &run().public(), seq).is_some(),
+            "and a peer can fetch it"
+        );
 
         let lie = heartbeat_of("otto", seq, 1, Vec::new());
         let head = Head { persona: persona("otto"), session_key: run().public(), seq, digest: lie.digest() };

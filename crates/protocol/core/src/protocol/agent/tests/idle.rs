@@ -12,7 +12,7 @@ fn run_idle(alone: &mut Alone, ms: u64, pulsing: &[&str], signing: &[&str]) {
         let now = Timestamp::from_nanos(alone.now * MS);
         alone.machine.set_pulse_is_read(now, true);
         for name in pulsing.iter().filter(|_| alone.now.is_multiple_of(250)) {
-            alone.machine.take_pulse(now, &persona(name), now);
+            alone.machine.record_pulse(now, &persona(name), now);
         }
         for name in signing.iter().filter(|_| alone.now.is_multiple_of(2_000)).collect::<Vec<_>>() {
             let seq = next_seq.get_mut(*name).unwrap();

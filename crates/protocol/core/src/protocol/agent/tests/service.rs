@@ -155,7 +155,7 @@ fn an_operator_stop_withdraws_the_vote_without_a_new_sample() {
     alone.votes();
     alone.unit("k3s", Some(UnitState { stop_requested: true, ..killed(RUN) }));
     assert_eq!(alone.says("k3s").1, Some(FaultClass::Operator));
-    assert_eq!(alone.votes()[0].choice, Choice::Withdraw);
+    assert_eq!(alone.votes()[0].choice, VoteChoice::Withdraw);
 }
 
 #[test]

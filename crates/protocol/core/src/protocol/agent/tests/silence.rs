@@ -12,10 +12,10 @@ fn a_silent_wrapper_is_hung_after_two_missed_pings_and_within_900_ms() {
     alone.run(350);
     assert_eq!(alone.says("otto"), (DOWN, Some(FaultClass::Hang), Reason::PingSilent));
     let votes = alone.votes();
-    assert_eq!((votes.len(), votes[0].class, votes[0].choice), (1, FaultClass::Hang, Choice::Approve));
+    assert_eq!((votes.len(), votes[0].class, votes[0].choice), (1, FaultClass::Hang, VoteChoice::Approve));
     alone.answering.insert(subject("otto"), 2);
     alone.run(250);
-    assert_eq!(alone.votes().last().unwrap().choice, Choice::Withdraw);
+    assert_eq!(alone.votes().last().unwrap().choice, VoteChoice::Withdraw);
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn a_successful_tick_during_a_challenge_withdraws_the_vote() {
     let good = TickState { last: Some(tick(4, None, Reason::TickOk)), ..TickState::default() };
     alone.ticks("otto", 2, good, Some(challenge));
     let votes = alone.votes();
-    assert_eq!((votes.len(), votes[0].choice), (1, Choice::Withdraw));
+    assert_eq!((votes.len(), votes[0].choice), (1, VoteChoice::Withdraw));
 }
 
 /// Once an agent has voted BROKEN, it votes again after one failed tick instead of three. A successful tick must

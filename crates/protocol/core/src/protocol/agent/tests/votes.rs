@@ -20,7 +20,7 @@ fn a_killed_wrapper_gets_an_immediate_crash_vote() {
     alone.unit("otto", Some(killed(2)));
     let votes = alone.votes();
     assert_eq!(votes.len(), 1);
-    assert_eq!((votes[0].choice, votes[0].class), (Choice::Approve, FaultClass::Crash));
+    assert_eq!((votes[0].choice, votes[0].class), (VoteChoice::Approve, FaultClass::Crash));
     assert_eq!((votes[0].attestation.evidence, votes[0].incarnation), (Evidence::Hard, incarnation(2)));
     assert_eq!(votes[0].header.observed_at, Timestamp::from_nanos(alone.now * MS));
 }
@@ -43,7 +43,7 @@ fn a_vote_is_withdrawn_once_after_recovery() {
     alone.unit("otto", Some(running(2)));
     alone.run(1_000);
     let votes = alone.votes();
-    assert_eq!(votes.iter().map(|vote| vote.choice).collect::<Vec<_>>(), [Choice::Approve, Choice::Withdraw]);
+    assert_eq!(votes.iter().map(|vote| vote.choice).collect::<Vec<_>>(), [VoteChoice::Approve, VoteChoice::Withdraw]);
     assert_eq!((votes[1].class, votes[1].incarnation), (FaultClass::Crash, incarnation(2)));
 }
 

@@ -1,29 +1,31 @@
 //! Takes a runbook's step or undo from its INTENT to its permit, and from its result to its end receipt.
 
-use super::super::budgets::Credit;
+use super::super::budgets::RunbookCredit;
 use super::super::journal::truncate_detail;
 use super::super::{ActionPermit, Kernel, Trusted, WardenEffect, WardenEvent};
-use super::Runbooks;
+use super::RunbookStore;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::Attempt;
 use crate::protocol::evidence::FaultClass;
 use crate::protocol::runbook::Runbook;
-use crate::protocol::runbook::entry::{Authority, Entry, Event, Mark, Phase, Saved, Transaction};
-use crate::protocol::statement::{ActionKind, Outcome, Receipt, ReceiptKind};
+use crate::protocol::runbook::entry::{
+    RunbookAuthority, RunbookEntry, RunbookEvent, RunbookMark, RunbookTransaction, SavedRunbookState, TransactionPhase,
+};
+use crate::protocol::statement::{ActionKind, ActionOutcome, Receipt, ReceiptKind};
 use crate::protocol::types::{Incarnation, Timestamp};
 use std::time::Duration;
 use zeta_bft_policy::steps::RunbookStep;
 
 /// Time that the executor gets in addition to the command's own limit. It covers the precondition check, and a restart
 /// that takes systemd's whole stop timeout.
-const EXECUTOR_TIME: Duration = Duration::from_secs(180);
+const EXECUTOR_MARGIN: Duration = Duration::from_secs(180);
 /// The warden gives up on a command after it was aborted this many times in a row.
 const MAX_ABORTS: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// A command from its INTENT until its result arrives.
+/// A runbook's step or undo, from its INTENT until its result arrives.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Command {
+pub(super) struct RunbookCommand {
     attempt: Attempt,
     /// The journal position of its INTENT.
     intent: u64,
@@ -32,19 +34,20 @@ pub(super) struct Command {
     pub(super) started_at: Timestamp,
     /// Whether the executor has been given the permit.
     is_sent: bool,
+    /// Whether the operator ordered it.
     is_ordered: bool,
     /// The state that this runbook goes back to if the command does not start.
-    saved_before: Saved,
+    saved_before: SavedRunbookState,
 }
 
 /// A command whose end receipt has just been appended.
 #[derive(Clone, Debug)]
 pub struct CommandEnd {
     /// The transaction as it was during the command.
-    pub open: Transaction,
-    pub outcome: Outcome,
+    pub open: RunbookTransaction,
+    pub outcome: ActionOutcome,
     pub detail: String,
-    pub sequel: Option<Sequel>,
+    pub sequel: Option<RunbookFate>,
     pub class: FaultClass,
     /// The unit's invocation when the command began.
     pub run: Incarnation,
@@ -54,7 +57,7 @@ pub struct CommandEnd {
 
 /// What has become of a runbook that did not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sequel {
+pub enum RunbookFate {
     Undone,
     /// The subject is now held.
     UndoFailed,
@@ -62,113 +65,144 @@ pub enum Sequel {
     Declined(u32),
 }
 
-impl Command {
-    fn new(intent: &Receipt, seq: u64, is_ordered: bool, saved_before: Saved) -> Self {
+impl RunbookCommand {
+    fn new(intent: &Receipt, seq: u64, is_ordered: bool, saved_before: SavedRunbookState) -> Self {
         let Receipt { episode, rung, round, before: incarnation, class, at: started_at, .. } = *intent;
         let attempt = Attempt { episode, rung, round };
         Self { attempt, intent: seq, incarnation, class, started_at, is_sent: false, is_ordered, saved_before }
     }
 }
 
-impl Runbooks {
+impl RunbookStore {
     /// Puts one runbook's state back to what it was in `before`. Other runbooks may have moved on meanwhile.
-    fn restore(&mut self, runbook: &String, before: &Saved) {
-        match before.open(runbook) {
-            Some(open) => self.enter(runbook, open.phase, open.failure.clone()),
-            None => self.close(runbook),
+    fn restore(&mut self, runbook: &String, before: &SavedRunbookState) {
+        match before.transaction(runbook) {
+            Some(open) => self.set_phase(runbook, open.phase, open.failure.clone()),
+            None => self.close_transaction(runbook),
         }
         self.saved.applied.retain(|name| name != runbook || before.applied.contains(name));
         match before.marks.get(runbook) {
             Some(mark) => self.saved.marks.insert(runbook.clone(), *mark),
             None => self.saved.marks.remove(runbook),
         };
-        if self.saved.preventive_runs.count(runbook) > before.preventive_runs.count(runbook) {
+        if self.saved.preventive_runs.runs_today(runbook) > before.preventive_runs.runs_today(runbook) {
             self.saved.preventive_runs.refund(runbook);
         }
     }
 }
 
 impl<C: StatementCodec, P> Kernel<C, P> {
-    pub(super) fn start_command(&mut self, step: RunbookStep, class: FaultClass, event: Event, saved_before: Saved) {
+    /// Appends the INTENT of a runbook's step or undo, and starts a new round for its subject.
+    pub(super) fn start_command(
+        &mut self,
+        step: RunbookStep,
+        class: FaultClass,
+        event: RunbookEvent,
+        saved_before: SavedRunbookState,
+    ) {
         let Runbook { name, subject, .. } = &self.runbooks.list[step.index].clone();
-        let is_ordered =
-            matches!(event, Event::UndoStarted(Some(_)) | Event::Started { authority: Authority::Operator(_), .. });
+        let is_ordered = matches!(
+            event,
+            RunbookEvent::UndoStarted(Some(_)) | RunbookEvent::Started { authority: RunbookAuthority::Operator(_), .. }
+        );
 
         let receipt = self.runbook_receipt(subject, ReceiptKind::Intent, step, class);
-        let seq = self.append_entry(receipt.clone(), Some(name), event);
-        self.runbooks.command = Some(Command::new(&receipt, seq, is_ordered, saved_before));
-        self.new_round(subject);
+        let seq = self.append_runbook_entry(receipt.clone(), Some(name), event);
+        self.runbooks.command = Some(RunbookCommand::new(&receipt, seq, is_ordered, saved_before));
+        self.start_round(subject);
     }
 
-    /// Makes the permit once the command's INTENT is on disk, unless conditions changed during the write.
+    /// Issues the permit once the command's INTENT is on disk. If conditions changed during the write, aborts the
+    /// command and returns its end.
     pub fn permit_command(&mut self) -> Option<CommandEnd> {
-        let command = self.runbooks.command.as_ref().filter(|it| !it.is_sent && it.intent <= self.journal.synced)?;
-        let open = self.runbooks.saved.acting()?;
+        let command = self.runbooks.command.as_ref()?;
+        if command.is_sent || command.intent > self.journal.synced {
+            return None;
+        }
+
+        let open = self.runbooks.saved.acting_transaction()?;
         let subject = &self.subjects[&open.runbook.subject];
-        let is_undo = open.phase == Phase::Undoing;
-        let has_restarted = subject.episode.incarnation != command.incarnation && !self.is_looping_service(subject);
+        let is_undo = open.phase == TransactionPhase::Undoing;
+        let has_restarted =
+            subject.episode.incarnation != command.incarnation && !self.is_crash_looping_service(subject);
         let obstacles = [
             (self.journal.damage.is_some(), "the journal is unusable"),
             (self.stopping, "the system is shutting down"),
-            (self.is_with_operator(subject) && !(is_undo && command.is_ordered), "the operator took the subject over"),
+            (
+                self.is_held_or_stopped(subject) && !(is_undo && command.is_ordered),
+                "the operator took the subject over",
+            ),
             (!is_undo && has_restarted, "the unit has restarted since the vote"),
             (!self.runbooks.holds_slot(self.now, self.policy.timing.act_timeout), "the journal write took too long"),
         ];
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-            return self.end_command(Outcome::Aborted, why);
+            return self.end_command(ActionOutcome::Aborted, why);
         }
 
-        let Command { attempt, incarnation, class, .. } = *command;
+        let RunbookCommand { attempt, incarnation, class, .. } = *command;
         let permit = ActionPermit::for_runbook(attempt, subject, incarnation, class, open.runbook.limit);
         self.runbooks.command.as_mut()?.is_sent = true;
         self.out.push(WardenEffect::Act(permit));
         None
     }
 
-    /// Takes the executor's result, if it is that of the running command.
-    pub fn take_command_result(
+    /// Ends the running command with the executor's result. Does nothing if `attempt` is not that command.
+    pub fn handle_command_result(
         &mut self,
         _: Trusted,
         attempt: Attempt,
-        outcome: Outcome,
+        outcome: ActionOutcome,
         detail: &str,
     ) -> Option<CommandEnd> {
-        self.runbooks.command.as_ref().filter(|command| command.is_sent && command.attempt == attempt)?;
+        let command = self.runbooks.command.as_ref()?;
+        if !command.is_sent || command.attempt != attempt {
+            return None;
+        }
         self.end_command(outcome, detail)
     }
 
-    pub fn time_out_command(&mut self) -> Option<CommandEnd> {
-        let (command, open) = self.runbooks.command.as_ref().zip(self.runbooks.saved.acting())?;
+    pub fn end_command_if_overdue(&mut self) -> Option<CommandEnd> {
+        let command = self.runbooks.command.as_ref()?;
+        let open = self.runbooks.saved.acting_transaction()?;
+
         // Allow twice the runbook's time limit. A command sent before the warden restarted may still be running, and
         // this one then has to wait for it.
-        let is_due = command.is_sent && self.now >= command.started_at + open.runbook.limit * 2 + EXECUTOR_TIME;
-        if is_due { self.end_command(Outcome::Unconfirmed, "the executor did not reply in time") } else { None }
+        let is_due = command.is_sent && self.now >= command.started_at + open.runbook.limit * 2 + EXECUTOR_MARGIN;
+        if is_due { self.end_command(ActionOutcome::Unconfirmed, "the executor did not reply in time") } else { None }
     }
 
     /// Ends a command that a restart of the warden has interrupted. It is never repeated, because it may have run.
-    pub(in super::super) fn reconcile_command(&mut self, intent: &Receipt, entry: Option<Entry>) -> Option<CommandEnd> {
-        let is_ordered = entry.is_some_and(|entry| matches!(entry.event, Event::UndoStarted(Some(_))));
-        self.runbooks.command = Some(Command::new(intent, intent.seq, is_ordered, Saved::default()));
-        self.end_command(Outcome::Unconfirmed, "the warden was restarted before it learned the result")
+    pub(in super::super) fn reconcile_command(
+        &mut self,
+        intent: &Receipt,
+        entry: Option<RunbookEntry>,
+    ) -> Option<CommandEnd> {
+        let is_ordered = entry.is_some_and(|entry| matches!(entry.event, RunbookEvent::UndoStarted(Some(_))));
+        self.runbooks.command = Some(RunbookCommand::new(intent, intent.seq, is_ordered, SavedRunbookState::default()));
+        self.end_command(ActionOutcome::Unconfirmed, "the warden was restarted before it learned the result")
     }
 
     /// Advances the transaction to its next phase, and appends OUTCOME or ABORT.
-    fn end_command(&mut self, outcome: Outcome, detail: &str) -> Option<CommandEnd> {
-        let command = self.runbooks.command.take().filter(|_| self.journal.damage.is_none())?;
-        let open = self.runbooks.saved.acting()?.clone();
+    fn end_command(&mut self, outcome: ActionOutcome, detail: &str) -> Option<CommandEnd> {
+        let command = self.runbooks.command.take()?;
+        if self.journal.damage.is_some() {
+            return None;
+        }
+
+        let open = self.runbooks.saved.acting_transaction()?.clone();
         let Runbook { name: runbook, subject: name, .. } = &open.runbook;
-        let is_undo = open.phase == Phase::Undoing;
+        let is_undo = open.phase == TransactionPhase::Undoing;
         let sequel = match outcome {
-            Outcome::Aborted => self.take_back(&command, &open),
-            _ if is_undo => self.end_undo(&command, &open, outcome),
-            _ => self.end_run(runbook, outcome),
+            ActionOutcome::Aborted => self.revert_aborted_command(&command, &open),
+            _ if is_undo => self.advance_after_undo(&command, &open, outcome),
+            _ => self.advance_after_step(runbook, outcome),
         };
-        if outcome == Outcome::Unconfirmed {
+        if outcome == ActionOutcome::Unconfirmed {
             self.runbooks.interrupted_until = self.now + self.policy.timing.act_timeout;
         }
 
-        let Command { attempt, intent, class, incarnation: run, .. } = command;
-        let kind = if outcome == Outcome::Aborted { ReceiptKind::Abort } else { ReceiptKind::Outcome };
+        let RunbookCommand { attempt, intent, class, incarnation: run, .. } = command;
+        let kind = if outcome == ActionOutcome::Aborted { ReceiptKind::Abort } else { ReceiptKind::Outcome };
         let receipt = Receipt {
             action: ActionKind::Run,
             outcome: Some(outcome),
@@ -177,21 +211,25 @@ impl<C: StatementCodec, P> Kernel<C, P> {
             detail: truncate_detail(detail),
             ..self.blank_receipt(name, kind, attempt, class, run)
         };
-        self.append_entry(receipt, Some(runbook), if is_undo { Event::UndoRan } else { Event::Ran });
+        self.append_runbook_entry(
+            receipt,
+            Some(runbook),
+            if is_undo { RunbookEvent::UndoRan } else { RunbookEvent::Ran },
+        );
 
         let took = self.now.saturating_since(command.started_at);
-        if outcome != Outcome::Aborted {
+        if outcome != ActionOutcome::Aborted {
             self.runbooks.aborts.remove(runbook);
             if let Some(subject) = self.subjects.get_mut(name) {
-                subject.crash_loop.forget();
+                subject.crash_loop.forget_restarts();
                 if !is_undo {
-                    subject.runbook_credit = Credit::Pending;
+                    subject.runbook_credit = RunbookCredit::Pending;
                 }
             }
             self.renew_ballots(name);
 
             let subject = name.clone();
-            self.report(WardenEvent::Repaired {
+            self.emit_event(WardenEvent::Repaired {
                 subject,
                 action: ActionKind::Run,
                 outcome,
@@ -199,41 +237,52 @@ impl<C: StatementCodec, P> Kernel<C, P> {
                 detection: Duration::ZERO,
             });
         } else if open.charged && !is_undo {
-            // Refund only after the ABORT receipt. A crash in between then loses the refund, but grants no extra repair.
-            self.refund_runbook(&open.runbook, self.accumulated().saturating_sub(took), RETRY_DELAY);
+            // Refund only after the ABORT receipt. A crash in between then loses the refund, but grants no extra
+            // repair.
+            self.refund_runbook(&open.runbook, self.total_uptime().saturating_sub(took), RETRY_DELAY);
         }
         Some(CommandEnd { open, outcome, detail: detail.to_owned(), sequel, class, run, intent })
     }
 
-    fn end_run(&mut self, runbook: &str, outcome: Outcome) -> Option<Sequel> {
+    /// Moves the transaction on after its step: to the undo if the step failed, and otherwise to verification.
+    fn advance_after_step(&mut self, runbook: &str, outcome: ActionOutcome) -> Option<RunbookFate> {
         match outcome {
-            Outcome::Failed => self.runbooks.enter(runbook, Phase::UndoDue, Some("its command failed".to_owned())),
-            _ => self.runbooks.enter(runbook, Phase::Verifying, None),
+            ActionOutcome::Failed => {
+                self.runbooks.set_phase(runbook, TransactionPhase::UndoDue, Some("its command failed".to_owned()))
+            }
+            _ => self.runbooks.set_phase(runbook, TransactionPhase::Verifying, None),
         }
         None
     }
 
-    fn end_undo(&mut self, command: &Command, open: &Transaction, outcome: Outcome) -> Option<Sequel> {
+    /// Ends the transaction after its undo. If the undo's result was lost, it stays open as `UndoLost`.
+    fn advance_after_undo(
+        &mut self,
+        command: &RunbookCommand,
+        open: &RunbookTransaction,
+        outcome: ActionOutcome,
+    ) -> Option<RunbookFate> {
         let name = &open.runbook.name;
-        if outcome == Outcome::Failed {
+        if outcome == ActionOutcome::Failed {
             self.give_up_undo(&open.runbook.name);
-            return Some(Sequel::UndoFailed);
+            return Some(RunbookFate::UndoFailed);
         }
         if command.is_ordered {
-            self.runbooks.saved.marks.insert(name.clone(), Mark::Undone);
+            self.runbooks.saved.marks.insert(name.clone(), RunbookMark::Undone);
         }
-        if outcome == Outcome::Unconfirmed {
-            self.runbooks.enter(name, Phase::UndoLost, open.failure.clone());
+        if outcome == ActionOutcome::Unconfirmed {
+            self.runbooks.set_phase(name, TransactionPhase::UndoLost, open.failure.clone());
             return None;
         }
 
         self.runbooks.saved.applied.retain(|applied| applied != name);
-        self.runbooks.close(name);
-        (!command.is_ordered).then_some(Sequel::Undone)
+        self.runbooks.close_transaction(name);
+        (!command.is_ordered).then_some(RunbookFate::Undone)
     }
 
-    /// Reverts the runbook's state after a command was aborted before it started.
-    fn take_back(&mut self, command: &Command, open: &Transaction) -> Option<Sequel> {
+    /// Reverts the runbook's state after a command was aborted before it started. Gives up on the command after
+    /// [`MAX_ABORTS`] aborts in a row.
+    fn revert_aborted_command(&mut self, command: &RunbookCommand, open: &RunbookTransaction) -> Option<RunbookFate> {
         let runbook = &open.runbook.name;
         self.runbooks.restore(runbook, &command.saved_before);
         self.runbooks.retry_from = self.now + RETRY_DELAY;
@@ -245,11 +294,11 @@ impl<C: StatementCodec, P> Kernel<C, P> {
         }
 
         self.runbooks.aborts.remove(runbook);
-        if open.phase == Phase::Undoing {
+        if open.phase == TransactionPhase::Undoing {
             self.give_up_undo(&open.runbook.name);
-            return Some(Sequel::UndoFailed);
+            return Some(RunbookFate::UndoFailed);
         }
-        self.runbooks.saved.marks.entry(runbook.clone()).or_insert(Mark::Declined);
-        Some(Sequel::Declined(MAX_ABORTS))
+        self.runbooks.saved.marks.entry(runbook.clone()).or_insert(RunbookMark::Declined);
+        Some(RunbookFate::Declined(MAX_ABORTS))
     }
 }

@@ -1,15 +1,17 @@
 //! Times a reload or a queued systemd job, during which a unit may count as working.
 //!
-//! systemd's own timestamps cannot date these. A job has none, and version 252 resets it whenever a reload times out.
+//! systemd's own timestamps cannot tell when these began. A job has no timestamp, and systemd 252 resets a reload's
+//! timestamp whenever the reload times out.
 
 use crate::protocol::evidence::{JobTrouble, Pending, UnitContext, UnitState};
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_mins(10);
+const DEFAULT_LIMIT: Duration = Duration::from_mins(10);
 
+/// A reload or a queued systemd job that is in progress, and how long it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Excuse {
+pub struct ExcusedWait {
     pub pending: Pending,
     /// When this warden first saw it.
     pub since: Timestamp,
@@ -21,9 +23,9 @@ pub struct Excuse {
     pub has_job: bool,
 }
 
-impl Excuse {
-    /// The unit's present excuse, which continues an `earlier` one of its kind.
-    pub(super) fn of(
+impl ExcusedWait {
+    /// The reload or job that the unit waits for now, if any. It keeps the start time of an `earlier` one of its kind.
+    pub(super) fn observe(
         now: Timestamp,
         unit: &UnitState,
         context: &UnitContext,
@@ -35,12 +37,12 @@ impl Excuse {
         let since = earlier.map_or(now, |earlier| earlier.since);
         let is_inherited = earlier.map_or(is_first_sample, |earlier| earlier.is_inherited);
         // A timer's job may be ordered after another job, which may take as long as any run.
-        let limit = if context.is_job && pending == Pending::QueuedJob { JobTrouble::LONG_RUN } else { LIMIT };
+        let limit = if context.is_job && pending == Pending::QueuedJob { JobTrouble::LONG_RUN } else { DEFAULT_LIMIT };
 
         Some(Self { pending, since, is_inherited, limit, has_job: unit.job_pending })
     }
 
-    pub fn is_over(self, now: Timestamp) -> bool {
+    pub fn is_overdue(self, now: Timestamp) -> bool {
         now >= self.since + self.limit
     }
 }
@@ -58,8 +60,8 @@ mod tests {
         (0..200).find(|&minute| {
             let now = Timestamp::ZERO + Duration::from_mins(minute);
             let context = UnitContext { is_job, pending: pending(minute), ..UnitContext::default() };
-            excuse = Excuse::of(now, &unit, &context, excuse, minute == 0);
-            excuse.is_some_and(|excuse| excuse.is_over(now))
+            excuse = ExcusedWait::observe(now, &unit, &context, excuse, minute == 0);
+            excuse.is_some_and(|excuse| excuse.is_overdue(now))
         })
     }
 

@@ -1,11 +1,11 @@
-//! Collects the [`Facts`].
+//! Collects the [`WardenFacts`].
 
 use super::super::{Subject, Warden};
-use super::{Blindness, Facts, Health, JournalFault, Restarts, SubjectFacts, Vote};
+use super::{AutoRestarts, Blindness, JournalFault, SubjectFacts, SubjectHealth, VoteStatus, WardenFacts};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Attestation, Part};
 use crate::protocol::forecast::Forecast;
-use crate::protocol::kernel::Cost;
+use crate::protocol::kernel::RepairCost;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::policy::{Consent, SubjectKind};
 use crate::protocol::types::{PersonaId, SubjectName};
@@ -14,25 +14,28 @@ use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     /// The facts as of the last step.
-    pub fn facts(&self) -> Facts {
-        self.facts_with(&BTreeMap::new())
+    pub fn facts(&self) -> WardenFacts {
+        self.facts_with_forecasts(&BTreeMap::new())
     }
 
-    /// The same, completed by the `forecasts` on which a quorum of agents agrees.
-    pub fn facts_with(&self, forecasts: &BTreeMap<SubjectName, Forecast>) -> Facts {
+    /// The facts as of the last step, completed by the `forecasts` on which a quorum of agents agrees.
+    pub fn facts_with_forecasts(&self, forecasts: &BTreeMap<SubjectName, Forecast>) -> WardenFacts {
         let subjects: Vec<_> = self.subjects().map(|subject| self.subject_facts(subject, forecasts)).collect();
-        Facts {
+        let disputed = subjects.iter().filter(|subject| subject.has_dissent());
+        let dissents = disputed.flat_map(|subject| self.accusers(&subject.name)).collect();
+        let is_mass_accused =
+            self.mass_accusation.is_some_and(|mass| self.now() <= mass.seen + self.kernel.verdict_ttl());
+
+        WardenFacts {
             at: self.now(),
             instance: self.kernel.instance(),
             journal: self.journal_fault(),
             blindness: self.blindness(),
-            is_in_grace: self.now() < self.soft_from,
-            is_mass_accused: self
-                .mass_accusation
-                .is_some_and(|mass| self.now() <= mass.seen + self.kernel.verdict_ttl()),
-            is_all_held: self.kernel.hold_of(None).is_some(),
+            is_in_grace: self.now() < self.grace_until,
+            is_mass_accused,
+            is_all_held: self.kernel.exact_hold(None).is_some(),
             fleet: self.fleet_facts(),
-            dissents: subjects.iter().filter(|it| it.has_dissent()).flat_map(|it| self.accusers(&it.name)).collect(),
+            dissents,
             subjects,
         }
     }
@@ -43,80 +46,100 @@ impl<C: StatementCodec> Warden<C> {
         let is_in_incident = subject.plan.downtime.since.is_some();
         let fault = if is_in_incident { subject.plan.incidents.repairs.fault } else { self.current_fault(subject) };
         let forecast = forecasts.get(name).copied().unwrap_or_default();
-        let next = self.next(subject);
+        let next = self.next_action(subject);
 
         SubjectFacts {
             name: name.clone(),
             kind: subject.policy.kind.clone(),
             health: observed.health,
             is_held: self.kernel.local_hold_on(name).is_some(),
-            outage: self.published_outage(subject).map(|outage| self.backdated(outage, forecast)),
+            outage: self.published_outage(subject).map(|outage| self.backdated_outage(outage, forecast)),
             recoveries: observed.recoveries,
-            fault: fault.filter(|_| !matches!(observed.health, Health::Stopped { .. })),
-            is_fault_past: observed.health == Health::Down && !self.shows_fault(subject),
-            plan: self.later_repair(subject, &next, forecast.restart),
+            fault: fault.filter(|_| !matches!(observed.health, SubjectHealth::Stopped { .. })),
+            is_fault_past: observed.health == SubjectHealth::Down && !self.shows_fault(subject),
+            plan: self.planned_repair(subject, &next, forecast.restart),
             next,
             cool_down_left: self.kernel.cool_down_left(subject),
             is_at_shared_limit: matches!(
-                self.kernel.can_pay(subject, Cost::RUNBOOK),
+                self.kernel.check_budgets(subject, RepairCost::RUNBOOK),
                 Err(BudgetSpent::Node { .. } | BudgetSpent::Vendor { .. })
             ),
             has_approval_step: subject.policy.ladder.iter().any(|step| step.consent == Consent::QuorumAndOperator),
             setbacks: observed.setbacks.clone(),
             orders: observed.orders,
-            restarts: self.restarts(subject),
+            restarts: self.auto_restarts(subject),
             runs: observed.runs.clone(),
             start_grace: self.start_grace(subject),
             needs_runbook: self.needs_preventive_runbook(name),
-            vote: self.vote_of(subject),
+            vote: self.vote_status(subject),
         }
     }
 
-    /// `None` for k3s, whose crash loops are left to its fault table.
-    fn restarts(&self, subject: &Subject) -> Option<Restarts> {
-        let outage = self.published_outage(subject).filter(|_| subject.policy.kind != SubjectKind::K3s)?;
+    /// systemd's own restarts of the unit during its outage, if any has run or is due. Always `None` for k3s, whose
+    /// crash loops are left to its fault table.
+    fn auto_restarts(&self, subject: &Subject) -> Option<AutoRestarts> {
+        if subject.policy.kind == SubjectKind::K3s {
+            return None;
+        }
+
+        let outage = self.published_outage(subject)?;
         let latest = subject.crash_loop.last_restart().filter(|at| *at >= outage.since);
 
-        let restarts =
-            Restarts { count: subject.unit?.restarts, latest, is_crash_loop: self.kernel.is_crash_looping(subject) };
-        (latest.is_some() || subject.auto_restart().is_some()).then_some(restarts)
-    }
-
-    fn start_grace(&self, subject: &Subject) -> Option<Duration> {
-        let active_since = subject.unit.and_then(|unit| unit.active_since);
-        // A unit's state is unknown for a moment whenever systemd reloads.
-        let is_starting = |grace: &Duration| {
-            subject.unit.is_none()
-                || subject.is_activating()
-                || active_since.is_some_and(|since| self.now() < since + *grace)
+        let restarts = AutoRestarts {
+            count: subject.unit?.restarts,
+            latest,
+            is_crash_loop: self.kernel.is_crash_looping(subject),
         };
-        subject.policy.written.grace.filter(is_starting)
+        let is_restarting = latest.is_some() || subject.auto_restart_at().is_some();
+        is_restarting.then_some(restarts)
     }
 
-    fn vote_of(&self, subject: &Subject) -> Option<Vote> {
+    /// The `grace` that the operator configured, while the unit may still be within it.
+    fn start_grace(&self, subject: &Subject) -> Option<Duration> {
+        let grace = subject.policy.written.grace?;
+        // A unit's state is unknown for a moment whenever systemd reloads.
+        let Some(unit) = subject.unit else { return Some(grace) };
+
+        let is_starting = subject.is_activating() || unit.active_since.is_some_and(|since| self.now() < since + grace);
+        is_starting.then_some(grace)
+    }
+
+    /// Whether this agent's vote counts. `None` unless the subject is an agent.
+    fn vote_status(&self, subject: &Subject) -> Option<VoteStatus> {
         let SubjectKind::Agent(persona) = &subject.policy.kind else { return None };
         let agent = self.kernel.agents().get(persona)?;
-        Some(match self.can_vote(agent, self.now()) {
-            _ if agent.quarantined => Vote::Quarantined,
-            true => Vote::Counts,
-            false => Vote::Missing,
-        })
+
+        if agent.quarantined {
+            Some(VoteStatus::Quarantined)
+        } else if self.can_vote(agent, self.now()) {
+            Some(VoteStatus::Counts)
+        } else {
+            Some(VoteStatus::Missing)
+        }
     }
 
+    /// The personas that report a repairable fault in the subject, each paired with the subject's name.
     fn accusers(&self, name: &SubjectName) -> Vec<(PersonaId, SubjectName)> {
         let subject = self.subject(name);
         let is_fault = |verdict: &Attestation| verdict.repairable_fault().is_some();
-        let vendors: Vec<_> = self.kernel.reporters(subject, is_fault).collect();
+        let vendors: Vec<_> = self.kernel.reporting_vendors(subject, is_fault).collect();
 
-        let accusing =
-            subject.words.iter().filter(|(_, it)| is_fault(&it.attestation) && vendors.contains(&&it.vendor));
+        let accusing = subject
+            .verdicts
+            .iter()
+            .filter(|(_, latest)| is_fault(&latest.attestation) && vendors.contains(&&latest.vendor));
         accusing.map(|(persona, _)| (persona.clone(), name.clone())).collect()
     }
 
     fn journal_fault(&self) -> Option<JournalFault> {
-        let pending_for = self.kernel.journal().unsynced.map(|since| self.now().saturating_since(since));
-        let stall = pending_for.filter(|pending_for| *pending_for >= self.policy.timing.act_timeout);
-        self.kernel.journal().damage.clone().map(JournalFault::Damaged).or(stall.map(JournalFault::Stalled))
+        let journal = self.kernel.journal();
+        if let Some(damage) = &journal.damage {
+            return Some(JournalFault::Damaged(damage.clone()));
+        }
+
+        let pending_for = self.now().saturating_since(journal.unsynced?);
+        let is_stalled = pending_for >= self.policy.timing.act_timeout;
+        is_stalled.then_some(JournalFault::Stalled(pending_for))
     }
 
     /// Why the journal cannot be written, or `None` if it can. No repair runs while the journal is unwritable.
@@ -125,9 +148,12 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Why the warden cannot repair anything now, if it cannot.
-    pub fn outage(&self) -> Option<&'static str> {
+    pub fn unavailable_reason(&self) -> Option<&'static str> {
+        if self.journal_fault().is_some() {
+            return Some("the journal is unusable");
+        }
+
         match self.blindness() {
-            _ if self.journal_fault().is_some() => Some("the journal is unusable"),
             Some(Blindness::Starting) => Some("the warden is starting"),
             Some(Blindness::NoUnitStates) => Some("the service manager reports no unit state"),
             Some(Blindness::TooFewVoters) => Some("too few vendors can vote"),
@@ -138,9 +164,10 @@ impl<C: StatementCodec> Warden<C> {
     /// The subjects that stay active whatever happens, because they have neither a process nor a probe. Each comes with
     /// the units that are part of it.
     pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[Part])> {
-        let unprobed = self.subjects().filter(|it| it.policy.kind == SubjectKind::Unit && !it.policy.written.probe);
+        let unprobed =
+            self.subjects().filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.written.probe);
         unprobed.filter_map(|subject| {
-            let context = subject.context();
+            let context = subject.unit_context();
             context.has_no_process.then_some((&subject.name, &context.parts[..]))
         })
     }

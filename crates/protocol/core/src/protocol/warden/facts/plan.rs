@@ -1,23 +1,25 @@
 //! Says which repair of k3s comes later, or what blocks it.
 //!
-//! The agents time the trial restart, and a runbook's check times the runbook. The warden adds its own limits, by the
-//! same functions that will decide when the time has come.
+//! The *trial restart* is the one restart that k3s gets for an unexplained fault. The agents forecast when it is due,
+//! and a runbook's check forecasts when that runbook is due. The warden adds its own limits, using the same functions
+//! that will later decide on the repair.
 
 use super::super::{Subject, Warden};
-use super::{Health, Next, Obstacle, Outage};
+use super::{NextAction, Outage, RepairObstacle, SubjectHealth};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::forecast::{Forecast, Objection, TrialRestart};
+use crate::protocol::forecast::{Forecast, RestartObjection, TrialRestart};
 use crate::protocol::kernel::ledger::BudgetSpent;
-use crate::protocol::meaning::Meaning;
+use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::Mode;
 use crate::protocol::types::Timestamp;
 
+/// A repair of k3s that comes later, or the reason why its trial restart does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Plan {
+pub enum PlannedRepair {
     /// The trial restart is due `at` this time, or is running.
     Restart {
         at: Timestamp,
-        /// Whether k3s writes at its start what has been lost. Otherwise the restart is only a guess.
+        /// Whether k3s is known to recreate the missing state when it starts. Otherwise the restart is only a guess.
         is_known_fix: bool,
     },
     Runbook {
@@ -27,7 +29,7 @@ pub enum Plan {
     Blocked(RestartBlocker),
 }
 
-impl Plan {
+impl PlannedRepair {
     /// Whether it is expected to end the fault, so that a person need not act yet.
     pub const fn is_known_fix(&self) -> bool {
         matches!(self, Self::Runbook { .. } | Self::Restart { is_known_fix: true, .. })
@@ -37,7 +39,7 @@ impl Plan {
 /// Why k3s gets no trial restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartBlocker {
-    Agents(Objection),
+    Agents(RestartObjection),
     /// A step has run in this incident.
     Tried,
     /// The ladder's next step is no plain restart.
@@ -50,19 +52,25 @@ pub enum RestartBlocker {
 }
 
 impl<C: StatementCodec> Warden<C> {
-    pub(super) fn later_repair(&self, subject: &Subject, next: &Next, restart: Option<TrialRestart>) -> Option<Plan> {
+    /// The trial restart or runbook that is planned for a subject which is not up, or what blocks that restart.
+    pub(super) fn planned_repair(
+        &self,
+        subject: &Subject,
+        next: &NextAction,
+        restart: Option<TrialRestart>,
+    ) -> Option<PlannedRepair> {
         if subject.plan.observed.health.is_up() {
             return None;
         }
 
         let is_under_way = match next {
-            Next::Step | Next::Slot { .. } | Next::Votes { lacks_voters: false, .. } => true,
+            NextAction::Step | NextAction::Slot { .. } | NextAction::Votes { lacks_voters: false, .. } => true,
             // The agents withdraw their request as soon as the restart's job is queued.
-            Next::NoRepair(Obstacle::NoStep(_)) => subject.state.is_committed(),
+            NextAction::NoRepair(RepairObstacle::NoStep(_)) => subject.state.is_committed(),
             // The restart's first start has exited, as it does after a change of address, and systemd tries again.
-            Next::Nothing => {
+            NextAction::Nothing => {
                 subject.plan.incidents.repairs.has_run_step
-                    && subject.plan.observed.health == Health::Down
+                    && subject.plan.observed.health == SubjectHealth::Down
                     && matches!(restart, Some(TrialRestart::At { at_ns, .. }) if at_ns <= self.now().as_nanos())
             }
             _ => false,
@@ -70,39 +78,45 @@ impl<C: StatementCodec> Warden<C> {
 
         match (next, restart) {
             (_, Some(TrialRestart::At { at_ns, is_known_fix })) if is_under_way => {
-                Some(Plan::Restart { at: Timestamp::from_nanos(at_ns), is_known_fix })
+                Some(PlannedRepair::Restart { at: Timestamp::from_nanos(at_ns), is_known_fix })
             }
             (
-                Next::Nothing
-                | Next::Paused { .. }
-                | Next::RunbookApproval { .. }
-                | Next::NoRepair(Obstacle::NoStep(_) | Obstacle::Environment { .. }),
+                NextAction::Nothing
+                | NextAction::Paused { .. }
+                | NextAction::RunbookApproval { .. }
+                | NextAction::NoRepair(RepairObstacle::NoStep(_) | RepairObstacle::Environment { .. }),
                 _,
             ) => match restart.and_then(|restart| self.planned_restart(subject, restart)) {
-                Some(restart @ Plan::Restart { .. }) => Some(restart),
+                Some(restart @ PlannedRepair::Restart { .. }) => Some(restart),
                 blocked => self.planned_runbook(subject).or(blocked),
             },
             _ => None,
         }
     }
 
-    fn planned_restart(&self, subject: &Subject, restart: TrialRestart) -> Option<Plan> {
+    /// Applies the warden's own limits to the trial restart that the agents forecast.
+    fn planned_restart(&self, subject: &Subject, restart: TrialRestart) -> Option<PlannedRepair> {
         // The forecast may be about an earlier fault.
-        let is_unrepaired = self.quorum_means(subject, |meaning| match meaning {
-            Meaning::NeedsOperator | Meaning::Unexplained => true,
+        let is_unrepaired = self.quorum_reports_meaning(subject, |meaning| match meaning {
+            VerdictMeaning::NeedsOperator | VerdictMeaning::Unexplained => true,
             // The wait for a known fix begins before enough samples have confirmed the fault.
-            Meaning::Unseen => matches!(restart, TrialRestart::At { is_known_fix: true, .. }),
+            VerdictMeaning::Unseen => matches!(restart, TrialRestart::At { is_known_fix: true, .. }),
             _ => false,
         });
 
-        is_unrepaired.then(|| match (restart, self.restart_blocker(subject)) {
-            (TrialRestart::Blocked(objection), _) => Plan::Blocked(RestartBlocker::Agents(objection)),
-            (TrialRestart::At { .. }, Some(blocker)) => Plan::Blocked(blocker),
+        if !is_unrepaired {
+            return None;
+        }
+
+        let planned = match (restart, self.restart_blocker(subject)) {
+            (TrialRestart::Blocked(objection), _) => PlannedRepair::Blocked(RestartBlocker::Agents(objection)),
+            (TrialRestart::At { .. }, Some(blocker)) => PlannedRepair::Blocked(blocker),
             (TrialRestart::At { at_ns, is_known_fix }, None) => {
                 let at = Timestamp::from_nanos(at_ns).max(self.now() + self.kernel.cool_down_left(subject));
-                Plan::Restart { at, is_known_fix }
+                PlannedRepair::Restart { at, is_known_fix }
             }
-        })
+        };
+        Some(planned)
     }
 
     fn restart_blocker(&self, subject: &Subject) -> Option<RestartBlocker> {
@@ -117,17 +131,18 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn planned_runbook(&self, subject: &Subject) -> Option<Plan> {
-        let all = self.kernel.runbooks().of(&subject.name);
-        let timed = all.filter_map(|(index, runbook)| Some((self.runbook_start(subject, index)?, &runbook.name)));
-        timed.min().map(|(at, name)| Plan::Runbook { name: name.clone(), at })
+    /// The runbook that is forecast to start first.
+    fn planned_runbook(&self, subject: &Subject) -> Option<PlannedRepair> {
+        let all = self.kernel.runbooks().for_subject(&subject.name);
+        let timed = all.filter_map(|(index, runbook)| Some((self.runbook_start_time(subject, index)?, &runbook.name)));
+        timed.min().map(|(at, name)| PlannedRepair::Runbook { name: name.clone(), at })
     }
 
-    /// Shows an outage as starting with its first failed probe. No wait counts from there.
-    pub(super) fn backdated(&self, outage: Outage, forecast: Forecast) -> Outage {
+    /// Moves an outage's displayed start back to its first failed probe. No timeout counts from that time.
+    pub(super) fn backdated_outage(&self, outage: Outage, forecast: Forecast) -> Outage {
         let Some(since) = forecast.failing_since_ns.map(Timestamp::from_nanos) else { return outage };
 
-        // Whole seconds, so that the jitter between the two clocks does not move it.
+        // Round to whole seconds, so that jitter between the boot clock and the wall clock does not move the time.
         let since_ms = self.wall_ms_at(since) / 1000 * 1000;
         Outage { since_ms: outage.since_ms.min(since_ms), ..outage }
     }

@@ -2,7 +2,7 @@
 //!
 //! On a busy host, a crash may show as `failed` before systemd's restart does, or only in the count of restarts.
 
-use super::excuse::Excuse;
+use super::excuse::ExcusedWait;
 use crate::protocol::evidence::{Activity, JobTrouble, LastExit, UnitContext, UnitNote, UnitState};
 use crate::protocol::types::{InvocationId, Timestamp};
 use std::time::Duration;
@@ -12,16 +12,17 @@ const MAX_LOOP_RUN: Duration = Duration::from_secs(150);
 /// A run of this length shows that a loop is over.
 const LOOP_ENDS_AFTER: Duration = MAX_LOOP_RUN.saturating_mul(2);
 /// The crash of a shorter run is a failed start, and belongs to the crash before it.
-const MIN_WORK: Duration = Duration::from_secs(10);
+const MIN_WORKING_RUN: Duration = Duration::from_secs(10);
 
+/// How one unit's recent runs have ended.
 #[derive(Clone, Debug, Default)]
-pub struct Runs {
+pub struct RunHistory {
     /// When the unit first ran after its last crash or stop.
     since: Option<Timestamp>,
     /// The lengths of the last runs that crashed, oldest first.
     crashed_after: [Option<Duration>; 3],
     /// The last crashes of a working unit that systemd has restarted, oldest first. A start by hand clears them.
-    restarted: [Option<Timestamp>; Self::FREQUENT],
+    restarted: [Option<Timestamp>; Self::FREQUENT_CRASHES],
     restarts: u32,
     /// When a working unit crashed, until it is known whether systemd restarts it.
     last_crash: Option<Timestamp>,
@@ -33,19 +34,20 @@ pub struct Runs {
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
     trouble_since: Option<Timestamp>,
+    /// Whether [`Self::observe`] has run at least once.
     is_sampled: bool,
     is_triggered: bool,
-    excuse: Option<Excuse>,
+    excuse: Option<ExcusedWait>,
     is_timer_in_doubt: bool,
 }
 
-impl Runs {
-    /// This many crashes within [`Self::WINDOW`] are worth a warning.
-    pub const FREQUENT: usize = 5;
-    pub const WINDOW: Duration = Duration::from_hours(1);
+impl RunHistory {
+    /// This many crashes within [`Self::CRASH_WINDOW`] are worth a warning.
+    pub const FREQUENT_CRASHES: usize = 5;
+    pub const CRASH_WINDOW: Duration = Duration::from_hours(1);
 
-    /// Takes what the context says of the latest run, even if the unit's state is unknown.
-    pub fn describe(&mut self, context: &UnitContext) {
+    /// Copies the context's facts about the latest run. This works even if the unit's state is unknown.
+    pub fn update_from_context(&mut self, context: &UnitContext) {
         self.note.clone_from(&context.note);
         self.job_trouble.clone_from(&context.job_trouble);
         self.trouble_since = context.trouble_since;
@@ -53,17 +55,21 @@ impl Runs {
         self.is_timer_in_doubt = context.is_timer_in_doubt;
     }
 
+    /// Updates the history from a sample of the unit's state.
     pub fn observe(&mut self, now: Timestamp, unit: &UnitState, context: &UnitContext) {
-        self.excuse = Excuse::of(now, unit, context, self.excuse, !self.is_sampled);
+        self.excuse = ExcusedWait::observe(now, unit, context, self.excuse, !self.is_sampled);
         self.is_sampled = true;
 
-        // A job that is stopped in the middle of its run may exit with 0. systemd reports that exit before the stop's end.
+        // A job that is stopped mid-run may exit with 0, and systemd reports that exit before the stop has finished.
         let has_succeeded = context.has_succeeded && !unit.stop_requested && !unit.job_pending;
         let is_bad = unit.activity == Activity::Failed || matches!(context.job_trouble, Some(JobTrouble::LongRun(_)));
         let stays_good = self.has_job_succeeded == Some(true) && !is_bad;
         self.has_job_succeeded = context.is_job.then_some(has_succeeded || stays_good);
-        let good_run = has_succeeded.then_some(unit.incarnation.invocation).or(self.good_run);
-        self.good_run = good_run.filter(|_| self.has_job_succeeded == Some(true));
+        if self.has_job_succeeded != Some(true) {
+            self.good_run = None;
+        } else if has_succeeded {
+            self.good_run = Some(unit.incarnation.invocation);
+        }
 
         if self.since.is_some_and(|since| now > since + LOOP_ENDS_AFTER) {
             self.crashed_after = Default::default();
@@ -88,8 +94,10 @@ impl Runs {
         if (is_down || was_restarted) && !self.was_planned {
             self.note_crash(now);
         }
-        if let Some(crash) = self.last_crash.take_if(|_| is_waiting || was_restarted) {
-            push(&mut self.restarted, crash);
+        if (is_waiting || was_restarted)
+            && let Some(crash) = self.last_crash.take()
+        {
+            push_newest(&mut self.restarted, crash);
         }
 
         if unit.is_running() {
@@ -98,16 +106,17 @@ impl Runs {
         }
     }
 
+    /// Records the length of the run that has just crashed. Does nothing if that crash is already recorded.
     fn note_crash(&mut self, now: Timestamp) {
         let Some(since) = self.since.take() else { return };
         let ran = now.saturating_since(since);
 
-        push(&mut self.crashed_after, ran);
-        self.last_crash = (ran >= MIN_WORK).then_some(now);
+        push_newest(&mut self.crashed_after, ran);
+        self.last_crash = (ran >= MIN_WORKING_RUN).then_some(now);
     }
 
     /// Since when the unit has run without a crash or a stop. `None` while it is down, and for a job.
-    pub const fn since(&self) -> Option<Timestamp> {
+    pub const fn running_since(&self) -> Option<Timestamp> {
         self.since
     }
 
@@ -119,7 +128,7 @@ impl Runs {
         self.job_trouble.as_ref()
     }
 
-    /// See [`UnitContext::trouble_since`].
+    /// The latest [`UnitContext::trouble_since`].
     pub const fn trouble_since(&self) -> Option<Timestamp> {
         self.trouble_since
     }
@@ -134,18 +143,20 @@ impl Runs {
         self.is_triggered
     }
 
-    pub const fn excuse(&self) -> Option<Excuse> {
+    pub const fn excuse(&self) -> Option<ExcusedWait> {
         self.excuse
     }
 
-    /// How long a run of the unit's last crash loop lasted.
-    pub fn loop_run(&self) -> Option<Duration> {
+    /// The longer of the unit's last two crashed runs, if its last three crashes form a loop.
+    pub fn crash_loop_run_time(&self) -> Option<Duration> {
         let [Some(_), Some(one), Some(other)] = self.crashed_after else { return None };
-        Some(one.max(other)).filter(|run| *run <= MAX_LOOP_RUN)
+        let longest = one.max(other);
+        (longest <= MAX_LOOP_RUN).then_some(longest)
     }
 
+    /// Whether systemd has restarted the unit after [`Self::FREQUENT_CRASHES`] crashes within [`Self::CRASH_WINDOW`].
     pub fn crashes_often(&self, now: Timestamp) -> bool {
-        self.restarted[0].is_some_and(|first| now < first + Self::WINDOW)
+        self.restarted[0].is_some_and(|first| now < first + Self::CRASH_WINDOW)
     }
 
     pub const fn is_job(&self) -> bool {
@@ -153,7 +164,7 @@ impl Runs {
     }
 
     /// A job's last finished run, if that is known to have succeeded.
-    pub const fn good_run(&self) -> Option<InvocationId> {
+    pub const fn last_good_run(&self) -> Option<InvocationId> {
         self.good_run
     }
 
@@ -163,7 +174,8 @@ impl Runs {
     }
 }
 
-fn push<T, const N: usize>(latest: &mut [Option<T>; N], new: T) {
+/// Appends `new` to a fixed-size history, and drops the oldest entry.
+fn push_newest<T, const N: usize>(latest: &mut [Option<T>; N], new: T) {
     latest.rotate_left(1);
     latest[N - 1] = Some(new);
 }
@@ -192,7 +204,7 @@ mod tests {
         let idle = UnitState::never_started(Incarnation::default());
         let running =
             |restarts, now| UnitState { activity: Activity::Active, active_since: Some(now), restarts, ..idle };
-        let mut runs = Runs::default();
+        let mut runs = RunHistory::default();
         let mut now = Timestamp::ZERO;
         runs.observe(now, &running(0, now), &UnitContext::default());
 
@@ -231,7 +243,7 @@ mod tests {
         let ended = UnitContext { has_succeeded: true, ..running.clone() };
         let hung = UnitContext { job_trouble: Some(JobTrouble::LongRun(RunLimit::Runtime)), ..running.clone() };
 
-        let mut runs = Runs::default();
+        let mut runs = RunHistory::default();
         for (case, unit, context, awaits_good_run) in [
             ("a good run", &unit, &ended, false),
             ("the next run", &unit, &running, false),
@@ -249,12 +261,12 @@ mod tests {
     #[test]
     fn a_long_run_ends_a_crash_loop() {
         let run = Some(Duration::from_secs(40));
-        let mut runs = Runs { since: Some(Timestamp::ZERO), crashed_after: [run; 3], ..Runs::default() };
+        let mut runs = RunHistory { since: Some(Timestamp::ZERO), crashed_after: [run; 3], ..RunHistory::default() };
         let unit = UnitState { activity: Activity::Active, ..UnitState::never_started(Incarnation::default()) };
 
         for (seconds, expected) in [(300, run), (301, None)] {
             runs.observe(Timestamp::ZERO + Duration::from_secs(seconds), &unit, &UnitContext::default());
-            assert_eq!(runs.loop_run(), expected);
+            assert_eq!(runs.crash_loop_run_time(), expected);
         }
     }
 

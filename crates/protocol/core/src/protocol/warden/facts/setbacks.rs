@@ -1,14 +1,14 @@
 //! Keeps the events of a repair that the subject's state does not show afterwards.
 
 use super::super::{Subject, Warden};
-use super::health::Observed;
-use super::{Obstacle, Setback, SetbackKind, Undo};
+use super::health::TrackedFacts;
+use super::{RepairObstacle, Setback, SetbackKind, UndoResult};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
 /// A setback is published for at least this long, so that a reader who polls does not miss it.
-const MIN_LIFE: Duration = Duration::from_secs(10);
+const MIN_PUBLISH_TIME: Duration = Duration::from_secs(10);
 /// Older setbacks are dropped. A chain of runbooks can fail several times in one step.
 const MAX_SETBACKS: usize = 4;
 
@@ -19,7 +19,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let setback = Setback { serial: self.kernel.journal().head.seq, at: self.now(), kind };
-        let observed = self.observed_mut(name);
+        let observed = self.tracked_facts_mut(name);
         observed.setbacks.push(setback);
         if observed.setbacks.len() > MAX_SETBACKS {
             observed.setbacks.remove(0);
@@ -30,34 +30,35 @@ impl<C: StatementCodec> Warden<C> {
         self.note_setback(name, SetbackKind::PageStep);
     }
 
-    /// Records what has stopped an attempt at a repair. `None` says that an attempt got through.
-    pub(in super::super) fn note_obstacle(&mut self, name: &SubjectName, obstacle: Option<Obstacle>) {
-        self.observed_mut(name).obstacle = obstacle;
+    /// Records what has stopped an attempt at a repair. `None` clears the record, after an attempt that nothing
+    /// stopped.
+    pub(in super::super) fn note_obstacle(&mut self, name: &SubjectName, obstacle: Option<RepairObstacle>) {
+        self.tracked_facts_mut(name).obstacle = obstacle;
     }
 
     pub(in super::super) fn forget_missing_executor(&mut self) {
         for plan in self.kernel.plans_mut() {
-            plan.observed.obstacle.take_if(|obstacle| matches!(obstacle, Obstacle::NoExecutor(_)));
+            plan.observed.obstacle.take_if(|obstacle| matches!(obstacle, RepairObstacle::NoExecutor(_)));
         }
     }
 
     /// Records that the operator has resumed or approved the subject's repairs.
     pub(in super::super) fn note_order(&mut self, name: &SubjectName) {
-        self.observed_mut(name).orders += 1;
+        self.tracked_facts_mut(name).orders += 1;
     }
 
-    /// Forgets what no longer matters for a subject that works.
-    pub(super) fn end_setbacks(&self, subject: &Subject, observed: &mut Observed) {
+    /// Drops the obstacle of a subject that works, and those of its setbacks that no longer matter.
+    pub(super) fn expire_setbacks(&self, subject: &Subject, observed: &mut TrackedFacts) {
         observed.obstacle = None;
         observed.setbacks.retain(|setback| {
             let lasts = match setback.kind {
-                SetbackKind::RunbookFailed { undo: Undo::Failed(_), .. } => {
+                SetbackKind::RunbookFailed { undo: UndoResult::Failed(_), .. } => {
                     self.kernel.local_hold_on(&subject.name).is_some()
                 }
                 SetbackKind::RunbookFailed { .. } => self.needs_preventive_runbook(&subject.name),
                 _ => false,
             };
-            lasts || self.now() < setback.at + MIN_LIFE
+            lasts || self.now() < setback.at + MIN_PUBLISH_TIME
         });
     }
 }

@@ -6,21 +6,21 @@
 //!   Preventive runbooks are not counted, so that they cannot use up the attempts that a fault needs.
 
 use super::super::{Subject, Warden};
-use super::Case;
-use super::limits::Blocker;
+use super::RunbookCase;
+use super::limits::RunbookBlocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{FaultClass, UnitReading};
 use crate::protocol::policy::{Mode, SubjectKind};
-use crate::protocol::runbook::entry::{Event, Mark, Order};
-use crate::protocol::runbook::verification::Health;
+use crate::protocol::runbook::entry::{RunbookEvent, RunbookMark, RunbookOrder};
+use crate::protocol::runbook::verification::SampledHealth;
 use crate::protocol::runbook::{ChosenBy, MAX_PER_EPISODE, Runbook};
-use crate::protocol::statement::Outcome;
+use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::SubjectName;
 use std::time::Duration;
 
 /// A problem must be gone for this long before its episode ends, because a unit in a crash loop looks healthy between
 /// crashes.
-const EPISODE_END: Duration = Duration::from_secs(60);
+const EPISODE_ENDS_AFTER: Duration = Duration::from_secs(60);
 /// A hang must last this long before a runbook starts. Before a ladder step, the warden challenges the process to rule
 /// out that it only lacked CPU time. It does not do so before a runbook.
 const MIN_HANG: Duration = Duration::from_secs(30);
@@ -29,18 +29,18 @@ const ORDER_TTL: Duration = Duration::from_secs(60);
 
 impl<C: StatementCodec> Warden<C> {
     /// Opens or closes the voting on a subject's runbooks. Lets a runbook start automatically again once its problem
-    /// has been gone for [`EPISODE_END`].
-    pub(super) fn update_case(&mut self, name: &SubjectName) {
+    /// has been gone for [`EPISODE_ENDS_AFTER`].
+    pub(super) fn update_runbook_case(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let now = self.now();
         let has_fault = self.is_beyond_ladder(subject);
-        let indexes = self.kernel.runbooks().of(name).map(|(index, _)| index);
-        let applicable: Vec<_> = indexes.filter(|index| self.applies(subject, *index)).collect();
+        let indexes = self.kernel.runbooks().for_subject(name).map(|(index, _)| index);
+        let applicable: Vec<_> = indexes.filter(|index| self.runbook_applies(subject, *index)).collect();
         let has_problem = has_fault || !applicable.is_empty();
-        let is_healthy = self.health(subject) == Health::Healthy;
+        let is_healthy = self.runbook_health(subject) == SampledHealth::Healthy;
         let hangs = self.agreed_fault(subject) == Some(FaultClass::Hang);
 
-        let solved = self.kernel.runbooks().of(name).map(|(index, runbook)| {
+        let solved = self.kernel.runbooks().for_subject(name).map(|(index, runbook)| {
             let is_marked =
                 self.kernel.runbooks().mark(runbook).is_some() && !self.kernel.runbooks().blocks_ladder(name);
             (runbook.name.clone(), is_marked && self.is_solved(subject, index))
@@ -48,41 +48,56 @@ impl<C: StatementCodec> Warden<C> {
         for (runbook, is_solved) in solved.collect::<Vec<_>>() {
             if !is_solved {
                 self.runbooks.solved_since.remove(&runbook);
-            } else if now >= *self.runbooks.solved_since.entry(runbook.clone()).or_insert(now) + EPISODE_END {
-                self.start_over(|other| other.name == runbook);
+                continue;
+            }
+
+            let solved_since = *self.runbooks.solved_since.entry(runbook.clone()).or_insert(now);
+            if now >= solved_since + EPISODE_ENDS_AFTER {
+                self.rearm_runbooks(|other| other.name == runbook);
             }
         }
 
         let Some(case) = self.runbooks.cases.get_mut(name) else { return };
         case.applied_at.extend(applicable.into_iter().map(|index| (index, now)));
-        case.hung_since = hangs.then(|| case.hung_since.unwrap_or(now));
+        if !hangs {
+            case.hung_since = None;
+        } else if case.hung_since.is_none() {
+            case.hung_since = Some(now);
+        }
+
         match case.opened_at {
-            None if has_problem => self.renew_case(name, true),
+            None if has_problem => self.reset_case_and_ballots(name, true),
             Some(_) if has_problem => case.seen_at = now,
-            Some(_) if is_healthy && now >= case.seen_at + EPISODE_END => self.renew_case(name, false),
+            Some(_) if is_healthy && now >= case.seen_at + EPISODE_ENDS_AFTER => {
+                self.reset_case_and_ballots(name, false)
+            }
             _ => {}
         }
     }
 
     /// Resets the voting on a subject's runbooks, and leaves it open if `is_open`. Discards the ballots and any
     /// question to the models, so that the agents check again.
-    pub(super) fn renew_case(&mut self, name: &SubjectName, is_open: bool) {
+    pub(super) fn reset_case_and_ballots(&mut self, name: &SubjectName, is_open: bool) {
         self.kernel.renew_ballots(name);
-        self.reset_case(name, is_open);
+        self.reset_runbook_case(name, is_open);
     }
 
-    pub(super) fn reset_case(&mut self, name: &SubjectName, is_open: bool) {
+    /// Resets the voting on a subject's runbooks, but keeps the ballots. Leaves the voting open if `is_open`.
+    pub(super) fn reset_runbook_case(&mut self, name: &SubjectName, is_open: bool) {
         let now = self.now();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
-            *case = Case { opened_at: is_open.then_some(now), seen_at: now, ..Case::default() };
+            *case = RunbookCase { opened_at: is_open.then_some(now), seen_at: now, ..RunbookCase::default() };
         }
     }
 
     /// Whether the runbook may still start without the operator in this episode.
-    pub(super) fn is_automatic(&self, runbook: &Runbook) -> bool {
-        let marked = |mark| {
-            let alike =
-                self.kernel.runbooks().of(&runbook.subject).filter(|(_, other)| other.preventive == runbook.preventive);
+    pub(super) fn may_start_automatically(&self, runbook: &Runbook) -> bool {
+        let count_marked = |mark| {
+            let alike = self
+                .kernel
+                .runbooks()
+                .for_subject(&runbook.subject)
+                .filter(|(_, other)| other.preventive == runbook.preventive);
             alike.filter(|(_, other)| self.kernel.runbooks().mark(other) == Some(mark)).count()
         };
         // Do not start a runbook automatically on a service whose fault class is UNKNOWN. A service gets that class if
@@ -93,47 +108,52 @@ impl<C: StatementCodec> Warden<C> {
         runbook.chosen_by != ChosenBy::Operator
             && !self.kernel.subjects().get(&runbook.subject).is_some_and(is_doubtful)
             && self.kernel.runbooks().mark(runbook).is_none()
-            && (runbook.preventive || marked(Mark::Tried) < MAX_PER_EPISODE)
+            && (runbook.preventive || count_marked(RunbookMark::Tried) < MAX_PER_EPISODE)
             // Observe mode only records what would have run. Stop after one runbook per fault, because really running
             // it might have fixed the fault.
-            && (runbook.preventive || marked(Mark::Observed) == 0)
+            && (runbook.preventive || count_marked(RunbookMark::Observed) == 0)
     }
 
     /// The indexes of the runbooks that apply and may start automatically.
-    pub(super) fn candidates(&self, subject: &Subject, chosen_by: ChosenBy) -> Vec<usize> {
-        let automatic = self.kernel.runbooks().of(&subject.name).filter(|(index, runbook)| {
-            runbook.chosen_by == chosen_by && self.applies(subject, *index) && self.is_automatic(runbook)
+    pub(super) fn candidate_runbooks(&self, subject: &Subject, chosen_by: ChosenBy) -> Vec<usize> {
+        let automatic = self.kernel.runbooks().for_subject(&subject.name).filter(|(index, runbook)| {
+            runbook.chosen_by == chosen_by
+                && self.runbook_applies(subject, *index)
+                && self.may_start_automatically(runbook)
         });
         automatic.map(|(index, _)| index).collect()
     }
 
+    /// Proposes the subject's first runbook that a quorum backs and that the limits allow. Asks the models first, if
+    /// they have to choose.
     pub(super) fn choose_runbook(&mut self, name: &SubjectName) {
-        let Case { opened_at, hung_since, .. } = self.runbooks.cases[name];
-        if opened_at.is_none()
-            || hung_since.is_some_and(|since| self.now() < since + MIN_HANG)
-            || self.kernel.runbooks().order.is_some()
-        {
+        let RunbookCase { opened_at, hung_since, .. } = self.runbooks.cases[name];
+        let is_hang_too_recent = hung_since.is_some_and(|since| self.now() < since + MIN_HANG);
+        if opened_at.is_none() || is_hang_too_recent || self.kernel.runbooks().order.is_some() {
             return;
         }
+
         self.consult_models(name);
+
         let subject = self.subject(name);
-        for index in [ChosenBy::Check, ChosenBy::Models].map(|by| self.candidates(subject, by)).concat() {
+        for index in [ChosenBy::Check, ChosenBy::Models].map(|by| self.candidate_runbooks(subject, by)).concat() {
             let Some(proposal) = self.backed_proposal(subject, index) else { continue };
             let runbook = &self.kernel.runbooks().list[index];
             // One runbook's limit need not stop the next, because preventive ones have their own.
-            if self.check_limits(subject, runbook).is_err() {
+            if self.check_runbook_limits(subject, runbook).is_err() {
                 continue;
             }
-            match self.check_start(subject, runbook) {
+            match self.check_runbook_start(subject, runbook) {
                 Ok(()) => self.propose_runbook(name, &proposal),
-                Err(Blocker::FleetSlot) => self.runbooks.wants_slot = Some(name.clone()),
+                Err(RunbookBlocker::FleetSlot) => self.runbooks.wants_slot = Some(name.clone()),
                 Err(_) => {}
             }
             return;
         }
     }
 
-    pub(in super::super) fn check_new_runbook_order(&self, order: &Order) -> Result<(), String> {
+    /// Checks an order that has just arrived. Only one order may wait at a time.
+    pub(in super::super) fn check_new_runbook_order(&self, order: &RunbookOrder) -> Result<(), String> {
         if let Some((earlier, _)) = &self.kernel.runbooks().order {
             return Err(format!("an order for runbook {} is still waiting for a slot", earlier.runbook));
         }
@@ -141,26 +161,29 @@ impl<C: StatementCodec> Warden<C> {
     }
 
     /// Checks an operator's order for a runbook. Returns the runbook's index and subject, or why the order is refused.
-    fn check_runbook_order(&self, order: &Order) -> Result<(usize, &Subject), String> {
+    fn check_runbook_order(&self, order: &RunbookOrder) -> Result<(usize, &Subject), String> {
+        const UNKNOWN: &str = "the warden has no such runbook. If it is new, run `zeta-bft apply`";
+
         let name = &order.runbook;
-        let index = self.kernel.runbooks().index_of(name);
-        let found = index
-            .and_then(|index| Some((index, self.kernel.subjects().get(&self.kernel.runbooks().list[index].subject)?)));
-        let (index, subject) = found.ok_or("the warden has no such runbook. If it is new, run `zeta-bft apply`")?;
+        let index = self.kernel.runbooks().index_of(name).ok_or(UNKNOWN)?;
+        let runbook = &self.kernel.runbooks().list[index];
+        let subject = self.kernel.subjects().get(&runbook.subject).ok_or(UNKNOWN)?;
+
         if let Some(trouble) = self.journal_trouble() {
             return Err(format!("the journal is unusable: {trouble}"));
         }
         if self.policy.mode == Mode::Observe {
             return Err("this node is in observe mode and runs no runbook. Set the mode to act first".to_owned());
         }
-        if order.undo && self.kernel.runbooks().list[index].undo.is_empty() {
+        if order.undo && runbook.undo.is_empty() {
             return Err(format!("runbook {name} has no undo"));
         }
         if order.undo && !self.kernel.runbooks().saved.applied.contains(name) {
             return Err(format!("there is nothing to undo: runbook {name} has not run, or is already undone"));
         }
-        let runbook = &self.kernel.runbooks().list[index];
-        let free = if order.undo { self.check_free_for_undo(runbook) } else { self.check_free(subject, runbook) };
+
+        let free =
+            if order.undo { self.check_free_for_undo(runbook) } else { self.check_free_for_runbook(subject, runbook) };
         free.map_err(|blocker| blocker.to_string())?;
         Ok((index, subject))
     }
@@ -176,18 +199,20 @@ impl<C: StatementCodec> Warden<C> {
                 // An undo need not wait for the fleet's permission to repair (a slot) in two cases: the runbook in
                 // progress still holds a slot, or the unit is not running anyway.
                 let is_exempt = self.kernel.runbooks().may_act_on(&name)
-                    || self.kernel.reading(subject) != Some(UnitReading::Running);
-                let slots = match order.undo {
-                    true if is_exempt && !self.kernel.is_busy_for_command(subject) => Ok(()),
-                    true => self.check_slots(subject),
-                    false => self.check_start(subject, &self.kernel.runbooks().list[index]),
+                    || self.kernel.unit_reading(subject) != Some(UnitReading::Running);
+                let slots = if !order.undo {
+                    self.check_runbook_start(subject, &self.kernel.runbooks().list[index])
+                } else if is_exempt && !self.kernel.is_busy_for_command(subject) {
+                    Ok(())
+                } else {
+                    self.check_runbook_slots(subject)
                 };
 
                 match slots {
                     Ok(()) => return self.propose_order(&name, &order),
                     Err(blocker) if self.now() >= ordered_at + ORDER_TTL => blocker.to_string(),
                     Err(blocker) => {
-                        self.runbooks.wants_slot = (blocker == Blocker::FleetSlot).then_some(name);
+                        self.runbooks.wants_slot = (blocker == RunbookBlocker::FleetSlot).then_some(name);
                         return;
                     }
                 }
@@ -197,7 +222,13 @@ impl<C: StatementCodec> Warden<C> {
         self.kernel.drop_runbook_order();
         if let Some(index) = self.kernel.runbooks().index_of(&order.runbook) {
             let Runbook { name, subject, .. } = self.kernel.runbooks().list[index].clone();
-            self.kernel.record_event(&subject, Some(&name), Event::Expired(order), Outcome::Aborted, &why);
+            self.kernel.record_runbook_event(
+                &subject,
+                Some(&name),
+                RunbookEvent::Expired(order),
+                ActionOutcome::Aborted,
+                &why,
+            );
         }
     }
 }

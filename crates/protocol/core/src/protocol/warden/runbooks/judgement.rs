@@ -17,86 +17,98 @@
 //! | UndoLost | the subject did not recover | ended: the subject is held |
 //! | any of these | the subject was held or stopped for an hour | ended: left in place |
 
-use super::super::facts::Undo;
-use super::super::{State, Subject, Warden};
+use super::super::facts::UndoResult;
+use super::super::{EpisodeState, Subject, Warden};
 use super::blame::BLAME_WINDOW;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{Activity, FaultClass, Reason, Remedy};
 use crate::protocol::policy::{Mode, SubjectKind};
-use crate::protocol::runbook::entry::{Event, Phase, Transaction};
-use crate::protocol::runbook::verification::{Decision, Health, MAX_PAUSE, Sample};
+use crate::protocol::runbook::entry::{RunbookEvent, RunbookTransaction, TransactionPhase};
+use crate::protocol::runbook::verification::{MAX_PAUSE, SampledHealth, VerificationResult, VerificationSample};
 use crate::protocol::runbook::{ChosenBy, Runbook};
-use crate::protocol::statement::Outcome;
+use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::Rung;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 use std::time::Duration;
 
 impl<C: StatementCodec> Warden<C> {
     pub(super) fn judge_transactions(&mut self) {
         let newest_first = self.kernel.runbooks().saved.transactions.iter().rev();
         for name in newest_first.map(|open| open.runbook.name.clone()).collect::<Vec<_>>() {
-            self.judge(&name);
+            self.judge_transaction(&name);
         }
     }
 
-    fn judge(&mut self, runbook: &str) {
-        let Some(open) = self.kernel.runbooks().saved.open(runbook).cloned() else { return };
+    /// Verifies one open runbook, and keeps it, undoes it or leaves it in place once that can be decided. The table at
+    /// the top of this module lists the cases.
+    fn judge_transaction(&mut self, runbook: &str) {
+        let Some(open) = self.kernel.runbooks().saved.transaction(runbook).cloned() else { return };
         let name = &open.runbook.subject;
-        if self.kernel.runbooks().running(Some(name)).is_some()
-            || self.kernel.runbooks().saved.later_in_chain(&open).is_some()
-        {
+        let is_command_running = self.kernel.runbooks().running_runbook(Some(name)).is_some();
+        let has_successor = self.kernel.runbooks().saved.later_in_chain(&open).is_some();
+        if is_command_running || has_successor {
             return;
         }
         let Some(subject) = self.kernel.subjects().get(name) else {
-            return self.leave(&open, "its subject is no longer configured");
+            return self.leave_in_place(&open, "its subject is no longer configured");
         };
 
-        let worse = self.worse_subject(&open);
-        let sample = self.sample(subject, &open.runbook, worse.is_some());
+        let worse = self.newly_failing_subject(&open);
+        let sample = self.verification_sample(subject, &open.runbook, worse.is_some());
         let is_stuck_starting = self.is_stuck_starting(subject);
-        let patience = self.patience(subject);
+        let patience = self.confirmation_timeout(subject);
         let verification = self.runbooks.verifications.entry(runbook.to_owned()).or_default();
-        let decision = verification.step(self.kernel.now(), sample, open.runbook.verify, patience);
+        let decision = verification.record_sample(self.kernel.now(), sample, open.runbook.verify, patience);
         let verification = *verification;
 
         if verification.paused >= MAX_PAUSE {
-            return self.leave(&open, "the subject has been held or stopped for an hour");
+            return self.leave_in_place(&open, "the subject has been held or stopped for an hour");
         }
-        if open.phase == Phase::UndoDue {
-            if !sample.is_paused && decision != Some(Decision::Restarted) {
+        if open.phase == TransactionPhase::UndoDue {
+            if !sample.is_paused && decision != Some(VerificationResult::Restarted) {
                 return self.undo_when_possible(&open);
             }
             // The operator may be fixing the subject by hand, so check its health again first.
             self.runbooks.verifications.remove(runbook);
-            return self.kernel.judge_runbook(runbook, Phase::Verifying, open.failure);
+            return self.kernel.record_judgement(runbook, TransactionPhase::Verifying, open.failure);
         }
-        // Undoing a fix that works does certain harm, so a fault that begins after that is not evidence enough.
+
+        // Undoing a fix that works is sure to do harm. So once the step has worked, stop blaming it for other subjects'
+        // new faults.
         if verification.elapsed >= BLAME_WINDOW || (verification.has_worked && open.had_fault()) {
-            self.clear_healthy_subjects(&open);
+            self.unwatch_healthy_subjects(&open);
         }
-        let has_worked = verification.has_worked || self.subject(name).plan.incidents.repairs.has_moved_on();
-        if sample.is_failing() && self.is_new_fault(&open) && (has_worked || self.has_uncovered_empty_key(&open)) {
+        let has_worked =
+            verification.has_worked || self.subject(name).plan.incidents.repairs.has_new_fault_since_repair();
+        if sample.is_failing()
+            && self.is_original_fault_gone(&open)
+            && (has_worked || self.has_uncovered_empty_key(&open))
+        {
             let sign = if has_worked { "worked after it" } else { "also has an empty key" };
             let why = format!("{name} {sign}, and its next failure is handled as a new fault");
-            return self.end_chain(&open, Event::Left, Outcome::Unconfirmed, &why);
+            return self.end_chain(&open, RunbookEvent::Left, ActionOutcome::Unconfirmed, &why);
         }
 
         let failure = match decision {
-            Some(Decision::Keep) if open.failure.is_some() => {
-                return self.leave(&open, "the subject has recovered since");
+            Some(VerificationResult::Keep) if open.failure.is_some() => {
+                return self.leave_in_place(&open, "the subject has recovered since");
             }
-            Some(Decision::Keep) => return self.end_chain(&open, Event::Kept, Outcome::Ok, ""),
-            Some(Decision::Worse) => {
+            Some(VerificationResult::Keep) => return self.end_chain(&open, RunbookEvent::Kept, ActionOutcome::Ok, ""),
+            Some(VerificationResult::Worse) => {
                 let Some(harmed) = worse else { return };
-                self.blame(&open, &harmed);
+                self.blame_step(&open, &harmed);
                 format!("{harmed} began to fail after it")
             }
-            Some(Decision::Unconfirmed) => "no quorum confirmed that it helped".to_owned(),
-            Some(Decision::NotHelped) => format!("{name} did not recover"),
-            Some(Decision::Restarted) => {
-                return self.handle_failure(&open, format!("{name} still failed when it was restarted by hand"), None);
+            Some(VerificationResult::Unconfirmed) => "no quorum confirmed that it helped".to_owned(),
+            Some(VerificationResult::NotHelped) => format!("{name} did not recover"),
+            Some(VerificationResult::Restarted) => {
+                return self.handle_runbook_failure(
+                    &open,
+                    format!("{name} still failed when it was restarted by hand"),
+                    None,
+                );
             }
-            None if verification.has_new_run() && self.has_quorum_for_another(&open) => {
+            None if verification.has_new_run() && self.has_quorum_for_other_runbook(&open) => {
                 format!("{name} still failed, and another runbook applied")
             }
             None if sample.is_paused || !sample.is_failing() => return,
@@ -104,59 +116,65 @@ impl<C: StatementCodec> Warden<C> {
             None if verification.keeps_crashing() => format!("{name} kept crashing"),
             None => return,
         };
-        self.handle_failure(&open, failure, decision);
+        self.handle_runbook_failure(&open, failure, decision);
     }
 
     /// Records that a step has not helped, which lets the next runbook start. With a `decision`, its undo is due too.
-    fn handle_failure(&mut self, open: &Transaction, failure: String, decision: Option<Decision>) {
+    fn handle_runbook_failure(
+        &mut self,
+        open: &RunbookTransaction,
+        failure: String,
+        decision: Option<VerificationResult>,
+    ) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
         if open.failure.is_none() {
-            self.kernel.judge_runbook(name, open.phase, Some(failure.clone()));
-            self.renew_case(subject, true);
+            self.kernel.record_judgement(name, open.phase, Some(failure.clone()));
+            self.reset_case_and_ballots(subject, true);
         }
         let Some(decision) = decision else { return };
-        if open.phase == Phase::UndoLost {
+        if open.phase == TransactionPhase::UndoLost {
             return self.give_up_undo(open, &format!("its result was lost, and {failure}"));
         }
 
-        let may_be_followed = decision != Decision::Worse && open.charged && !preventive;
+        let may_be_followed = decision != VerificationResult::Worse && open.charged && !preventive;
         if !(may_be_followed && self.runbook_may_start(subject)) {
-            self.kernel.judge_runbook(name, Phase::UndoDue, Some(failure));
-            self.judge(name);
+            self.kernel.record_judgement(name, TransactionPhase::UndoDue, Some(failure));
+            self.judge_transaction(name);
         }
     }
 
-    fn has_quorum_for_another(&self, open: &Transaction) -> bool {
+    /// Whether a quorum backs another runbook for the subject's fault. Preventive runbooks are left out on both sides.
+    fn has_quorum_for_other_runbook(&self, open: &RunbookTransaction) -> bool {
         let subject = self.subject(&open.runbook.subject);
-        let mut others = self.candidates(subject, ChosenBy::Check).into_iter();
-        !open.runbook.preventive
-            && others.any(|index| {
-                !self.kernel.runbooks().list[index].preventive && self.backed_proposal(subject, index).is_some()
-            })
+        let is_backed_repair = |index: usize| {
+            !self.kernel.runbooks().list[index].preventive && self.backed_proposal(subject, index).is_some()
+        };
+        !open.runbook.preventive && self.candidate_runbooks(subject, ChosenBy::Check).into_iter().any(is_backed_repair)
     }
 
     /// How long to wait for a quorum to confirm a recovery.
-    fn patience(&self, subject: &Subject) -> Duration {
+    fn confirmation_timeout(&self, subject: &Subject) -> Duration {
         let timing = &self.policy.timing;
         let has_ticks = matches!(subject.policy.kind, SubjectKind::Wrapper(_));
         timing.unconfirmed_max + if has_ticks { timing.tick_limit } else { Duration::ZERO }
     }
 
-    fn sample(&self, subject: &Subject, runbook: &Runbook, is_worse: bool) -> Sample {
+    /// The subject's present condition, as input to the verification of `runbook`.
+    fn verification_sample(&self, subject: &Subject, runbook: &Runbook, is_worse: bool) -> VerificationSample {
         let is_solved =
             || self.kernel.runbooks().index_of(&runbook.name).is_none_or(|index| self.is_solved(subject, index));
         // While k3s starts, the agents still report its crash loop from before the step. After a lost result, the
         // step's command may still be running.
         let is_too_early = self.now() < self.kernel.runbooks().interrupted_until
             || subject.unit.is_some_and(|unit| unit.activity == Activity::Activating || unit.job_pending);
-        let health = match self.health(subject) {
-            _ if self.is_stuck_starting(subject) => Health::Failing,
-            Health::Healthy if !is_solved() => Health::Unknown,
-            Health::Failing | Health::Dead if is_too_early => Health::Unknown,
+        let health = match self.runbook_health(subject) {
+            _ if self.is_stuck_starting(subject) => SampledHealth::Failing,
+            SampledHealth::Healthy if !is_solved() => SampledHealth::Unknown,
+            SampledHealth::Failing | SampledHealth::Dead if is_too_early => SampledHealth::Unknown,
             health => health,
         };
-        let is_paused = self.kernel.is_stopping() || self.kernel.is_with_operator(subject);
-        Sample {
+        let is_paused = self.kernel.is_stopping() || self.kernel.is_held_or_stopped(subject);
+        VerificationSample {
             health,
             restarts: subject.unit.map(|unit| unit.restarts),
             run: subject.episode.incarnation,
@@ -168,20 +186,21 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether the unit has been starting for longer than k3s, the slowest subject, gets after a repair.
     fn is_stuck_starting(&self, subject: &Subject) -> bool {
         let limit = self.policy.timing.settle(FaultClass::Broken, &SubjectKind::K3s);
-        let began_at = subject.unit.filter(|unit| unit.activity == Activity::Activating).and_then(|unit| unit.began_at);
-        began_at.is_some_and(|began| self.now() >= began + limit)
+        let Some(unit) = subject.unit else { return false };
+        unit.activity == Activity::Activating && unit.began_at.is_some_and(|began| self.now() >= began + limit)
     }
 
-    /// Whether what the step fixed is still fixed. An undo would then only add the old fault to the new one.
-    fn is_new_fault(&self, open: &Transaction) -> bool {
+    /// Whether the runbook's precondition is now false, so that the fault which its step fixed is still gone. An undo
+    /// would then only add the old fault to the new one.
+    fn is_original_fault_gone(&self, open: &RunbookTransaction) -> bool {
         let subject = self.subject(&open.runbook.subject);
         let index = self.kernel.runbooks().index_of(&open.runbook.name);
-        open.had_fault() && index.is_some_and(|index| self.precondition(subject, index) == Some(false))
+        open.had_fault() && index.is_some_and(|index| self.agreed_precondition(subject, index) == Some(false))
     }
 
-    /// Whether k3s now waits for the ladder to move a key aside, and no undo is lost by letting it. One power cut can empty
-    /// several files.
-    fn has_uncovered_empty_key(&self, open: &Transaction) -> bool {
+    /// Whether k3s now fails on an empty key that an untried ladder step can move aside, and no undo is lost by letting
+    /// the ladder do so. One power cut can empty several files.
+    fn has_uncovered_empty_key(&self, open: &RunbookTransaction) -> bool {
         let subject = self.subject(&open.runbook.subject);
         let mut steps = (0..).map(Rung).zip(&subject.policy.ladder);
 
@@ -190,7 +209,8 @@ impl<C: StatementCodec> Warden<C> {
             && steps.any(|(number, step)| step.action.serves(Remedy::MoveAside) && !subject.ledger.has_tried(number))
     }
 
-    fn undo_when_possible(&mut self, open: &Transaction) {
+    /// Proposes the runbook's undo once a slot is free. If no undo can run, ends the transaction instead.
+    fn undo_when_possible(&mut self, open: &RunbookTransaction) {
         let Runbook { name, subject, undo, .. } = &open.runbook;
         if self.kernel.is_busy_for_command(self.subject(subject)) || self.now() < self.kernel.runbooks().retry_from {
             return;
@@ -198,8 +218,8 @@ impl<C: StatementCodec> Warden<C> {
 
         let is_same = |runbook: &Runbook| (&runbook.name, &runbook.subject, &runbook.undo) == (name, subject, undo);
         match self.kernel.runbooks().list.iter().position(is_same) {
-            _ if undo.is_empty() => self.leave(open, "it has no undo"),
-            _ if self.policy.mode == Mode::Observe => self.leave(open, "the node is now in observe mode"),
+            _ if undo.is_empty() => self.leave_in_place(open, "it has no undo"),
+            _ if self.policy.mode == Mode::Observe => self.leave_in_place(open, "the node is now in observe mode"),
             Some(index) => self.propose_undo(subject, index),
             None => {
                 self.give_up_undo(
@@ -210,47 +230,58 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
-    fn give_up_undo(&mut self, open: &Transaction, why: &str) {
+    /// Ends a transaction whose undo has failed or cannot run, holds its subject, and records the failure.
+    fn give_up_undo(&mut self, open: &RunbookTransaction, why: &str) {
         self.kernel.give_up_undo(&open.runbook.name);
         self.runbooks.verifications.remove(&open.runbook.name);
-        self.note_failure(open, Undo::Failed(self.runbooks.quoted(why)));
-        self.kernel.record_event(&open.runbook.subject, Some(&open.runbook.name), Event::UndoRan, Outcome::Failed, why);
+        self.note_runbook_failure(open, UndoResult::Failed(self.runbooks.quoted(why)));
+        self.kernel.record_runbook_event(
+            &open.runbook.subject,
+            Some(&open.runbook.name),
+            RunbookEvent::UndoRan,
+            ActionOutcome::Failed,
+            why,
+        );
     }
 
     /// Ends a runbook's run without undoing its step. The step is not known to have helped.
-    fn leave(&mut self, open: &Transaction, because: &str) {
+    fn leave_in_place(&mut self, open: &RunbookTransaction, because: &str) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
         self.kernel.close_runbook(name);
         let verification = self.runbooks.verifications.remove(name).unwrap_or_default();
         // Nothing has changed on the node, so what was seen counts for the previous step too.
-        if let Some(previous) = self.kernel.runbooks().saved.chain(subject).next_back().filter(|_| !preventive) {
+        if !preventive && let Some(previous) = self.kernel.runbooks().saved.transaction_chain(subject).next_back() {
             self.runbooks.verifications.insert(previous.runbook.name.clone(), verification);
         }
 
-        let outcome = if open.failure.is_some() { Outcome::Failed } else { Outcome::Unconfirmed };
-        let why = open.failure.as_ref().map_or(because.to_owned(), |failure| format!("{failure}, and {because}"));
-        self.kernel.record_event(subject, Some(name), Event::Left, outcome, &why);
-        let undo = if open.phase == Phase::UndoLost { Undo::Interrupted } else { Undo::Skipped };
-        self.note_failure(open, undo(because.to_owned()));
+        let outcome = if open.failure.is_some() { ActionOutcome::Failed } else { ActionOutcome::Unconfirmed };
+        let why = match &open.failure {
+            Some(failure) => format!("{failure}, and {because}"),
+            None => because.to_owned(),
+        };
+        self.kernel.record_runbook_event(subject, Some(name), RunbookEvent::Left, outcome, &why);
+
+        let undo = if open.phase == TransactionPhase::UndoLost { UndoResult::Interrupted } else { UndoResult::Skipped };
+        self.note_runbook_failure(open, undo(because.to_owned()));
     }
 
     /// Ends a runbook after which the subject worked, and the earlier ones of its chain. Those end first, so that a
     /// power cut in between leaves the newest one to be verified again.
-    fn end_chain(&mut self, open: &Transaction, event: Event, outcome: Outcome, why: &str) {
+    fn end_chain(&mut self, open: &RunbookTransaction, event: RunbookEvent, outcome: ActionOutcome, why: &str) {
         let Runbook { name, subject, preventive, .. } = &open.runbook;
-        let chain = self.kernel.runbooks().saved.chain(subject).map(|other| other.runbook.name.clone());
+        let chain = self.kernel.runbooks().saved.transaction_chain(subject).map(|other| other.runbook.name.clone());
         for earlier in chain.filter(|other| other != name && !preventive).collect::<Vec<_>>() {
-            self.close(&earlier);
+            self.close_transaction(&earlier);
             let why = format!("{subject} recovered only after runbook {name}");
-            self.kernel.record_event(subject, Some(&earlier), event.clone(), Outcome::Unconfirmed, &why);
+            self.kernel.record_runbook_event(subject, Some(&earlier), event.clone(), ActionOutcome::Unconfirmed, &why);
         }
 
-        self.close(name);
-        self.start_over(|other| {
+        self.close_transaction(name);
+        self.rearm_runbooks(|other| {
             other.name == *name || (open.had_fault() && other.subject == *subject && !other.preventive)
         });
-        self.kernel.record_event(subject, Some(name), event, outcome, why);
-        self.renew_case(subject, false);
+        self.kernel.record_runbook_event(subject, Some(name), event, outcome, why);
+        self.reset_case_and_ballots(subject, false);
 
         // A ladder step may be under way beside a preventive runbook.
         if self.subject(subject).state.class().is_none() {
@@ -258,14 +289,14 @@ impl<C: StatementCodec> Warden<C> {
                 let plan = self.plan_mut(subject);
                 plan.unjudged = None;
                 plan.retries = None;
-                self.enter(subject, State::Healthy, Why::RunbookHelped);
+                self.enter_state(subject, EpisodeState::Healthy, StateReason::RunbookHelped);
                 self.kernel.refund_ladder(subject);
             }
-            self.new_episode(subject);
+            self.start_episode(subject);
         }
     }
 
-    fn close(&mut self, runbook: &str) {
+    fn close_transaction(&mut self, runbook: &str) {
         self.runbooks.verifications.remove(runbook);
         self.kernel.close_runbook(runbook);
     }

@@ -6,15 +6,17 @@
 //! * Unless q vendors choose the same runbook, only the operator can start the offered runbooks in this episode.
 
 use super::super::{Subject, Warden};
-use super::limits::Blocker;
+use super::limits::RunbookBlocker;
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{LastExit, Reason, Verdict};
-use crate::protocol::kernel::{Count, Denial, ModelChoice, Voters};
+use crate::protocol::kernel::{EligibleVendors, ModelChoice, ProposalDenial, VendorCount};
 use crate::protocol::roster::Roster;
 use crate::protocol::runbook::ChosenBy;
-use crate::protocol::runbook::entry::{Event, Mark};
-use crate::protocol::runbook::question::{ANSWER_LIMIT, ModelAnswer, NONE, Note, Offer, Question};
-use crate::protocol::statement::Outcome;
+use crate::protocol::runbook::entry::{RunbookEvent, RunbookMark};
+use crate::protocol::runbook::question::{
+    ANSWER_LIMIT, EvidenceNote, ModelAnswer, ModelQuestion, NONE, OfferedRunbook,
+};
+use crate::protocol::statement::ActionOutcome;
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp, VendorId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,12 +26,12 @@ use std::time::Duration;
 const STRAGGLER_WAIT: Duration = Duration::from_secs(30);
 /// How many bytes of an operator page the models' explanations may use, split evenly among the models. The whole page
 /// is truncated at 1024 bytes.
-const PAGE_SPACE: usize = 450;
+const EXPLANATION_BYTES: usize = 450;
 
 /// The question that asks the models to choose a runbook, and their answers.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Poll {
-    pub(super) question: Question,
+pub(super) struct ModelPoll {
+    pub(super) question: ModelQuestion,
     pub(super) digest: String,
     /// The time from which timeouts are measured. At first it is when the question was asked. Once the models agree, it
     /// is the last time that a quorum of the agents' ballots supported their choice.
@@ -39,8 +41,10 @@ pub(super) struct Poll {
     pub(super) agreed: Option<String>,
 }
 
-impl Poll {
-    pub(super) fn take(&mut self, persona: &PersonaId, answer: &ModelAnswer) {
+impl ModelPoll {
+    /// Stores a persona's first answer to this question, unless the models have already agreed. A choice that was not
+    /// on offer is stored as invalid.
+    pub(super) fn record_answer(&mut self, persona: &PersonaId, answer: &ModelAnswer) {
         let is_offered = |name: &String| name == NONE || self.question.runbooks.iter().any(|offer| offer.name == *name);
         if let Some(first @ None) = self.answers.get_mut(persona.as_str())
             && answer.question == self.digest
@@ -50,45 +54,56 @@ impl Poll {
         }
     }
 
-    /// The personas whose first answer was this one.
-    fn choosers(&self, runbook: &str) -> impl Iterator<Item = &String> {
+    /// The personas whose first answer chose this runbook.
+    fn personas_choosing(&self, runbook: &str) -> impl Iterator<Item = &String> {
         let chose = move |answer: &ModelAnswer| answer.runbook.as_deref() == Some(runbook);
         self.answers.iter().filter(move |(_, answer)| answer.as_ref().is_some_and(chose)).map(|(persona, _)| persona)
     }
 
-    /// `None` unless the models have agreed on this runbook.
-    pub(super) fn choice_of(&self, runbook: &str) -> Option<ModelChoice> {
-        let personas = self.choosers(runbook).cloned().collect();
-        (self.agreed.as_deref() == Some(runbook)).then(|| ModelChoice { question: self.digest.clone(), personas })
+    /// The models' choice, as the kernel needs it to count the ballots. `None` unless they have agreed on this runbook.
+    pub(super) fn agreed_choice(&self, runbook: &str) -> Option<ModelChoice> {
+        if self.agreed.as_deref() != Some(runbook) {
+            return None;
+        }
+
+        let personas = self.personas_choosing(runbook).cloned().collect();
+        Some(ModelChoice { question: self.digest.clone(), personas })
     }
 
     /// The runbook that a quorum of models chose. `None` if there is none, or if another quorum agrees on a different
     /// answer.
-    fn winner(&self, roster: &Roster) -> Option<String> {
+    fn winning_runbook(&self, roster: &Roster) -> Option<String> {
         let vendor_of = |persona: &String| Some(&roster.member(&PersonaId::new(persona).ok()?)?.vendor);
-        let has_quorum =
-            |choice: &&String| Voters::all(roster).count(self.choosers(choice).filter_map(vendor_of)).is_quorum();
+        let has_quorum = |choice: &&String| {
+            EligibleVendors::all(roster).count(self.personas_choosing(choice).filter_map(vendor_of)).is_quorum()
+        };
 
         let choices = self.answers.values().flatten().filter_map(|answer| answer.runbook.as_ref());
         let mut agreed = choices.filter(has_quorum);
         let first = agreed.next()?;
-        (first != NONE && agreed.all(|other| other == first)).then(|| first.clone())
+        let is_only_choice = agreed.all(|other| other == first);
+        if first == NONE || !is_only_choice {
+            return None;
+        }
+        Some(first.clone())
     }
 }
 
 impl<C: StatementCodec> Warden<C> {
+    /// Advances the subject's poll: asks the models, waits for their answers, and journals the result. Declines the
+    /// offered runbooks if the models do not agree, or if the agents stop backing their choice.
     pub(super) fn consult_models(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
         let now = self.now();
         let Some(poll) = &self.runbooks.cases[name].poll else { return self.ask_models(name) };
         let offered: Vec<_> = poll.question.runbooks.iter().map(|offer| offer.name.clone()).collect();
-        let agreed = poll.winner(self.kernel.roster());
+        let agreed = poll.winning_runbook(self.kernel.roster());
 
         if let Some(index) = poll.agreed.as_ref().and_then(|agreed| self.kernel.runbooks().index_of(agreed)) {
             if self.backed_proposal(subject, index).is_none() {
                 if now >= poll.since + ANSWER_LIMIT {
                     let why = format!("The agents no longer confirm the models' choice. {}", self.answers_text(poll));
-                    self.decline(name, offered, why);
+                    self.decline_runbooks(name, offered, why);
                 }
                 return;
             }
@@ -98,11 +113,15 @@ impl<C: StatementCodec> Warden<C> {
                 return;
             }
 
-            let event = Event::Answered { answers: poll.answers.clone(), agreed: agreed.clone() };
+            let event = RunbookEvent::Answered { answers: poll.answers.clone(), agreed: agreed.clone() };
             if agreed.is_none() {
-                self.decline(name, offered, format!("The models agreed on no runbook. {}", self.answers_text(poll)));
+                self.decline_runbooks(
+                    name,
+                    offered,
+                    format!("The models agreed on no runbook. {}", self.answers_text(poll)),
+                );
             }
-            self.kernel.record_event(name, agreed.as_deref(), event, Outcome::Unconfirmed, "");
+            self.kernel.record_runbook_event(name, agreed.as_deref(), event, ActionOutcome::Unconfirmed, "");
         }
 
         if let Some(poll) = self.runbooks.cases.get_mut(name).and_then(|case| case.poll.as_mut()) {
@@ -111,45 +130,58 @@ impl<C: StatementCodec> Warden<C> {
         }
     }
 
+    /// Opens a poll if only runbooks that the models choose could start, and a quorum of vendors has a healthy persona.
     fn ask_models(&mut self, name: &SubjectName) {
         let subject = self.subject(name);
-        let offered = self.candidates(subject, ChosenBy::Models);
+        let offered = self.candidate_runbooks(subject, ChosenBy::Models);
         let could_start = |index: &usize| {
             matches!(
-                self.check_limits(subject, &self.kernel.runbooks().list[*index]),
-                Ok(()) | Err(Blocker::Denied(Denial::CoolDown))
+                self.check_runbook_limits(subject, &self.kernel.runbooks().list[*index]),
+                Ok(()) | Err(RunbookBlocker::Denied(ProposalDenial::CoolDown))
             )
         };
-        if !offered.iter().any(could_start) || self.candidates(subject, ChosenBy::Check).iter().any(could_start) {
+        if !offered.iter().any(could_start) || self.candidate_runbooks(subject, ChosenBy::Check).iter().any(could_start)
+        {
             return;
         }
 
         let members = self.members_to_ask(subject);
-        let count @ Count { voted, required } = self.kernel.other_vendors(subject).count(members.keys());
+        let count @ VendorCount { voted, required } = self.kernel.other_vendors(subject).count(members.keys());
         if !count.is_quorum() {
             if self.runbooks.cases[name].opened_at.is_some_and(|at| self.now() >= at + STRAGGLER_WAIT) {
                 let names = offered.iter().map(|index| self.kernel.runbooks().list[*index].name.clone()).collect();
                 let why = format!("No model was asked: {voted} of the {required} required vendors are healthy");
-                self.decline(name, names, why);
+                self.decline_runbooks(name, names, why);
             }
             return;
         }
 
         let nonce = self.kernel.next_nonce().to_string();
-        let question = self.question(self.subject(name), &offered, nonce);
-        self.kernel.record_event(name, None, Event::Asked(Box::new(question.clone())), Outcome::Unconfirmed, "");
+        let question = self.build_question(self.subject(name), &offered, nonce);
+        self.kernel.record_runbook_event(
+            name,
+            None,
+            RunbookEvent::Asked(Box::new(question.clone())),
+            ActionOutcome::Unconfirmed,
+            "",
+        );
 
         let answers = members.into_values().map(|persona| (persona, None)).collect();
         if let Some(case) = self.runbooks.cases.get_mut(name) {
-            case.poll =
-                Some(Poll { digest: question.digest(), question, since: self.kernel.now(), answers, agreed: None });
+            case.poll = Some(ModelPoll {
+                digest: question.digest(),
+                question,
+                since: self.kernel.now(),
+                answers,
+                agreed: None,
+            });
         }
     }
 
     /// Stops `runbooks` from starting automatically for the rest of the episode. The operator can still run them.
-    pub(super) fn decline(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String) {
+    pub(super) fn decline_runbooks(&mut self, name: &SubjectName, runbooks: Vec<String>, why: String) {
         for runbook in runbooks {
-            self.kernel.marks_mut().entry(runbook).or_insert(Mark::Declined);
+            self.kernel.marks_mut().entry(runbook).or_insert(RunbookMark::Declined);
         }
         if let Some(case) = self.runbooks.cases.get_mut(name) {
             case.poll = None;
@@ -160,7 +192,7 @@ impl<C: StatementCodec> Warden<C> {
     /// One healthy persona of each other vendor.
     fn members_to_ask(&self, subject: &Subject) -> BTreeMap<VendorId, String> {
         let is_up = |wrapper: &Subject| {
-            !self.kernel.is_with_operator(wrapper)
+            !self.kernel.is_held_or_stopped(wrapper)
                 && self.kernel.quorum_reports(wrapper, |verdict| verdict.verdict == Verdict::Up)
         };
         let healthy = self.kernel.agents().iter().filter(|(persona, agent)| {
@@ -171,26 +203,25 @@ impl<C: StatementCodec> Warden<C> {
         healthy.map(|(persona, agent)| (agent.vendor.clone(), persona.to_string())).collect()
     }
 
-    fn question(&self, subject: &Subject, offered: &[usize], nonce: String) -> Question {
+    /// Builds the question for the models: the subject's fault, what was tried, and the `offered` runbooks.
+    fn build_question(&self, subject: &Subject, offered: &[usize], nonce: String) -> ModelQuestion {
         let steps = (0..).zip(&subject.policy.ladder).filter(|(number, _)| subject.ledger.has_tried(Rung(*number)));
-        let runbooks = self
-            .kernel
-            .runbooks()
-            .of(&subject.name)
-            .filter(|(_, it)| self.kernel.runbooks().mark(it) == Some(Mark::Tried));
+        let store = self.kernel.runbooks();
+        let runbooks =
+            store.for_subject(&subject.name).filter(|(_, runbook)| store.mark(runbook) == Some(RunbookMark::Tried));
         let tried = steps.map(|(_, step)| step.action.kind().to_string());
 
         let offer = |index: &usize| {
             let runbook = self.kernel.runbooks().list[*index].clone();
-            Offer { has_undo: !runbook.undo.is_empty(), name: runbook.name, description: runbook.description }
+            OfferedRunbook { has_undo: !runbook.undo.is_empty(), name: runbook.name, description: runbook.description }
         };
 
         let reason =
             Reason::ALL.iter().find(|why| self.kernel.quorum_reports(subject, |verdict| verdict.reason == **why));
-        let notes = self.kernel.ballots(subject, |_, _| true).into_values().flat_map(|cast| cast.notes.clone());
+        let notes = self.kernel.counted_ballots(subject, |_, _| true).into_values().flat_map(|cast| cast.notes.clone());
         let exit = subject.unit.map(|unit| unit.last_exit);
 
-        Question {
+        ModelQuestion {
             subject: subject.name.to_string(),
             kind: subject.policy.kind.as_str().to_owned(),
             unit: subject.policy.unit.clone(),
@@ -203,14 +234,15 @@ impl<C: StatementCodec> Warden<C> {
             exit_signal: if let Some(LastExit::Signal(signal)) = exit { Some(signal) } else { None },
             tried: tried.chain(runbooks.map(|(_, runbook)| format!("runbook {}", runbook.name))).collect(),
             runbooks: offered.iter().map(offer).collect(),
-            untrusted: Note::fitting(notes, 3 * Note::MAX_PER_AGENT),
+            untrusted: EvidenceNote::select_within_limit(notes, 3 * EvidenceNote::MAX_PER_AGENT),
         }
     }
 
-    fn answers_text(&self, poll: &Poll) -> String {
+    /// Each model's answer and shortened explanation, for a page.
+    fn answers_text(&self, poll: &ModelPoll) -> String {
         let describe = |(persona, answer): (&String, &Option<ModelAnswer>)| {
             let Some(ModelAnswer { runbook, why, .. }) = answer else { return format!("{persona}: no answer") };
-            let start = &why[..why.floor_char_boundary(PAGE_SPACE / poll.answers.len())];
+            let start = &why[..why.floor_char_boundary(EXPLANATION_BYTES / poll.answers.len())];
             let why = self.runbooks.quoted(start) + if start == why { "" } else { "…" };
             format!("{persona}: {} {why}", runbook.as_deref().unwrap_or("invalid answer"))
         };

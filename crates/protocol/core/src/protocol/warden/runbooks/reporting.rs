@@ -1,36 +1,40 @@
 //! Tells the agents and the operator about the runbooks. Nothing here changes the warden's state.
 
-use super::super::facts::Next;
+use super::super::facts::NextAction;
 use super::super::{Subject, Warden};
-use super::limits::Blocker;
+use super::limits::RunbookBlocker;
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::kernel::Denial;
+use crate::protocol::kernel::ProposalDenial;
 use crate::protocol::policy::Mode;
-use crate::protocol::runbook::ballot::Call;
-use crate::protocol::runbook::entry::Mark;
-use crate::protocol::runbook::status::{RunbookStatus, Status};
-use crate::protocol::runbook::verification::Health;
+use crate::protocol::runbook::ballot::BallotRequest;
+use crate::protocol::runbook::entry::RunbookMark;
+use crate::protocol::runbook::status::{RunbookOverview, RunbookStatus};
+use crate::protocol::runbook::verification::SampledHealth;
 use crate::protocol::runbook::{ChosenBy, Runbook};
 use crate::protocol::types::{SubjectName, Timestamp};
 use std::time::Duration;
 
 /// How long the agents get to check the runbooks' preconditions.
 const CHECK_WAIT: Duration = Duration::from_secs(20);
-/// How long a runbook that applies is expected to start.
+/// A runbook that applies is expected to start within this time.
 const START_WAIT: Duration = Duration::from_secs(360);
 
 impl<C: StatementCodec> Warden<C> {
-    pub fn runbook_status(&self) -> Status {
+    /// The state of each runbook and open transaction, and the calls for the agents' ballots.
+    pub fn runbook_status(&self) -> RunbookOverview {
         let status = |(index, runbook): (usize, &Runbook)| {
             let subject = self.kernel.subjects().get(&runbook.subject)?;
-            let blocker = self.check_limits(subject, runbook).and_then(|()| self.check_start(subject, runbook)).err();
+            let blocker = self
+                .check_runbook_limits(subject, runbook)
+                .and_then(|()| self.check_runbook_start(subject, runbook))
+                .err();
             Some(RunbookStatus {
                 runbook: runbook.clone(),
-                precondition: self.precondition(subject, index),
-                applies: self.applies(subject, index),
-                needs_operator: self.needs_operator(subject, index),
+                precondition: self.agreed_precondition(subject, index),
+                applies: self.runbook_applies(subject, index),
+                needs_operator: self.runbook_needs_operator(subject, index),
                 blocker: blocker.map(|blocker| blocker.to_string()),
-                starts_at_ns: self.runbook_start(subject, index).map(Timestamp::as_nanos),
+                starts_at_ns: self.runbook_start_time(subject, index).map(Timestamp::as_nanos),
                 mark: self.kernel.runbooks().mark(runbook),
                 can_undo: self.kernel.runbooks().saved.applied.contains(&runbook.name),
             })
@@ -40,21 +44,22 @@ impl<C: StatementCodec> Warden<C> {
             // A preventive runbook's episode ends only when the agents' ballots show that its precondition is false. So
             // keep asking for ballots after it has been tried, declined, or recorded in observe mode.
             let awaits_end = |(_, runbook): (usize, &Runbook)| {
-                runbook.preventive && self.kernel.runbooks().mark(runbook).is_some_and(|mark| mark != Mark::Undone)
+                runbook.preventive
+                    && self.kernel.runbooks().mark(runbook).is_some_and(|mark| mark != RunbookMark::Undone)
             };
-            Call {
+            BallotRequest {
                 subject: name.clone(),
                 episode: self.subject(name).episode.id.to_string(),
                 nonce: self.subject(name).ballots.as_ref().map(|ballots| ballots.nonce.to_string()).unwrap_or_default(),
-                open: self.has_runbook_case(name) || self.kernel.runbooks().of(name).any(awaits_end),
-                healthy: self.health(self.subject(name)) == Health::Healthy
+                open: self.has_runbook_case(name) || self.kernel.runbooks().for_subject(name).any(awaits_end),
+                healthy: self.runbook_health(self.subject(name)) == SampledHealth::Healthy
                     && !self.kernel.runbooks().blocks_ladder(name),
                 question: case.poll.as_ref().map(|poll| poll.question.clone()),
                 asked: case.poll.iter().flat_map(|poll| poll.answers.keys().cloned()).collect(),
             }
         });
 
-        Status {
+        RunbookOverview {
             policy: self.policy.digest.to_string(),
             runbooks: self.kernel.runbooks().list.iter().enumerate().filter_map(status).collect(),
             calls: calls.collect(),
@@ -74,22 +79,22 @@ impl<C: StatementCodec> Warden<C> {
             runbook.preventive
                 && self.kernel.subjects().get(name).is_some_and(|subject| !self.is_solved(subject, index))
         };
-        self.has_runbook_case(name) && self.kernel.runbooks().of(name).any(is_needed)
+        self.has_runbook_case(name) && self.kernel.runbooks().for_subject(name).any(is_needed)
     }
 
     /// Whether runbook `index` applies, has not been tried, and will not start by itself.
-    fn needs_operator(&self, subject: &Subject, index: usize) -> bool {
+    fn runbook_needs_operator(&self, subject: &Subject, index: usize) -> bool {
         let runbook = &self.kernel.runbooks().list[index];
-        let lacks_budget = || self.check_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit());
-        self.applies(subject, index)
+        let lacks_budget = || self.check_runbook_limits(subject, runbook).is_err_and(|blocker| blocker.is_limit());
+        self.runbook_applies(subject, index)
             && !self.kernel.runbooks().blocks_ladder(&subject.name)
-            && self.kernel.runbooks().mark(runbook) != Some(Mark::Tried)
-            && (!self.is_automatic(runbook) || lacks_budget())
+            && self.kernel.runbooks().mark(runbook) != Some(RunbookMark::Tried)
+            && (!self.may_start_automatically(runbook) || lacks_budget())
     }
 
     /// Whether a runbook is expected to fix the subject soon without the operator.
     pub(in super::super) fn expects_runbook(&self, name: &SubjectName) -> bool {
-        if self.kernel.runbooks().saved.open_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
+        if self.kernel.runbooks().saved.transactions_on(name).any(|open| open.blocks_ladder() || open.had_fault()) {
             return self.kernel.fleet_hold().is_none();
         }
         self.runbook_may_start(name)
@@ -98,19 +103,19 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether a runbook is under way or expected, or the agents are still checking whether one applies.
     pub(in super::super) fn is_left_to_runbooks(&self, subject: &Subject) -> bool {
         let name = &subject.name;
-        if self.kernel.runbooks().state_of(name, &subject.state).is_some() || self.expects_runbook(name) {
+        if self.kernel.runbooks().displayed_state(name, &subject.state).is_some() || self.expects_runbook(name) {
             return true;
         }
 
         let opened_at = self.runbooks.cases.get(name).and_then(|case| case.opened_at);
         let may_apply = |(index, runbook): (usize, &Runbook)| {
-            self.kernel.runbooks().mark(runbook) != Some(Mark::Tried)
-                && self.precondition(subject, index) != Some(false)
+            self.kernel.runbooks().mark(runbook) != Some(RunbookMark::Tried)
+                && self.agreed_precondition(subject, index) != Some(false)
         };
         opened_at.is_some_and(|at| self.now() < at + CHECK_WAIT)
             && subject.plan.downtime.since.is_some()
             && self.runbook_offer(subject).is_none()
-            && self.kernel.runbooks().of(name).any(may_apply)
+            && self.kernel.runbooks().for_subject(name).any(may_apply)
     }
 
     /// Whether one more runbook is likely to start by itself.
@@ -121,48 +126,59 @@ impl<C: StatementCodec> Warden<C> {
 
         let may_apply = |index: usize| match case.applied_at.get(&index) {
             Some(at) => self.now() < (*at + CHECK_WAIT).min(opened_at + START_WAIT),
-            None => self.now() < opened_at + CHECK_WAIT && self.precondition(subject, index) != Some(false),
+            None => self.now() < opened_at + CHECK_WAIT && self.agreed_precondition(subject, index) != Some(false),
         };
-        self.kernel.runbooks().of(name).any(|(index, runbook)| may_apply(index) && self.would_start(subject, runbook))
+        self.kernel
+            .runbooks()
+            .for_subject(name)
+            .any(|(index, runbook)| may_apply(index) && self.would_start_automatically(subject, runbook))
     }
 
     /// Whether the runbook starts by itself once it applies.
-    fn would_start(&self, subject: &Subject, runbook: &Runbook) -> bool {
+    fn would_start_automatically(&self, subject: &Subject, runbook: &Runbook) -> bool {
         self.policy.mode == Mode::Act
-            && self.is_automatic(runbook)
+            && self.may_start_automatically(runbook)
             && matches!(
-                self.check_limits(subject, runbook),
-                Ok(()) | Err(Blocker::Denied(Denial::CoolDown) | Blocker::Frozen)
+                self.check_runbook_limits(subject, runbook),
+                Ok(()) | Err(RunbookBlocker::Denied(ProposalDenial::CoolDown) | RunbookBlocker::Frozen)
             )
     }
 
-    /// When runbook `index` will start, if a quorum finds that its precondition lacks only time.
-    pub(in super::super) fn runbook_start(&self, subject: &Subject, index: usize) -> Option<Timestamp> {
-        let ballots = self.kernel.ballots(subject, |cast, _| cast.ballot.due.contains_key(&index));
+    /// When runbook `index` is expected to start, if a quorum reports that its precondition will hold after a known
+    /// time.
+    pub(in super::super) fn runbook_start_time(&self, subject: &Subject, index: usize) -> Option<Timestamp> {
+        let ballots = self.kernel.counted_ballots(subject, |cast, _| cast.ballot.due.contains_key(&index));
         let has_quorum = |at: &u64| {
             let ready = ballots.iter().filter(|(_, cast)| cast.ballot.due[&index] <= *at);
             self.kernel.voters_on(subject).count(ready.map(|(vendor, _)| *vendor)).is_quorum()
         };
-        let at =
-            ballots.values().map(|cast| cast.ballot.due[&index]).filter(has_quorum).min().map(Timestamp::from_nanos)?;
+        let earliest_ns = ballots.values().map(|cast| cast.ballot.due[&index]).filter(has_quorum).min()?;
+        let at = Timestamp::from_nanos(earliest_ns);
 
         let runbook = &self.kernel.runbooks().list[index];
         let is_expected = runbook.chosen_by == ChosenBy::Check && self.now() < at + START_WAIT;
-        (is_expected && self.would_start(subject, runbook)).then_some(at)
+        if is_expected && self.would_start_automatically(subject, runbook) { Some(at) } else { None }
     }
 
     /// The runbooks that apply but will not start by themselves.
-    pub(in super::super) fn runbook_offer(&self, subject: &Subject) -> Option<Next> {
+    pub(in super::super) fn runbook_offer(&self, subject: &Subject) -> Option<NextAction> {
         let case = self.runbooks.cases.get(&subject.name).filter(|case| case.opened_at.is_some())?;
-        let offered =
-            self.kernel.runbooks().of(&subject.name).filter(|(index, _)| self.needs_operator(subject, *index));
+        let offered = self
+            .kernel
+            .runbooks()
+            .for_subject(&subject.name)
+            .filter(|(index, _)| self.runbook_needs_operator(subject, *index));
         let offered: Vec<_> = offered.map(|(_, runbook)| runbook).collect();
 
         let first = offered.first()?;
-        let blocker = self.check_limits(subject, first).err().filter(|_| first.chosen_by != ChosenBy::Operator);
-        let limit = blocker.filter(Blocker::is_limit).map(|blocker| format!("Reason: {blocker}"));
+        let limit = match self.check_runbook_limits(subject, first) {
+            Err(blocker) if blocker.is_limit() && first.chosen_by != ChosenBy::Operator => {
+                Some(format!("Reason: {blocker}"))
+            }
+            _ => None,
+        };
 
         let names = offered.iter().map(|runbook| runbook.name.clone()).collect();
-        Some(Next::RunbookApproval { names, because: case.declined_because.clone().or(limit) })
+        Some(NextAction::RunbookApproval { names, because: case.declined_because.clone().or(limit) })
     }
 }

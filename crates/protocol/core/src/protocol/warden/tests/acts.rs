@@ -92,7 +92,7 @@ fn a_hang_repair_ends_only_when_a_new_process_appears() {
     assert_eq!((bench.acts.len(), bench.state("otto")), (1, StateName::Acting));
     assert!(bench.receipts(ReceiptKind::Outcome).is_empty());
     bench.start("otto");
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Ok));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn an_unreachable_executor_pages_and_spends_no_budget() {
     for tries in 1..=2 * full as usize {
         assert_eq!(bench.acts.len(), tries, "{:?}", bench.state("otto"));
         let attempt = bench.acts[tries - 1].1;
-        let result = Err(NotDone::NotAsked("the executor is unreachable".to_owned()));
+        let result = Err(ActionError::NotAsked("the executor is unreachable".to_owned()));
         // Delay the disk sync until the warden has handled the executor's error.
         bench.stalled = true;
         bench.step(WardenInput::Acted { attempt, result, output: String::new() });
@@ -171,7 +171,7 @@ fn an_outdated_pre_repair_read_does_not_overwrite_a_newer_unit_state() {
     // overwrite the newer, stopped state.
     bench.unstall();
     let attempt = bench.acts[0].1;
-    let result = Err(NotDone::Untouched("a job is queued".to_owned()));
+    let result = Err(ActionError::Untouched("a job is queued".to_owned()));
     bench.step(WardenInput::Acted { attempt, result, output: String::new() });
     bench.tick(MS);
     assert_eq!(bench.state("otto"), StateName::Operator, "systemd's newest state counts");
@@ -186,7 +186,7 @@ fn an_operator_stop_just_before_a_repair_aborts_it_and_leaves_the_step_untried()
     let attempt = bench.acts[0].1;
     bench.set("otto", |unit| unit.stop_requested = true);
     let why = "otto.service is the operator's (stopped)".to_owned();
-    bench.step(WardenInput::Acted { attempt, result: Err(NotDone::Untouched(why.clone())), output: String::new() });
+    bench.step(WardenInput::Acted { attempt, result: Err(ActionError::Untouched(why.clone())), output: String::new() });
     bench.tick(MS);
     assert_eq!(bench.state("otto"), StateName::Operator);
     assert_eq!(bench.receipts(ReceiptKind::Abort)[0].detail, why);
@@ -204,7 +204,7 @@ fn a_restart_that_starts_no_process_stops_blocking_other_repairs_after_act_timeo
     assert_eq!(bench.acts.len(), 1);
     bench.tick(S);
     assert_eq!(bench.acts.len(), 2);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Failed));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Failed));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_slow_repair_command_keeps_running_but_stops_blocking_other_repairs_after_ac
     bench.start("otto");
     let outcome = bench.receipts(ReceiptKind::Outcome).into_iter().find(|receipt| receipt.subject == subject("otto"));
     let outcome = outcome.expect("an OUTCOME of otto's");
-    assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(Outcome::Ok), "reinstalled"));
+    assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(ActionOutcome::Ok), "reinstalled"));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_repair_does_not_end_before_its_outcome_is_on_disk() {
     bench.start("otto");
     assert_eq!(bench.receipts(ReceiptKind::Outcome).len(), 1);
 
-    assert!(bench.warden.kernel.next_round(&subject("otto")).is_none());
+    assert!(bench.warden.kernel.start_round_after_step(&subject("otto")).is_none());
     bench.unstall();
     assert_eq!(bench.state("otto"), StateName::Settling);
 }
@@ -400,10 +400,10 @@ fn a_failed_start_is_recorded_as_a_failed_repair() {
     };
     bench.crash_and_certify("otto");
     let attempt = bench.acts[0].1;
-    let result = Err(NotDone::Failed("no such program".into()));
+    let result = Err(ActionError::Failed("no such program".into()));
     bench.step(WardenInput::Acted { attempt, result, output: String::new() });
     let outcome = &bench.receipts(ReceiptKind::Outcome)[0];
-    assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(Outcome::Failed), "no such program"));
+    assert_eq!((outcome.outcome, outcome.detail.as_str()), (Some(ActionOutcome::Failed), "no such program"));
 }
 
 /// Returns a bench in which the executor has reported a successful restart. The warden has seen the unit's new
@@ -428,7 +428,7 @@ fn a_restart_does_not_count_as_failed_while_its_job_is_pending() {
     let mut bench = restart_reported_before_it_is_seen();
     bench.set("otto", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.tick(MS);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Ok));
 }
 
 /// systemd answers no question while it reloads its units, which takes seconds on a busy node.
@@ -440,7 +440,7 @@ fn a_restart_is_still_awaited_if_its_deadline_passes_while_the_unit_cannot_be_re
 
     bench.set("otto", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.tick(MS);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Ok));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Ok));
 }
 
 #[test]
@@ -450,7 +450,7 @@ fn a_restart_is_unconfirmed_if_the_unit_cannot_be_read_for_an_hour() {
     for _ in 0..61 {
         bench.tick(60 * S);
     }
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Unconfirmed));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Unconfirmed));
 }
 
 #[test]
@@ -461,5 +461,8 @@ fn a_repair_fails_with_the_exit_status_if_the_new_process_exits_at_once() {
     });
     bench.tick(MS);
     let end = &bench.receipts(ReceiptKind::Outcome)[0];
-    assert_eq!((end.outcome, end.detail.as_str()), (Some(Outcome::Failed), "the new process exited with status 203"));
+    assert_eq!(
+        (end.outcome, end.detail.as_str()),
+        (Some(ActionOutcome::Failed), "the new process exited with status 203")
+    );
 }

@@ -42,7 +42,7 @@ pub(super) struct Bench {
     /// The subjects of `no_vote` pages, which report an agent that cannot vote. These pages are kept out of `pages`,
     /// as is the one about a lost quorum, because many unrelated tests leave agents silent.
     pub(super) voteless: Vec<SubjectName>,
-    pub(super) answers: Vec<Answer>,
+    pub(super) answers: Vec<WardenAnswer>,
     pub(super) events: Vec<WardenEvent>,
     pub(super) shown: Vec<Envelope>,
     pub(super) challenges: Vec<(u32, Nonce)>,
@@ -100,24 +100,32 @@ impl Bench {
     }
 
     pub(super) fn with(change: impl FnOnce(&mut Policy)) -> Self {
-        Self::recovered(policy(change), Recovered::default())
+        Self::recovered(policy(change), RecoveredJournal::default())
     }
 
-    pub(super) fn recovered(policy: Policy, recovered: Recovered) -> Self {
+    pub(super) fn recovered(policy: Policy, recovered: RecoveredJournal) -> Self {
         Self::recovered_where(policy, recovered, |bench, name| bench.start(name))
     }
 
     /// Starts a warden on a recovered journal. The callback `begin` sets each unit's initial state.
-    pub(super) fn recovered_where(policy: Policy, recovered: Recovered, begin: impl Fn(&mut Self, &str)) -> Self {
+    pub(super) fn recovered_where(
+        policy: Policy,
+        recovered: RecoveredJournal,
+        begin: impl Fn(&mut Self, &str),
+    ) -> Self {
         Self::start_warden(policy, recovered, fixture::roster(), Default::default(), begin).with_sessions(&[])
     }
 
     /// No budget or limit counts as written.
     pub(super) fn with_default_budgets(policy: Policy) -> Self {
-        Self::with_limits(policy, Recovered::default(), |_| {})
+        Self::with_limits(policy, RecoveredJournal::default(), |_| {})
     }
 
-    pub(super) fn with_limits(policy: Policy, recovered: Recovered, write: impl FnOnce(&mut DefaultLimits)) -> Self {
+    pub(super) fn with_limits(
+        policy: Policy,
+        recovered: RecoveredJournal,
+        write: impl FnOnce(&mut DefaultLimits),
+    ) -> Self {
         let all = || policy.subjects.keys().cloned().collect();
         let mut limits = DefaultLimits { budgets: all(), per_day: all(), node_per_day: true };
         write(&mut limits);
@@ -129,7 +137,7 @@ impl Bench {
     /// No agent has a session yet.
     pub(super) fn start_warden(
         policy: Policy,
-        recovered: Recovered,
+        recovered: RecoveredJournal,
         roster: Roster,
         options: WardenOptions,
         begin: impl Fn(&mut Self, &str),
@@ -152,8 +160,8 @@ impl Bench {
         };
         let (warden, effects) = Warden::new(config, now, 1_700_000_000_000);
 
-        let settings = alerter::Settings { timing: policy.timing, fleet_wait: FLEET_WAIT, ..Default::default() };
-        let alerter = Alerter::new(settings, Now { boot: now, unix_ms: 1_700_000_000_000 });
+        let settings = alerter::AlerterSettings { timing: policy.timing, fleet_wait: FLEET_WAIT, ..Default::default() };
+        let alerter = Alerter::new(settings, ClockReading { boot: now, unix_ms: 1_700_000_000_000 });
 
         let mut bench = Self {
             warden,
@@ -178,7 +186,7 @@ impl Bench {
             events: Vec::new(),
             shown: Vec::new(),
             challenges: Vec::new(),
-            cpu: Some(CpuReading { standing: Standing::Still, ran: Duration::ZERO, waited: Duration::ZERO }),
+            cpu: Some(CpuReading { standing: SchedulerState::Still, ran: Duration::ZERO, waited: Duration::ZERO }),
             cpu_returns: true,
             stalled: false,
             waiting: Vec::new(),
@@ -214,11 +222,11 @@ impl Bench {
     }
 
     fn step_alerter(&mut self) {
-        let facts = self.warden.facts_with(&self.forecasts);
-        let now = Now { boot: self.now, unix_ms: self.wall_ms };
-        for notice in self.alerter.step(now, alerter::Facts { warden: &facts, node: &Default::default() }) {
+        let facts = self.warden.facts_with_forecasts(&self.forecasts);
+        let now = ClockReading { boot: self.now, unix_ms: self.wall_ms };
+        for notice in self.alerter.step(now, alerter::AlerterFacts { warden: &facts, node: &Default::default() }) {
             match notice {
-                Notice::Page(alerter::Page { topic, .. }) => {
+                Notice::Page(alerter::DuePage { topic, .. }) => {
                     let about = topic.subject.as_ref().and_then(|name| facts.subject(name));
                     match (topic.known_cause().unwrap(), about) {
                         (PageCause::NoVote, Some(agent)) => self.voteless.push(agent.name.clone()),
@@ -247,14 +255,14 @@ impl Bench {
     }
 
     pub(super) fn facts(&self, name: &str) -> SubjectFacts {
-        self.warden.facts_with(&self.forecasts).subject(name).expect("it is configured").clone()
+        self.warden.facts_with_forecasts(&self.forecasts).subject(name).expect("it is configured").clone()
     }
 
     /// Replaces the warden with `next`, as a restart does. The open alerts stay.
     pub(super) fn replace_warden(&mut self, next: Self) {
         let alerts = self.open_alerts.iter().map(|topic| alerter::OpenAlert {
             topic: topic.clone(),
-            severity: alerter::Severity::Critical,
+            severity: alerter::PageSeverity::Critical,
             paged_ms: next.wall_ms,
             since_ms: None,
             is_outage: true,
@@ -262,8 +270,8 @@ impl Bench {
             diagnosis: None,
         });
 
-        let settings = alerter::Settings { timing: next.policy.timing, ..Default::default() };
-        let now = Now { boot: next.now, unix_ms: next.wall_ms };
+        let settings = alerter::AlerterSettings { timing: next.policy.timing, ..Default::default() };
+        let now = ClockReading { boot: next.now, unix_ms: next.wall_ms };
         let alerter = Alerter::resume(settings, now, alerts.collect(), self.alerter.memory());
         *self = Self { alerter, open_alerts: self.open_alerts.clone(), ..next };
     }
@@ -274,7 +282,7 @@ impl Bench {
                 WardenEffect::Append { seq, previous, record, encoded } => {
                     let hash = chain_hash(&previous, seq, &encoded);
                     if let Record::Ledger(LedgerEntry { subject: Some(name), .. }) = &record {
-                        self.stored_retries.extend(RetriesToday::of(&encoded).map(|it| (name.clone(), it.0)));
+                        self.stored_retries.extend(RetriesToday::decode(&encoded).map(|it| (name.clone(), it.0)));
                     }
                     self.journal_bytes += encoded.len();
 
@@ -380,7 +388,7 @@ impl Bench {
     }
 
     pub(super) fn open_session(&mut self, name: &str, n: u8) {
-        let Answer::Session(session) = self.ask_session(name, n) else { panic!("no session") };
+        let WardenAnswer::Session(session) = self.ask_session(name, n) else { panic!("no session") };
         let session = Codec::<Session>::decode(&Proto, &session.payload).unwrap();
         let guard = TestAgent { session_key: session_key(n), incarnation: session.incarnation, seq: 0 };
         self.agents.insert(persona(name), guard);
@@ -388,14 +396,14 @@ impl Bench {
 
     /// Requests a new session for the agent of persona `name`, and returns the warden's answer. The simulated agent
     /// keeps signing under its old session.
-    pub(super) fn ask_session(&mut self, name: &str, n: u8) -> Answer {
+    pub(super) fn ask_session(&mut self, name: &str, n: u8) -> WardenAnswer {
         let unit = SubjectName::agent(&persona(name));
         let pid = self.units[&unit].main_pid.unwrap();
         let here =
             PeerUnit { subject: unit.clone(), main_pid: pid, invocation: self.units[&unit].incarnation.invocation };
         let peer = PeerFacts { uid: 0, pid, before: Some(here.clone()), after: Some(here) };
         self.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(1) });
-        let Some(Answer::Nonce(nonce)) = self.answers.pop() else { panic!("no nonce") };
+        let Some(WardenAnswer::Nonce(nonce)) = self.answers.pop() else { panic!("no nonce") };
         let request = self.session_request(name, n, nonce);
         self.step(WardenInput::SessionWanted { peer, request, reply: ReplyTo(2) });
         self.answers.pop().expect("an answer")
@@ -467,7 +475,7 @@ impl Bench {
             incarnation: episode.incarnation,
             rung: episode.rung,
             class,
-            choice: Choice::Approve,
+            choice: VoteChoice::Approve,
             challenge: episode.challenge,
             attestation: self.attestation(about, Some(class)),
         }
@@ -544,7 +552,7 @@ impl Bench {
     }
 
     pub(super) fn state(&self, name: &str) -> StateName {
-        self.warden.state_name(self.warden.subject(&subject(name)))
+        self.warden.displayed_state(self.warden.subject(&subject(name)))
     }
 
     pub(super) fn receipts(&self, kind: ReceiptKind) -> Vec<Receipt> {
@@ -592,7 +600,7 @@ impl Bench {
         self.step(WardenInput::Ordered { uid: 0, order, reason: "because".into(), reply: ReplyTo(3) });
     }
 
-    pub(super) fn order(&mut self, order: OperatorOrder) -> Answer {
+    pub(super) fn order(&mut self, order: OperatorOrder) -> WardenAnswer {
         self.order_later(order);
         self.answers.pop().expect("an answer")
     }

@@ -2,7 +2,7 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::kernel::{Denial, StepKind};
+use crate::protocol::kernel::{ProposalDenial, StepKind};
 use std::collections::BTreeMap;
 
 /// Gives each subject a budget of two repairs and no cool-down. A minute of healthy running earns one repair back.
@@ -41,10 +41,10 @@ fn the_kernel_refuses_a_step_during_the_cool_down_and_a_retry_in_the_first_minut
     bench.crash_and_certify("otto");
 
     let otto = subject("otto");
-    assert_eq!(bench.warden.kernel.authorise_step(&otto, StepKind::Ladder), Err(Denial::CoolDown));
+    assert_eq!(bench.warden.kernel.authorise_step(&otto, StepKind::Ladder), Err(ProposalDenial::CoolDown));
 
     bench.warden.step_with(bench.now + 2 * S, 0, WardenInput::Timer, |warden| {
-        assert_eq!(warden.kernel.authorise_step(&otto, StepKind::Retry), Err(Denial::CoolDown));
+        assert_eq!(warden.kernel.authorise_step(&otto, StepKind::Retry), Err(ProposalDenial::CoolDown));
         assert_eq!(warden.kernel.authorise_step(&otto, StepKind::Ladder), Ok(()));
     });
 }
@@ -118,7 +118,7 @@ fn a_running_but_broken_subject_does_not_refill_its_budget() {
 #[test]
 fn the_daily_limit_resets_after_24_hours_of_uptime_over_several_boots() {
     let once_a_day = || policy(|policy| policy.subjects.get_mut(&subject("otto")).unwrap().budget.per_day = 1);
-    let mut bench = Bench::recovered(once_a_day(), Recovered::default());
+    let mut bench = Bench::recovered(once_a_day(), RecoveredJournal::default());
     let mut ledgers = BTreeMap::new();
     for boot in 1..=4 {
         bench.crash_and_certify("otto");
@@ -130,7 +130,7 @@ fn the_daily_limit_resets_after_24_hours_of_uptime_over_several_boots() {
         let ledgers = ledgers.values().cloned().collect();
         bench = Bench::recovered(
             once_a_day(),
-            Recovered { ledgers, instance: WardenInstance(boot), ..Recovered::default() },
+            RecoveredJournal { ledgers, instance: WardenInstance(boot), ..RecoveredJournal::default() },
         );
     }
 }

@@ -55,7 +55,7 @@ fn with_otto(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
 }
 
 fn with_k3s() -> Bench {
-    Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default())
+    Bench::recovered(k3s_policy(Mode::Act, ladder()), RecoveredJournal::default())
 }
 
 fn observing() -> Bench {
@@ -63,7 +63,7 @@ fn observing() -> Bench {
 }
 
 fn with_tunnel(mode: Mode) -> Bench {
-    Bench::recovered(Policy { mode, ..super::lasting::with_tunnel(|_| {}) }, Recovered::default())
+    Bench::recovered(Policy { mode, ..super::lasting::with_tunnel(|_| {}) }, RecoveredJournal::default())
 }
 
 fn stop(bench: &mut Bench, name: &SubjectName) {
@@ -79,7 +79,7 @@ fn observe_mode_pages_for_a_crashed_hung_or_broken_subject_until_it_works() {
     resolves(observing(), "failing", OTTO, crash_otto, start_otto);
     resolves(observing(), "failing", OTTO, otto_is(FaultClass::Hang), no_fix);
     resolves(observing(), "failing", OTTO, otto_is(FaultClass::Broken), no_fix);
-    let bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), Recovered::default());
+    let bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), RecoveredJournal::default());
     let crash = |bench: &mut Bench| {
         bench.kill("k3s");
         bench.accuse_k3s(FaultClass::Crash, Reason::Killed);
@@ -132,7 +132,7 @@ fn pages_about_challenges_resolve_after_recovery() {
         }
     };
     resolves(Bench::new(), "unheard", OTTO, answer, no_fix);
-    let blocked = CpuReading { standing: Standing::Blocked, ran: Duration::ZERO, waited: Duration::ZERO };
+    let blocked = CpuReading { standing: SchedulerState::Blocked, ran: Duration::ZERO, waited: Duration::ZERO };
     for (cause, cpu) in [("kept_from_answering", Some(blocked)), ("cpu_time_unknown", None)] {
         let mut bench = Bench::new();
         bench.cpu = cpu;
@@ -171,7 +171,7 @@ fn a_repair_that_no_tick_confirms_is_paged_as_an_outage() {
 
 #[test]
 fn pages_about_the_executor_resolve_after_recovery() {
-    let errors: [fn(String) -> NotDone; 2] = [NotDone::NotAsked, NotDone::Untouched];
+    let errors: [fn(String) -> ActionError; 2] = [ActionError::NotAsked, ActionError::Untouched];
     for (cause, error) in ["not_asked", "aborted"].into_iter().zip(errors) {
         let mut bench = Bench::new();
         bench.acts_return = false;
@@ -209,7 +209,7 @@ fn pages_about_agents_resolve_after_recovery() {
     let equivocate = |bench: &mut Bench| {
         let first = bench.make_vote("lior", "otto", FaultClass::Crash);
         bench.submit_vote("lior", &first);
-        bench.submit_vote("lior", &Vote { choice: Choice::Withdraw, ..first });
+        bench.submit_vote("lior", &Vote { choice: VoteChoice::Withdraw, ..first });
     };
     let readmit = |bench: &mut Bench| {
         bench.order(OperatorOrder::Readmit { persona: persona("lior") });
@@ -219,7 +219,7 @@ fn pages_about_agents_resolve_after_recovery() {
 }
 
 fn damaged_journal() -> Bench {
-    Bench::recovered(policy(|_| {}), Recovered { damage: Some("damaged".into()), ..Recovered::default() })
+    Bench::recovered(policy(|_| {}), RecoveredJournal { damage: Some("damaged".into()), ..RecoveredJournal::default() })
 }
 
 fn hung_disk() -> Bench {
@@ -269,20 +269,20 @@ fn fleet_pages_resolve_after_recovery_or_when_the_node_leaves_the_fleet() {
 
 #[test]
 fn the_warden_reports_an_outage_if_it_loses_the_journal_the_quorum_or_systemd() {
-    assert_eq!(observing().warden.outage(), None);
+    assert_eq!(observing().warden.unavailable_reason(), None);
     for bench in [damaged_journal(), hung_disk()] {
-        assert_eq!(bench.warden.outage(), Some("the journal is unusable"));
+        assert_eq!(bench.warden.unavailable_reason(), Some("the journal is unusable"));
     }
     let mut bench = Bench::new();
     bench.tick(5 * S);
     bench.heartbeat("lior", &[]);
-    assert_eq!(bench.warden.outage(), Some("too few vendors can vote"));
+    assert_eq!(bench.warden.unavailable_reason(), Some("too few vendors can vote"));
     bench.heartbeat("vera", &[]);
-    assert_eq!(bench.warden.outage(), None);
+    assert_eq!(bench.warden.unavailable_reason(), None);
     for subject in bench.policy.clone().subjects.keys().cloned() {
         bench.step(WardenInput::UnitChanged { subject, state: None });
     }
-    assert_eq!(bench.warden.outage(), Some("the service manager reports no unit state"));
+    assert_eq!(bench.warden.unavailable_reason(), Some("the service manager reports no unit state"));
 }
 
 #[test]

@@ -38,13 +38,15 @@ fn silent(bench: &mut Bench, after: Option<CpuReading>) {
     bench.cpu = before;
 }
 
-fn reading(standing: Standing, ran: Duration, waited: Duration) -> Option<CpuReading> {
+fn reading(standing: SchedulerState, ran: Duration, waited: Duration) -> Option<CpuReading> {
     Some(CpuReading { standing, ran, waited })
 }
 
 #[test]
 fn a_process_starved_of_cpu_is_not_treated_as_hung() {
-    for after in [reading(Standing::Still, 10 * MS, 100 * MS), reading(Standing::Runnable, 10 * MS, Duration::ZERO)] {
+    for after in
+        [reading(SchedulerState::Still, 10 * MS, 100 * MS), reading(SchedulerState::Runnable, 10 * MS, Duration::ZERO)]
+    {
         let mut bench = Bench::new();
         silent(&mut bench, after);
         assert!(bench.acts.is_empty() && bench.refused("starved"), "{after:?}");
@@ -55,13 +57,13 @@ fn a_process_starved_of_cpu_is_not_treated_as_hung() {
 #[test]
 fn a_busy_process_that_never_answers_is_restarted() {
     let mut bench = Bench::new();
-    silent(&mut bench, reading(Standing::Runnable, 190 * MS, 10 * MS));
+    silent(&mut bench, reading(SchedulerState::Runnable, 190 * MS, 10 * MS));
     assert_eq!(bench.acts.len(), 1);
 }
 
 #[test]
 fn a_process_blocked_on_disk_or_in_a_debugger_is_not_treated_as_hung() {
-    for (standing, reason) in [(Standing::Blocked, "blocked"), (Standing::Traced, "traced")] {
+    for (standing, reason) in [(SchedulerState::Blocked, "blocked"), (SchedulerState::Traced, "traced")] {
         let mut bench = Bench::new();
         silent(&mut bench, reading(standing, Duration::ZERO, Duration::ZERO));
         assert!(bench.acts.is_empty() && bench.refused(reason));
@@ -71,7 +73,7 @@ fn a_process_blocked_on_disk_or_in_a_debugger_is_not_treated_as_hung() {
 #[test]
 fn an_answer_to_an_earlier_challenge_is_rejected() {
     let mut bench = Bench::new();
-    silent(&mut bench, reading(Standing::Blocked, Duration::ZERO, Duration::ZERO));
+    silent(&mut bench, reading(SchedulerState::Blocked, Duration::ZERO, Duration::ZERO));
     bench.tick(600 * MS);
     bench.accuse("otto", FaultClass::Hang);
     let [(pid, earlier), (same, later)] = bench.challenges[..] else { panic!("{:?}", bench.challenges) };
@@ -92,7 +94,7 @@ fn a_process_unable_to_run_for_ten_challenges_in_a_row_causes_a_page() {
         }
         assert_eq!(bench.state("otto"), StateName::Challenged);
         let before = bench.cpu;
-        bench.cpu = reading(Standing::Blocked, Duration::ZERO, Duration::ZERO);
+        bench.cpu = reading(SchedulerState::Blocked, Duration::ZERO, Duration::ZERO);
         bench.tick(200 * MS);
         bench.cpu = before;
     };
@@ -117,7 +119,8 @@ fn a_process_unable_to_run_for_ten_challenges_in_a_row_causes_a_page() {
 
 #[test]
 fn a_silent_process_with_unreadable_cpu_time_causes_a_page_instead_of_a_restart() {
-    for (before, after) in [(None, reading(Standing::Still, S, S)), (reading(Standing::Still, S, S), None)] {
+    for (before, after) in [(None, reading(SchedulerState::Still, S, S)), (reading(SchedulerState::Still, S, S), None)]
+    {
         let mut bench = Bench::new();
         bench.cpu = before;
         silent(&mut bench, after);
@@ -202,7 +205,7 @@ fn one_answered_challenge_is_no_obstacle_and_is_forgotten_once_a_quorum_reports_
     bench.step(WardenInput::ChallengeAnswered { pid, nonce });
 
     bench.pass_saying(S, &hung);
-    assert_ne!(bench.facts("otto").next, Next::NoRepair(Obstacle::Unheard));
+    assert_ne!(bench.facts("otto").next, NextAction::NoRepair(RepairObstacle::Unheard));
 
     bench.pass(S);
     assert!(bench.warden.subject(&subject("otto")).plan.accused.is_none_or(|accused| !accused.answered));

@@ -4,7 +4,9 @@ use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
 use crate::protocol::types::EpisodeId;
-use crate::protocol::warden::gate::{FleetAlert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, Grant, last_restart};
+use crate::protocol::warden::gate::{
+    FleetAlert, FleetHold, FleetReport, GRANT_LIFE, GateStatus, SlotGrant, last_restart_seq,
+};
 
 fn stale() -> FleetReport {
     let alert =
@@ -13,7 +15,7 @@ fn stale() -> FleetReport {
 }
 
 fn in_fleet() -> Bench {
-    let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default());
+    let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder()), RecoveredJournal::default());
     bench.warden.join_fleet(0);
     bench.pages.clear();
     bench
@@ -29,13 +31,13 @@ fn waiting() -> Bench {
 impl Bench {
     fn report(&mut self, report: FleetReport) -> GateStatus {
         self.step(WardenInput::FleetReported { report, reply: ReplyTo(0) });
-        let Some(Answer::Gate(Some(status))) = self.answers.pop() else { panic!("the journal is unusable") };
+        let Some(WardenAnswer::Gate(Some(status))) = self.answers.pop() else { panic!("the journal is unusable") };
         status
     }
 
     fn override_slot(&mut self, reason: &str) -> Option<u64> {
         self.step(WardenInput::SlotOverridden { uid: 0, reason: reason.into(), reply: ReplyTo(0) });
-        if let Answer::Accepted { seq } = self.answers.pop().unwrap() { Some(seq) } else { None }
+        if let WardenAnswer::Accepted { seq } = self.answers.pop().unwrap() { Some(seq) } else { None }
     }
 
     fn hold_fleet(&mut self, until: Option<u64>) {
@@ -48,7 +50,7 @@ impl Bench {
     }
 
     fn grant_for(&mut self, episode: EpisodeId, until: Timestamp) {
-        self.report(FleetReport { grant: Some(Grant { episode, until }), ..FleetReport::default() });
+        self.report(FleetReport { grant: Some(SlotGrant { episode, until }), ..FleetReport::default() });
     }
 
     fn grant(&mut self) {
@@ -73,7 +75,11 @@ impl Bench {
             Record::Receipt(envelope) => Some(envelope.clone()),
             _ => None,
         });
-        last_restart(&Recovered { receipts: receipts.collect(), ..Recovered::default() }, &subject("k3s"), &Proto)
+        last_restart_seq(
+            &RecoveredJournal { receipts: receipts.collect(), ..RecoveredJournal::default() },
+            &subject("k3s"),
+            &Proto,
+        )
     }
 }
 
@@ -214,7 +220,7 @@ fn a_fleet_hold_stops_every_repair_and_a_local_release_does_not_end_it() {
     let mut bench = in_fleet();
     bench.hold_fleet(None);
     let answer = bench.order(OperatorOrder::Release { subject: None });
-    assert!(matches!(answer, Answer::Done(text) if text.contains("zeta-bft fleet release")));
+    assert!(matches!(answer, WardenAnswer::Done(text) if text.contains("zeta-bft fleet release")));
     bench.crash_and_certify("vera");
     assert_eq!((bench.acts.len(), bench.state("vera")), (0, StateName::Held));
     assert_eq!(bench.warden.view(bench.now).holds[0].reason, "upgrade");

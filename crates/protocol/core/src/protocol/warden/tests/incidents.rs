@@ -3,8 +3,8 @@
 use super::bench::*;
 use super::k3s::{k3s_policy, ladder};
 use super::*;
-use crate::protocol::forecast::{Forecast, Objection, TrialRestart};
-use crate::protocol::warden::facts::{Plan, RestartBlocker};
+use crate::protocol::forecast::{Forecast, RestartObjection, TrialRestart};
+use crate::protocol::warden::facts::{PlannedRepair, RestartBlocker};
 
 const MIN: Duration = Duration::from_secs(60);
 const COPY: u32 = 1;
@@ -27,7 +27,7 @@ const OTHER_PANIC: Seen = Seen(FaultClass::Crash, Reason::Exited, "another panic
 const DAMAGE: Seen = Seen(FaultClass::Crash, Reason::Datastore, "database disk image is malformed");
 
 fn with_k3s() -> Bench {
-    Bench::recovered(k3s_policy(Mode::Act, ladder()), Recovered::default())
+    Bench::recovered(k3s_policy(Mode::Act, ladder()), RecoveredJournal::default())
 }
 
 impl Bench {
@@ -68,11 +68,11 @@ impl Bench {
     }
 
     /// The agents announce a trial restart in a minute.
-    fn forecast_restart(&mut self, is_known_fix: bool) -> Plan {
+    fn forecast_restart(&mut self, is_known_fix: bool) -> PlannedRepair {
         let at = self.now + MIN;
         let restart = Some(TrialRestart::At { at_ns: at.as_nanos(), is_known_fix });
         self.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: None });
-        Plan::Restart { at, is_known_fix }
+        PlannedRepair::Restart { at, is_known_fix }
     }
 
     fn is_fixed(&mut self, name: &str) {
@@ -93,7 +93,7 @@ impl Bench {
         ends.collect()
     }
 
-    fn ledger(&self, name: &str) -> &Ledger {
+    fn ledger(&self, name: &str) -> &RepairLedger {
         &self.warden.subject(&subject(name)).ledger
     }
 
@@ -103,8 +103,12 @@ impl Bench {
             _ => None,
         });
         let receipts = receipts.collect();
-        let recovered =
-            Recovered { ledgers: self.ledgers(), receipts, instance: WardenInstance(1), ..Recovered::default() };
+        let recovered = RecoveredJournal {
+            ledgers: self.ledgers(),
+            receipts,
+            instance: WardenInstance(1),
+            ..RecoveredJournal::default()
+        };
         Self::recovered((*self.policy).clone(), recovered)
     }
 }
@@ -112,7 +116,7 @@ impl Bench {
 #[test]
 fn a_different_fault_after_a_recovery_gets_its_own_page_in_both_modes() {
     for mode in [Mode::Act, Mode::Observe] {
-        let mut bench = Bench::recovered(k3s_policy(mode, ladder()), Recovered::default());
+        let mut bench = Bench::recovered(k3s_policy(mode, ladder()), RecoveredJournal::default());
         for (number, fault) in (1..).zip([TYPO, EMPTY_KEY, NO_CGROUP, NOT_READY, PORT_TAKEN, TYPO]) {
             bench.suffers(fault, 8 * S);
             assert_eq!((bench.pages.len(), bench.facts("k3s").recoveries), (number as usize, number - 1));
@@ -240,7 +244,7 @@ fn held_k3s(by: HeldBy) -> Bench {
     }
     bench.suffers(PANIC, 10 * S);
 
-    assert_eq!(bench.warden.subject(&subject("k3s")).state, State::Held(by));
+    assert_eq!(bench.warden.subject(&subject("k3s")).state, EpisodeState::Held(by));
     bench.acts.clear();
     bench
 }
@@ -328,7 +332,7 @@ fn an_unexplained_fault_gets_one_restart_and_its_page_does_not_wait() {
     assert_eq!((bench.steps(), bench.judgements()), (vec![RESTART], vec!["not_helped"]));
     assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"; 2][..], true), "one update");
 
-    assert_eq!(bench.facts("k3s").next, Next::NoRepair(Obstacle::NoStep(Reason::WantsHuman)));
+    assert_eq!(bench.facts("k3s").next, NextAction::NoRepair(RepairObstacle::NoStep(Reason::WantsHuman)));
 }
 
 #[test]
@@ -343,7 +347,7 @@ fn a_known_fix_pages_only_once_it_has_not_helped() {
 
     bench.suffers(NOT_READY, 5 * S);
     assert_eq!((&bench.pages[..], bench.paged().needs_person()), (&["wants_human"][..], true));
-    assert_eq!(bench.paged().plan, Some(Plan::Blocked(RestartBlocker::Tried)));
+    assert_eq!(bench.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::Tried)));
 }
 
 #[test]
@@ -373,7 +377,7 @@ fn a_known_fix_whose_first_start_exits_pages_only_when_it_is_overdue() {
     bench.suffers(Seen(FaultClass::Unknown, Reason::AutoRestart, ""), 4 * S);
     bench.start("k3s");
     bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), MIN);
-    assert_eq!(bench.facts("k3s").next, Next::Nothing);
+    assert_eq!(bench.facts("k3s").next, NextAction::Nothing);
     assert_eq!((bench.steps(), bench.pages.len()), (vec![RESTART], 0));
 
     bench.suffers(Seen(FaultClass::Unknown, Reason::Grace, ""), 4 * MIN);
@@ -387,7 +391,7 @@ fn the_plan_counts_on_the_steps_that_a_new_fault_will_get() {
     bench.pass(12 * S);
     bench.forecast_restart(true);
     bench.suffers(NOT_READY, 5 * S);
-    assert!(matches!(bench.facts("k3s").plan, Some(Plan::Restart { .. })), "{:?}", bench.facts("k3s"));
+    assert!(matches!(bench.facts("k3s").plan, Some(PlannedRepair::Restart { .. })), "{:?}", bench.facts("k3s"));
 
     bench.suffers(LONG_NOT_READY, 2 * MIN);
     assert_eq!(bench.steps(), [RESTART; 2]);
@@ -404,10 +408,10 @@ fn a_planned_restart_that_is_only_a_guess_pages_but_asks_for_no_person() {
 
 #[test]
 fn a_known_fix_that_is_blocked_or_overdue_pages() {
-    let mut observing = Bench::recovered(k3s_policy(Mode::Observe, ladder()), Recovered::default());
+    let mut observing = Bench::recovered(k3s_policy(Mode::Observe, ladder()), RecoveredJournal::default());
     observing.forecast_restart(true);
     observing.suffers(NOT_READY, 5 * S);
-    assert_eq!(observing.paged().plan, Some(Plan::Blocked(RestartBlocker::ObserveMode)));
+    assert_eq!(observing.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::ObserveMode)));
 
     let mut overdue = with_k3s();
     overdue.forecast_restart(true);
@@ -419,12 +423,12 @@ fn a_known_fix_that_is_blocked_or_overdue_pages() {
 fn the_plan_has_the_agents_objection_and_the_outage_their_first_failed_probe() {
     let mut bench = with_k3s();
     let first_failure_ms = bench.wall_ms;
-    let restart = Some(TrialRestart::Blocked(Objection::Edited));
+    let restart = Some(TrialRestart::Blocked(RestartObjection::Edited));
     bench.forecasts.insert(subject("k3s"), Forecast { restart, failing_since_ns: Some(bench.now.as_nanos()) });
     bench.pass(MIN);
     bench.suffers(NOT_READY, 5 * S);
 
-    assert_eq!(bench.paged().plan, Some(Plan::Blocked(RestartBlocker::Agents(Objection::Edited))));
+    assert_eq!(bench.paged().plan, Some(PlannedRepair::Blocked(RestartBlocker::Agents(RestartObjection::Edited))));
     assert_eq!(bench.paged().outage.unwrap().since_ms / 1000, first_failure_ms / 1000);
 }
 
@@ -446,7 +450,7 @@ fn an_unexplained_fault_waits_for_a_fleet_slot_and_is_only_recorded_in_observe_m
     assert!(bench.warden.awaits_slot(bench.warden.subject(&subject("k3s"))));
     assert_eq!((bench.steps(), bench.pages.as_slice()), (vec![], ["wants_human"].as_slice()));
 
-    let mut bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), Recovered::default());
+    let mut bench = Bench::recovered(k3s_policy(Mode::Observe, ladder()), RecoveredJournal::default());
     bench.suffers(LONG_NOT_READY, 20 * S);
     assert_eq!((bench.receipts(ReceiptKind::WouldAct).len(), bench.steps()), (1, vec![]));
     assert_eq!(bench.pages, ["wants_human"]);
@@ -525,7 +529,7 @@ fn a_k3s_that_a_failed_dependency_keeps_down_pages_at_once() {
     }
     bench.tick(S);
     assert_eq!(bench.pages, ["wants_human"]);
-    assert!(matches!(bench.paged().next, Next::NoRepair(Obstacle::LeftDown { .. })));
+    assert!(matches!(bench.paged().next, NextAction::NoRepair(RepairObstacle::LeftDown { .. })));
 }
 
 fn with_tunnel() -> Bench {

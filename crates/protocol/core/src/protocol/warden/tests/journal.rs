@@ -8,10 +8,11 @@ fn budgets_and_daily_counts_survive_a_restart() {
     let mut bench = Bench::new();
     bench.crash_and_certify("otto");
     bench.pass(6 * S);
-    let recovered = Recovered { ledgers: bench.ledgers(), instance: WardenInstance(1), ..Recovered::default() };
+    let recovered =
+        RecoveredJournal { ledgers: bench.ledgers(), instance: WardenInstance(1), ..RecoveredJournal::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 4);
-    assert_eq!(bench.warden.kernel.node_ledger().spent_today(bench.warden.kernel.accumulated()), 1);
+    assert_eq!(bench.warden.kernel.node_ledger().spent_today(bench.warden.kernel.total_uptime()), 1);
     assert_eq!(bench.warden.kernel.instance(), WardenInstance(2));
 }
 
@@ -20,12 +21,15 @@ fn a_repair_interrupted_by_a_warden_restart_is_never_run_again() {
     let mut bench = Bench::new();
     bench.on_act = |_, _| {};
     bench.crash_and_certify("otto");
-    let recovered =
-        Recovered { open_intents: vec![bench.open_intent()], instance: WardenInstance(1), ..Recovered::default() };
+    let recovered = RecoveredJournal {
+        open_intents: vec![bench.open_intent()],
+        instance: WardenInstance(1),
+        ..RecoveredJournal::default()
+    };
     // The unit has a new invocation ID by now, so the warden infers that the repair ran.
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert!(bench.acts.is_empty());
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Inferred));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Inferred));
 }
 
 #[test]
@@ -35,10 +39,10 @@ fn an_interrupted_repair_is_abandoned_if_the_unit_has_not_restarted() {
     bench.crash_and_certify("otto");
     // Make it look as if the unit never restarted. The bench derives invocation IDs from the warden's instance number,
     // so keeping the default number gives the unit the same ID as in the repair's start record (INTENT).
-    let recovered = Recovered { open_intents: vec![bench.open_intent()], ..Recovered::default() };
+    let recovered = RecoveredJournal { open_intents: vec![bench.open_intent()], ..RecoveredJournal::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert!(bench.acts.is_empty());
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Abandoned));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Abandoned));
 }
 
 /// Returns a restarted warden that finds otto's restart still in progress, with a systemd job that never ends.
@@ -46,8 +50,11 @@ fn reconciling(activity: Activity) -> Bench {
     let mut bench = Bench::new();
     bench.on_act = |_, _| {};
     bench.crash_and_certify("otto");
-    let recovered =
-        Recovered { open_intents: vec![bench.open_intent()], instance: WardenInstance(1), ..Recovered::default() };
+    let recovered = RecoveredJournal {
+        open_intents: vec![bench.open_intent()],
+        instance: WardenInstance(1),
+        ..RecoveredJournal::default()
+    };
     let before = bench.units[&subject("otto")].incarnation;
     let bench = Bench::recovered_where(policy(|_| {}), recovered, |bench, name| {
         if name != "otto" {
@@ -66,7 +73,7 @@ fn reconciling(activity: Activity) -> Bench {
 fn an_interrupted_repair_with_a_hung_start_job_is_closed_after_act_timeout() {
     let mut bench = reconciling(Activity::Activating);
     bench.pass(bench.policy.timing.act_timeout);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Inferred));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Inferred));
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::Settling, 0));
 }
 
@@ -77,7 +84,7 @@ fn an_interrupted_repair_is_not_abandoned_while_its_unit_is_still_stopping() {
     assert_eq!(bench.state("otto"), StateName::Reconciling);
     assert!(!bench.warden.subject(&subject("otto")).state.holds_slot(bench.now), "it no longer holds a slot");
     bench.start("otto");
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Inferred));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Inferred));
 }
 
 /// The unfinished repair must be closed. Otherwise it would block a change of the warden's key for ever.
@@ -88,10 +95,14 @@ fn an_interrupted_repair_of_a_removed_subject_is_closed_at_the_next_start() {
     bench.crash_and_certify("otto");
     let open = bench.open_intent();
     let without = policy(|policy| drop(policy.subjects.remove(&subject("otto"))));
-    let recovered = Recovered { open_intents: vec![open.clone()], instance: WardenInstance(1), ..Recovered::default() };
+    let recovered = RecoveredJournal {
+        open_intents: vec![open.clone()],
+        instance: WardenInstance(1),
+        ..RecoveredJournal::default()
+    };
     let bench = Bench::recovered(without, recovered);
     let ends: Vec<_> = bench.receipts(ReceiptKind::Outcome).iter().map(|end| (end.intent, end.outcome)).collect();
-    assert_eq!(ends, [(Some(open.seq), Some(Outcome::Unconfirmed))]);
+    assert_eq!(ends, [(Some(open.seq), Some(ActionOutcome::Unconfirmed))]);
     check_receipt(&bench.last_receipt().1, &bench.roster, &Proto).unwrap();
 }
 
@@ -103,7 +114,8 @@ fn an_unfinished_intent_signed_by_another_key_pauses_repairs_and_pages() {
     let mut open = bench.open_intent();
     let receipt = Codec::<Receipt>::decode(&Proto, &open.receipt.payload).unwrap();
     open.receipt = Envelope::seal(&receipt, &key("stranger"), &Proto);
-    let recovered = Recovered { open_intents: vec![open], instance: WardenInstance(1), ..Recovered::default() };
+    let recovered =
+        RecoveredJournal { open_intents: vec![open], instance: WardenInstance(1), ..RecoveredJournal::default() };
     let bench = Bench::recovered(policy(|_| {}), recovered);
     assert!(bench.warden.kernel.journal().damage.is_some());
     assert_eq!(bench.pages, ["journal"]);
@@ -111,7 +123,7 @@ fn an_unfinished_intent_signed_by_another_key_pauses_repairs_and_pages() {
 
 #[test]
 fn a_damaged_journal_pauses_all_repairs_and_is_not_appended_to() {
-    let recovered = Recovered { damage: Some("record 7 is damaged".into()), ..Recovered::default() };
+    let recovered = RecoveredJournal { damage: Some("record 7 is damaged".into()), ..RecoveredJournal::default() };
     let mut bench = Bench::recovered(policy(|_| {}), recovered);
     bench.kill("otto");
     bench.tick(S);
@@ -140,7 +152,7 @@ fn a_rolled_back_journal_also_stops_challenges() {
     behind.accuse("otto", FaultClass::Hang);
     behind.tick(MS);
     assert!(behind.challenges.is_empty());
-    assert_eq!(behind.warden.subject(&subject("otto")).state, State::Healthy);
+    assert_eq!(behind.warden.subject(&subject("otto")).state, EpisodeState::Healthy);
 }
 
 #[test]
@@ -175,7 +187,7 @@ fn a_journal_rollback_is_still_detected_after_another_warden_restart() {
     // Simulate a warden that ran after the journal was rolled back. It wrote records past the lost receipt's position,
     // and exited before any agent could show it the receipt.
     let head = JournalHead { seq: 1000, ..JournalHead::default() };
-    let recovered = Recovered { head, instance: WardenInstance(2), ..Recovered::default() };
+    let recovered = RecoveredJournal { head, instance: WardenInstance(2), ..RecoveredJournal::default() };
     let mut behind = Bench::recovered(policy(|_| {}), recovered);
     behind.step(WardenInput::ReceiptShown(lost));
     assert_eq!(behind.state("otto"), StateName::Held);
@@ -186,9 +198,9 @@ fn an_unknown_receipt_proves_a_journal_rollback_only_if_newer_than_the_oldest_ke
     let mut ahead = Bench::new();
     ahead.crash_and_certify("otto");
     let (_, any) = ahead.last_receipt();
-    let receipts: Vec<_> = (0..Recovered::RECEIPTS as u64).map(|n| moved(&any, 1000 + 2 * n)).collect();
+    let receipts: Vec<_> = (0..RecoveredJournal::RECEIPTS as u64).map(|n| moved(&any, 1000 + 2 * n)).collect();
     let head = JournalHead { seq: 5000, ..JournalHead::default() };
-    let recovered = Recovered { head, receipts, instance: WardenInstance(2), ..Recovered::default() };
+    let recovered = RecoveredJournal { head, receipts, instance: WardenInstance(2), ..RecoveredJournal::default() };
     let mut bench = Bench::recovered(policy(|_| {}), recovered);
     for known_or_older in [999, 1000, 1002] {
         bench.step(WardenInput::ReceiptShown(moved(&any, known_or_older)));

@@ -22,7 +22,7 @@ fn with_k3s() -> Bench {
 }
 
 fn with_k3s_in(mode: Mode) -> Bench {
-    let mut bench = Bench::recovered(k3s_policy(mode, ladder()), Recovered::default());
+    let mut bench = Bench::recovered(k3s_policy(mode, ladder()), RecoveredJournal::default());
     bench.pages.clear();
     bench
 }
@@ -55,8 +55,12 @@ fn restarted_during_step(reason: Reason) -> Bench {
     let open = bench.open_intent();
     let ledgers = bench.ledgers();
     let ended = bench.units[&subject("k3s")];
-    let recovered =
-        Recovered { open_intents: vec![open], ledgers, instance: WardenInstance(1), ..Recovered::default() };
+    let recovered = RecoveredJournal {
+        open_intents: vec![open],
+        ledgers,
+        instance: WardenInstance(1),
+        ..RecoveredJournal::default()
+    };
     Bench::recovered_where(k3s_policy(Mode::Act, ladder()), recovered, |bench, name| match name {
         "k3s" => bench.set(name, |unit| *unit = ended),
         _ => bench.start(name),
@@ -184,7 +188,7 @@ fn observe_mode_records_the_chosen_k3s_step_once() {
 
 #[test]
 fn copying_the_datastore_pages_on_success_and_on_failure() {
-    for result in [Ok(()), Err(NotDone::Failed("no room".into()))] {
+    for result in [Ok(()), Err(ActionError::Failed("no room".into()))] {
         let mut bench = with_k3s();
         bench.acts_return = false;
         bench.on_act = |_, _| {};
@@ -200,14 +204,14 @@ fn copying_the_datastore_pages_on_success_and_on_failure() {
 #[test]
 fn a_warden_restart_during_a_datastore_copy_pages_the_operator() {
     let bench = restarted_during_step(Reason::Datastore);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Abandoned));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Abandoned));
     assert_eq!(bench.pages, ["copied_aside"]);
 }
 
 #[test]
 fn an_abandoned_restart_step_can_be_tried_again() {
     let mut bench = restarted_during_step(Reason::Killed);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Abandoned));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Abandoned));
     bench.accuse_k3s(FaultClass::Crash, Reason::Killed);
     assert_eq!((bench.rungs_taken(), bench.pages.as_slice()), (vec![RESTART], [].as_slice()));
 }
@@ -217,7 +221,7 @@ fn an_abandoned_restart_step_can_be_tried_again() {
 #[test]
 fn observe_mode_does_not_pause_k3s_repairs_when_no_step_applies() {
     let restart = RungPolicy { action: Action::Restart, consent: Consent::Quorum };
-    let mut bench = Bench::recovered(k3s_policy(Mode::Observe, vec![restart]), Recovered::default());
+    let mut bench = Bench::recovered(k3s_policy(Mode::Observe, vec![restart]), RecoveredJournal::default());
     bench.kill("k3s");
     bench.accuse_k3s(FaultClass::Crash, Reason::Datastore);
     assert_eq!((bench.state("k3s"), bench.receipts(ReceiptKind::WouldAct).len()), (StateName::Healthy, 0));
@@ -328,7 +332,7 @@ fn a_queued_repair_stays_authorised_only_while_a_quorum_of_votes_answers_the_cha
         vote.challenge = vote.challenge.filter(|_| looked_again);
         bench.submit_vote("vera", &vote);
         let who = if looked_again { "otto" } else { "lior" };
-        let withdrawal = Vote { choice: Choice::Withdraw, ..bench.make_vote(who, "k3s", FaultClass::Broken) };
+        let withdrawal = Vote { choice: VoteChoice::Withdraw, ..bench.make_vote(who, "k3s", FaultClass::Broken) };
         bench.submit_vote(who, &withdrawal);
         assert_eq!(
             bench.state("k3s") == StateName::Certified,
@@ -343,7 +347,7 @@ fn a_queued_repair_stays_authorised_only_while_a_quorum_of_votes_answers_the_cha
 fn a_page_step_in_mid_ladder_pages_once_and_the_ladder_continues() {
     let run = Action::Run { argv: vec!["/usr/local/bin/look".into()], limit: S };
     let ladder = [Action::Restart, Action::Page, run].map(|action| RungPolicy { action, consent: Consent::Quorum });
-    let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder.into()), Recovered::default());
+    let mut bench = Bench::recovered(k3s_policy(Mode::Act, ladder.into()), RecoveredJournal::default());
     for _ in 0..4 {
         bench.kill("k3s");
         bench.tick(10 * S);

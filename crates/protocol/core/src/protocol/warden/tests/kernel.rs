@@ -2,11 +2,11 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::episode::{Certified, State};
-use crate::protocol::kernel::{Count, Denial, Proposal, StepKind};
-use crate::protocol::runbook::entry::Event;
+use crate::protocol::episode::{CertifiedFault, EpisodeState};
+use crate::protocol::kernel::{ProposalDenial, RunbookProposal, StepKind, VendorCount};
+use crate::protocol::runbook::entry::RunbookEvent;
 use crate::protocol::runbook::{ChosenBy, Runbook};
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 #[test]
 fn a_step_is_refused_on_one_vendors_vote() {
@@ -17,11 +17,12 @@ fn a_step_is_refused_on_one_vendors_vote() {
 
     let otto = subject("otto");
     let at = bench.now;
-    let certified = Certified { class, at, order: 0, place: None, challenge: None, detection: S, deadline: at + S };
-    bench.warden.kernel.enter(&otto, State::Certified(certified), Why::Quorum);
+    let certified =
+        CertifiedFault { class, at, order: 0, place: None, challenge: None, detection: S, deadline: at + S };
+    bench.warden.kernel.enter_state(&otto, EpisodeState::Certified(certified), StateReason::Quorum);
 
     let answer = bench.warden.kernel.authorise_step(&otto, StepKind::Ladder);
-    assert_eq!(answer, Err(Denial::NotEnoughVendors(Count { voted: 1, required: 2 })));
+    assert_eq!(answer, Err(ProposalDenial::NotEnoughVendors(VendorCount { voted: 1, required: 2 })));
 }
 
 #[test]
@@ -37,12 +38,13 @@ fn a_runbook_is_refused_without_ballots() {
         preventive: false,
     };
     let options = WardenOptions { runbooks: vec![runbook], ..WardenOptions::default() };
-    let mut bench = Bench::start_warden(policy(|_| {}), Recovered::default(), fixture::roster(), options, Bench::start);
+    let mut bench =
+        Bench::start_warden(policy(|_| {}), RecoveredJournal::default(), fixture::roster(), options, Bench::start);
     bench.kill("otto");
 
-    let proposal = Proposal { index: 0, class: FaultClass::Crash, choice: None };
+    let proposal = RunbookProposal { index: 0, class: FaultClass::Crash, choice: None };
     let answer = bench.warden.kernel.authorise_runbook(&proposal, Vec::new());
-    assert_eq!(answer, Err(Denial::NotEnoughVendors(Count { voted: 0, required: 2 })));
+    assert_eq!(answer, Err(ProposalDenial::NotEnoughVendors(VendorCount { voted: 0, required: 2 })));
 }
 
 #[test]
@@ -70,7 +72,13 @@ fn a_receipt_that_could_not_be_read_back_pauses_all_repairs_and_is_not_written()
     let mut bench = Bench::new();
     let written = bench.records.len();
     let name = "x".repeat(Receipt::MAX_BYTES);
-    bench.warden.kernel.record_event(&subject("otto"), Some(&name), Event::Checkpoint, Outcome::Unconfirmed, "");
+    bench.warden.kernel.record_runbook_event(
+        &subject("otto"),
+        Some(&name),
+        RunbookEvent::Checkpoint,
+        ActionOutcome::Unconfirmed,
+        "",
+    );
 
     bench.crash_and_certify("otto");
     assert_eq!((bench.records.len(), bench.acts.len()), (written, 0));

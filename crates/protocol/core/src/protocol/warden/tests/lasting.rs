@@ -18,7 +18,7 @@ pub(super) fn with_tunnel(change: impl FnOnce(&mut SubjectPolicy)) -> Policy {
 
 /// Adds the unit `tunnel`, with a budget that counts as written.
 pub(super) fn with_hard_cap(change: impl FnOnce(&mut SubjectPolicy)) -> Bench {
-    let mut bench = Bench::recovered(with_tunnel(change), Recovered::default());
+    let mut bench = Bench::recovered(with_tunnel(change), RecoveredJournal::default());
     bench.on_act = crashes_again;
     bench
 }
@@ -69,7 +69,7 @@ fn a_crashed_unit_is_retried_at_growing_intervals_until_it_recovers() {
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 50 * MIN, MIN);
     assert_eq!(bench.pages, ["ladder_spent"]);
-    assert!(matches!(bench.paged().next, Next::Paused { outlook: Outlook::Retry(_), .. }));
+    assert!(matches!(bench.paged().next, NextAction::Paused { outlook: RetryOutlook::Retry(_), .. }));
 
     stays_crashed(&mut bench, "tunnel", HOUR, MIN);
     bench.on_act = starts;
@@ -104,7 +104,8 @@ fn a_reload_of_systemd_during_a_recovery_sends_no_page_although_a_repeat_is_due(
 
 #[test]
 fn under_a_written_node_limit_a_lasting_fault_leaves_repairs_for_others_and_is_retried_the_next_day() {
-    let mut bench = Bench::with_limits(with_tunnel(|_| {}), Recovered::default(), |limits| limits.node_per_day = false);
+    let mut bench =
+        Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |limits| limits.node_per_day = false);
     bench.on_act = crashes_again;
     spend_ladder(&mut bench, "tunnel");
     stays_crashed(&mut bench, "tunnel", 23 * HOUR, 10 * MIN);
@@ -156,9 +157,10 @@ fn retries_leave_the_ladder_for_the_next_fault_also_if_an_older_release_stored_t
         Record::Receipt(envelope) => Some(envelope.clone()),
         _ => None,
     });
-    let recovered = Recovered { ledgers: bench.ledgers(), receipts: receipts.collect(), ..Recovered::default() };
+    let recovered =
+        RecoveredJournal { ledgers: bench.ledgers(), receipts: receipts.collect(), ..RecoveredJournal::default() };
     let warden = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {}).warden;
-    assert_eq!(warden.subject(&subject("tunnel")).ledger.steps_today(warden.kernel.accumulated()), 3);
+    assert_eq!(warden.subject(&subject("tunnel")).ledger.steps_today(warden.kernel.total_uptime()), 3);
 }
 
 #[test]
@@ -170,7 +172,7 @@ fn a_subject_gets_no_retry_after_320_repairs_in_a_day_however_often_the_warden_r
 
     let mut retries = 0;
     for _ in 0..4 {
-        let recovered = Recovered { ledgers: ledgers.clone(), ..Recovered::default() };
+        let recovered = RecoveredJournal { ledgers: ledgers.clone(), ..RecoveredJournal::default() };
         let mut bench = Bench::with_limits(with_tunnel(|_| {}), recovered, |_| {});
         bench.on_act = crashes_again;
         bench.kill("tunnel");
@@ -383,7 +385,7 @@ fn a_long_ladder_pages_after_five_minutes_with_the_step_that_is_next() {
     assert_eq!(bench.pages, [""; 0]);
     stays_crashed(&mut bench, "tunnel", 5 * S, 5 * S);
     assert_eq!(bench.pages, ["still_down"]);
-    assert_eq!(bench.paged().next, Next::Step);
+    assert_eq!(bench.paged().next, NextAction::Step);
 }
 
 #[test]
@@ -406,13 +408,13 @@ fn a_step_whose_result_is_lost_or_cut_short_by_a_shutdown_is_unconfirmed() {
         let attempt = bench.acts[0].1;
         if is_shutdown {
             bench.step(WardenInput::SystemStopping(true));
-            let result = Err(NotDone::Failed("cancelled".into()));
+            let result = Err(ActionError::Failed("cancelled".into()));
             bench.step(WardenInput::Acted { attempt, result, output: String::new() });
         } else {
             bench.step(WardenInput::ResultLost { attempt, why: "connection lost".into() });
         }
         bench.pass(6 * S);
-        assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Unconfirmed));
+        assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Unconfirmed));
         assert_eq!((bench.state("tunnel"), bench.acts.len()), (StateName::Healthy, 1));
     }
 }
@@ -489,14 +491,14 @@ fn a_crash_pages_once_while_the_executor_is_stopped_and_is_repaired_when_it_retu
     for second in 0..800 {
         stays_crashed(&mut bench, "tunnel", S, S);
         if let Some((_, attempt, _)) = bench.acts.pop() {
-            let result = Err(NotDone::NotAsked("no socket".into()));
+            let result = Err(ActionError::NotAsked("no socket".into()));
             bench.step(WardenInput::Acted { attempt, result, output: String::new() });
         }
         if second == 60 {
             bench.order(OperatorOrder::Release { subject: None });
         }
     }
-    assert!(bench.warden.subject(&subject("tunnel")).ledger.cool_down_left(bench.warden.kernel.accumulated()) > MIN);
+    assert!(bench.warden.subject(&subject("tunnel")).ledger.cool_down_left(bench.warden.kernel.total_uptime()) > MIN);
 
     bench.step(WardenInput::ExecutorReturned);
     stays_crashed(&mut bench, "tunnel", 3 * S, S);

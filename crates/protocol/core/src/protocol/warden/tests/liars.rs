@@ -19,7 +19,10 @@ fn a_process_that_is_not_the_units_main_process_gets_no_session() {
         bench.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(1) });
         let request = bench.session_request("lior", 50, Nonce::default());
         bench.step(WardenInput::SessionWanted { peer, request, reply: ReplyTo(2) });
-        assert!(matches!(bench.answers.pop(), Some(Answer::Refused { reason, .. }) if reason == label), "{label}");
+        assert!(
+            matches!(bench.answers.pop(), Some(WardenAnswer::Refused { reason, .. }) if reason == label),
+            "{label}"
+        );
     }
 }
 
@@ -34,7 +37,7 @@ fn a_request_with_the_wrong_nonce_gets_no_session() {
     bench.step(WardenInput::NonceWanted { peer: peer.clone(), reply: ReplyTo(1) });
     let request = bench.session_request("lior", 60, Nonce([7; 16]));
     bench.step(WardenInput::SessionWanted { peer, request, reply: ReplyTo(2) });
-    assert!(matches!(bench.answers.pop(), Some(Answer::Refused { reason: "wrong_nonce", .. })));
+    assert!(matches!(bench.answers.pop(), Some(WardenAnswer::Refused { reason: "wrong_nonce", .. })));
 }
 
 /// Any agent can request a session under another agent's public key. The owner's statements must still count.
@@ -100,7 +103,7 @@ fn repairs_pause_when_a_quorum_reports_most_subjects_down() {
     bench.tick(200 * MS);
     assert!(bench.acts.is_empty() && bench.challenges.is_empty());
     assert_eq!((bench.state("otto"), bench.pages.as_slice()), (StateName::Frozen, [].as_slice()));
-    assert_eq!(bench.facts("otto").next, Next::NoRepair(Obstacle::Freeze));
+    assert_eq!(bench.facts("otto").next, NextAction::NoRepair(RepairObstacle::Freeze));
     bench.pass(S);
     assert_eq!(bench.state("otto"), StateName::Healthy, "it ends by itself");
 }
@@ -199,14 +202,14 @@ fn an_agent_that_equivocates_cannot_vote_until_it_is_readmitted() {
     let mut bench = Bench::new();
     let first = bench.make_vote("lior", "otto", FaultClass::Crash);
     let mut second = first.clone();
-    second.choice = Choice::Withdraw;
+    second.choice = VoteChoice::Withdraw;
     bench.submit_vote("lior", &first);
     bench.submit_vote("lior", &second);
     assert!(bench.pages.contains(&"equivocation"));
     assert!(bench.records.iter().any(|(_, record)| matches!(record, Record::Quarantine { .. })));
     bench.crash_and_certify("otto");
     assert!(bench.acts.is_empty() && bench.rejected("quarantined"));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 99);
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 1);
@@ -215,13 +218,13 @@ fn an_agent_that_equivocates_cannot_vote_until_it_is_readmitted() {
 /// A proof that lior signed two different votes with the same sequence number.
 fn proof_against_lior(bench: &mut Bench) -> EquivocationProof {
     let first = bench.make_vote("lior", "otto", FaultClass::Crash);
-    let second = Vote { choice: Choice::Withdraw, ..first.clone() };
+    let second = Vote { choice: VoteChoice::Withdraw, ..first.clone() };
     let session = bench.warden.kernel.agents()[&persona("lior")].session().unwrap().envelope().clone();
     EquivocationProof { session, first: bench.seal("lior", &first), second: bench.seal("lior", &second) }
 }
 
 /// The last readmission, as a restarted warden would read it from the journal.
-fn readmitted(bench: &Bench, name: &str) -> Recovered {
+fn readmitted(bench: &Bench, name: &str) -> RecoveredJournal {
     let forgiven = bench.records.iter().rev().find_map(|(_, record)| match record {
         Record::Operator { order: OperatorOrder::Readmit { persona: who }, forgiveness, .. }
             if *who == persona(name) =>
@@ -231,7 +234,7 @@ fn readmitted(bench: &Bench, name: &str) -> Recovered {
         _ => None,
     });
     let readmitted = vec![(persona(name), forgiven.expect("a readmission"))];
-    Recovered { readmitted, instance: WardenInstance(4), ..Recovered::default() }
+    RecoveredJournal { readmitted, instance: WardenInstance(4), ..RecoveredJournal::default() }
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn a_readmission_forgives_old_equivocations_but_not_new_ones() {
     let old = proof_against_lior(&mut bench);
     let older = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(old.clone()));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 61);
     for proof in [old.clone(), older] {
         bench.step(WardenInput::ProofSubmitted(proof));
@@ -279,7 +282,7 @@ fn equivocation_after_a_readmission_counts_across_agent_and_warden_restarts() {
     // Open a new session for lior before the readmission. Its key stays in use, so the readmission must not forgive
     // equivocations signed with it.
     bench.open_session("lior", 61);
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     let recovered = readmitted(&bench, "lior");
     let of_the_open_run = proof_against_lior(&mut bench);
     bench.open_session("lior", 62);
@@ -308,7 +311,7 @@ fn a_readmission_does_not_forgive_earlier_sessions_of_the_key_still_in_use() {
     bench.open_session("lior", 61);
     let lie = proof_against_lior(&mut bench);
     bench.open_session("lior", 61);
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     let recovered = readmitted(&bench, "lior");
     bench.step(WardenInput::ProofSubmitted(lie.clone()));
     assert!(is_quarantined(&bench));
@@ -326,12 +329,12 @@ fn a_banned_key_stays_banned_after_a_readmission_and_a_warden_restart() {
     bench.open_session("lior", 62);
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
-    let burnt = |answer| matches!(answer, Answer::Refused { reason: "burnt_key", .. });
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
+    let burnt = |answer| matches!(answer, WardenAnswer::Refused { reason: "burnt_key", .. });
     assert!(burnt(bench.ask_session("lior", 62)));
     let mut again = Bench::recovered(policy(|_| {}), readmitted(&bench, "lior"));
     assert!(burnt(again.ask_session("lior", 62)));
-    assert!(matches!(again.ask_session("lior", 63), Answer::Session(_)));
+    assert!(matches!(again.ask_session("lior", 63), WardenAnswer::Session(_)));
 }
 
 /// The warden must remember every banned key. If it kept only the latest, a faulty agent could get a throwaway key
@@ -346,8 +349,8 @@ fn banning_a_second_key_does_not_unban_the_first() {
     bench.open_session("lior", 61);
     let thrown_away = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(thrown_away));
-    assert!(matches!(bench.ask_session("lior", 60), Answer::Refused { reason: "burnt_key", .. }));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.ask_session("lior", 60), WardenAnswer::Refused { reason: "burnt_key", .. }));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 62);
     bench.step(WardenInput::ProofSubmitted(first));
     assert!(!is_quarantined(&bench), "it was forgiven, and this is a new run");
@@ -364,19 +367,19 @@ fn too_many_banned_keys_block_sessions_until_a_readmission() {
         let lie = proof_against_lior(&mut bench);
         bench.step(WardenInput::ProofSubmitted(lie));
     }
-    let Answer::Refused { reason: "burnt_key", text } = bench.ask_session("lior", 200) else {
+    let WardenAnswer::Refused { reason: "burnt_key", text } = bench.ask_session("lior", 200) else {
         panic!("it got a session after {} lies", keys.count())
     };
     assert!(text.contains("`zeta-bft readmit lior`") && !text.contains("restart"), "{text}");
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
-    assert!(matches!(bench.ask_session("lior", 200), Answer::Session(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
+    assert!(matches!(bench.ask_session("lior", 200), WardenAnswer::Session(_)));
 }
 
 /// While quarantined, lior equivocates again with a second key. Readmitting lior forgives both equivocations, but the
 /// second key stays banned. Once lior has a fresh key, resending the second proof must not cause another quarantine.
 #[test]
 fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
-    let burnt = |answer| matches!(answer, Answer::Refused { reason: "burnt_key", .. });
+    let burnt = |answer| matches!(answer, WardenAnswer::Refused { reason: "burnt_key", .. });
     let mut bench = Bench::new();
     bench.open_session("lior", 60);
     let first = proof_against_lior(&mut bench);
@@ -387,7 +390,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
     // Also test a warden that restarted during the quarantine. It gets the second proof either before (`early`) or
     // after (`late`) the faulty agent opens a session.
     let quarantined = vec![(persona("lior"), first)];
-    let recovered = Recovered { quarantined, instance: WardenInstance(4), ..Recovered::default() };
+    let recovered = RecoveredJournal { quarantined, instance: WardenInstance(4), ..RecoveredJournal::default() };
     let early = Bench::start_warden(
         policy(|_| {}),
         recovered.clone(),
@@ -401,7 +404,7 @@ fn a_key_that_equivocates_during_quarantine_stays_banned_after_readmission() {
 
     for mut bench in [bench, early, late] {
         bench.step(WardenInput::ProofSubmitted(second.clone()));
-        assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+        assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
 
         let again = Bench::recovered(policy(|_| {}), readmitted(&bench, "lior"));
         for mut bench in [bench, again] {
@@ -423,7 +426,7 @@ fn a_forgiven_equivocation_counts_again_if_the_agent_reuses_that_key() {
     bench.open_session("lior", 62);
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 61);
     bench.step(WardenInput::ProofSubmitted(lie));
     assert!(bench.warden.kernel.agents()[&persona("lior")].quarantined);
@@ -439,7 +442,7 @@ fn equivocation_with_a_reused_key_counts_after_an_agent_restart() {
     bench.open_session("lior", 62);
     let proof = proof_against_lior(&mut bench);
     bench.step(WardenInput::ProofSubmitted(proof));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.open_session("lior", 61);
     let lie = EquivocationProof { session, ..proof_against_lior(&mut bench) };
     bench.step(WardenInput::Submitted(lie.first.clone()));
@@ -454,7 +457,7 @@ fn a_quarantined_agents_verdicts_do_not_confirm_a_repair() {
     bench.crash_and_certify("otto");
     assert_eq!(bench.acts.len(), 1);
     let first = bench.make_vote("lior", "vera", FaultClass::Crash);
-    let second = Vote { choice: Choice::Withdraw, ..first.clone() };
+    let second = Vote { choice: VoteChoice::Withdraw, ..first.clone() };
     bench.submit_vote("lior", &first);
     bench.submit_vote("lior", &second);
     bench.tick(6 * S);
@@ -509,7 +512,7 @@ fn a_stopped_or_quarantined_agent_raises_no_missing_vote_page() {
         bench.heartbeat("otto", &[]);
     }
     bench.set("vera/agent", |unit| (unit.activity, unit.job_pending) = (Activity::Activating, true));
-    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Readmit { persona: persona("lior") }), WardenAnswer::Done(_)));
     bench.tick(S);
     assert!(bench.voteless.is_empty(), "{:?}", bench.voteless);
 }
@@ -521,7 +524,7 @@ fn an_agent_with_a_different_policy_cannot_vote_and_causes_a_page() {
     bench.pass(301 * S);
     assert_eq!(
         (bench.warden.view(bench.now).vendors_live, bench.facts("otto/agent").vote),
-        (0, Some(facts::Vote::Missing))
+        (0, Some(facts::VoteStatus::Missing))
     );
-    assert_eq!(Vec::from_iter(&bench.open_alerts), [&Topic::of_node("no_quorum")], "one page stands for all three");
+    assert_eq!(Vec::from_iter(&bench.open_alerts), [&Topic::for_node("no_quorum")], "one page stands for all three");
 }

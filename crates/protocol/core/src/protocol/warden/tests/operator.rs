@@ -33,7 +33,7 @@ fn a_held_subject_is_not_repaired_until_the_hold_ends() {
     let mut bench = Bench::new();
     let until = bench.wall_ms / 1000 + 60;
     let hold = OperatorOrder::Hold { subject: Some(subject("otto")), until: Some(until) };
-    assert!(matches!(bench.order(hold), Answer::Done(_)));
+    assert!(matches!(bench.order(hold), WardenAnswer::Done(_)));
     bench.crash_and_certify("otto");
     bench.pass_saying(30 * S, &[("otto", FaultClass::Crash)]);
     assert_eq!((bench.acts.len(), bench.state("otto")), (0, StateName::Held));
@@ -70,7 +70,8 @@ fn a_hold_restored_from_the_journal_lasts_no_longer_than_requested() {
     let subject = Some(subject("otto"));
     let until = Some(placed + 60);
     let hold = PlacedHold { uid: 0, subject, until, reason: "because".to_owned(), placed };
-    let mut bench = Bench::recovered(policy(|_| {}), Recovered { holds: vec![hold], ..Recovered::default() });
+    let mut bench =
+        Bench::recovered(policy(|_| {}), RecoveredJournal { holds: vec![hold], ..RecoveredJournal::default() });
     assert_eq!(bench.state("otto"), StateName::Held);
     bench.tick(60 * S);
     assert_eq!(bench.state("otto"), StateName::Healthy);
@@ -85,7 +86,8 @@ fn a_hold_restored_from_the_journal_expires_once_the_wall_clock_is_corrected() {
     let subject = Some(subject("otto"));
     let until = Some(placed + 8 * hour);
     let hold = PlacedHold { uid: 0, subject, until, reason: "because".to_owned(), placed };
-    let mut bench = Bench::recovered(policy(|_| {}), Recovered { holds: vec![hold], ..Recovered::default() });
+    let mut bench =
+        Bench::recovered(policy(|_| {}), RecoveredJournal { holds: vec![hold], ..RecoveredJournal::default() });
     assert_eq!(bench.state("otto"), StateName::Held);
     bench.wall_ms += 14 * hour * 1000;
     bench.tick(S);
@@ -129,7 +131,7 @@ fn a_step_that_needs_approval_waits_for_it_and_then_for_fresh_votes() {
     bench.crash_and_certify("otto");
     assert_eq!((bench.state("otto"), bench.acts.len()), (StateName::AwaitingApproval, 0));
     let episode = bench.episodes[&subject("otto")].id;
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
     assert!(bench.acts.is_empty());
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 1);
@@ -174,7 +176,7 @@ fn an_old_episode_id_cannot_approve_a_later_fault() {
     bench.pass(1800 * S);
     bench.crash_and_certify("otto");
     assert_eq!(bench.state("otto"), StateName::AwaitingApproval);
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Refused { .. }));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Refused { .. }));
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn one_lying_agent_cannot_make_an_old_episode_id_approve_a_later_fault() {
     }
     bench.crash_and_certify("otto");
     assert_eq!(bench.state("otto"), StateName::AwaitingApproval);
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Refused { .. }));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Refused { .. }));
 }
 
 #[test]
@@ -222,7 +224,7 @@ fn the_episode_id_from_the_first_page_still_approves_a_repair_during_a_crash_loo
         bench.crash_and_certify("otto");
     }
     assert_eq!(bench.pages, ["approval_wanted"; 3], "the first two were resolved, and the third then stays open");
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
 }
 
 /// A subject may alternate between hanging and crashing, even on purpose. Only the newest episode ID can be approved,
@@ -245,11 +247,11 @@ fn alternating_faults_page_three_times_and_approving_an_old_episode_shows_the_cu
         }
     }
     assert_eq!(bench.pages, ["approval_wanted"; 3], "each fault is resolved once, and the first return stays open");
-    let Answer::Refused { text, .. } = bench.order(OperatorOrder::Approve { episode: numbers[0] }) else {
+    let WardenAnswer::Refused { text, .. } = bench.order(OperatorOrder::Approve { episode: numbers[0] }) else {
         panic!("another fault was approved")
     };
     assert!(text.contains(&format!("otto (episode {})", numbers[9])), "{text}");
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode: numbers[9] }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode: numbers[9] }), WardenAnswer::Done(_)));
 }
 
 #[test]
@@ -258,7 +260,7 @@ fn a_lying_agent_cannot_carry_an_approval_over_to_another_fault() {
     bench.accuse("otto", FaultClass::Hang);
     bench.tick(200 * MS);
     let episode = bench.episodes[&subject("otto")].id;
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
     for _ in 0..4 * 60 {
         bench.tick(250 * MS);
         bench.heartbeat("lior", &[("otto", FaultClass::Hang)]);
@@ -274,7 +276,7 @@ fn an_approval_still_applies_if_the_hung_process_has_since_exited() {
     bench.tick(200 * MS);
     bench.kill("otto");
     let episode = bench.episodes[&subject("otto")].id;
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
     bench.accuse("otto", FaultClass::Crash);
     assert_eq!(bench.acts.len(), 1);
 }
@@ -291,7 +293,7 @@ fn an_approval_stays_valid_while_a_quorum_reports_the_fault() {
     };
     challenged(&mut bench);
     let episode = bench.episodes[&subject("otto")].id;
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
     bench.pass_saying(1800 * S, &[("otto", FaultClass::Broken)]);
     challenged(&mut bench);
     assert_eq!(bench.acts.len(), 1);
@@ -343,7 +345,7 @@ fn an_approval_expires_even_if_one_agent_keeps_reporting_down() {
     };
     accuse(&mut bench);
     let episode = bench.episodes[&subject("otto")].id;
-    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), Answer::Done(_)));
+    assert!(matches!(bench.order(OperatorOrder::Approve { episode }), WardenAnswer::Done(_)));
     for _ in 0..4 * 601 {
         bench.tick(250 * MS);
         bench.heartbeat("lior", &[("otto", FaultClass::Hang)]);
@@ -359,7 +361,7 @@ fn releasing_the_whole_node_keeps_holds_on_single_subjects() {
     let mut bench = Bench::new();
     bench.order(OperatorOrder::Hold { subject: Some(subject("otto")), until: None });
     bench.order(OperatorOrder::Hold { subject: None, until: None });
-    let Answer::Done(text) = bench.order(OperatorOrder::Release { subject: None }) else { panic!("refused") };
+    let WardenAnswer::Done(text) = bench.order(OperatorOrder::Release { subject: None }) else { panic!("refused") };
     assert!(text.contains("otto"), "{text}");
     assert_eq!((bench.state("otto"), bench.state("vera")), (StateName::Held, StateName::Healthy));
 }
@@ -396,7 +398,7 @@ fn only_releasing_all_subjects_resets_the_nodes_daily_limit() {
     bench.crash_and_certify("lior");
     assert_eq!((bench.acts.len(), bench.state("lior")), (1, StateName::Held));
     let release = |subject| OperatorOrder::Release { subject };
-    let Answer::Done(text) = bench.order(release(Some(subject("lior")))) else { panic!("refused") };
+    let WardenAnswer::Done(text) = bench.order(release(Some(subject("lior")))) else { panic!("refused") };
     assert!(text.contains("release --all"), "{text}");
     bench.order(release(None));
     bench.accuse("lior", FaultClass::Crash);
@@ -415,7 +417,7 @@ fn a_shorter_hold_leaves_a_longer_one_in_force_and_in_the_journal() {
         let records = bench.records.len();
 
         let answer = bench.order(hold(Some(20)));
-        assert!(matches!(&answer, Answer::Done(text) if text.contains("longer hold stays")), "{answer:?}");
+        assert!(matches!(&answer, WardenAnswer::Done(text) if text.contains("longer hold stays")), "{answer:?}");
         bench.pass(30 * S);
         bench.crash_and_certify("otto");
         assert_eq!((bench.acts.len(), bench.records.len()), (0, records), "{scope:?} {first:?}");

@@ -71,7 +71,7 @@ fn needs_db(is_stopped: bool) -> UnitContext {
 
 #[track_caller]
 fn paged_restraint(bench: &Bench) -> &Restraint {
-    let Next::NoRepair(Obstacle::Restrained { restraint, .. }) = &bench.paged().next else {
+    let NextAction::NoRepair(RepairObstacle::Restrained { restraint, .. }) = &bench.paged().next else {
         panic!("{:?}", bench.paged())
     };
     restraint
@@ -138,7 +138,7 @@ fn a_stopped_unit_that_the_agents_take_for_crashed_is_not_down_while_systemd_rel
 
         bench.make_unreadable("web");
         bench.pass_saying(2 * S, &[("web", FaultClass::Crash)]);
-        assert_eq!(bench.facts("web").health == facts::Health::Down, !is_stopped, "stopped: {is_stopped}");
+        assert_eq!(bench.facts("web").health == facts::SubjectHealth::Down, !is_stopped, "stopped: {is_stopped}");
     }
 }
 
@@ -248,7 +248,7 @@ fn a_starved_service_is_paged_after_five_minutes_as_an_overloaded_host() {
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
     abstain(&mut bench, Reason::HostInDoubt, 6 * MIN);
     assert_eq!((bench.acts.len(), &bench.pages[..]), (0, &["still_down"][..]));
-    assert_eq!(bench.paged().next, Next::NoRepair(Obstacle::Starved));
+    assert_eq!(bench.paged().next, NextAction::NoRepair(RepairObstacle::Starved));
 }
 
 #[test]
@@ -266,24 +266,28 @@ fn a_slow_restart_is_judged_when_its_job_ends() {
     report(&mut bench, FaultClass::Crash, 5 * S);
     abstain(&mut bench, Reason::Starting, 45 * S);
     assert_eq!(bench.state("web"), StateName::Acting);
-    let hangs = Obstacle::StepHangs { step: ActionKind::Restart, class: FaultClass::Crash, is_stopping: false };
-    assert_eq!(bench.facts("web").next, Next::NoRepair(hangs));
+    let hangs = RepairObstacle::StepHangs { step: ActionKind::Restart, class: FaultClass::Crash, is_stopping: false };
+    assert_eq!(bench.facts("web").next, NextAction::NoRepair(hangs));
 
     bench.set("web", |unit| (unit.activity, unit.job_pending) = (Activity::Active, false));
     bench.pass(6 * S);
     let outcomes: Vec<_> = bench.receipts(ReceiptKind::Outcome).iter().map(|receipt| receipt.outcome).collect();
-    assert_eq!((outcomes, bench.state("web")), (vec![Some(Outcome::Ok)], StateName::Healthy));
+    assert_eq!((outcomes, bench.state("web")), (vec![Some(ActionOutcome::Ok)], StateName::Healthy));
     assert!(bench.pages.is_empty(), "{:?}", bench.pages);
 }
 
 #[test]
 fn a_unit_that_is_not_shown_to_work_is_paged_with_its_cause() {
     type Change = fn(&mut UnitState);
-    let left_down = Obstacle::LeftDown { cause: None, is_job: false, is_forgotten: false };
-    let cases: [(Change, Reason, Next); 3] = [
-        (|unit| unit.activity = Activity::Activating, Reason::Starting, Next::Nothing),
-        (|unit| unit.activity = Activity::Inactive, Reason::Exited, Next::NoRepair(left_down)),
-        (|unit| unit.enablement = Enablement::NotFound, Reason::NotFound, Next::NoRepair(Obstacle::UnitNotFound)),
+    let left_down = RepairObstacle::LeftDown { cause: None, is_job: false, is_forgotten: false };
+    let cases: [(Change, Reason, NextAction); 3] = [
+        (|unit| unit.activity = Activity::Activating, Reason::Starting, NextAction::Nothing),
+        (|unit| unit.activity = Activity::Inactive, Reason::Exited, NextAction::NoRepair(left_down)),
+        (
+            |unit| unit.enablement = Enablement::NotFound,
+            Reason::NotFound,
+            NextAction::NoRepair(RepairObstacle::UnitNotFound),
+        ),
     ];
     for (change, reason, next) in cases {
         let mut bench = with_units(|_| {});
@@ -328,7 +332,7 @@ fn a_crash_before_the_warden_started_is_dated_by_systemd_and_stays_so_through_a_
     const AGE: Duration = Duration::from_secs(3);
 
     let outage = |is_dated: bool| {
-        let mut bench = Bench::recovered_where(policy(|_| {}), Recovered::default(), |bench, name| {
+        let mut bench = Bench::recovered_where(policy(|_| {}), RecoveredJournal::default(), |bench, name| {
             if name != "otto" {
                 return bench.start(name);
             }

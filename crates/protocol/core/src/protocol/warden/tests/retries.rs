@@ -32,7 +32,7 @@ fn works(bench: &mut Bench, time: Duration) {
 #[test]
 fn retries_that_spend_a_written_limit_keep_the_long_intervals() {
     let hard_cap = with_hard_cap(|tunnel| tunnel.budget.capacity = 12);
-    let node_limit = Bench::with_limits(with_tunnel(|_| {}), Recovered::default(), |it| it.node_per_day = false);
+    let node_limit = Bench::with_limits(with_tunnel(|_| {}), RecoveredJournal::default(), |it| it.node_per_day = false);
 
     for mut bench in [hard_cap, node_limit] {
         bench.on_act = crashes_again;
@@ -128,11 +128,11 @@ fn a_restarted_warden_takes_the_days_retries_from_the_ledger_without_any_receipt
     let tunnel = subject("tunnel");
     let default_limits = DefaultLimits { budgets: [tunnel.clone()].into(), ..DefaultLimits::default() };
     let options = WardenOptions { default_limits, stored_retries: bench.stored_retries.clone(), ..Default::default() };
-    let recovered = Recovered { ledgers: bench.ledgers(), ..Recovered::default() };
+    let recovered = RecoveredJournal { ledgers: bench.ledgers(), ..RecoveredJournal::default() };
     let warden = Bench::start_warden(with_tunnel(|_| {}), recovered, fixture::roster(), options, Bench::start).warden;
 
     let ledger = &warden.subject(&tunnel).ledger;
-    let now = warden.kernel.accumulated();
+    let now = warden.kernel.total_uptime();
     assert_eq!((ledger.spent_today(now), ledger.steps_today(now)), (26, 2));
 }
 

@@ -2,9 +2,9 @@
 
 use super::bench::*;
 use super::*;
-use crate::protocol::markers::{Cli, CliReport as _};
+use crate::protocol::markers::{CliReport as _, CliSuspicion};
 use crate::protocol::policy::Mode;
-use crate::protocol::why::Why;
+use crate::protocol::why::StateReason;
 
 const BOTH: [&str; 2] = ["lior", "vera"];
 
@@ -27,7 +27,7 @@ fn vote_broken(bench: &mut Bench, blaming: &[&str]) {
         }
         let mut vote = bench.make_vote(voter, "otto", FaultClass::Broken);
         if blaming.contains(&voter) {
-            vote.attestation.set_cli(Cli::OnTrial);
+            vote.attestation.set_cli(CliSuspicion::OnTrial);
         }
         bench.submit_vote(voter, &vote);
     }
@@ -90,13 +90,17 @@ fn a_rollback_that_a_reboot_interrupted_is_repeated_only_if_the_update_is_still_
         bench.acts_return = false;
         vote_broken(&mut bench, &BOTH);
         let open_intents = vec![bench.open_intent()];
-        let recovered =
-            Recovered { open_intents, ledgers: bench.ledgers(), instance: WardenInstance(1), ..Recovered::default() };
+        let recovered = RecoveredJournal {
+            open_intents,
+            ledgers: bench.ledgers(),
+            instance: WardenInstance(1),
+            ..RecoveredJournal::default()
+        };
         let mut bench = Bench::recovered(Policy::clone(&bench.policy), recovered);
         bench.pass(5 * S);
         ticks_still_fail(&mut bench);
         vote_broken(&mut bench, blaming);
-        assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(Outcome::Inferred));
+        assert_eq!(bench.receipts(ReceiptKind::Outcome)[0].outcome, Some(ActionOutcome::Inferred));
         assert_eq!(steps(&bench) == [2], is_repeated, "{:?}", steps(&bench));
     }
 }
@@ -156,7 +160,7 @@ fn a_bad_update_is_rolled_back_after_another_fault_has_spent_the_ladder() {
     assert_eq!(bench.warden.subject(&subject("otto")).ledger.tokens, 4, "skipped steps cost nothing");
 
     let mut blames = bench.attestation("otto", Some(FaultClass::Broken));
-    blames.set_cli(Cli::OnTrial);
+    blames.set_cli(CliSuspicion::OnTrial);
     BOTH.iter().for_each(|voter| bench.beat(voter, vec![blames.clone()], Vec::new()));
     vote_broken(&mut bench, &BOTH);
     assert_eq!(steps(&bench), [0, 2]);
@@ -168,7 +172,8 @@ fn a_rollback_has_helped_only_if_a_tick_succeeds() {
         let mut bench = with_rollback(|_| {});
         vote_broken(&mut bench, &BOTH);
         a_tick_ends(&mut bench, class, reason);
-        let helped = |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: Why::Recovered, .. });
+        let helped =
+            |event: &WardenEvent| matches!(event, WardenEvent::StateChanged { reason: StateReason::Recovered, .. });
         assert_eq!((bench.state("otto"), bench.events.iter().any(helped)), (StateName::Healthy, class.is_none()));
     }
 }

@@ -53,7 +53,7 @@ fn an_unconfirmed_repair_does_not_replace_the_page_about_the_outage() {
         }
     }
 
-    assert_eq!((bench.pages.as_slice(), &bench.paged().next), (["still_down"].as_slice(), &Next::Unconfirmed));
+    assert_eq!((bench.pages.as_slice(), &bench.paged().next), (["still_down"].as_slice(), &NextAction::Unconfirmed));
 }
 
 /// A rollback starts no new process, so agents keep reporting BROKEN until they learn that the step ended. Those
@@ -312,7 +312,7 @@ fn a_repair_without_verdicts_ends_as_unconfirmed_and_is_not_repeated() {
     assert_eq!(bench.state("otto"), StateName::Unconfirmed);
     bench.tick(16 * 60 * S);
     assert_eq!(bench.state("otto"), StateName::Healthy);
-    assert_eq!(bench.receipts(ReceiptKind::Outcome)[1].outcome, Some(Outcome::Unconfirmed));
+    assert_eq!(bench.receipts(ReceiptKind::Outcome)[1].outcome, Some(ActionOutcome::Unconfirmed));
     assert_eq!(bench.acts.len(), 1);
 }
 
@@ -484,7 +484,7 @@ fn one_aborted_repair_does_not_page() {
     bench.heartbeat("vera", &says);
     bench.accuse("otto", FaultClass::Crash);
     let attempt = bench.acts[0].1;
-    let result = Err(NotDone::Untouched("its unit was not seen".into()));
+    let result = Err(ActionError::Untouched("its unit was not seen".into()));
     bench.step(WardenInput::Acted { attempt, result, output: String::new() });
     for voter in ["lior", "vera"] {
         bench.heartbeat(voter, &says);
@@ -509,7 +509,7 @@ fn the_operator_is_paged_if_repairs_are_aborted_repeatedly() {
         if bench.acts.len() > refused {
             let attempt = bench.acts[refused].1;
             refused += 1;
-            let result = Err(NotDone::Untouched("it may be requested by dependency only".into()));
+            let result = Err(ActionError::Untouched("it may be requested by dependency only".into()));
             bench.step(WardenInput::Acted { attempt, result, output: String::new() });
         }
     }
@@ -551,7 +551,7 @@ fn the_no_quorum_page_is_not_sent_when_most_subjects_are_reported_down() {
 fn the_no_quorum_page_is_not_sent_while_a_quorum_exists() {
     for mode in [Mode::Observe, Mode::Act] {
         let mut bench = Bench::with(|policy| policy.mode = mode);
-        bench.cpu = Some(CpuReading { standing: Standing::Blocked, ran: Duration::ZERO, waited: Duration::ZERO });
+        bench.cpu = Some(CpuReading { standing: SchedulerState::Blocked, ran: Duration::ZERO, waited: Duration::ZERO });
         for _ in 0..60 {
             for _ in 0..16 {
                 bench.accuse("otto", FaultClass::Hang);
@@ -615,7 +615,8 @@ fn a_lasting_problem_pages_repeatedly_until_the_operator_holds_or_stops_the_subj
     assert_eq!(calls(&bench), 1);
     bench.tick(S);
     assert_eq!(calls(&bench), 2);
-    let recovered = Recovered { ledgers: bench.ledgers(), instance: WardenInstance(1), ..Recovered::default() };
+    let recovered =
+        RecoveredJournal { ledgers: bench.ledgers(), instance: WardenInstance(1), ..RecoveredJournal::default() };
     let mut bench = Bench::recovered(Policy::clone(&bench.policy), recovered);
     assert_eq!((bench.state("otto"), calls(&bench)), (StateName::Held, 0), "it may be working again");
     bench.kill("otto");
@@ -656,8 +657,11 @@ fn repairs_of_a_held_persona_resume_once_a_quorum_reports_successful_ticks() {
 #[test]
 fn successful_ticks_end_a_personas_hold_even_after_a_warden_restart() {
     let before = held_for_failing_ticks();
-    let recovered =
-        Recovered { ledgers: before.ledgers(), receipts: vec![before.last_receipt().1], ..Recovered::default() };
+    let recovered = RecoveredJournal {
+        ledgers: before.ledgers(),
+        receipts: vec![before.last_receipt().1],
+        ..RecoveredJournal::default()
+    };
     let mut bench = Bench::recovered(Policy::clone(&before.policy), recovered);
     bench.pass(S);
     assert_eq!(bench.state("otto"), StateName::Healthy);

@@ -45,7 +45,7 @@ fn a_withdrawn_vote_never_counts() {
     bench.kill("otto");
     bench.vote("lior", "otto", FaultClass::Crash);
     let mut withdrawal = bench.make_vote("lior", "otto", FaultClass::Crash);
-    withdrawal.choice = Choice::Withdraw;
+    withdrawal.choice = VoteChoice::Withdraw;
     bench.submit_vote("lior", &withdrawal);
     bench.vote("vera", "otto", FaultClass::Crash);
     assert!(bench.acts.is_empty());
@@ -62,7 +62,7 @@ fn a_withdrawal_removes_the_vote_even_if_its_other_fields_differ() {
         bench.kill("otto");
         bench.vote("lior", "otto", FaultClass::Crash);
         let mut withdrawal = bench.make_vote("lior", "otto", FaultClass::Crash);
-        withdrawal.choice = Choice::Withdraw;
+        withdrawal.choice = VoteChoice::Withdraw;
         change(&mut withdrawal);
         bench.submit_vote("lior", &withdrawal);
         bench.vote("vera", "otto", FaultClass::Crash);
@@ -214,8 +214,9 @@ fn repairing_one_persona_cancels_the_pending_hang_repair_of_another() {
     let five = [&PERSONAS[..], &[("alexa", "alibaba-qwen"), ("riven", "xai-grok")]].concat();
     let statement = RosterStatement { f: 2, q: 3, ..fixture::statement(&five) };
     let roster = Roster::new(statement, fixture::DIGEST).unwrap();
-    let mut bench = Bench::start_warden(policy, Recovered::default(), roster, WardenOptions::default(), Bench::start)
-        .with_sessions(&[]);
+    let mut bench =
+        Bench::start_warden(policy, RecoveredJournal::default(), roster, WardenOptions::default(), Bench::start)
+            .with_sessions(&[]);
     let vote = |bench: &mut Bench, about: &str, class| {
         for (voter, _) in PERSONAS {
             bench.vote(voter, about, class);
@@ -248,7 +249,7 @@ fn a_vote_that_arrives_after_its_own_withdrawal_never_counts() {
     let mut bench = Bench::new();
     bench.kill("otto");
     let approval = bench.make_vote("lior", "otto", FaultClass::Crash);
-    let withdrawal = Vote { choice: Choice::Withdraw, ..bench.make_vote("lior", "otto", FaultClass::Crash) };
+    let withdrawal = Vote { choice: VoteChoice::Withdraw, ..bench.make_vote("lior", "otto", FaultClass::Crash) };
     bench.submit_vote("lior", &withdrawal);
     bench.submit_vote("lior", &approval);
     assert!(bench.rejected("stale"));
@@ -262,7 +263,7 @@ fn a_vote_that_arrives_after_a_withdrawal_for_another_round_never_counts() {
     bench.kill("otto");
     let approval = bench.make_vote("lior", "otto", FaultClass::Crash);
     let mut withdrawal = bench.make_vote("lior", "otto", FaultClass::Crash);
-    withdrawal.choice = Choice::Withdraw;
+    withdrawal.choice = VoteChoice::Withdraw;
     withdrawal.round = Round(7);
     bench.submit_vote("lior", &withdrawal);
     bench.submit_vote("lior", &approval);
@@ -313,7 +314,7 @@ fn withdrawing_a_vote_cancels_a_queued_repair() {
     bench.crash_and_certify("otto");
     bench.crash_and_certify("vera");
     assert_eq!((bench.acts.len(), bench.state("vera")), (1, StateName::Certified));
-    let withdrawal = Vote { choice: Choice::Withdraw, ..bench.make_vote("lior", "vera", FaultClass::Crash) };
+    let withdrawal = Vote { choice: VoteChoice::Withdraw, ..bench.make_vote("lior", "vera", FaultClass::Crash) };
     bench.submit_vote("lior", &withdrawal);
     assert_eq!(bench.state("vera"), StateName::Suspect);
 }
@@ -329,7 +330,7 @@ fn alternating_votes_and_withdrawals_change_nothing_during_a_cool_down() {
     let changes = |bench: &Bench| bench.events.iter().filter(|e| matches!(e, WardenEvent::StateChanged { .. })).count();
     let told = changes(&bench);
     let withdraw = |bench: &mut Bench| {
-        let withdrawal = Vote { choice: Choice::Withdraw, ..bench.make_vote("lior", "otto", FaultClass::Crash) };
+        let withdrawal = Vote { choice: VoteChoice::Withdraw, ..bench.make_vote("lior", "otto", FaultClass::Crash) };
         bench.submit_vote("lior", &withdrawal);
     };
 

@@ -8,7 +8,7 @@ use crate::settings::NodeRole;
 use crate::settings::rules::BUILT_IN_RULES;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 
 const SAMPLES: &str = include_str!("../../../../../../../tests/fixtures/k3s/samples.toml");
 const LINES: &str = include_str!("../../../../../../../tests/fixtures/k3s/fatal-lines.toml");
@@ -115,7 +115,7 @@ impl Recorded {
         };
         sample.fatal = self.fatal.as_ref().and_then(|line| words(1, line));
         sample.others = self.others.unwrap_or_default();
-        sample.starved = self.starved.then_some(Kept::Starved);
+        sample.starved = self.starved.then_some(SilenceExcuse::Starved);
         sample
     }
 }
@@ -263,7 +263,7 @@ fn a_veto_wins_over_an_operators_rule() {
 
     for (word, overloaded) in [(starts, "host-overloaded-at-start"), (runs, "host-overloaded")] {
         assert_eq!(yielded(&Sample { clock_synchronised: Some(false), ..silent() }, word), "clock-unsynchronised");
-        assert_eq!(yielded(&Sample { starved: Some(Kept::Blocked), ..silent() }, word), overloaded);
+        assert_eq!(yielded(&Sample { starved: Some(SilenceExcuse::Blocked), ..silent() }, word), overloaded);
         assert_eq!(yielded(&Sample { others: (2, 1), ..silent() }, word), "others-fail-too");
         assert_eq!(yielded(&Sample { others: (100, 49), ..silent() }, word), "ours", "most other servers are healthy");
     }

@@ -10,7 +10,7 @@ use crate::probes::pressure::ResourceLevel;
 use crate::probes::sample::CutOff;
 use crate::settings::NodeRole;
 use crate::settings::discovery::eviction::usage::{DiskResource, ResourceUsage};
-use zeta_bft_core::protocol::cpu::Kept;
+use zeta_bft_core::protocol::cpu::SilenceExcuse;
 
 fn with_runtime(
     base: Sample,
@@ -129,7 +129,7 @@ fn every_symptom_of_a_stopped_server_is_one_fault_of_its_worker() {
         ("others-fail-too", Sample { kubelet: Probe::Refused, others: (1, 1), ..alone.clone() }, true),
         ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..cut_off(5) }, true),
         ("node-not-ready", Sample { api_query: Some(ok()), node_ready: Some(false), ..alone.clone() }, false),
-        ("host-overloaded", Sample { starved: Some(Kept::Starved), ..alone.clone() }, true),
+        ("host-overloaded", Sample { starved: Some(SilenceExcuse::Starved), ..alone.clone() }, true),
         ("token-or-password", logging("node-password-rejected"), false),
         ("worker-cut-off", cut_off(120), false),
     ] {
