@@ -60,7 +60,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     if settings.tcp.is_empty() {
-        say!("  no agent listens on TCP yet: {}", platform().add_table("tcp.NAME", paths.node_toml()));
+        say!("  no agent listens on TCP yet: {}", platform().add_table_advice("tcp.NAME", paths.node_toml()));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -18,7 +18,7 @@ use zeta_bft_doctor::set_up;
 use zeta_bft_host::ownership::FileSystemView;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
-use zeta_bft_settings::toml_source::one_line;
+use zeta_bft_settings::toml_source::one_line_message;
 
 /// Validate the configuration.
 ///
@@ -77,7 +77,7 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     }
 
     for warning in sources.iter().flat_map(config::months::warnings) {
-        complain!("warning: {}", one_line(&warning));
+        complain!("warning: {}", one_line_message(&warning));
     }
 
     let problems = steps::find_problems(&settings);

@@ -138,18 +138,18 @@ pub fn run(paths: &Paths, args: Args) -> Result<ExitCode, Failure> {
     if created.settings.page.destinations().is_empty() {
         say!(
             "  pages are only logged. To receive them, {} (see {}), and run `{program} test-page`",
-            platform().add_table("page", paths.node_toml()),
-            manual::page("paging.md")
+            platform().add_table_advice("page", paths.node_toml()),
+            manual::page_path("paging.md")
         );
     }
     match created.settings.policy.mode {
         Mode::Observe => say!(
             "  mode is observe, so nothing is repaired yet. When `{program} history` shows the repairs that you expect, {}",
-            platform().set_mode(&program, "act")
+            platform().set_mode_advice(&program, "act")
         ),
         Mode::Act => say!(
             "  mode is act, so faults are repaired. To only record them, {}",
-            platform().set_mode(&program, "observe")
+            platform().set_mode_advice(&program, "observe")
         ),
     }
     if let Some(hint) = zeta_bft_setup::guard::unguarded_k3s_hint(&created.settings) {
@@ -223,7 +223,10 @@ fn refresh(paths: &Paths, no_start: bool) -> Result<ExitCode, Failure> {
     }
     let settings = config::load(paths).map_err(super::config_failure)?;
     if platform().is_nixos() {
-        say!("nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}", platform().apply());
+        say!(
+            "nothing to refresh: NixOS manages the units and the polkit rule. To change them, {}",
+            platform().apply_advice()
+        );
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -328,15 +331,15 @@ fn with_hint(paths: &Paths, error: SetupError) -> Failure {
     let hint = match &error {
         SetupError::Finished { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => &format!(
             "check it with `zeta-bft check-config`; after changing {}, {}",
-            platform().configuration(),
-            platform().apply()
+            platform().configuration_name(),
+            platform().apply_advice()
         ),
         SetupError::Finished { .. } => "check it with `zeta-bft check-config`",
         SetupError::EarlierJournal { .. } => "restore the roster, or move the journal away to start over",
         SetupError::DamagedJournal { .. } => {
             "restore the journal and the roster, or move the journal away to start over"
         }
-        SetupError::NoUser { .. } => &platform().create_users(),
+        SetupError::NoUser { .. } => &platform().create_users_advice(),
         SetupError::Io { .. } if ServiceManager::for_paths(paths) == ServiceManager::Systemd => {
             "run it as root, or with `--dir DIR`"
         }

@@ -12,7 +12,7 @@ use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::QuorumView;
 use zeta_bft_posts::plan::PostsPlan;
-use zeta_bft_settings::toml_source::nearest;
+use zeta_bft_settings::toml_source::closest_candidate;
 
 /// The exit code for text that is not a valid name. Other bad arguments use the same code.
 const BAD_USAGE: u8 = 2;
@@ -151,7 +151,7 @@ impl NameResolver {
         // Compare without `.service`, which would make all unit names look alike.
         let stem = typed.strip_suffix(".service").unwrap_or(typed);
         let spellings = self.spellings.values().flatten().filter(|spelling| !spelling.ends_with(".service"));
-        let near = nearest(stem, spellings.map(String::as_str))?;
+        let near = closest_candidate(stem, spellings.map(String::as_str))?;
         self.spellings.iter().find(|(_, spellings)| spellings.contains(near)).map(|(name, _)| name.as_str())
     }
 

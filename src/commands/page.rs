@@ -91,7 +91,7 @@ fn read_notices(paths: &Paths, args: &Args, settings: &PageSettings) -> Result<V
     if settings.destinations().is_empty() && settings.heartbeat_interval.is_none() {
         return Err(format!(
             "no page destination is configured; add {}",
-            platform().setting("a [page] table to node.toml", "page")
+            platform().setting_name("a [page] table to node.toml", "page")
         ));
     }
 

@@ -60,7 +60,11 @@ pub(super) fn read_staffing(paths: &Paths) -> Option<StaffingSummary> {
 pub(super) fn load_settings(paths: &Paths) -> Result<(Settings, PostsConfig), Failure> {
     let mut settings = zeta_bft_config::load(paths).map_err(super::config_failure)?;
     let posts = settings.posts.take().ok_or_else(|| {
-        let hint = format!("{}; see {}", platform().add_table("posts", paths.node_toml()), manual::page("posts.md"));
+        let hint = format!(
+            "{}; see {}",
+            platform().add_table_advice("posts", paths.node_toml()),
+            manual::page_path("posts.md")
+        );
         Failure::new("guard posts are not configured").hint(hint)
     })?;
     Ok((settings, posts))

@@ -76,7 +76,7 @@ fn scrape_address(paths: &Paths, daemon: &str, mut address: SocketAddr, host: Op
     match host {
         Some(host) if address.ip().is_loopback() => {
             Err(Failure::new(format!("{daemon} listens on {address}, which cannot be reached as {host}"))
-                .hint(format!("listen on 0.0.0.0 (see {}), or leave out --host", manual::page("monitoring.md"))))
+                .hint(format!("listen on 0.0.0.0 (see {}), or leave out --host", manual::page_path("monitoring.md"))))
         }
         Some(host) if address.ip().is_unspecified() => Ok(format!("{host}:{}", address.port())),
         _ => Ok(zeta_bft_net::http::local_client_address(address).to_string()),

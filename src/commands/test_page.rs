@@ -54,20 +54,20 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     if args.digest && page.digest_destinations().is_empty() {
         let hint = format!(
             "it goes to ntfy, Slack, Discord and Telegram, or with `webhook_digest` or `command_digest`; see {}",
-            manual::page("paging.md")
+            manual::page_path("paging.md")
         );
         return Err(Failure::new("no destination takes the digest").hint(hint));
     }
     if args.digest && page.digest_time.is_none() {
-        let setting = platform().setting("`page_digest` at the top of node.toml", "page.digest");
+        let setting = platform().setting_name("`page_digest` at the top of node.toml", "page.digest");
         complain!("warning: no digest is sent daily; set {setting}");
     }
     if page.destinations().is_empty() && page.heartbeat_interval.is_none() {
         let table = format!("[page] in {}", paths.node_toml().display());
         let hint = format!(
             "add a destination under {}; see {}",
-            platform().setting(&table, "page"),
-            manual::page("paging.md")
+            platform().setting_name(&table, "page"),
+            manual::page_path("paging.md")
         );
         return Err(Failure::new("no page destination is configured").hint(hint));
     }

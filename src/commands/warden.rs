@@ -168,7 +168,7 @@ fn with_hint(error: WardenError) -> Failure {
         WardenError::Journal(JournalError::InUse { .. }) => "stop the other warden, or give this one its own --dir",
         WardenError::Succession(SuccessionError::RolledBack { .. } | SuccessionError::Unlinked { .. }) => &format!(
             "restore the roster, or sign the next one with `zeta-bft roster sign`; for a cloned machine see {}",
-            manual::page("recovery.md")
+            manual::page_path("recovery.md")
         ),
         WardenError::Succession(SuccessionError::Unfinished { .. }) => {
             "start the warden once with the old roster and key, so that it records the repair's outcome"

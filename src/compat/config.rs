@@ -7,7 +7,8 @@ use zeta_bft_config as current;
 
 pub use settings::Settings;
 pub use zeta_bft_config::{
-    Complaint, ConfigError, default_node_toml, default_up_toml, is_fragment, owned_by_root, up_toml,
+    ConfigError, SourceError as Complaint, check_owned_by_root as owned_by_root, default_node_toml, default_up_toml,
+    is_fragment, up_toml,
 };
 
 released! {

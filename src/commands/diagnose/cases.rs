@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_host::files;
 use zeta_bft_published::opinion::{MAX_EVIDENCE, ModelReply};
-use zeta_bft_settings::toml_source::{self, Source};
+use zeta_bft_settings::toml_source::{self, SourceFile};
 
 const EVIDENCE_EXTENSION: &str = "txt";
 const LABEL_EXTENSION: &str = "toml";
@@ -80,9 +80,10 @@ pub(super) fn read_all(directory: &Path) -> Result<Vec<ScoringCase>, CaseError> 
 
 impl ScoringCase {
     fn read(file: &Path) -> Result<Self, CaseError> {
-        let source = Source { name: file.display().to_string(), text: read_text(file)? };
-        let label: CaseLabel = toml::from_str(&source.text)
-            .map_err(|error| CaseError::Syntax(toml_source::one_line(&toml_source::from_toml(&source, &error))))?;
+        let source = SourceFile { name: file.display().to_string(), text: read_text(file)? };
+        let label: CaseLabel = toml::from_str(&source.text).map_err(|error| {
+            CaseError::Syntax(toml_source::one_line_message(&toml_source::convert_toml_error(&source, &error)))
+        })?;
         if label.must_match.is_empty() {
             return Err(invalid_file(file, "`must_match` is empty, so every answer would be correct"));
         }

@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::wire::Known;
 use zeta_bft_k3s::advice::with_manual_path;
 use zeta_bft_net::v1::{LookView, SubjectView, VerdictView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_status::wording;
 
 /// One agent's verdict or check.
@@ -51,7 +51,7 @@ fn merge_reports(reports: impl Iterator<Item = AgentReport>, is_verbose: bool) -
     }
 
     let with_heading = |AgentReport { agent, age_ms, mut lines }| {
-        lines[0] = format!("{agent}, {} ago: {}", span(Duration::from_millis(age_ms)), lines[0]);
+        lines[0] = format!("{agent}, {} ago: {}", human_duration(Duration::from_millis(age_ms)), lines[0]);
         lines
     };
     merged.into_iter().flat_map(with_heading).collect()

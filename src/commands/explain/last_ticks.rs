@@ -6,7 +6,7 @@ use zeta_bft_core::protocol::evidence::Reason;
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_published::tick_log::{KEPT_TICKS, LoggedTick, TickLog};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_untrusted as untrusted;
 
 pub(super) const TITLE: &str = "Last ticks";
@@ -96,7 +96,7 @@ impl ListedTick {
             None => "failed".to_owned(),
         };
 
-        let mut facts = vec![format!("{ended:.0}  {result}"), span(Duration::from_millis(tick.duration_ms))];
+        let mut facts = vec![format!("{ended:.0}  {result}"), human_duration(Duration::from_millis(tick.duration_ms))];
         facts.extend(self.guest_of.as_ref().map(|member| format!("on {member}'s CLI")));
         facts.extend(self.tool_calls_text());
         facts.extend(tick.tokens.map(|tokens| format!("{tokens} tokens")));

@@ -23,8 +23,11 @@ const EXTRA_WAIT: Duration = Duration::from_mins(5);
 pub(super) fn run(paths: &Paths, subject: &str, json: bool) -> Result<ExitCode, Failure> {
     let settings = zeta_bft_config::load(paths).map_err(|error| Failure::new(error).code(3))?;
     let Some(diagnosis) = settings.diagnosis else {
-        let hint =
-            format!("{}; see {}", platform().add_table("diagnosis", paths.node_toml()), manual::page("diagnosis.md"));
+        let hint = format!(
+            "{}; see {}",
+            platform().add_table_advice("diagnosis", paths.node_toml()),
+            manual::page_path("diagnosis.md")
+        );
         return Err(Failure::new("diagnosis is off by default, because it sends logs to the vendors").hint(hint));
     };
 

@@ -88,8 +88,8 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
             DiscoveryError::Yaml { .. } => Failure::new(error).hint("correct that line; k3s would reject it too"),
             _ => Failure::new(error).hint(format!(
                 "run it as root, or {} as {} describes",
-                platform().add_table("subjects.k3s", "node.toml"),
-                manual::page("k3s.md")
+                platform().add_table_advice("subjects.k3s", "node.toml"),
+                manual::page_path("k3s.md")
             )),
         })?;
 
@@ -115,7 +115,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     if platform().is_nixos() {
-        return Err(nixos_refusal(platform().guard_k3s()));
+        return Err(nixos_refusal(platform().guard_k3s_advice()));
     }
     if file.exists() {
         return Err(Failure::new(format!("{} exists but configures no k3s", file.display())).hint("move it away first"));
@@ -273,7 +273,7 @@ fn add_safe_runbooks(paths: &Paths, settings: &config::Settings, dry_run: bool) 
 /// Turns on the pod watch for kube-system, and on a server grants its right. Returns whether the configuration changed.
 fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) -> Result<bool, Failure> {
     if platform().is_nixos() && !dry_run {
-        return Err(nixos_refusal(platform().watch_pods()));
+        return Err(nixos_refusal(platform().watch_pods_advice()));
     }
 
     // Only a dry run has no subject yet.
@@ -282,7 +282,7 @@ fn add_pod_watch(paths: &Paths, found: Option<&K3sInstallation>, dry_run: bool) 
     if subject.is_some_and(|(_, k3s)| k3s.credential == ApiCredential::Nobody) {
         complain!(
             "warning: the pod watch needs a credential. Issue one as {} describes, and run this again.",
-            manual::page("k3s.md")
+            manual::page_path("k3s.md")
         );
         return Ok(false);
     }
@@ -344,12 +344,12 @@ fn print_optional_features(paths: &Paths) -> Result<ExitCode, Failure> {
     let settings = config::load(paths).map_err(config_failure)?;
 
     if !watches_pods(&settings) {
-        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED_TEXT, platform().watch_pods());
+        say!("\nNote: {}. To watch those of kube-system, {}.", pods::UNWATCHED_TEXT, platform().watch_pods_advice());
     }
     say!(
         "\nRunbooks fix more than a restart can. To turn one on, {} and {}:",
-        platform().add_runbook("NAME"),
-        platform().apply()
+        platform().add_runbook_advice("NAME"),
+        platform().apply_advice()
     );
     for entry in ENTRIES {
         let state = if entry.is_enabled(&settings.runbooks) { "on" } else { "off" };

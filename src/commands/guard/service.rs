@@ -131,7 +131,10 @@ fn unguard(paths: &Paths, settings: &Settings, typed: &str, options: &ChangeOpti
 
 pub(super) fn mention_observe_mode(settings: &Settings) {
     if settings.policy.mode == Mode::Observe {
-        say!("This node is in observe mode: nothing is repaired until you {}.", platform().set_mode("zeta-bft", "act"));
+        say!(
+            "This node is in observe mode: nothing is repaired until you {}.",
+            platform().set_mode_advice("zeta-bft", "act")
+        );
     }
 }
 

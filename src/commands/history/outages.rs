@@ -16,7 +16,7 @@ use zeta_bft_published::boots::Boot;
 use zeta_bft_published::outages::{
     OutageEndReason, OutageRecord, RecordedOutage, RepairResult, SubjectHistory, UptimeState, stored_file,
 };
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_status::wording;
 
 /// The indent of an outage's continuation lines on a terminal.
@@ -235,7 +235,7 @@ impl SubjectOutage<'_> {
 }
 
 fn duration_text(ms: u64) -> String {
-    if ms == 0 { "0 s".to_owned() } else { span(Duration::from_millis(ms)) }
+    if ms == 0 { "0 s".to_owned() } else { human_duration(Duration::from_millis(ms)) }
 }
 
 fn render(events: &[OutageOrBoot<'_>], totals: &[SubjectTotals<'_>], is_current: bool, terminal: Terminal) -> String {

@@ -110,7 +110,7 @@ pub(super) fn print(node: &WardenSnapshot<'_>, json: bool) -> Result<(), Failure
     let text = if json {
         json_line(&serde_json::json!({ "runbooks": rows }))?
     } else if rows.is_empty() {
-        let setting = platform().setting("a [runbooks.NAME] table to node.toml", "runbooks.NAME");
+        let setting = platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME");
         format!("no runbooks are configured; add {setting}\n")
     } else {
         rows.iter().map(|row| row.render(Terminal::stdout())).collect::<Vec<_>>().join("\n")

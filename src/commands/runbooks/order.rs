@@ -17,7 +17,7 @@ use zeta_bft_net::runbook_v1::OrderRequest;
 use zeta_bft_net::runbook_v1::runbook_service_client::RunbookServiceClient;
 use zeta_bft_runbooks::command;
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_status::runbooks::record::{RunbookEventKind, RunbookRecord};
 
@@ -46,8 +46,10 @@ pub(super) async fn run_order(node: &WardenSnapshot<'_>, args: &Args, undo: bool
     let loaded = node.status.runbooks.iter().map(|entry| &entry.runbook);
     let known: Vec<_> = loaded.chain(settings.runbooks.iter().map(|entry| &entry.runbook)).collect();
     if known.is_empty() {
-        return Err(Failure::new("no runbooks are configured")
-            .hint(format!("add {}", platform().setting("a [runbooks.NAME] table to node.toml", "runbooks.NAME"))));
+        return Err(Failure::new("no runbooks are configured").hint(format!(
+            "add {}",
+            platform().setting_name("a [runbooks.NAME] table to node.toml", "runbooks.NAME")
+        )));
     }
 
     let name = NameResolver::for_runbooks(known.iter().map(|runbook| runbook.name.as_str())).resolve(&args.name, 1)?;
@@ -176,7 +178,10 @@ fn report_outcome(runbook: &Runbook, record: &RunbookRecord) -> Result<(), Failu
         }
         (Some(ActionOutcome::Ok), _) => {
             let otherwise = if runbook.undo.is_empty() { "you are paged" } else { "it is undone" };
-            format!("It is kept once {subject} has been healthy for {}; otherwise {otherwise}.", span(runbook.verify))
+            format!(
+                "It is kept once {subject} has been healthy for {}; otherwise {otherwise}.",
+                human_duration(runbook.verify)
+            )
         }
         (Some(ActionOutcome::Aborted), _) => return Err(Failure::new(line).hint("nothing was changed")),
         _ => return Err(Failure::new(line).hint(format!("`zeta-bft explain {subject}` shows what follows"))),

@@ -11,7 +11,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::{Account, PAGE, Users, WARDEN};
 use zeta_bft_settings::platform::platform;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 use zeta_bft_setup::systemctl::{self, UnitStatus};
 
 const SHIPPED_UNIT: &str = "/lib/systemd/system/zeta-otto.service";
@@ -25,11 +25,11 @@ pub(super) struct MissingAccounts {
     without_unit: Vec<String>,
 }
 
-fn parse_tables(sources: &[Source]) -> impl Iterator<Item = Table> {
+fn parse_tables(sources: &[SourceFile]) -> impl Iterator<Item = Table> {
     sources.iter().filter_map(|source| source.text.parse().ok())
 }
 
-pub(super) fn persona_names(sources: &[Source]) -> BTreeSet<String> {
+pub(super) fn persona_names(sources: &[SourceFile]) -> BTreeSet<String> {
     let personas = parse_tables(sources).filter_map(|file| file.get("personas")?.as_table().cloned());
     personas.flat_map(|personas| personas.into_iter().map(|(name, _)| name)).collect()
 }
@@ -46,7 +46,7 @@ fn home_directory(name: &str) -> PathBuf {
 impl MissingAccounts {
     /// Finds what the personas that are configured in `sources`, but not yet in `roster`, lack on this node. Refuses a
     /// name that is reserved or too long.
-    pub(super) fn find(paths: &Paths, sources: &[Source], roster: &Roster) -> Result<Self, Failure> {
+    pub(super) fn find(paths: &Paths, sources: &[SourceFile], roster: &Roster) -> Result<Self, Failure> {
         let mut missing = Self::default();
         if ServiceManager::for_paths(paths) == ServiceManager::Up || is_nixos(paths) || !systemctl::is_booted() {
             return Ok(missing);
@@ -91,7 +91,7 @@ impl MissingAccounts {
 
     /// The users against which the configuration is validated: the existing users, plus placeholders for the users to
     /// be created.
-    pub(super) fn users_for_validation(&self, sources: &[Source]) -> Users {
+    pub(super) fn users_for_validation(&self, sources: &[SourceFile]) -> Users {
         if self.without_users.is_empty() {
             return Users::OfThisMachine;
         }

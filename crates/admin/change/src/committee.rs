@@ -165,7 +165,7 @@ impl RunningCommittee<'_> {
                     "the warden's key cannot be replaced while its journal has a problem",
                     format!(
                         "see `zeta-bft quorum`, and repair the journal as {} describes",
-                        manual::page("recovery.md")
+                        manual::page_path("recovery.md")
                     ),
                 ));
             }

@@ -25,7 +25,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_net::keys;
 use zeta_bft_settings::platform::Platform;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 use zeta_bft_setup::activation::adoption_drop_in;
 
 /// The change that the operator requested.
@@ -88,17 +88,19 @@ impl ChangeRequest {
             return Ok(());
         }
 
-        let sign = format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply());
+        let sign = format!("{}, then run `zeta-bft apply` to sign the new roster", Platform::NixOs.apply_advice());
         let quorum = |q: &Option<u32>| q.map(|q| format!(" and zeta.bft.q = {q};")).unwrap_or_default();
         let hint = match self {
             Self::Apply { .. } | Self::RotateKey(_) => return Ok(()),
-            Self::Mode(mode) => Platform::NixOs.set_mode("zeta-bft", mode.as_str()),
+            Self::Mode(mode) => Platform::NixOs.set_mode_advice("zeta-bft", mode.as_str()),
             Self::Add(NewMember { name, vendor, quorum: q, .. }) => {
                 let vendor = format!("zeta.bft.personas.{name}.vendor = \"{vendor}\";");
                 format!("set zeta.bft.enable.{name} = true; and {vendor}{} {sign}", quorum(q))
             }
-            Self::Guard(subject) => format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply()),
-            Self::Unguard(name) => format!("delete zeta.bft.subjects.\"{name}\" and {}", Platform::NixOs.apply()),
+            Self::Guard(subject) => format!("set {} and {}", subject.nix_option(), Platform::NixOs.apply_advice()),
+            Self::Unguard(name) => {
+                format!("delete zeta.bft.subjects.\"{name}\" and {}", Platform::NixOs.apply_advice())
+            }
             Self::Remove { name, q } => format!("set zeta.bft.enable.{name} = false;{} {sign}", quorum(q)),
         };
         Err(refusal("NixOS generates this node's configuration, so it is read-only", hint))
@@ -233,7 +235,7 @@ impl ChangeDraft {
 
 /// Checks that an installed node's configuration is world-readable. Otherwise this command, which runs as root, would
 /// accept files that the unprivileged daemons cannot load.
-fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
+fn check_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), Failure> {
     let files = sources.iter().map(|source| (PathBuf::from(&source.name), 0o004, "644"));
     for (path, needed, mode) in files.chain([(paths.conf_d(), 0o005, "755")]) {
         if ServiceManager::for_paths(paths) == ServiceManager::Systemd
@@ -251,7 +253,7 @@ fn check_readable(paths: &Paths, sources: &[Source]) -> Result<(), Failure> {
 /// Applies `request` to the configuration files in `sources`, in memory. Returns a description of the edit.
 fn edit_sources(
     request: &ChangeRequest,
-    sources: &mut [Source],
+    sources: &mut [SourceFile],
     roster: &Roster,
     paths: &Paths,
     notes: &mut Vec<String>,
@@ -276,7 +278,7 @@ fn edit_sources(
 
 /// Adds the table `[personas.NAME]` to `sources`, and returns descriptions of the edits. If the table exists already,
 /// only checks that it agrees with `member`.
-fn add_member(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Result<Vec<String>, Failure> {
+fn add_member(member: &NewMember, sources: &mut [SourceFile], paths: &Paths) -> Result<Vec<String>, Failure> {
     let name = member.name.as_str();
     let mut keys = vec![("vendor", Value::from(member.vendor.as_str()))];
     keys.extend(member.harness.as_deref().map(|harness| ("harness", harness.into())));
@@ -335,7 +337,7 @@ fn add_member(member: &NewMember, sources: &mut [Source], paths: &Paths) -> Resu
 fn remove_member(
     persona: &PersonaId,
     q: Option<u32>,
-    sources: &mut [Source],
+    sources: &mut [SourceFile],
     roster: &Roster,
     paths: &Paths,
     notes: &mut Vec<String>,
@@ -378,7 +380,7 @@ fn remove_member(
 }
 
 /// Refuses to remove `persona` if the remaining vendors would be too few for `f` and `q`.
-fn check_removal(persona: &PersonaId, q: Option<u32>, sources: &[Source], roster: &Roster) -> Result<(), Failure> {
+fn check_removal(persona: &PersonaId, q: Option<u32>, sources: &[SourceFile], roster: &Roster) -> Result<(), Failure> {
     let number = |key| configured_value(sources, &[key]).and_then(|value| u32::try_from(value.as_integer()?).ok());
     let f = number("f").unwrap_or(1);
     let q = q.or_else(|| number("q")).unwrap_or(f.saturating_add(1));

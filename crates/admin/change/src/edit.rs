@@ -7,10 +7,10 @@ use super::{Failure, refusal};
 use std::ops::Range;
 use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Table, Value};
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 /// Sets a top-level key in the last file that has the key. If no file has it, inserts it above the required key `mode`.
-pub(super) fn set_top_level_key(sources: &mut [Source], key: &str, value: &Value) -> Result<(), Failure> {
+pub(super) fn set_top_level_key(sources: &mut [SourceFile], key: &str, value: &Value) -> Result<(), Failure> {
     let (index, span, text) = match (locate_value(sources, key), locate_value(sources, "mode")) {
         (Some((index, span)), _) => (index, span, value.to_string()),
         (None, Some((index, mode))) => {
@@ -33,7 +33,7 @@ pub(super) fn set_top_level_key(sources: &mut [Source], key: &str, value: &Value
 }
 
 /// The index of the last file that has the top-level `key`, and the byte range of the key's value in that file.
-fn locate_value(sources: &[Source], key: &str) -> Option<(usize, Range<usize>)> {
+fn locate_value(sources: &[SourceFile], key: &str) -> Option<(usize, Range<usize>)> {
     sources.iter().enumerate().rev().find_map(|(index, source)| {
         let document = DeTable::parse(&source.text).ok()?;
         let span = document.get_ref().get(key)?.span();
@@ -42,7 +42,7 @@ fn locate_value(sources: &[Source], key: &str) -> Option<(usize, Range<usize>)> 
 }
 
 /// Appends the table at `path`, such as `[personas.NAME]`, with these keys.
-pub(super) fn add_table(source: &mut Source, path: &[&str], keys: &[(&str, Value)]) -> Result<(), Failure> {
+pub(super) fn add_table(source: &mut SourceFile, path: &[&str], keys: &[(&str, Value)]) -> Result<(), Failure> {
     let end = line_ending(&source.text);
     let mut edited = source.text.clone();
     if !edited.ends_with('\n') {
@@ -76,7 +76,7 @@ fn format_on_one_line(value: &Value) -> String {
 }
 
 /// The value of the key at `path`, from the last file that sets it.
-pub(super) fn configured_value(sources: &[Source], path: &[&str]) -> Option<Value> {
+pub(super) fn configured_value(sources: &[SourceFile], path: &[&str]) -> Option<Value> {
     sources.iter().rev().find_map(|source| {
         let file = Value::Table(source.text.parse().ok()?);
         path.iter().try_fold(&file, |table, key| table.get(key)).cloned()
@@ -84,7 +84,7 @@ pub(super) fn configured_value(sources: &[Source], path: &[&str]) -> Option<Valu
 }
 
 /// Turns everything under `path` into comments, so that the settings are not lost.
-pub(super) fn comment_out(source: &mut Source, path: &[&str]) -> Result<(), Failure> {
+pub(super) fn comment_out(source: &mut SourceFile, path: &[&str]) -> Result<(), Failure> {
     let Some((name, tables)) = path.split_last() else { return Ok(()) };
     let mut expected = parse_table(source)?;
     let table = tables.iter().try_fold(&mut expected, |table, key| table.get_mut(*key)?.as_table_mut());
@@ -126,12 +126,12 @@ fn collect_spans(text: &str, value: &Spanned<DeValue<'_>>, spans: &mut Vec<Range
     spans.push(span);
 }
 
-fn parse_table(source: &Source) -> Result<Table, Failure> {
+fn parse_table(source: &SourceFile) -> Result<Table, Failure> {
     Ok(source.text.parse()?)
 }
 
 /// Replaces the text of `source` with `edited`, but only if that parses to the `expected` values.
-fn verify_and_store(source: &mut Source, edited: String, mut expected: Table) -> Result<(), Failure> {
+fn verify_and_store(source: &mut SourceFile, edited: String, mut expected: Table) -> Result<(), Failure> {
     let mut found: Option<Table> = edited.parse().ok();
     if let Some(table) = &mut found {
         drop_empty_tables(table);

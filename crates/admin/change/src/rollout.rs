@@ -203,7 +203,7 @@ impl Rollout<'_> {
         let log = self.committee.services.log_location(daemon);
         let mut hint = format!("see {log}. Fix the cause or undo the change, then run `zeta-bft apply`");
         if *daemon == Daemon::Warden && previous_warden_key_path(self.committee.paths).exists() {
-            hint += &format!(". If it refuses its new key, {} describes how to go back", manual::page("keys.md"));
+            hint += &format!(". If it refuses its new key, {} describes how to go back", manual::page_path("keys.md"));
         }
         refusal(format!("{daemon} did not come back, so no other daemon was restarted"), hint)
     }

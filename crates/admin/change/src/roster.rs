@@ -57,7 +57,7 @@ pub(super) struct NextRoster {
 
 pub(super) fn unknown_member_error(persona: &PersonaId, roster: &Roster) -> Failure {
     let members: Vec<_> = roster.members().map(|member| member.persona.as_str()).collect();
-    let hint = match zeta_bft_settings::toml_source::nearest(persona.as_str(), members.iter().copied()) {
+    let hint = match zeta_bft_settings::toml_source::closest_candidate(persona.as_str(), members.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
         None => format!("the members are {}", members.join(", ")),
     };

@@ -4,7 +4,7 @@ use super::Failure;
 use super::edit::{self, configured_value};
 use toml::{Table, Value};
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 /// The keys of a probe that say what it tests. All other keys of a probe are timings.
 const TARGET_KEYS: [&str; 5] = ["http", "tcp", "send", "expect", "exec"];
@@ -41,9 +41,9 @@ impl NewProbe {
 
 impl NewSubject {
     /// Adds the subject to `sources`, or gives it its new probe. Returns a description of the edit.
-    pub(super) fn add_to_sources(&self, sources: &mut [Source]) -> Result<String, Failure> {
+    pub(super) fn add_to_sources(&self, sources: &mut [SourceFile]) -> Result<String, Failure> {
         let table = ["subjects", self.name.as_str()];
-        let has_table = |source: &Source| configured_value(std::slice::from_ref(source), &table).is_some();
+        let has_table = |source: &SourceFile| configured_value(std::slice::from_ref(source), &table).is_some();
         let file = sources.iter().rposition(has_table);
         if file.is_none() {
             edit::add_table(&mut sources[0], &table, &[("kind", "unit".into()), ("unit", self.unit.as_str().into())])?;
@@ -56,7 +56,7 @@ impl NewSubject {
     }
 
     /// Appends the probe to `sources[file]`. An earlier probe becomes comments, and its timings are kept.
-    fn write_probe(&self, probe: &NewProbe, sources: &mut [Source], file: usize) -> Result<(), Failure> {
+    fn write_probe(&self, probe: &NewProbe, sources: &mut [SourceFile], file: usize) -> Result<(), Failure> {
         let table = ["subjects", self.name.as_str(), "probe"];
         let tables = sources.chunks(1).filter_map(|source| configured_value(source, &table)?.as_table().cloned());
         let earlier: Table = tables.flatten().collect();
@@ -89,7 +89,7 @@ impl NewSubject {
 }
 
 /// Turns the subject's tables into comments. Returns a description of the edit.
-pub(super) fn comment_out_subject(name: &SubjectName, sources: &mut [Source]) -> Result<String, Failure> {
+pub(super) fn comment_out_subject(name: &SubjectName, sources: &mut [SourceFile]) -> Result<String, Failure> {
     let table = ["subjects", name.as_str()];
     sources.iter_mut().try_for_each(|source| edit::comment_out(source, &table))?;
     Ok(format!("comment out {}", edit::table_header(&table)))
@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn edited<const N: usize>(files: [&str; N], subject: &NewSubject) -> [String; N] {
-        let mut sources = files.map(|text| Source { name: "node.toml".into(), text: text.into() });
+        let mut sources = files.map(|text| SourceFile { name: "node.toml".into(), text: text.into() });
         subject.add_to_sources(&mut sources).unwrap();
         sources.map(|source| source.text)
     }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_removed_subject_stays_as_comments_and_can_be_added_again() {
         let [text] = edited(["f = 1\n"], &http());
-        let mut sources = [Source { name: "node.toml".into(), text }];
+        let mut sources = [SourceFile { name: "node.toml".into(), text }];
         comment_out_subject(&http().name, &mut sources).unwrap();
         assert_eq!(configured_value(&sources, &["subjects"]), None);
         assert!(sources[0].text.contains("# http = \"http://127.0.0.1/\""), "{}", sources[0].text);

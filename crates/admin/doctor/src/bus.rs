@@ -78,7 +78,7 @@ fn check_systemd_version(output: &Result<String, FileReadError>, section: &mut R
 }
 
 fn check_system_bus(node: &FileSystemView, connected: &Result<(), FileReadError>, section: &mut ReportSection) {
-    let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus());
+    let start = format!("run `systemctl start dbus.socket`, or {}", platform().install_dbus_advice());
     match (node.look(Path::new(SOCKET)), connected) {
         (Err(FileReadError::Absent), _) => {
             let text = format!("{SOCKET} does not exist, so agents cannot see units and no repair is possible");
@@ -110,7 +110,7 @@ fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
         Some(("", _)) => section.skipped("polkit", "polkit", "systemd reported no LoadState for polkit.service"),
         Some((state, _)) => {
             let can_unmask = state == "masked" && !platform().is_nixos();
-            let fix = if can_unmask { "systemctl unmask polkit.service" } else { platform().install_polkit() };
+            let fix = if can_unmask { "systemctl unmask polkit.service" } else { platform().install_polkit_advice() };
             section.error("polkit-absent", "polkit", format!("polkit.service is {state}: {without}"), fix);
         }
     }
@@ -129,7 +129,7 @@ fn check_polkit(answers: &BusProbeResults, section: &mut ReportSection) {
 
 /// Checks that zeta-bft's polkit rule is installed and has the text `rule`. Only the first copy found is compared.
 fn check_polkit_rule(node: &FileSystemView, rule: &str, section: &mut ReportSection) {
-    let fix = platform().write_polkit_rule();
+    let fix = platform().polkit_rule_advice();
     for directory in RULE_DIRECTORIES {
         let path = format!("{directory}/{OUR_RULE}");
         match node.read(&path) {

@@ -28,7 +28,12 @@ pub(super) fn check(answer: Result<ShownProperties, FileReadError>, section: &mu
             let text = format!(
                 "its CPU weight is {ours} and that of {SYSTEM_SLICE} is {system}, so a busy k3s or persona can delay repairs"
             );
-            section.warning(ID, OUR_SLICE, text, platform().edit_unit(OUR_SLICE, &format!("CPUWeight={system}")));
+            section.warning(
+                ID,
+                OUR_SLICE,
+                text,
+                platform().edit_unit_advice(OUR_SLICE, &format!("CPUWeight={system}")),
+            );
         }
         Some(_) => {}
     }

@@ -67,7 +67,7 @@ pub fn check_clocks(node: &FileSystemView, clocks: &HostClocks) -> ReportSection
                 "{is} is earlier than this program's build date ({earliest}); TLS certificates and vendor logins \
                  will fail, and receipts get wrong dates"
             ),
-            format!("{}; if this recurs, replace the hardware clock's battery", platform().synchronise_clock()),
+            format!("{}; if this recurs, replace the hardware clock's battery", platform().sync_clock_advice()),
         );
     }
 
@@ -78,7 +78,7 @@ pub fn check_clocks(node: &FileSystemView, clocks: &HostClocks) -> ReportSection
             "clock-unsynchronised",
             "system time",
             "not synchronised; drift makes receipt dates wrong and can break vendor logins",
-            format!("{}, or install chrony", platform().synchronise_clock()),
+            format!("{}, or install chrony", platform().sync_clock_advice()),
         ),
         None => section.skipped(
             "clock-unsynchronised",
@@ -167,7 +167,7 @@ pub fn check_disk_space(
     if size > MAX_FILE {
         let text = format!("its size is {shown}, above the limit of {limit}; the warden will not start");
         let fix =
-            format!("restore the journal from a backup, or start a new one (see {})", manual::page("recovery.md"));
+            format!("restore the journal from a backup, or start a new one (see {})", manual::page_path("recovery.md"));
         section.error("journal-size", "journal", text, fix);
     } else if size > MAX_FILE / 2 {
         let text = format!("its size is {shown}; the warden should have compacted it");

@@ -96,8 +96,10 @@ pub fn check(facts: &K3sCheckInputs<'_>, configured: &BTreeMap<SubjectName, K3sC
 pub(crate) fn note_unwatched_pods(settings: &Settings) -> Vec<ReportSection> {
     let mut sections = Vec::new();
     for (name, _) in settings.pods.iter().filter(|(_, pods)| !pods.watches_any_namespace()) {
-        let fix =
-            format!("if the agents may read the specifications of kube-system's pods, {}", platform().watch_pods());
+        let fix = format!(
+            "if the agents may read the specifications of kube-system's pods, {}",
+            platform().watch_pods_advice()
+        );
         let mut section = ReportSection::new(CheckGroup::K3s);
         section.note("k3s-pods-unwatched", name.as_str(), pods::UNWATCHED_TEXT, Some(fix));
         sections.push(section);
@@ -128,7 +130,7 @@ pub(crate) async fn note_unreadable_events(settings: &Settings) -> Vec<ReportSec
                 refused.join(", ")
             );
             let mut section = ReportSection::new(CheckGroup::K3s);
-            let fix = format!("on a server, {}", platform().grant_pod_rights());
+            let fix = format!("on a server, {}", platform().grant_pod_rights_advice());
             section.note("k3s-events-unreadable", name.as_str(), text, Some(fix));
             sections.push(section);
         }
@@ -152,7 +154,12 @@ fn check_personas_kubeconfig(facts: &K3sCheckInputs<'_>, section: &mut ReportSec
         }
         Some(_) => return,
     };
-    section.warning(ID, PERSONAS_CERTIFICATE, text, format!("run {} --personas again", platform().mint_program()));
+    section.warning(
+        ID,
+        PERSONAS_CERTIFICATE,
+        text,
+        format!("run {} --personas again", platform().credential_program()),
+    );
 }
 
 /// The finding IDs to report if a file that the agents need is missing or unreadable.
@@ -179,8 +186,8 @@ impl K3sChecker<'_> {
         let text = "no credential is configured, so the API server answers 401 and its readiness is unknown";
         let fix = format!(
             "run {} on a k3s server and add its output to {}",
-            platform().mint_program(),
-            platform().configuration()
+            platform().credential_program(),
+            platform().configuration_name()
         );
         self.section.warning("k3s-no-credential", self.subject, text, fix);
     }
@@ -209,7 +216,7 @@ impl K3sChecker<'_> {
                 "k3s-ca-bad",
                 &place,
                 text,
-                format!("run {} to copy k3s's current CA", platform().mint_program()),
+                format!("run {} to copy k3s's current CA", platform().credential_program()),
             );
         }
 
@@ -226,7 +233,7 @@ impl K3sChecker<'_> {
                 "if you did not rotate it, check `findmnt -T {}` first: k3s creates a new cluster on an empty disk. \
                  If you did, run {} to copy k3s's current CA",
                 own.display(),
-                platform().mint_program()
+                platform().credential_program()
             );
             self.section.error("k3s-ca-other", &place, text, fix);
         }
@@ -295,7 +302,8 @@ impl K3sChecker<'_> {
         let steps = self.facts.node.steps(path);
         if matches!(steps, Err(FileReadError::Absent)) {
             let task = if file == CA_IDS { "verify" } else { "authenticate to" };
-            let fix = format!("run {} on a k3s server (add `--for NODE` for a worker)", platform().mint_program());
+            let fix =
+                format!("run {} on a k3s server (add `--for NODE` for a worker)", platform().credential_program());
             self.section.error(file.missing, &place, format!("not found, so agents cannot {task} the API server"), fix);
         }
         let steps = self.section.present_or_record_skip(file.unreadable, &place, steps)?;
@@ -317,8 +325,8 @@ impl K3sChecker<'_> {
             } else {
                 format!(
                     "run {}, which makes world-readable copies, and put the paths it prints in {}",
-                    platform().mint_program(),
-                    platform().configuration()
+                    platform().credential_program(),
+                    platform().configuration_name()
                 )
             };
             self.section.error(file.unreadable, &place, format!("{who} cannot read it: {NEEDED_FOR_PROBES}"), fix);
@@ -371,7 +379,7 @@ impl K3sChecker<'_> {
                     "mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\\nIPAddressAllow={blocked}\\n' > {DROP_IN_DIRECTORY}/k3s.conf, \
                      then run `systemctl daemon-reload` and restart the agents"
                 );
-                let fix = platform().allow_addresses(fix, "k3s.otherServers");
+                let fix = platform().allow_addresses_advice(fix, "k3s.otherServers");
                 self.section.error("k3s-others-blocked", agent.unit, text, fix);
             }
         }
@@ -411,7 +419,7 @@ impl K3sChecker<'_> {
                     "mkdir -p {DROP_IN_DIRECTORY} && printf '[Service]\\nIPAddressAllow={all}\\n' > {DROP_IN_DIRECTORY}/k3s-servers.conf && \
                      systemctl daemon-reload, then restart the agents one at a time"
                 );
-                let fix = platform().allow_addresses(fix, "k3s.otherServers");
+                let fix = platform().allow_addresses_advice(fix, "k3s.otherServers");
                 self.section.warning(ID, agent.unit, text, fix);
             }
         }

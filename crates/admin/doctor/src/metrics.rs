@@ -123,14 +123,13 @@ pub(super) fn report_scrape_failure(
     if *why == ScrapeError::PortTaken {
         let setting = match role {
             DaemonRole::Agent(persona) => {
-                platform().setting(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
+                platform().setting_name(&format!("agent_metrics in [personas.{persona}]"), "metrics.agents")
             }
             DaemonRole::Wrapper(persona) => {
-                platform().setting(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
+                platform().setting_name(&format!("wrapper_metrics in [personas.{persona}]"), "metrics.wrappers")
             }
-            DaemonRole::Warden | DaemonRole::Page => {
-                platform().setting("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden")
-            }
+            DaemonRole::Warden | DaemonRole::Page => platform()
+                .setting_name("`warden` in [metrics] (under systemd: in zeta-bft-warden.socket)", "metrics.warden"),
         };
 
         let text = format!("metrics address {address} is {why}, so this daemon cannot be scraped");
@@ -142,7 +141,7 @@ pub(super) fn report_scrape_failure(
             "scrape-silent",
             &who,
             text,
-            format!("check the log of {unit}, and {}", platform().setting("[metrics] in node.toml", "metrics")),
+            format!("check the log of {unit}, and {}", platform().setting_name("[metrics] in node.toml", "metrics")),
         );
     }
 }

@@ -33,8 +33,8 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
             "drill mode disables budgets or cool-downs, so a failing repair can repeat without limit",
             format!(
                 "remove {}, then {}",
-                platform().setting("[policy.drill] from node.toml", "policy.drill"),
-                platform().apply()
+                platform().setting_name("[policy.drill] from node.toml", "policy.drill"),
+                platform().apply_advice()
             ),
         );
     }
@@ -45,8 +45,11 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
     {
         let text = "no page destination is configured; pages appear only in the log and metrics";
         let file = settings.paths.node_toml();
-        let fix =
-            format!("{}, then {} and run `zeta-bft test-page`", platform().add_table("page", file), platform().apply());
+        let fix = format!(
+            "{}, then {} and run `zeta-bft test-page`",
+            platform().add_table_advice("page", file),
+            platform().apply_advice()
+        );
         section.warning("no-page", "page", text, fix);
     }
 
@@ -54,8 +57,8 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
         && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd
     {
         let text = "no heartbeat is configured, so you are not paged if this node or its network fails";
-        let setting = platform().setting("`heartbeat` under [page] in node.toml", "page.heartbeat");
-        let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page("paging.md"));
+        let setting = platform().setting_name("`heartbeat` under [page] in node.toml", "page.heartbeat");
+        let fix = format!("set {setting} to the URL of an outside monitor; see {}", manual::page_path("paging.md"));
         section.warning(NO_HEARTBEAT_ID, "page", text, fix);
     }
 
@@ -68,7 +71,7 @@ pub fn check(settings: &Settings, asked: &WardenAnswers) -> ReportSection {
 
 /// Notes that repairs are disabled, and lists those that would have been made, by subject, fault and action.
 fn report_would_act(history: &Result<Vec<HistoryEntry>, String>, section: &mut ReportSection) {
-    let switch = format!("to enable repairs, {}", platform().set_mode("zeta-bft", "act"));
+    let switch = format!("to enable repairs, {}", platform().set_mode_advice("zeta-bft", "act"));
     let entries = match history {
         Ok(entries) => {
             entries.iter().filter_map(zeta_bft_status::runbooks::record::to_repair_entry).collect::<Vec<_>>()

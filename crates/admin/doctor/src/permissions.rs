@@ -34,8 +34,8 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
             let fix = format!(
                 "set permissions = \"full\" in {}, or \"edit\" if the job only edits files, or \"default\" if it \
                  only reads, then {}",
-                platform().persona(name),
-                platform().apply()
+                platform().persona_table_name(name),
+                platform().apply_advice()
             );
             section.warning("persona-read-only", name.as_str(), text, fix);
             continue;
@@ -55,7 +55,7 @@ pub(super) fn check(settings: &Settings, stopped: &[PersonaId]) -> Option<Report
         let fix = format!(
             "to let it run any command as its user, {change} permissions = \"full\" in {}, \
              then restart the persona",
-            platform().persona(name)
+            platform().persona_table_name(name)
         );
         section.note("persona-read-only", name.as_str(), text, Some(fix));
     }
@@ -83,14 +83,14 @@ fn check_writing_persona(
         let text = "it may write, and has deny rules only in its own files, which a tick can remove".to_owned();
         let fix = format!(
             "move the rules that must hold to a file of root's; see \"Restrict a persona\" in {}",
-            manual::page("personas.md")
+            manual::page_path("personas.md")
         );
         section.note("persona-own-rules", name.as_str(), text, Some(fix));
     }
 }
 
 fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
-    let table = platform().persona(name);
+    let table = platform().persona_table_name(name);
     if persona.working_dir.as_deref().and_then(enclosing_checkout).is_none() {
         return format!(
             "to be warned of a stall, set `progress` in {table} to a command whose output changes with the work, \
@@ -103,7 +103,10 @@ fn progress_advice(name: &PersonaId, persona: &PersonaSettings) -> String {
     } else {
         r#"progress = { command = ["git", "for-each-ref", "refs/heads"], stalled_after = 6 }"#
     };
-    format!("to be paged after 6 ticks without a commit, add this to {table}, then {}: {line}", platform().apply())
+    format!(
+        "to be paged after 6 ticks without a commit, add this to {table}, then {}: {line}",
+        platform().apply_advice()
+    )
 }
 
 /// Whether the persona runs a CLI preset with a prompt that the operator wrote. False for a persona with its own

@@ -31,7 +31,7 @@ pub(super) async fn check(settings: &Settings, section: &mut ReportSection) {
         let text = format!(
             "the probe's address {address} belongs to {other}, so {unit} is restarted whenever {other} is down"
         );
-        let table = platform().table(&format!("subjects.{subject}.probe"));
+        let table = platform().table_name(&format!("subjects.{subject}.probe"));
         section.warning("probe-port", subject.as_str(), text, format!("in {table}, probe {unit} directly"));
     }
 }

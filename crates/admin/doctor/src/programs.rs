@@ -154,7 +154,7 @@ impl TickEnvironment<'_> {
                 "working-dir-missing",
                 id.as_str(),
                 text,
-                format!("create it, or correct {}", platform().persona(id)),
+                format!("create it, or correct {}", platform().persona_table_name(id)),
             );
         }
 
@@ -197,12 +197,12 @@ impl TickEnvironment<'_> {
         for part in foreign {
             let owner = accounts.name_of(part.uid);
             let text = format!("{} belongs to {owner}, so a bad update cannot be rolled back", part.path.display());
-            let table = platform().persona(id);
+            let table = platform().persona_table_name(id);
             let fix = format!(
                 "install the CLI as user {} and set `program` in {table} (see {}). Until then, \
                  `rollback` restores only its settings",
                 user.name,
-                manual::page("personas.md")
+                manual::page_path("personas.md")
             );
             section.warning("cli-no-rollback", id.as_str(), text, fix);
         }
@@ -244,9 +244,12 @@ impl TickEnvironment<'_> {
         section: &mut ReportSection,
     ) {
         let user = self.user.as_ref().map_or(String::new(), |(user, _)| format!(" for user {}", user.name));
-        let install = platform().install_cli(id.as_str(), &user);
-        let guide = manual::page("personas.md");
-        let fix = format!("{install} (see {guide}), or correct `program` or `command` in {}", platform().persona(id));
+        let install = platform().install_cli_advice(id.as_str(), &user);
+        let guide = manual::page_path("personas.md");
+        let fix = format!(
+            "{install} (see {guide}), or correct `program` or `command` in {}",
+            platform().persona_table_name(id)
+        );
 
         match problem {
             ExecProblem::Missing => {

@@ -53,7 +53,7 @@ impl Recommendations<'_> {
 
         let mut next = self.node_setting_advice(r#"page_digest = "08:00""#, r#"page.digest = "08:00""#);
         if page.digest_destinations().is_empty() {
-            next += &format!(". It also needs a destination that takes it; see {}", manual::page("paging.md"));
+            next += &format!(". It also needs a destination that takes it; see {}", manual::page_path("paging.md"));
         }
         self.note_setting_off(
             "digest-off",
@@ -69,7 +69,7 @@ impl Recommendations<'_> {
             return;
         }
 
-        let table = self.platform.persona(name);
+        let table = self.platform.persona_table_name(name);
         let change = if self.platform.is_nixos() {
             format!(r#"add `{{ action = "rollback"; }}` to {table}.ladder, before any `page` step"#)
         } else if subject.ladder == Policy::persona_ladder() {
@@ -134,7 +134,7 @@ impl Recommendations<'_> {
     }
 
     fn with_apply_step(&self, change: &str) -> String {
-        format!("{change}, then {}", self.platform.apply())
+        format!("{change}, then {}", self.platform.apply_advice())
     }
 
     /// Notes that a recommended setting is off. `loss` says what the operator misses, and `next` how to turn it on.

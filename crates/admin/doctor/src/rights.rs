@@ -138,7 +138,7 @@ fn check_groups(account: &Account, role: &DaemonRole, accounts: &Accounts, secti
             format!(
                 "if you do not administer this node as {user}, {}, \
                  then restart its units",
-                platform().leave_group(user, name)
+                platform().leave_group_advice(user, name)
             )
         };
         if let Some(why) = find(ROOT_GROUPS, name) {
@@ -253,7 +253,7 @@ pub fn check_files(
     let mut check_path = |what: &str, path: &str, id: &'static str, must_exist: bool| {
         let steps = node.steps(Path::new(path));
         if must_exist && matches!(steps, Err(FileReadError::Absent)) {
-            let fix = format!("install it, or correct the path in {}", platform().configuration());
+            let fix = format!("install it, or correct the path in {}", platform().configuration_name());
             return section.error("command-missing", path, format!("{what} does not exist"), fix);
         }
 

@@ -25,7 +25,7 @@ pub fn report_load_error(error: &ConfigError) -> ReportSection {
     let mut section = ReportSection::new(CheckGroup::Configuration);
     let text = match (error, std::error::Error::source(error)) {
         // Use the one-line form, because a finding is one line. `check-config` shows the file excerpt.
-        (ConfigError::Written(complaint), _) => toml_source::one_line(complaint),
+        (ConfigError::Written(complaint), _) => toml_source::one_line_message(complaint),
         (_, Some(cause)) if !error.to_string().contains(&cause.to_string()) => format!("{error}: {cause}"),
         _ => error.to_string(),
     };
@@ -58,7 +58,7 @@ pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         check_readable(node, paths, &mut section);
         if paths.roster().exists()
-            && let Err(error) = config::owned_by_root(&paths.roster())
+            && let Err(error) = config::check_owned_by_root(&paths.roster())
         {
             let fix = permissions::change_advice(&paths.roster(), IF_UNALTERED, &["chown root", "chmod 644"]);
             section.error("roster-insecure", "roster", error.to_string(), fix);
@@ -89,7 +89,8 @@ pub fn check(node: &FileSystemView, settings: &Settings) -> ReportSection {
 /// Checks that the signed roster agrees with the configured personas, and with `f` and `q`.
 fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSection) {
     if let Err(error) = roster::check_matches_settings(roster, settings) {
-        let fix = format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration());
+        let fix =
+            format!("correct {}, or run `zeta-bft apply` if the personas changed", platform().configuration_name());
         let is_in_force =
             roster::absent_voters(roster, settings).is_ok() && config::fallback::find_fault(&settings.paths).is_none();
         if is_in_force && ServiceManager::for_paths(&settings.paths) == ServiceManager::Systemd {
@@ -103,8 +104,8 @@ fn check_roster(roster: &Roster, settings: &Settings, section: &mut ReportSectio
     let q = settings.q as usize;
     if (roster.f(), roster.q()) != (f, q) {
         let counts = format!("the signed roster's f = {}, q = {} apply", roster.f(), roster.q());
-        let text = format!("{counts}, not f = {f}, q = {q} from {}", platform().configuration());
-        let fix = format!("set the roster's values in {}, or run `zeta-bft apply`", platform().configuration());
+        let text = format!("{counts}, not f = {f}, q = {q} from {}", platform().configuration_name());
+        let fix = format!("set the roster's values in {}, or run `zeta-bft apply`", platform().configuration_name());
         section.warning("roster-counts", "roster", text, fix);
     }
 }

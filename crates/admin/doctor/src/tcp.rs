@@ -29,7 +29,7 @@ pub fn check(settings: &Settings, roster: Option<&Roster>, now: u64, section: &m
     }
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
         for path in [paths.tls(), paths.tls_ca(), paths.tls_inspectors()].iter().filter(|path| path.exists()) {
-            if let Err(error) = config::owned_by_root(path) {
+            if let Err(error) = config::check_owned_by_root(path) {
                 let place = path.display();
                 let text = format!("{error}; it controls which clients can connect over TCP");
                 section.error(
@@ -165,14 +165,14 @@ pub fn check_ip_filters(
             let text = format!("the unit's IP filter blocks {blocked}, so {persona} cannot reach the agents there");
             let fix =
                 format!("run `systemctl edit {unit}`, add IPAddressAllow={blocked} under [Service], and restart it");
-            section.warning("tcp-filtered", unit, text, platform().allow_addresses(fix, "tcpAllow"));
+            section.warning("tcp-filtered", unit, text, platform().allow_addresses_advice(fix, "tcpAllow"));
         } else if let Some(own) = own.filter(|own| filter.allows_loopback_alone() && filter.blocks(own.ip())) {
             let text = format!("{persona} listens on {own}, but the unit's IP filter allows only loopback");
             let fix = format!(
                 "run `systemctl edit {unit}`, add the addresses of peers and inspectors to IPAddressAllow= under \
                  [Service], and restart it"
             );
-            section.warning("tcp-filtered", unit, text, platform().allow_addresses(fix, "tcpAllow"));
+            section.warning("tcp-filtered", unit, text, platform().allow_addresses_advice(fix, "tcpAllow"));
         }
     }
 }

@@ -247,7 +247,7 @@ impl<'a> UnitChecker<'a> {
     /// The advice to add `lines` to the unit with a drop-in, or to reinstall the unit.
     fn drop_in_advice(&self, lines: &str) -> String {
         let unit = self.unit.replace("@doctor.", "@.");
-        format!("{}, or {}", platform().edit_unit(&unit, lines), platform().reinstall())
+        format!("{}, or {}", platform().edit_unit_advice(&unit, lines), platform().reinstall_advice())
     }
 
     fn check(mut self, k3s: &[&str], cast: &DaemonUsers, accounts: &Accounts) {
@@ -262,7 +262,7 @@ impl<'a> UnitChecker<'a> {
         // setting Type=notify, would make systemd kill the unit's current program.
         if is_unadopted(self.part, self.facts) {
             let text = "the unit does not run `zeta-bft wrap`, so its persona is not checked or restarted";
-            return self.error("unit-not-adopted", text, platform().adopt());
+            return self.error("unit-not-adopted", text, platform().adopt_advice());
         }
         if runs_earlier_program(self.part, self.facts) {
             let text = "the unit still runs its earlier program, so its persona is not checked or restarted";
@@ -314,7 +314,7 @@ impl<'a> UnitChecker<'a> {
         let command = unmask_command(self.unit, self.facts);
         let fix = format!(
             "if this is not intended, {}",
-            platform().unmask(&self.unit.replace("@doctor.", "@."), persona, &command)
+            platform().unmask_advice(&self.unit.replace("@doctor.", "@."), persona, &command)
         );
         self.warning("unit-masked", "the unit is masked, so it is not repaired", fix);
     }
@@ -325,9 +325,9 @@ impl<'a> UnitChecker<'a> {
             "loaded" => return true,
             "not-found" => {
                 let fix = if self.part.is_ours() {
-                    platform().reinstall()
+                    platform().reinstall_advice()
                 } else {
-                    format!("install the service, or remove it from {}", platform().configuration())
+                    format!("install the service, or remove it from {}", platform().configuration_name())
                 };
                 let text = "the unit does not exist, so it cannot be watched or repaired";
                 self.error("unit-missing", text, fix);
@@ -360,7 +360,11 @@ impl<'a> UnitChecker<'a> {
         }
         if self.unit.starts_with("k3s") {
             let text = "the name starts with k3s, so k3s-killall.sh would stop it";
-            self.error("unit-name", text, format!("rename the unit and set `unit` in {}", platform().configuration()));
+            self.error(
+                "unit-name",
+                text,
+                format!("rename the unit and set `unit` in {}", platform().configuration_name()),
+            );
         }
     }
 
@@ -368,7 +372,7 @@ impl<'a> UnitChecker<'a> {
         if is_disabled(self.facts) && *self.part != UnitRole::Instance {
             let text = "the unit is disabled, so it is not repaired and does not start at boot";
             let command = format!("systemctl enable {}", self.unit);
-            let fix = format!("if this is not intended, {}", platform().enable(self.unit, &command));
+            let fix = format!("if this is not intended, {}", platform().enable_advice(self.unit, &command));
             self.warning("unit-disabled", text, fix);
         } else if matches!(self.property("UnitFileState"), "masked" | "masked-runtime") {
             self.report_masked();
@@ -404,7 +408,7 @@ impl<'a> UnitChecker<'a> {
             self.error(
                 "unit-user",
                 text,
-                format!("{fix}; or set user = \"{actual}\" in {}", platform().configuration()),
+                format!("{fix}; or set user = \"{actual}\" in {}", platform().configuration_name()),
             );
         }
     }
@@ -451,7 +455,7 @@ impl<'a> UnitChecker<'a> {
         if parse_time_span(watchdog) != Some(Duration::ZERO) && !watchdog.is_empty() {
             let text =
                 format!("WatchdogSec={watchdog}, but k3s sends no watchdog pings, so systemd will keep killing it");
-            self.error("k3s-watchdog", text, platform().edit_unit(self.unit, "WatchdogSec=0"));
+            self.error("k3s-watchdog", text, platform().edit_unit_advice(self.unit, "WatchdogSec=0"));
         }
     }
 }

@@ -13,7 +13,7 @@ pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> Report
     for (role, name) in &cast.names {
         let Some(account) = accounts.user(name) else {
             let text = format!("the user does not exist, so {role} cannot start");
-            section.error("user-missing", name, text, platform().create_users());
+            section.error("user-missing", name, text, platform().create_users_advice());
             continue;
         };
 
@@ -23,7 +23,7 @@ pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> Report
                 "user-is-root",
                 name,
                 text,
-                format!("create a system user for it and set `user` in {}", platform().configuration()),
+                format!("create a system user for it and set `user` in {}", platform().configuration_name()),
             );
         }
         holders.entry(account.uid).or_default().push(role.to_string());
@@ -41,7 +41,7 @@ pub fn check(cast: &DaemonUsers, accounts: &Accounts, may_share: bool) -> Report
                 text,
                 format!(
                     "{fix} and remove {}",
-                    platform().setting("`allow_shared_uid` from node.toml", "allowSharedUid")
+                    platform().setting_name("`allow_shared_uid` from node.toml", "allowSharedUid")
                 ),
             );
         } else {

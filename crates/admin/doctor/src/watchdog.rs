@@ -42,7 +42,7 @@ pub(super) fn check(node: &FileSystemView, answer: Result<ShownProperties, FileR
             off(format!("{device} is only a kernel timer"), LOAD_DRIVER)
         }
         "0" if has_attribute("state", "active") => (format!("on: a program other than systemd uses {device}"), None),
-        "0" => off(format!("systemd does not use {device}"), &platform().enable_watchdog()),
+        "0" => off(format!("systemd does not use {device}"), &platform().enable_watchdog_advice()),
         _ if has_attribute("state", "inactive") => {
             off(format!("systemd has not started {device}"), "check `journalctl -b -g watchdog`")
         }

@@ -48,12 +48,12 @@ pub fn unguarded_k3s_hint(settings: &Settings) -> Option<String> {
         return None;
     }
     Some(match find_k3s(None)? {
-        _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s()),
+        _ if platform().is_nixos() => format!("Found k3s. To guard it, {}.", platform().guard_k3s_advice()),
         Ok(K3sInstallation { unit, .. }) => format!("Found k3s ({unit}). To guard it, run: zeta-bft guard k3s"),
         Err(error) => {
             format!(
                 "Found k3s, but {error}. To guard it, add [subjects.k3s] to node.toml as {} describes.",
-                manual::page("k3s.md")
+                manual::page_path("k3s.md")
             )
         }
     })
@@ -103,7 +103,7 @@ impl K3sInstallation {
         let mut text = format!(
             "# Written by `zeta-bft guard k3s`. You may edit it; {} lists the options.\n\
              [subjects.k3s]\nkind = \"k3s\"\nrole = \"{role}\"\nunit = {}\nca = {}\n",
-            manual::page("k3s.md"),
+            manual::page_path("k3s.md"),
             toml::Value::from(&*self.unit),
             toml_string(&credentials.join("ca.crt")),
         );

@@ -91,11 +91,14 @@ fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static 
     Some(if get("LoadState") == "not-found" {
         ("does not exist", "find its name with `systemctl list-units --type=service`".to_owned())
     } else if K3S_UNITS.contains(&unit) {
-        ("runs k3s, which has its own checks", platform().guard_k3s().to_owned())
+        ("runs k3s, which has its own checks", platform().guard_k3s_advice().to_owned())
     } else if unit.starts_with("zeta-bft-") {
         ("is part of zeta-bft", "`zeta-bft status` already reports on it".to_owned())
     } else if get("LoadState") == "masked" || get("UnitFileState").starts_with("masked") {
-        ("is masked, so it would not be repaired", platform().unmask(unit, None, &format!("systemctl unmask {unit}")))
+        (
+            "is masked, so it would not be repaired",
+            platform().unmask_advice(unit, None, &format!("systemctl unmask {unit}")),
+        )
     } else if get("LoadState") != "loaded" {
         ("cannot be loaded", format!("see `systemctl status {unit}`"))
     } else if has_no_process && let Some(hint) = hint_to_guard("ConsistsOf") {
@@ -105,7 +108,10 @@ fn reason_not_to_guard(unit: &str, shown: &ShownProperties) -> Option<(&'static 
     } else if has_no_process && get("RemainAfterExit") == "no" && !is_triggered {
         ("runs once and exits, so it has no process to watch", "if it is a regular job, start its timer".to_owned())
     } else if get("UnitFileState") == "disabled" && !is_triggered {
-        ("is disabled, so it would not be repaired", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+        (
+            "is disabled, so it would not be repaired",
+            platform().enable_advice(unit, &format!("systemctl enable --now {unit}")),
+        )
     } else if !is_started && !is_triggered {
         ("is not running", format!("run `systemctl start {unit}` first"))
     } else {

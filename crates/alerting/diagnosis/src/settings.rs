@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::{ConfigError, Merged, count, duration};
-use zeta_bft_settings::toml_source::Written;
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::{ConfigError, MergedTable, count_in_range, duration_in_range};
+use zeta_bft_settings::toml_source::MaybeSpanned;
 
 const DEFAULT_PER_DAY: u32 = 10;
 const MAX_PER_DAY: u32 = 1000;
@@ -19,9 +19,9 @@ const TIME_LIMITS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration:
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiagnosisFragment {
-    personas: Written<Vec<String>>,
-    per_day: Written<u32>,
-    time_limit: Written<Length>,
+    personas: MaybeSpanned<Vec<String>>,
+    per_day: MaybeSpanned<u32>,
+    time_limit: MaybeSpanned<ConfigDuration>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub enum SkipReason {
 /// Reads the table. `members` are the personas that have a wrapper, and `keeps_tools` tells whose CLI cannot run
 /// without tools.
 pub fn from_table(
-    table: &Merged<&DiagnosisFragment>,
+    table: &MergedTable<&DiagnosisFragment>,
     members: &[PersonaId],
     keeps_tools: impl Fn(&PersonaId) -> bool,
 ) -> Result<DiagnosisSettings, ConfigError> {
@@ -65,14 +65,14 @@ pub fn from_table(
     Ok(DiagnosisSettings {
         skipped: skipped.map(|member| (member.clone(), why_skipped)).collect(),
         personas,
-        per_day: count("per_day", table.get(|keys| &keys.per_day), DEFAULT_PER_DAY, MAX_PER_DAY)?,
-        time_limit: duration(table.get(|keys| &keys.time_limit), DEFAULT_TIME_LIMIT, TIME_LIMITS)?,
+        per_day: count_in_range("per_day", table.get(|keys| &keys.per_day), DEFAULT_PER_DAY, MAX_PER_DAY)?,
+        time_limit: duration_in_range(table.get(|keys| &keys.time_limit), DEFAULT_TIME_LIMIT, TIME_LIMITS)?,
     })
 }
 
 /// The members that `personas` lists, in its order. `None` if the key is not set.
 fn named_personas(
-    table: &Merged<&DiagnosisFragment>,
+    table: &MergedTable<&DiagnosisFragment>,
     members: &[PersonaId],
 ) -> Result<Option<Vec<PersonaId>>, ConfigError> {
     let Some(list) = table.get(|keys| &keys.personas) else { return Ok(None) };

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// A boot of the node, other than the one in which the record began.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,10 +34,12 @@ impl Boot {
         let how = if self.is_unclean { " without a clean shutdown," } else { "" };
         let gap = match self.gap_ms() {
             None => "unknown length".to_owned(),
-            Some(gap_ms) if self.is_gap_exact => span(Duration::from_millis(gap_ms)),
+            Some(gap_ms) if self.is_gap_exact => human_duration(Duration::from_millis(gap_ms)),
             // `span` rounds down, to seconds or minutes.
-            Some(gap_ms @ ..120_000) => format!("at most {}", span(Duration::from_secs(gap_ms.div_ceil(1000)))),
-            Some(gap_ms) => format!("at most {}", span(Duration::from_mins(gap_ms.div_ceil(60_000)))),
+            Some(gap_ms @ ..120_000) => {
+                format!("at most {}", human_duration(Duration::from_secs(gap_ms.div_ceil(1000))))
+            }
+            Some(gap_ms) => format!("at most {}", human_duration(Duration::from_mins(gap_ms.div_ceil(60_000)))),
         };
         format!("the node booted{how} after a gap of {gap}")
     }

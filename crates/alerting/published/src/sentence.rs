@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_untrusted as untrusted;
 
 /// The most parts that a published sentence keeps. The longest real warning has about half as many.
@@ -36,7 +36,7 @@ impl fmt::Display for Figure {
                 write!(f, "{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64)
             }
             Self::Permille(permille) => write!(f, "{}.{}%", permille / 10, permille % 10),
-            Self::Seconds(seconds) => f.write_str(&span(Duration::from_secs(seconds))),
+            Self::Seconds(seconds) => f.write_str(&human_duration(Duration::from_secs(seconds))),
         }
     }
 }

@@ -52,7 +52,7 @@ pub(crate) fn missing_unit_advice(subject: &SubjectView, site: &LocalSetup) -> S
         Some(KindName::Persona) if platform().is_nixos() => format!(
             "{} To replace the unit's earlier program now, run `systemctl restart {unit}`. If that does not help, {}.",
             rollout::next_step(),
-            platform().adopt()
+            platform().adopt_advice()
         ),
         Some(KindName::Persona) => format!(
             "`zeta-bft adopt` shows what {unit} runs and how to switch it to the wrapper. If it is the wrong unit, \
@@ -64,7 +64,7 @@ pub(crate) fn missing_unit_advice(subject: &SubjectView, site: &LocalSetup) -> S
         ),
         _ => format!(
             "Install {unit}, or correct `unit` in {}. User units are not supported.",
-            platform().configuration()
+            platform().configuration_name()
         ),
     }
 }

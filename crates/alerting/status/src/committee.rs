@@ -17,7 +17,7 @@ use zeta_bft_core::protocol::policy::{KindName, Mode};
 use zeta_bft_core::protocol::view::WardenView;
 use zeta_bft_core::protocol::warden::facts::{self, WardenFacts};
 use zeta_bft_core::wire::v1::{HoldView, PersonaView, QuorumView, SubjectView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_settings::platform::platform;
 
 const RESTORE_JOURNAL: &str = "restore the journal from a backup and restart the warden. Without a backup: stop the committee, move \
@@ -101,7 +101,7 @@ fn freeze_problem(left: Duration, cause: &str) -> Problem {
         "mass_accusation" => ("most subjects are reported down at once", Some(CHECK_HOST)),
         _ => ("the warden has just started or resumed", None),
     };
-    let text = format!("only crashes are repaired for the next {}: {why}", span(left));
+    let text = format!("only crashes are repaired for the next {}: {why}", human_duration(left));
     Problem::new(ProblemKind::Freeze, Severity::Warning, text, next_step.unwrap_or("Wait."))
         .with_normal_at_start(next_step.is_none())
 }
@@ -194,7 +194,7 @@ fn agent_problems(persona: &PersonaView, facts: &WardenFacts, site: &LocalSetup)
             format!("{name} is an absent voter: it is in the roster but not configured. The quorum is unchanged");
         let next_step = format!(
             "To bring it back, {}. To remove it from the roster, run `zeta-bft apply --operator-key FILE`.",
-            platform().add_persona(name)
+            platform().add_persona_advice(name)
         );
         return vec![Problem { attention: Some(Attention::Needed), ..problem(text, next_step) }];
     }
@@ -221,7 +221,7 @@ fn agent_problems(persona: &PersonaView, facts: &WardenFacts, site: &LocalSetup)
         (None, _) => format!("{name} has no session: its agent is not connected"),
         (Some(_), None) => format!("{name}: no heartbeat from its agent yet"),
         (Some(_), Some(ms)) => {
-            format!("{name}: no heartbeat from its agent for {}", span(Duration::from_millis(ms)))
+            format!("{name}: no heartbeat from its agent for {}", human_duration(Duration::from_millis(ms)))
         }
     };
     let was_never_heard = persona.heartbeat_age_ms.is_none();

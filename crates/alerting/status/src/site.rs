@@ -124,7 +124,7 @@ pub(crate) fn unmask_step(units: &[&str]) -> Option<String> {
         let masked: Vec<_> = units.iter().copied().filter(is_masked).collect();
 
         let command = format!("systemctl unmask {flag}{}", masked.join(" "));
-        masked.first().map(|first| platform().unmask(first, None, &command))
+        masked.first().map(|first| platform().unmask_advice(first, None, &command))
     })
 }
 

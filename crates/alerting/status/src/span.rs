@@ -3,7 +3,7 @@
 use crate::wording;
 use std::time::Duration;
 use zeta_bft_alerter::BadSpells;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// A shorter outage is not given a length, because the page reports it as it begins.
 const MIN_SHOWN_LENGTH: Duration = Duration::from_secs(10);
@@ -41,15 +41,16 @@ impl OutageSpan {
     pub(crate) fn headline_suffix(self, now_ms: u64) -> String {
         let length = self.length(now_ms);
         match self.partial_downtime(now_ms) {
-            Some(down) => format!(", and was down for {} of the last {}", span(down), span(length)),
+            Some(down) => format!(", and was down for {} of the last {}", human_duration(down), human_duration(length)),
             None if length < MIN_SHOWN_LENGTH => String::new(),
-            None => format!(" for {}", span(length)),
+            None => format!(" for {}", human_duration(length)),
         }
     }
 
     /// The field `Since`, such as `2026-12-25T21:58:04Z (14 min ago), down for 10 min of that time`.
     pub fn since_text(self, now_ms: u64) -> String {
-        let down = self.partial_downtime(now_ms).map(|down| format!(", down for {} of that time", span(down)));
+        let down =
+            self.partial_downtime(now_ms).map(|down| format!(", down for {} of that time", human_duration(down)));
         wording::start_and_age_text(self.start_ms(), now_ms) + &down.unwrap_or_default()
     }
 }

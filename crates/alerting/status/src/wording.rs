@@ -13,7 +13,7 @@ use zeta_bft_core::protocol::view::HeldBy;
 use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{HoldView, SubjectView, VerdictView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_settings::platform::platform;
 
 /// The display text for [`Reason::NotFound`] when the subject is a persona.
@@ -88,7 +88,7 @@ pub(crate) const fn fault_in_past_tense(class: FaultClass) -> &'static str {
 
 /// A start time and its age, such as `2026-12-25T21:58:04Z (12 min ago)`. Both times are Unix milliseconds.
 pub(crate) fn start_and_age_text(since_ms: u64, now_ms: u64) -> String {
-    let age = span(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
+    let age = human_duration(Duration::from_secs((now_ms.saturating_sub(since_ms) / 1000).max(1)));
     format!("{} ({age} ago)", zeta_bft_host::dates::rfc3339_s(since_ms / 1000))
 }
 
@@ -175,9 +175,12 @@ pub fn repair_text(
     };
 
     let class = subject.fault_class.as_deref().unwrap_or("a fault");
-    let left = subject.deadline_ms.map(|ms| format!(" ({} left)", span(Duration::from_millis(ms)))).unwrap_or_default();
+    let left = subject
+        .deadline_ms
+        .map(|ms| format!(" ({} left)", human_duration(Duration::from_millis(ms))))
+        .unwrap_or_default();
     let outlook = match subject.deadline_ms {
-        Some(ms) => format!("The next try is in {}", span(Duration::from_millis(ms))),
+        Some(ms) => format!("The next try is in {}", human_duration(Duration::from_millis(ms))),
         None if matches!(subject.state_reason(), Some(StateReason::BudgetNode | StateReason::BudgetVendor)) => {
             "A person must act: fix the cause, then run `zeta-bft release --all`".to_owned()
         }

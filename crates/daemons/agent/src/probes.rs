@@ -297,7 +297,7 @@ impl Prober {
             (ProbeOutcome::Passed, Some((at, error))) => {
                 format!(
                     "{target} last failed {} ago: {error}",
-                    zeta_bft_settings::duration::span(now.saturating_since(*at))
+                    zeta_bft_settings::duration::human_duration(now.saturating_since(*at))
                 )
             }
             (ProbeOutcome::Failed(_, error) | ProbeOutcome::Unable(error), _) => format!("{target}: {error}"),

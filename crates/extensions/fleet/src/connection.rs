@@ -40,7 +40,7 @@ impl FleetConnection {
 pub(crate) fn etcd_failure(error: EtcdError) -> Failure {
     let hint = match &error {
         error if error.is_out_of_space() => {
-            &format!("etcd's database is full; see \"etcd's alarms\" in {}", manual::page("fleet.md"))
+            &format!("etcd's database is full; see \"etcd's alarms\" in {}", manual::page_path("fleet.md"))
         }
         EtcdError::Credential { .. } => "`zeta-bft fleet join` installs the certificates; on a node, run this as root",
         EtcdError::Unavailable(_) => "check `systemctl status zeta-bft-etcd` on the members; a majority must be up",

@@ -18,7 +18,7 @@ use zeta_bft_core::protocol::types::PublicKey;
 use zeta_bft_host::files;
 use zeta_bft_host::paths::ServiceManager;
 use zeta_bft_net::keys::{self, KeyFileError};
-use zeta_bft_settings::{merged::ConfigError, ownership::owned_by_root};
+use zeta_bft_settings::{merged::ConfigError, ownership::check_owned_by_root};
 
 pub(crate) const STATUS_KEY: &str = "status.pem";
 pub(crate) const CLIENT_KEY: &str = "client.key";
@@ -70,8 +70,8 @@ pub(crate) fn read_enrolment_file(paths: &FleetPaths) -> Result<Enrolment, Ident
         text => text.map_err(|error| unusable(error.to_string()))?,
     };
     if ServiceManager::for_paths(&paths.0) == ServiceManager::Systemd {
-        owned_by_root(&paths.public_dir())?;
-        owned_by_root(&file)?;
+        check_owned_by_root(&paths.public_dir())?;
+        check_owned_by_root(&file)?;
     }
     Enrolment::parse(&text).map_err(|error| unusable(error.to_string()))
 }

@@ -42,7 +42,7 @@ mod tests;
 
 /// The time from `then_ms` to `now_ms`, formatted for display.
 fn format_age(then_ms: u64, now_ms: u64) -> String {
-    zeta_bft_settings::duration::span(std::time::Duration::from_millis(now_ms.saturating_sub(then_ms)))
+    zeta_bft_settings::duration::human_duration(std::time::Duration::from_millis(now_ms.saturating_sub(then_ms)))
 }
 
 /// The first few names, and how many more there are.

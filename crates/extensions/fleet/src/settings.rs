@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::types::{ClusterId, NodeId, SubjectName};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::{ConfigError, Merged, count, duration};
-use zeta_bft_settings::toml_source::{Place, Written};
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::{ConfigError, MergedTable, count_in_range, duration_in_range};
+use zeta_bft_settings::toml_source::{MaybeSpanned, SourceLocation};
 
 pub const USER: &str = "zeta-bft-fleet";
 pub const UNIT: &str = "zeta-bft-fleet.service";
@@ -105,11 +105,11 @@ impl fmt::Display for EtcdEndpoint {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FleetFragment {
-    endpoints: Written<Vec<Spanned<String>>>,
-    worker_slots: Written<u32>,
-    interval: Written<Length>,
-    page_after: Written<Length>,
-    metrics: Written<SocketAddr>,
+    endpoints: MaybeSpanned<Vec<Spanned<String>>>,
+    worker_slots: MaybeSpanned<u32>,
+    interval: MaybeSpanned<ConfigDuration>,
+    page_after: MaybeSpanned<ConfigDuration>,
+    metrics: MaybeSpanned<SocketAddr>,
 }
 
 /// The settings outside `[fleet]` that the fleet layer needs.
@@ -124,16 +124,16 @@ pub struct FleetNodeContext {
 
 /// Validates `[fleet]`. `header` is the table's position, for error messages.
 pub fn check(
-    table: &Merged<&FleetFragment>,
-    header: &Place,
+    table: &MergedTable<&FleetFragment>,
+    header: &SourceLocation,
     mut node: FleetNodeContext,
 ) -> Result<FleetSettings, ConfigError> {
     let Some(urls) = table.get(|fleet| &fleet.endpoints).filter(|urls| !urls.value.is_empty()) else {
         return header.refuse("[fleet] needs `endpoints`, such as [\"https://node-1:2479\"]");
     };
     let endpoint = |url: &Spanned<String>| {
-        let place = Place { source: urls.place.source.clone(), span: url.span() };
-        EtcdEndpoint::parse(url.get_ref()).map_err(|problem| place.complain(problem))
+        let place = SourceLocation { source: urls.place.source.clone(), span: url.span() };
+        EtcdEndpoint::parse(url.get_ref()).map_err(|problem| place.error(problem))
     };
 
     if node.k3s.len() > 1 {
@@ -151,12 +151,16 @@ pub fn check(
     Ok(FleetSettings {
         cluster: node.cluster,
         node: node.name,
-        worker_slots: count("worker_slots", table.get(|fleet| &fleet.worker_slots), 1, MAX_WORKER_SLOTS)?,
+        worker_slots: count_in_range("worker_slots", table.get(|fleet| &fleet.worker_slots), 1, MAX_WORKER_SLOTS)?,
         endpoints: urls.value.iter().map(endpoint).collect::<Result<_, _>>()?,
         k3s: node.k3s.pop(),
         posts: node.posts,
-        interval: duration(table.get(|fleet| &fleet.interval), DEFAULT_INTERVAL, second..=longest)?,
-        page_after: duration(table.get(|fleet| &fleet.page_after), DEFAULT_PAGE_AFTER, 5 * second..=86_400 * second)?,
+        interval: duration_in_range(table.get(|fleet| &fleet.interval), DEFAULT_INTERVAL, second..=longest)?,
+        page_after: duration_in_range(
+            table.get(|fleet| &fleet.page_after),
+            DEFAULT_PAGE_AFTER,
+            5 * second..=86_400 * second,
+        )?,
         metrics: table.get(|fleet| &fleet.metrics).map_or(SocketAddr::from(([127, 0, 0, 1], port)), |at| *at.value),
     })
 }

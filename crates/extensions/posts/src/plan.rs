@@ -87,8 +87,8 @@ impl RefusedPlacement {
     pub fn fix_advice(&self) -> String {
         format!(
             "replace `command` with `harness` and `prompt` in {}, then {}",
-            platform().persona(&self.culprit),
-            platform().apply()
+            platform().persona_table_name(&self.culprit),
+            platform().apply_advice()
         )
     }
 }

@@ -62,7 +62,7 @@ pub fn problems(node: &SurveyedNode) -> Vec<Problem> {
 fn cost_limit_problems(reached: &AtCostLimit) -> impl Iterator<Item = Problem> {
     let personas = reached.personas.iter().take(MAX_ROWS).filter(|name| PersonaId::new(name).is_ok());
     let personas = personas.map(|name| {
-        wrappers::cost_limit_problem(name, reached.by_persona.get(name).copied(), &platform().persona(name))
+        wrappers::cost_limit_problem(name, reached.by_persona.get(name).copied(), &platform().persona_table_name(name))
             .with_subject(name)
     });
 

@@ -27,20 +27,20 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::Users;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_paging::settings::{PageSettings, parse_digest_time};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::{At, duration};
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::{Located, duration_in_range};
 
 /// Checks the merged configuration files and builds the settings from them. Stops at the first error.
 pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
-    let cluster = required_name(inputs, "cluster", inputs.last(|file| file.cluster.as_ref()), ClusterId::new)?;
-    let node = required_name(inputs, "node", inputs.last(|file| file.node.as_ref()), NodeId::new)?;
-    let mode = match inputs.last(|file| file.mode.as_ref()).map(|at| *at.value) {
+    let cluster = required_name(inputs, "cluster", inputs.last_value(|file| file.cluster.as_ref()), ClusterId::new)?;
+    let node = required_name(inputs, "node", inputs.last_value(|file| file.node.as_ref()), NodeId::new)?;
+    let mode = match inputs.last_value(|file| file.mode.as_ref()).map(|at| *at.value) {
         Some(ModeWord::Act) => Mode::Act,
         Some(ModeWord::Observe) => Mode::Observe,
-        None => return Err(inputs.complain("`mode` is missing: write mode = \"observe\" or mode = \"act\"")),
+        None => return Err(inputs.error("`mode` is missing: write mode = \"observe\" or mode = \"act\"")),
     };
     let on_a_node = ServiceManager::for_paths(paths) == ServiceManager::Systemd;
-    let shared_allowed = inputs.last(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
+    let shared_allowed = inputs.last_value(|file| file.allow_shared_uid.as_ref()).is_some_and(|at| *at.value);
     let users = on_a_node.then_some(users);
 
     limits::check_table_counts(inputs)?;
@@ -61,7 +61,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
 
     let probes = probes::from_inputs(inputs, &subjects, &timing)?;
     let status_page = super::status_page::from_inputs(inputs)?;
-    let node_per_day = match inputs.last(|file| file.policy.node_per_day.as_ref()) {
+    let node_per_day = match inputs.last_value(|file| file.policy.node_per_day.as_ref()) {
         Some(at) if *at.value == 0 => return at.refuse("node_per_day must be at least 1"),
         Some(at) => *at.value,
         None => Policy::NODE_PER_DAY,
@@ -111,7 +111,7 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
         status_page,
         posts,
         fleet: None,
-        warden_metrics: inputs.last(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
+        warden_metrics: inputs.last_value(|file| file.metrics.warden.as_ref()).map_or(loopback(9464), |at| *at.value),
         isolation: on_a_node && !shared_allowed,
     };
     check_unique_addresses(inputs, &settings)?;
@@ -130,8 +130,8 @@ pub(super) fn build_settings(inputs: &Inputs, paths: &Paths, users: &Users) -> R
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 
 /// The configured time limit of a command that the warden or the executor runs.
-fn command_limit(written: Option<At<'_, Length>>, default: Duration) -> Result<Duration, ConfigError> {
-    duration(written, default, Duration::from_millis(10)..=Duration::from_hours(1))
+fn command_limit(written: Option<Located<'_, ConfigDuration>>, default: Duration) -> Result<Duration, ConfigError> {
+    duration_in_range(written, default, Duration::from_millis(10)..=Duration::from_hours(1))
 }
 
 fn page_settings(inputs: &Inputs) -> Result<PageSettings, ConfigError> {
@@ -169,20 +169,20 @@ fn loopback(port: u16) -> SocketAddr {
 fn required_name<T>(
     inputs: &Inputs,
     option: &str,
-    written: Option<At<'_, String>>,
+    written: Option<Located<'_, String>>,
     make: impl Fn(&str) -> Result<T, NameError>,
 ) -> Result<T, ConfigError> {
-    let Some(At { value, place }) = written else {
-        return Err(inputs.complain(format!("`{option}` is missing: add {option} = \"NAME\" above the first [table]")));
+    let Some(Located { value, place }) = written else {
+        return Err(inputs.error(format!("`{option}` is missing: add {option} = \"NAME\" above the first [table]")));
     };
-    make(value).map_err(|error| place.complain(error.to_string()).into())
+    make(value).map_err(|error| place.error(error.to_string()).into())
 }
 
 /// Reads `f` (faulty vendors to tolerate) and `q` (vendors that must agree), and checks them against the number of
 /// vendors.
 fn read_f_and_q(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>) -> Result<(u32, u32), ConfigError> {
-    let written_f = inputs.last(|file| file.f.as_ref());
-    let written_q = inputs.last(|file| file.q.as_ref());
+    let written_f = inputs.last_value(|file| file.f.as_ref());
+    let written_q = inputs.last_value(|file| file.q.as_ref());
     let f = written_f.as_ref().map_or(1, |at| *at.value);
     let q = written_q.as_ref().map_or(f.saturating_add(1), |at| *at.value);
 
@@ -190,7 +190,7 @@ fn read_f_and_q(inputs: &Inputs, personas: &BTreeMap<PersonaId, PersonaSettings>
     check_counts(u32::try_from(vendors.len()).unwrap_or(u32::MAX), f, q).map_err(|error| {
         use zeta_bft_core::protocol::roster::RosterError::BadThreshold;
         let at = if matches!(error, BadThreshold { .. }) { written_q.or(written_f) } else { written_f };
-        inputs.complain_at(at.map(|at| at.place).as_ref(), error.to_string())
+        inputs.error_at(at.map(|at| at.place).as_ref(), error.to_string())
     })?;
     Ok((f, q))
 }
@@ -201,11 +201,11 @@ fn k3s_configs(
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
 ) -> Result<BTreeMap<SubjectName, K3sConfig>, ConfigError> {
     let mut all = BTreeMap::new();
-    for (name, header) in inputs.names(|file| &file.subjects) {
+    for (name, header) in inputs.map_keys(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
         let keys = k3s::subject_keys(inputs, name);
         if policy.kind == SubjectKind::K3s {
-            let node = inputs.last(|file| file.node.as_ref()).map(|at| at.value.as_str());
+            let node = inputs.last_value(|file| file.node.as_ref()).map(|at| at.value.as_str());
             let config =
                 zeta_bft_k3s::settings::keys::parse_config(&keys, node, k3s::data_dir(inputs, name)?, &header)?;
             all.insert(subject.clone(), config);
@@ -226,7 +226,7 @@ fn check_unique_addresses(inputs: &Inputs, settings: &Settings) -> Result<(), Co
         if address.port() != 0
             && let Some(first) = taken.insert(address, listener.clone())
         {
-            return Err(inputs.complain(format!(
+            return Err(inputs.error(format!(
                 "{first} and {listener} both use metrics address {address}: change one of them in [metrics]"
             )));
         }
@@ -235,7 +235,7 @@ fn check_unique_addresses(inputs: &Inputs, settings: &Settings) -> Result<(), Co
     for (id, tcp) in &settings.tcp {
         if let Some(first) = taken.get(&tcp.listen) {
             let listen = tcp.listen;
-            return Err(inputs.complain(format!(
+            return Err(inputs.error(format!(
                 "[tcp.{id}] listens on {listen}, which is the metrics address of {first}: use another port"
             )));
         }

@@ -12,7 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{ConfigError, check_sources, owned_by_root, read_sources, roster};
+use super::{ConfigError, check_owned_by_root, check_sources, read_sources, roster};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::fs::{self, Permissions};
@@ -24,7 +24,7 @@ use zeta_bft_host::files;
 use zeta_bft_host::paths::{Paths, ServiceManager, has_fallback, last_valid_config};
 use zeta_bft_host::users::Users;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 const SETTLE_TIME: std::time::Duration = std::time::Duration::from_millis(200);
 const VERSION: u32 = 1;
@@ -138,7 +138,7 @@ pub fn forbids_repairs(paths: &Paths) -> bool {
 }
 
 /// The configuration files as written. If they are invalid and `paths` allows a fallback, the last valid copy instead.
-pub fn sources_in_force(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
+pub fn sources_in_force(paths: &Paths) -> Result<Vec<SourceFile>, ConfigError> {
     let written = read_sources(paths);
     if !has_fallback(paths) || !paths.roster().exists() {
         return written;
@@ -153,7 +153,7 @@ pub fn sources_in_force(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
 }
 
 /// The configuration files as written, if they are valid and differ from the saved copy.
-fn unsaved_sources(paths: &Paths) -> Option<Vec<Source>> {
+fn unsaved_sources(paths: &Paths) -> Option<Vec<SourceFile>> {
     let copy = read_copy(paths);
     let written = read_sources(paths).ok()?;
     if !paths.roster().exists() || copy.as_ref() == Some(&written) {
@@ -185,7 +185,7 @@ pub fn save_when_settled(paths: &Paths) -> io::Result<()> {
     if is_unchanged { save_sources(paths, written) } else { Ok(()) }
 }
 
-fn save_sources(paths: &Paths, written: Vec<Source>) -> io::Result<()> {
+fn save_sources(paths: &Paths, written: Vec<SourceFile>) -> io::Result<()> {
     let relative = |name: &str| Path::new(name).strip_prefix(paths.config()).unwrap_or(name.as_ref()).to_owned();
     let files = written.into_iter().map(|source| (relative(&source.name), source.text)).collect();
     let bytes = serde_json::to_vec(&SavedCopy { version: VERSION, files })?;
@@ -216,11 +216,11 @@ pub fn write_atomically(file: &Path, bytes: &[u8], mode: u32) -> io::Result<()> 
 
 /// Reads the saved copy of the last valid configuration. `None` if it is missing, damaged or of another version, or if
 /// under systemd anyone but root can write it.
-fn read_copy(paths: &Paths) -> Option<Vec<Source>> {
+fn read_copy(paths: &Paths) -> Option<Vec<SourceFile>> {
     let file = last_valid_config(paths);
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
-        owned_by_root(file.parent()?).ok()?;
-        owned_by_root(&file).ok()?;
+        check_owned_by_root(file.parent()?).ok()?;
+        check_owned_by_root(&file).ok()?;
     }
 
     let bytes = files::read_regular(&file, MAX_BYTES).ok()?;
@@ -230,7 +230,7 @@ fn read_copy(paths: &Paths) -> Option<Vec<Source>> {
     }
 
     let source =
-        |(name, text): (PathBuf, String)| Source { name: paths.config().join(name).display().to_string(), text };
+        |(name, text): (PathBuf, String)| SourceFile { name: paths.config().join(name).display().to_string(), text };
     Some(saved.files.into_iter().map(source).collect())
 }
 
@@ -238,15 +238,15 @@ fn read_copy(paths: &Paths) -> Option<Vec<Source>> {
 /// every start and poll.
 fn check_files(
     paths: &Paths,
-    written: &Result<Vec<Source>, ConfigError>,
-    copy: Option<&[Source]>,
+    written: &Result<Vec<SourceFile>, ConfigError>,
+    copy: Option<&[SourceFile]>,
 ) -> Result<(), InvalidReason> {
     let written = written.as_ref()?;
     if copy == Some(written) { check_world_readable(paths, written) } else { check_edit(paths, written, copy) }
 }
 
 /// Validates configuration files that differ from the saved copy.
-fn check_edit(paths: &Paths, written: &[Source], copy: Option<&[Source]>) -> Result<(), InvalidReason> {
+fn check_edit(paths: &Paths, written: &[SourceFile], copy: Option<&[SourceFile]>) -> Result<(), InvalidReason> {
     check_world_readable(paths, written)?;
     let absent = validate_sources(paths, written)?;
 
@@ -262,7 +262,7 @@ fn roster_mismatch(paths: &Paths) -> InvalidReason {
 }
 
 /// Checks that the committee can run on `sources`, and returns the number of absent voters.
-fn validate_sources(paths: &Paths, sources: &[Source]) -> Result<usize, InvalidReason> {
+fn validate_sources(paths: &Paths, sources: &[SourceFile]) -> Result<usize, InvalidReason> {
     let settings = check_sources(sources, paths, &Users::OfThisMachine).map_err(|error| InvalidReason::from(&error))?;
     // Ignore a damaged roster, because it does not make the configuration invalid.
     let Ok(signed) = roster::load(&paths.roster(), &Proto) else { return Ok(0) };
@@ -271,7 +271,7 @@ fn validate_sources(paths: &Paths, sources: &[Source]) -> Result<usize, InvalidR
 
 /// Under systemd, rejects configuration files that are not world-readable. The unprivileged daemons could not read them
 /// and would fall back to the saved copy, so their configuration would differ from root's.
-fn check_world_readable(paths: &Paths, sources: &[Source]) -> Result<(), InvalidReason> {
+fn check_world_readable(paths: &Paths, sources: &[SourceFile]) -> Result<(), InvalidReason> {
     if ServiceManager::for_paths(paths) == ServiceManager::Up {
         return Ok(());
     }
@@ -296,7 +296,7 @@ fn find_private_path(path: &Path) -> Option<PathBuf> {
 
 /// Whether the configuration files, which may be invalid, ask for `mode = "observe"`. The last file that sets a mode
 /// decides. An unreadable file is taken from `copy`, the last valid configuration.
-fn files_ask_for_observe(paths: &Paths, copy: &[Source]) -> bool {
+fn files_ask_for_observe(paths: &Paths, copy: &[SourceFile]) -> bool {
     let saved_names = || copy.iter().skip(1).map(|source| PathBuf::from(&source.name)).collect();
     let fragments = super::files::list_fragments(&paths.conf_d()).unwrap_or_else(|_| saved_names());
 

@@ -4,23 +4,23 @@ use super::{ConfigError, is_fragment};
 use std::io;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::files;
-use zeta_bft_settings::toml_source::{Place, Source};
+use zeta_bft_settings::toml_source::{SourceFile, SourceLocation};
 
 pub const MAX_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FRAGMENTS: usize = 256;
 
 /// Reads `node.toml` or a file of `conf.d`.
-pub fn read(path: &Path) -> Result<Source, ConfigError> {
+pub fn read(path: &Path) -> Result<SourceFile, ConfigError> {
     decode_utf8(path, files::read_regular(path, MAX_BYTES))
 }
 
 /// Reads a file named on the command line, which may be a pipe.
-pub fn read_argument(path: &Path) -> Result<Source, ConfigError> {
+pub fn read_argument(path: &Path) -> Result<SourceFile, ConfigError> {
     decode_utf8(path, files::read_regular_or_pipe(path, MAX_BYTES))
 }
 
 /// Turns the result of reading `path` into text, without a byte order mark. Rejects UTF-16 and invalid UTF-8.
-fn decode_utf8(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<Source, ConfigError> {
+fn decode_utf8(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<SourceFile, ConfigError> {
     let bytes = bytes.map_err(|source| ConfigError::Unreadable { path: path.into(), source })?;
     let name = path.display().to_string();
     let is_utf16 = matches!(
@@ -32,13 +32,13 @@ fn decode_utf8(path: &Path, bytes: io::Result<Vec<u8>>) -> Result<Source, Config
     }
 
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    let source = Source { name, text: String::from_utf8_lossy(bytes).into_owned() };
+    let source = SourceFile { name, text: String::from_utf8_lossy(bytes).into_owned() };
     match std::str::from_utf8(bytes) {
         Ok(_) => Ok(source),
         Err(error) => {
             let at = error.valid_up_to();
             let message = format!("byte {:#04x} is not valid UTF-8: save the file as UTF-8", bytes[at]);
-            Err(Place { source: source.into(), span: at..at }.complain(message).into())
+            Err(SourceLocation { source: source.into(), span: at..at }.error(message).into())
         }
     }
 }

@@ -7,7 +7,7 @@ use zeta_bft_k3s::NodeRole;
 
 /// Reads and checks `[fleet]`. `None` if the configuration has no such table.
 pub(super) fn from_inputs(inputs: &Inputs, settings: &Settings) -> Result<Option<FleetSettings>, ConfigError> {
-    let Some(header) = inputs.last(|file| file.fleet.as_ref()) else { return Ok(None) };
+    let Some(header) = inputs.last_value(|file| file.fleet.as_ref()) else { return Ok(None) };
     let group = |role| if role == NodeRole::Server { SlotGroup::Server } else { SlotGroup::Worker };
     let node = FleetNodeContext {
         cluster: settings.cluster.clone(),
@@ -26,10 +26,10 @@ mod tests {
     use crate::{checks, default_up_toml};
     use zeta_bft_host::paths::Paths;
     use zeta_bft_host::users::Users;
-    use zeta_bft_settings::toml_source::Source;
+    use zeta_bft_settings::toml_source::SourceFile;
 
     fn read(more: &str) -> Result<(Settings, Option<FleetSettings>), String> {
-        let source = Source { name: "node.toml".into(), text: default_up_toml(false) + more };
+        let source = SourceFile { name: "node.toml".into(), text: default_up_toml(false) + more };
         let inputs = Inputs::new(vec![source]).map_err(|error| error.to_string())?;
         let read = checks::build_settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
         read.map(|settings| (settings.clone(), settings.fleet)).map_err(|error| error.to_string())

@@ -13,34 +13,34 @@ use zeta_bft_k3s::settings::rules::parse::{FaultFragment, RoleWord};
 use zeta_bft_paging::settings::PageFragment;
 use zeta_bft_posts::settings::fragments::{ModelLineFragment, PostsFragment};
 use zeta_bft_runbooks::settings::RunbookFragment;
-use zeta_bft_settings::duration::Length;
+use zeta_bft_settings::duration::ConfigDuration;
 use zeta_bft_settings::repairs::{BudgetFragment, RungFragment};
-use zeta_bft_settings::toml_source::Written;
+use zeta_bft_settings::toml_source::MaybeSpanned;
 
 /// The content of one configuration file: `node.toml` or a file in `conf.d`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Fragment {
-    pub cluster: Written<String>,
-    pub node: Written<String>,
-    pub mode: Written<ModeWord>,
-    pub f: Written<u32>,
-    pub q: Written<u32>,
-    pub allow_shared_uid: Written<bool>,
+    pub cluster: MaybeSpanned<String>,
+    pub node: MaybeSpanned<String>,
+    pub mode: MaybeSpanned<ModeWord>,
+    pub f: MaybeSpanned<u32>,
+    pub q: MaybeSpanned<u32>,
+    pub allow_shared_uid: MaybeSpanned<bool>,
     /// This key and the next are outside `[page]`, so that a `[page]` table can still be appended to the file that
     /// `init` writes.
-    pub page_severities: Written<bool>,
-    pub page_digest: Written<String>,
-    pub ignored_units: Written<Vec<String>>,
+    pub page_severities: MaybeSpanned<bool>,
+    pub page_digest: MaybeSpanned<String>,
+    pub ignored_units: MaybeSpanned<Vec<String>>,
     pub personas: BTreeMap<Spanned<String>, PersonaFragment>,
     pub subjects: BTreeMap<Spanned<String>, SubjectFragment>,
     pub runbooks: BTreeMap<Spanned<String>, RunbookFragment>,
     pub tcp: BTreeMap<Spanned<String>, TcpFragment>,
     pub policy: PolicyFragment,
-    pub page: Written<PageFragment>,
+    pub page: MaybeSpanned<PageFragment>,
     pub diagnosis: Option<DiagnosisFragment>,
     pub metrics: MetricsFragment,
-    pub fleet: Written<FleetFragment>,
+    pub fleet: MaybeSpanned<FleetFragment>,
     pub posts: Option<PostsFragment>,
     pub model_lines: BTreeMap<Spanned<String>, ModelLineFragment>,
 }
@@ -49,32 +49,32 @@ pub(super) struct Fragment {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SubjectFragment {
-    pub kind: Written<KindWord>,
-    pub unit: Written<String>,
-    pub user: Written<String>,
-    pub uid: Written<u32>,
-    pub exit0: Written<ExitWord>,
+    pub kind: MaybeSpanned<KindWord>,
+    pub unit: MaybeSpanned<String>,
+    pub user: MaybeSpanned<String>,
+    pub uid: MaybeSpanned<u32>,
+    pub exit0: MaybeSpanned<ExitWord>,
     pub probe: Option<ProbeFragment>,
     pub ladder: Option<Vec<Spanned<RungFragment>>>,
     #[serde(default)]
     pub budget: BudgetFragment,
-    pub role: Written<RoleWord>,
-    pub data_dir: Written<String>,
-    pub api: Written<String>,
-    pub ca: Written<String>,
-    pub credential: Written<CredentialFragment>,
-    pub node_name: Written<String>,
-    pub kubelet: Written<bool>,
-    pub kube_proxy: Written<bool>,
-    pub mounts: Written<Vec<String>>,
-    pub others: Written<Vec<String>>,
-    pub grace: Written<Length>,
-    pub failed_looks: Written<u32>,
-    pub window: Written<String>,
-    pub pod_namespaces: Written<Vec<String>>,
-    pub pod_logs: Written<bool>,
-    pub ignored_workloads: Written<Vec<String>>,
-    pub sandbox_warning: Written<bool>,
+    pub role: MaybeSpanned<RoleWord>,
+    pub data_dir: MaybeSpanned<String>,
+    pub api: MaybeSpanned<String>,
+    pub ca: MaybeSpanned<String>,
+    pub credential: MaybeSpanned<CredentialFragment>,
+    pub node_name: MaybeSpanned<String>,
+    pub kubelet: MaybeSpanned<bool>,
+    pub kube_proxy: MaybeSpanned<bool>,
+    pub mounts: MaybeSpanned<Vec<String>>,
+    pub others: MaybeSpanned<Vec<String>>,
+    pub grace: MaybeSpanned<ConfigDuration>,
+    pub failed_looks: MaybeSpanned<u32>,
+    pub window: MaybeSpanned<String>,
+    pub pod_namespaces: MaybeSpanned<Vec<String>>,
+    pub pod_logs: MaybeSpanned<bool>,
+    pub ignored_workloads: MaybeSpanned<Vec<String>>,
+    pub sandbox_warning: MaybeSpanned<bool>,
     pub faults: Option<Vec<FaultFragment>>,
     pub ignored_faults: Option<Vec<Spanned<String>>>,
 }
@@ -83,43 +83,43 @@ pub(super) struct SubjectFragment {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ProbeFragment {
-    pub http: Written<String>,
-    pub tcp: Written<String>,
-    pub exec: Written<Vec<String>>,
-    pub send: Written<String>,
-    pub expect: Written<String>,
-    pub interval: Written<Length>,
-    pub timeout: Written<Length>,
-    pub failures: Written<u32>,
-    pub grace: Written<Length>,
+    pub http: MaybeSpanned<String>,
+    pub tcp: MaybeSpanned<String>,
+    pub exec: MaybeSpanned<Vec<String>>,
+    pub send: MaybeSpanned<String>,
+    pub expect: MaybeSpanned<String>,
+    pub interval: MaybeSpanned<ConfigDuration>,
+    pub timeout: MaybeSpanned<ConfigDuration>,
+    pub failures: MaybeSpanned<u32>,
+    pub grace: MaybeSpanned<ConfigDuration>,
 }
 
 /// `[tcp.NAME]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TcpFragment {
-    pub listen: Written<SocketAddr>,
-    pub address: Written<SocketAddr>,
+    pub listen: MaybeSpanned<SocketAddr>,
+    pub address: MaybeSpanned<SocketAddr>,
 }
 
 /// `[policy]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PolicyFragment {
-    pub node_per_day: Written<u32>,
-    pub heartbeat: Written<Length>,
-    pub ping: Written<Length>,
-    pub act_timeout: Written<Length>,
-    pub cool_down: Written<Length>,
-    pub cool_down_max: Written<Length>,
-    pub ladder_reset: Written<Length>,
-    pub unconfirmed_max: Written<Length>,
-    pub approval: Written<Length>,
-    pub pair_freeze: Written<Length>,
-    pub page_interval: Written<Length>,
-    pub start_grace: Written<Length>,
-    pub resume_grace: Written<Length>,
-    pub broken_ticks: Written<u32>,
+    pub node_per_day: MaybeSpanned<u32>,
+    pub heartbeat: MaybeSpanned<ConfigDuration>,
+    pub ping: MaybeSpanned<ConfigDuration>,
+    pub act_timeout: MaybeSpanned<ConfigDuration>,
+    pub cool_down: MaybeSpanned<ConfigDuration>,
+    pub cool_down_max: MaybeSpanned<ConfigDuration>,
+    pub ladder_reset: MaybeSpanned<ConfigDuration>,
+    pub unconfirmed_max: MaybeSpanned<ConfigDuration>,
+    pub approval: MaybeSpanned<ConfigDuration>,
+    pub pair_freeze: MaybeSpanned<ConfigDuration>,
+    pub page_interval: MaybeSpanned<ConfigDuration>,
+    pub start_grace: MaybeSpanned<ConfigDuration>,
+    pub resume_grace: MaybeSpanned<ConfigDuration>,
+    pub broken_ticks: MaybeSpanned<u32>,
     #[serde(default)]
     pub crash: ClassFragment,
     #[serde(default)]
@@ -136,29 +136,29 @@ pub(super) struct PolicyFragment {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClassFragment {
-    pub patience: Written<Length>,
-    pub challenge: Written<Length>,
-    pub vote_ttl: Written<Length>,
-    pub settle: Written<Length>,
+    pub patience: MaybeSpanned<ConfigDuration>,
+    pub challenge: MaybeSpanned<ConfigDuration>,
+    pub vote_ttl: MaybeSpanned<ConfigDuration>,
+    pub settle: MaybeSpanned<ConfigDuration>,
 }
 
 /// `[policy.drill]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DrillFragment {
-    pub enabled: Written<bool>,
-    pub lift_budgets: Written<bool>,
-    pub lift_cool_downs: Written<bool>,
+    pub enabled: MaybeSpanned<bool>,
+    pub lift_budgets: MaybeSpanned<bool>,
+    pub lift_cool_downs: MaybeSpanned<bool>,
 }
 
 /// `[metrics]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MetricsFragment {
-    pub warden: Written<SocketAddr>,
-    pub agents: Written<SocketAddr>,
-    pub wrappers: Written<SocketAddr>,
-    pub status_page: Written<bool>,
+    pub warden: MaybeSpanned<SocketAddr>,
+    pub agents: MaybeSpanned<SocketAddr>,
+    pub wrappers: MaybeSpanned<SocketAddr>,
+    pub status_page: MaybeSpanned<bool>,
     pub status_hosts: Option<Vec<Spanned<String>>>,
 }
 

@@ -8,10 +8,10 @@ use zeta_bft_k3s::collector::WatchedSubject;
 use zeta_bft_k3s::settings::keys::K3sKeys;
 use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_policy::never;
-use zeta_bft_settings::merged::{At, Merged};
+use zeta_bft_settings::merged::{Located, MergedTable};
 
 /// Selects the k3s-only keys of `[subjects.NAME]` from every file.
-pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> Merged<K3sKeys<'a>> {
+pub(super) fn subject_keys<'a>(inputs: &'a Inputs, name: &str) -> MergedTable<K3sKeys<'a>> {
     macro_rules! select {
         ($($key:ident),*) => { inputs.table(|file| file.subjects.get(name).map(|table| K3sKeys { $($key: &table.$key),* })) };
     }
@@ -34,10 +34,10 @@ pub(super) fn pod_settings<'a>(
 
 /// The validated `data_dir` of the subject `name`, or `None` if the key is not set.
 pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, ConfigError> {
-    let Some(At { value, place }) = inputs.last(|file| file.subjects.get(name)?.data_dir.as_ref()) else {
+    let Some(Located { value, place }) = inputs.last_value(|file| file.subjects.get(name)?.data_dir.as_ref()) else {
         return Ok(None);
     };
-    never::check_normal(value).map_err(|error| place.complain(error.to_string()))?;
+    never::check_normal(value).map_err(|error| place.error(error.to_string()))?;
     Ok(Some(value.into()))
 }
 

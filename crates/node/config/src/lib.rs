@@ -51,16 +51,16 @@ pub use settings::Settings;
 pub use templates::{default_node_toml, default_up_toml, up_toml};
 pub use unit_name::full_unit_name;
 pub use zeta_bft_settings::merged::ConfigError;
-pub use zeta_bft_settings::ownership::owned_by_root;
-pub use zeta_bft_settings::toml_source::Complaint;
+pub use zeta_bft_settings::ownership::check_owned_by_root;
+pub use zeta_bft_settings::toml_source::SourceError;
 
 use std::path::Path;
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::users::Users;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 /// All configuration files, in merge order.
-type Inputs = zeta_bft_settings::merged::Merged<fragments::Fragment>;
+type Inputs = zeta_bft_settings::merged::MergedTable<fragments::Fragment>;
 
 /// Loads `node.toml` and `conf.d/*.toml`. If they are invalid and `paths` allows a [`fallback`], loads their last valid
 /// copy instead. Under systemd, a file also counts as invalid if a non-root user can write to it.
@@ -74,26 +74,26 @@ pub fn load_without_fallback(paths: &Paths) -> Result<Settings, ConfigError> {
 }
 
 /// Merges and validates the texts of configuration files (see [`read_sources`]), which need not be on disk yet.
-pub fn check_sources(sources: &[Source], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
+pub fn check_sources(sources: &[SourceFile], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
     checks::build_settings(&Inputs::new(sources.to_vec())?, paths, users)
 }
 
 /// Checks only that each file is valid TOML with known keys.
-pub fn check_syntax(sources: &[Source]) -> Result<(), ConfigError> {
+pub fn check_syntax(sources: &[SourceFile]) -> Result<(), ConfigError> {
     Inputs::new(sources.to_vec()).map(drop)
 }
 
 /// Reads `node.toml` and each file in `conf.d`. Never uses the saved copy of the last valid configuration
 /// ([`fallback`]).
-pub fn read_sources(paths: &Paths) -> Result<Vec<Source>, ConfigError> {
+pub fn read_sources(paths: &Paths) -> Result<Vec<SourceFile>, ConfigError> {
     let mut files = vec![paths.node_toml()];
     files.extend(files::list_fragments(&paths.conf_d())?);
     if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
-        owned_by_root(paths.config())?;
+        check_owned_by_root(paths.config())?;
         if paths.conf_d().exists() {
-            owned_by_root(&paths.conf_d())?;
+            check_owned_by_root(&paths.conf_d())?;
         }
-        files.iter().try_for_each(|file| owned_by_root(file))?;
+        files.iter().try_for_each(|file| check_owned_by_root(file))?;
     }
     files.iter().map(|file| files::read(file)).collect()
 }
@@ -105,7 +105,7 @@ pub fn parse(text: &str, name: &str, paths: &Paths) -> Result<Settings, ConfigEr
 
 /// Parses `(name, text)` pairs: `node.toml` first, then the fragments.
 pub fn parse_files(files: &[(&str, &str)], paths: &Paths, users: &Users) -> Result<Settings, ConfigError> {
-    let sources = files.iter().map(|(name, text)| Source { name: (*name).into(), text: (*text).into() });
+    let sources = files.iter().map(|(name, text)| SourceFile { name: (*name).into(), text: (*text).into() });
     checks::build_settings(&Inputs::new(sources.collect())?, paths, users)
 }
 

@@ -21,7 +21,7 @@ use zeta_bft_core::protocol::types::{Digest, PersonaId};
 use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::polled::PolledFile;
 use zeta_bft_posts::layout;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 use zeta_bft_status::problems::SurveyedNode;
 
 const MAX_BYTES: u64 = 16 * 1024;
@@ -86,7 +86,7 @@ pub struct ConfigSnapshot {
 
 impl ConfigSnapshot {
     /// Takes a snapshot of `sources`, from which `settings` were loaded.
-    pub fn new(sources: &[Source], settings: &Settings, roster: Digest) -> Self {
+    pub fn new(sources: &[SourceFile], settings: &Settings, roster: Digest) -> Self {
         let digest = |id: &PersonaId| Some((id.clone(), WrapperSettings::for_persona(settings, id)?.digest()));
         Self {
             wrappers: settings.personas.keys().filter_map(digest).collect(),
@@ -96,7 +96,7 @@ impl ConfigSnapshot {
 
     /// A snapshot for all daemons but the wrappers. A file with invalid TOML counts as empty; loading the configuration
     /// reports the error.
-    pub fn without_wrappers(sources: &[Source], roster: Digest) -> Self {
+    pub fn without_wrappers(sources: &[SourceFile], roster: Digest) -> Self {
         let files = sources.iter().map(|source| source.text.parse().unwrap_or_default()).collect();
         Self { files, roster, wrappers: BTreeMap::new() }
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use zeta_bft_settings::duration::with_minutes_for_months;
-use zeta_bft_settings::toml_source::{Complaint, Place, Source};
+use zeta_bft_settings::toml_source::{SourceError, SourceFile, SourceLocation};
 
 /// The most values that are examined in one file, because each costs a parse of the file.
 const MAX_CANDIDATES: usize = 64;
 
 /// A warning for each duration in `source` that is written in months. `source` must be valid.
-pub fn warnings(source: &Source) -> Vec<Complaint> {
+pub fn warnings(source: &SourceFile) -> Vec<SourceError> {
     let Ok(table) = DeTable::parse(&source.text) else { return Vec::new() };
     let mut candidates = Vec::new();
     table.get_ref().values().for_each(|value| find_candidates(value, &mut candidates));
@@ -21,7 +21,8 @@ pub fn warnings(source: &Source) -> Vec<Complaint> {
     let shared = Arc::new(source.clone());
     let durations = candidates.into_iter().take(MAX_CANDIDATES).filter(|(span, _)| !takes_any_text(source, span));
     let warning = |(span, corrected)| {
-        Place { source: shared.clone(), span }.complain(format!("`M` means months; for minutes, write \"{corrected}\""))
+        SourceLocation { source: shared.clone(), span }
+            .error(format!("`M` means months; for minutes, write \"{corrected}\""))
     };
     durations.map(warning).collect()
 }
@@ -38,7 +39,7 @@ fn find_candidates(value: &Spanned<DeValue<'_>>, found: &mut Vec<(Range<usize>, 
 
 /// Whether the value at `span` is plain text, like the `512M` among a command's arguments. Only the parser knows the
 /// type of a key.
-fn takes_any_text(source: &Source, span: &Range<usize>) -> bool {
+fn takes_any_text(source: &SourceFile, span: &Range<usize>) -> bool {
     let mut changed = source.clone();
     changed.text.replace_range(span.clone(), "\"text\"");
     check_syntax(&[changed]).is_ok()
@@ -51,7 +52,7 @@ mod tests {
     #[test]
     fn a_duration_in_months_gets_a_warning_and_an_argument_does_not() {
         let text = "[personas.otto]\ncommand = ['run', '512M']\n[policy]\npage_interval = '1h'\nladder_reset = '30M'\n";
-        let found = warnings(&Source { name: "node.toml".into(), text: text.into() });
+        let found = warnings(&SourceFile { name: "node.toml".into(), text: text.into() });
         let found: Vec<_> = found.iter().map(|warning| (warning.line, warning.message.as_str())).collect();
         assert_eq!(found, [(5, "`M` means months; for minutes, write \"30m\"")]);
     }

@@ -22,7 +22,7 @@ impl NodeWatch {
                     "invalid pattern {text:?}: write the name of a service, mount or socket unit, in which `*` stands for any \
                      text, such as \"certbot.service\", \"backup-*\" or \"mnt-data.mount\""
                 );
-                ignored.push(complete_pattern(text).ok_or_else(|| written.place.complain(complaint))?);
+                ignored.push(complete_pattern(text).ok_or_else(|| written.place.error(complaint))?);
             }
         }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::settings::PersonaSettings;
-use zeta_bft_settings::merged::At;
-use zeta_bft_settings::toml_source::remark_on;
+use zeta_bft_settings::merged::Located;
+use zeta_bft_settings::toml_source::unknown_word_hint;
 
 /// Reads each `[tcp.NAME]`. Rejects an address that other agents could not connect to, or that two agents share.
 pub(super) fn from_inputs(
@@ -19,9 +19,9 @@ pub(super) fn from_inputs(
     let mut agents = BTreeMap::new();
     let mut taken: BTreeMap<SocketAddr, PersonaId> = BTreeMap::new();
 
-    for (name, header) in inputs.names(|file| &file.tcp) {
+    for (name, header) in inputs.map_keys(|file| &file.tcp) {
         let Some(persona) = personas.keys().find(|persona| persona.as_str() == name).cloned() else {
-            return header.refuse_with(format!("unknown persona `{name}`"), remark_on(name, &known));
+            return header.refuse_with(format!("unknown persona `{name}`"), unknown_word_hint(name, &known));
         };
         let table = inputs.table(|file| file.tcp.get(name));
         let Some(listen) = table.get(|agent| &agent.listen) else {
@@ -37,7 +37,7 @@ pub(super) fn from_inputs(
             }
         }
         let address = match address {
-            Some(At { value, place }) if value.ip().is_unspecified() => {
+            Some(Located { value, place }) if value.ip().is_unspecified() => {
                 return place
                     .refuse(format!("{value} is a wildcard address: use one that other agents can connect to"));
             }

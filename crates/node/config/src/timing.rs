@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_core::protocol::certificate::MAX_AGE;
 use zeta_bft_core::protocol::policy::Timing;
-use zeta_bft_settings::merged::{At, count};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{Located, count_in_range};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{left} = {} must {relation} {right} = {}: {why}", humantime::format_duration(*.left_is), humantime::format_duration(*.right_is))]
@@ -107,10 +107,10 @@ pub fn check(timing: &Timing) -> Result<(), TimingError> {
 /// Applies `[policy]` to the default timeouts and checks the result.
 pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
     let mut timing = Timing::default();
-    let mut places: BTreeMap<&'static str, Place> = BTreeMap::new();
+    let mut places: BTreeMap<&'static str, SourceLocation> = BTreeMap::new();
     macro_rules! apply {
         ($($key:ident $(. $nested:ident)?),*) => { $(
-            if let Some(At { value, place }) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
+            if let Some(Located { value, place }) = inputs.get(|file| &file.policy.$key$(.$nested)?) {
                 timing.$key$(.$nested)? = value.0;
                 places.insert(concat!(stringify!($key) $(, ".", stringify!($nested))?), place);
             }
@@ -126,11 +126,11 @@ pub(super) fn from_inputs(inputs: &Inputs) -> Result<Timing, ConfigError> {
         broken_k3s.patience, broken_k3s.challenge, broken_k3s.vote_ttl, broken_k3s.settle
     }
     timing.broken_ticks =
-        count("broken_ticks", inputs.get(|file| &file.policy.broken_ticks), timing.broken_ticks, 100)?;
+        count_in_range("broken_ticks", inputs.get(|file| &file.policy.broken_ticks), timing.broken_ticks, 100)?;
 
     check(&timing).map_err(|error| {
         let place = places.get(error.left.as_str()).or_else(|| places.get(error.right.as_str()));
-        inputs.complain_at(place, error.to_string())
+        inputs.error_at(place, error.to_string())
     })?;
     Ok(timing)
 }

@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use zeta_bft_core::protocol::policy::SubjectPolicy;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_host::users::{PAGE, Users, WARDEN};
-use zeta_bft_settings::merged::At;
+use zeta_bft_settings::merged::Located;
 use zeta_bft_settings::platform::platform;
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::toml_source::SourceLocation;
 
 pub fn default_wrapper_user(persona: &str) -> String {
     format!("zeta-{persona}")
@@ -30,10 +30,10 @@ pub fn default_agent_user(persona: &str) -> String {
 /// database (`users`), as with `--dir`.
 pub(super) fn resolve_uid(
     users: Option<&Users>,
-    user: Option<At<'_, String>>,
-    uid: Option<At<'_, u32>>,
+    user: Option<Located<'_, String>>,
+    uid: Option<Located<'_, u32>>,
     default: Option<String>,
-    header: &Place,
+    header: &SourceLocation,
 ) -> Result<Option<u32>, ConfigError> {
     if let (Some(user), Some(uid)) = (&user, &uid) {
         let message = format!("both user = \"{}\" and uid = {} are set: remove one of them", user.value, uid.value);
@@ -41,7 +41,7 @@ pub(super) fn resolve_uid(
     }
 
     let Some(users) = users else { return Ok(None) };
-    if let Some(At { value, .. }) = uid {
+    if let Some(Located { value, .. }) = uid {
         return Ok(Some(*value));
     }
 
@@ -51,7 +51,7 @@ pub(super) fn resolve_uid(
         (None, None) => return Ok(None),
     };
     let Some(account) = users.find(&name) else {
-        let remark = format!("{}, or set user = \"NAME\"", platform().create_users());
+        let remark = format!("{}, or set user = \"NAME\"", platform().create_users_advice());
         return place.refuse_with(format!("user `{name}` does not exist"), remark);
     };
     Ok(Some(account.uid))
@@ -83,14 +83,14 @@ pub(super) fn check_separate_users(
             "{other} and {subject} both run as uid {uid}: either could kill or impersonate the other. Give each \
              its own user, or set allow_shared_uid = true above the first [table] to turn isolation off"
         );
-        return Err(inputs.complain_at(user_key_place(inputs, subject).as_ref(), message));
+        return Err(inputs.error_at(user_key_place(inputs, subject).as_ref(), message));
     }
 
     Ok(())
 }
 
 /// The place in the configuration that sets the user of a wrapper or an agent.
-fn user_key_place(inputs: &Inputs, subject: &SubjectName) -> Option<Place> {
+fn user_key_place(inputs: &Inputs, subject: &SubjectName) -> Option<SourceLocation> {
     let name = subject.as_str();
     let wrapper = inputs.table(|file| file.personas.get(name));
     let other = inputs.table(|file| file.subjects.get(name));

@@ -14,7 +14,7 @@ use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_net::v1::SubjectView;
 use zeta_bft_paging::notice::Notice;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_status::attention::Attention;
 use zeta_bft_status::overview::NodeOverview;
 use zeta_bft_status::page_text::{PageField, PageText, SEPARATOR};
@@ -86,7 +86,7 @@ pub fn removal_reason(notice: &Notice, settings: &Settings) -> Option<String> {
 
 /// The headline of a resolved notice whose problem has ended: what works again, and after how long.
 fn ended_headline(notice: &Notice, ended_ms: u64) -> String {
-    let rounded = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
+    let rounded = |ms: u64| human_duration(Duration::from_secs(ms.div_ceil(1000)));
     let lasted = rounded(ended_ms.saturating_sub(notice_span(notice).start_ms()));
     let after = if notice.is_only_noticed { String::new() } else { format!(" after {lasted}") };
 

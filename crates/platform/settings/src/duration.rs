@@ -23,39 +23,44 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     // humantime 2.4 panics if the terms add up to exactly 2^64 seconds, so reject oversized terms first.
     let chars: Vec<char> = text.chars().collect();
     let mut terms = chars.chunk_by(|this, next| !this.is_alphabetic() || next.is_alphabetic()).map(String::from_iter);
-    if terms.any(|term| bounded(&term) == Err(DurationError::TooLong)) {
+    if terms.any(|term| parse_bounded(&term) == Err(DurationError::TooLong)) {
         return Err(DurationError::TooLong);
     }
-    bounded(text)
+    parse_bounded(text)
 }
 
-fn bounded(text: &str) -> Result<Duration, DurationError> {
+fn parse_bounded(text: &str) -> Result<Duration, DurationError> {
     let length = humantime::parse_duration(text)?;
     if length <= LONGEST { Ok(length) } else { Err(DurationError::TooLong) }
 }
 
-/// `text` with minutes in place of a bare `M`, which means months. `None` unless it is a duration with that unit.
+/// Replaces the unit `M` (months) in `text` with `m` (minutes). Returns `None` unless `text` is a duration that uses
+/// `M`.
 pub fn with_minutes_for_months(text: &str) -> Option<String> {
     let chars: Vec<char> = text.chars().collect();
     let words = chars.chunk_by(|this, next| this.is_alphabetic() == next.is_alphabetic());
     let corrected: String = words.flat_map(|word| if word == ['M'] { &['m'] } else { word }).collect();
-    (corrected != text && parse(text).is_ok()).then_some(corrected)
+
+    if corrected == text || parse(text).is_err() {
+        return None;
+    }
+    Some(corrected)
 }
 
 /// A duration with its unit, as [`parse`] reads it.
 #[derive(Clone, Copy, Debug)]
-pub struct Length(pub Duration);
+pub struct ConfigDuration(pub Duration);
 
-impl<'de> Deserialize<'de> for Length {
+impl<'de> Deserialize<'de> for ConfigDuration {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text;
         impl Visitor<'_> for Text {
-            type Value = Length;
+            type Value = ConfigDuration;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a duration with its unit, such as \"250ms\", \"60s\" or \"30m\"")
             }
-            fn visit_str<E: Error>(self, text: &str) -> Result<Length, E> {
-                parse(text).map(Length).map_err(|error| match error {
+            fn visit_str<E: Error>(self, text: &str) -> Result<ConfigDuration, E> {
+                parse(text).map(ConfigDuration).map_err(|error| match error {
                     DurationError::TooLong => E::custom(format!("`{text}` is too long: {error}")),
                     DurationError::Malformed(_) => E::invalid_value(Unexpected::Str(text), &self),
                 })
@@ -65,8 +70,8 @@ impl<'de> Deserialize<'de> for Length {
     }
 }
 
-/// A duration, rounded for reading: `120 ms`, `4 s`, `12 min`, `3 h 5 min`.
-pub fn span(duration: Duration) -> String {
+/// Formats a duration, rounded down for reading: `120 ms`, `4 s`, `12 min`, `3 h 5 min`.
+pub fn human_duration(duration: Duration) -> String {
     match duration.as_secs() {
         0 => format!("{} ms", duration.as_millis()),
         seconds @ 1..120 => format!("{seconds} s"),

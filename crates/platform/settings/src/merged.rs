@@ -1,7 +1,7 @@
 //! Reads values from a stack of configuration files, in which the last value of a key wins.
 
-use crate::duration::Length;
-use crate::toml_source::{Complaint, Place, Source, Written, remark_on};
+use crate::duration::ConfigDuration;
+use crate::toml_source::{MaybeSpanned, SourceError, SourceFile, SourceLocation, unknown_word_hint};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -20,109 +20,110 @@ pub enum ConfigError {
     Insecure { path: PathBuf, why: String },
     /// An error at a specific position in a file.
     #[error("{0}")]
-    Written(Box<Complaint>),
+    Written(Box<SourceError>),
     /// An error without a position, such as a missing key.
     #[error("{file}: {message}")]
     Whole { file: String, message: String },
 }
 
-impl From<Complaint> for ConfigError {
-    fn from(complaint: Complaint) -> Self {
+impl From<SourceError> for ConfigError {
+    fn from(complaint: SourceError) -> Self {
         Self::Written(Box::new(complaint))
     }
 }
 
 /// One TOML table, parsed as `F`, as it appears in each configuration file. The files are in merge order.
 #[derive(Debug)]
-pub struct Merged<F> {
-    files: Vec<(Arc<Source>, Option<F>)>,
+pub struct MergedTable<F> {
+    files: Vec<(Arc<SourceFile>, Option<F>)>,
 }
 
-impl<F: DeserializeOwned> Merged<F> {
-    pub fn new(sources: Vec<Source>) -> Result<Self, ConfigError> {
-        let parse = |source: Source| {
+impl<F: DeserializeOwned> MergedTable<F> {
+    pub fn new(sources: Vec<SourceFile>) -> Result<Self, ConfigError> {
+        let parse = |source: SourceFile| {
             let table = crate::toml_source::parse::<F>(&source)?;
             Ok((Arc::new(source), Some(table)))
         };
-        Ok(Self { files: sources.into_iter().map(parse).collect::<Result<_, Complaint>>()? })
+        Ok(Self { files: sources.into_iter().map(parse).collect::<Result<_, SourceError>>()? })
     }
 }
 
-impl<F> Merged<F> {
-    fn present(&self) -> impl DoubleEndedIterator<Item = (&Arc<Source>, &F)> {
+impl<F> MergedTable<F> {
+    /// The files that have this table, each with its table, in merge order.
+    fn present_tables(&self) -> impl DoubleEndedIterator<Item = (&Arc<SourceFile>, &F)> {
         self.files.iter().filter_map(|(source, table)| Some((source, table.as_ref()?)))
     }
 
     /// Returns a merged view of one part of the settings. `select` picks that part from each file: a nested table, or a
     /// group of keys.
-    pub fn table<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<T>) -> Merged<T> {
+    pub fn table<'a, T>(&'a self, select: impl Fn(&'a F) -> Option<T>) -> MergedTable<T> {
         let files = self.files.iter().map(|(source, table)| (source.clone(), table.as_ref().and_then(&select)));
-        Merged { files: files.collect() }
+        MergedTable { files: files.collect() }
     }
 
     /// The value of a key directly in this table, from the last file that sets it.
-    pub fn get<'a, T>(&'a self, key: impl Fn(&'a F) -> &'a Written<T>) -> Option<At<'a, T>> {
-        self.last(|table| key(table).as_ref())
+    pub fn get<'a, T>(&'a self, key: impl Fn(&'a F) -> &'a MaybeSpanned<T>) -> Option<Located<'a, T>> {
+        self.last_value(|table| key(table).as_ref())
     }
 
     /// The value of a key at any depth, from the last file that sets it.
-    pub fn last<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Spanned<T>>) -> Option<At<'a, T>> {
-        self.present().rev().find_map(|(source, table)| key(table).map(|value| at(source, value)))
+    pub fn last_value<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Spanned<T>>) -> Option<Located<'a, T>> {
+        self.present_tables().rev().find_map(|(source, table)| key(table).map(|value| locate_in(source, value)))
     }
 
     /// The list from the last file that sets the key, even if that list is empty.
-    pub fn last_list<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Vec<T>>) -> Option<List<'a, T>> {
-        self.present().rev().find_map(|(source, table)| key(table).map(|items| List { source, items }))
+    pub fn last_list<'a, T>(&'a self, key: impl Fn(&'a F) -> Option<&'a Vec<T>>) -> Option<LocatedList<'a, T>> {
+        self.present_tables().rev().find_map(|(source, table)| key(table).map(|items| LocatedList { source, items }))
     }
 
     /// Whether any file has this table and satisfies `test`.
     pub fn any(&self, test: impl Fn(&F) -> bool) -> bool {
-        self.present().any(|(_, table)| test(table))
+        self.present_tables().any(|(_, table)| test(table))
     }
 
-    /// Every name in a map, with the position of its first mention.
-    pub fn names<'a, T: 'a>(
+    /// Collects the keys of a map from all files, each with the position of its first mention.
+    pub fn map_keys<'a, T: 'a>(
         &'a self,
         map: impl Fn(&'a F) -> &'a BTreeMap<Spanned<String>, T>,
-    ) -> BTreeMap<&'a str, Place> {
+    ) -> BTreeMap<&'a str, SourceLocation> {
         let mut names = BTreeMap::new();
-        for (source, table) in self.present() {
+        for (source, table) in self.present_tables() {
             for name in map(table).keys() {
-                names.entry(name.get_ref().as_str()).or_insert_with(|| at(source, name).place);
+                names.entry(name.get_ref().as_str()).or_insert_with(|| locate_in(source, name).place);
             }
         }
         names
     }
 
     /// The index, in merge order, of the file that contains `place`.
-    pub fn file_index(&self, place: &Place) -> Option<usize> {
+    pub fn file_index(&self, place: &SourceLocation) -> Option<usize> {
         self.files.iter().position(|(source, _)| Arc::ptr_eq(source, &place.source))
     }
 
     /// An error about the configuration as a whole.
-    pub fn complain(&self, message: impl Into<String>) -> ConfigError {
+    pub fn error(&self, message: impl Into<String>) -> ConfigError {
         let file = self.files.first().map(|(source, _)| source.name.clone()).unwrap_or_default();
         ConfigError::Whole { file, message: message.into() }
     }
 
     /// An error that points at `place`, or at the whole configuration if there is none.
-    pub fn complain_at(&self, place: Option<&Place>, message: impl Into<String>) -> ConfigError {
+    pub fn error_at(&self, place: Option<&SourceLocation>, message: impl Into<String>) -> ConfigError {
         match place {
-            Some(place) => place.complain(message).into(),
-            None => self.complain(message),
+            Some(place) => place.error(message).into(),
+            None => self.error(message),
         }
     }
 }
 
-impl Place {
+impl SourceLocation {
     /// Fails with an error that points at this position.
     pub fn refuse<R>(&self, message: impl Into<String>) -> Result<R, ConfigError> {
-        Err(self.complain(message).into())
+        Err(self.error(message).into())
     }
 
     /// Like [`Self::refuse`], but prints `remark` beside the caret that marks the offending text.
     pub fn refuse_with<R>(&self, message: impl Into<String>, remark: impl Into<String>) -> Result<R, ConfigError> {
-        Err(self.complain_with(message, remark).into())
+        Err(self.error_with_remark(message, remark).into())
     }
 
     /// Fails with a suggestion unless `name` is in `known`. `kind` is a noun such as "vendor".
@@ -130,25 +131,25 @@ impl Place {
         if known.contains(&name) {
             return Ok(());
         }
-        self.refuse_with(format!("unknown {kind} `{name}`"), remark_on(name, known))
+        self.refuse_with(format!("unknown {kind} `{name}`"), unknown_word_hint(name, known))
     }
 }
 
 /// A value and its position in a file.
 #[derive(Debug)]
-pub struct At<'a, T> {
+pub struct Located<'a, T> {
     pub value: &'a T,
-    pub place: Place,
+    pub place: SourceLocation,
 }
 
-impl<T> At<'_, T> {
+impl<T> Located<'_, T> {
     /// Fails with an error that points at this value.
     pub fn refuse<R>(&self, message: impl Into<String>) -> Result<R, ConfigError> {
         self.place.refuse(message)
     }
 }
 
-impl At<'_, Vec<String>> {
+impl Located<'_, Vec<String>> {
     /// The value as a command, which may not be empty or contain a NUL.
     pub fn command(&self) -> Result<Vec<String>, ConfigError> {
         if self.value.first().is_none_or(|program| program.trim().is_empty()) {
@@ -172,30 +173,30 @@ impl At<'_, Vec<String>> {
 
 /// A list and the file that it came from.
 #[derive(Debug)]
-pub struct List<'a, T> {
-    pub source: &'a Arc<Source>,
+pub struct LocatedList<'a, T> {
+    pub source: &'a Arc<SourceFile>,
     pub items: &'a [T],
 }
 
-impl<T> List<'_, T> {
+impl<T> LocatedList<'_, T> {
     /// Pairs `value`, an item of this list, with its position in the list's file.
-    pub fn at<'b, U>(&self, value: &'b Spanned<U>) -> At<'b, U> {
-        at(self.source, value)
+    pub fn locate<'b, U>(&self, value: &'b Spanned<U>) -> Located<'b, U> {
+        locate_in(self.source, value)
     }
 
-    /// Like [`Self::at`], for an optional key.
-    pub fn at_written<'b, U>(&self, value: &'b Written<U>) -> Option<At<'b, U>> {
-        value.as_ref().map(|value| at(self.source, value))
+    /// Like [`Self::locate`], for an optional key.
+    pub fn locate_optional<'b, U>(&self, value: &'b MaybeSpanned<U>) -> Option<Located<'b, U>> {
+        value.as_ref().map(|value| locate_in(self.source, value))
     }
 }
 
-fn at<'a, T>(source: &Arc<Source>, value: &'a Spanned<T>) -> At<'a, T> {
-    At { value: value.get_ref(), place: Place { source: source.clone(), span: value.span() } }
+fn locate_in<'a, T>(source: &Arc<SourceFile>, value: &'a Spanned<T>) -> Located<'a, T> {
+    Located { value: value.get_ref(), place: SourceLocation { source: source.clone(), span: value.span() } }
 }
 
 /// Returns the configured duration, or `default` if none is set. Fails if the duration is outside `range`.
-pub fn duration(
-    written: Option<At<'_, Length>>,
+pub fn duration_in_range(
+    written: Option<Located<'_, ConfigDuration>>,
     default: Duration,
     range: RangeInclusive<Duration>,
 ) -> Result<Duration, ConfigError> {
@@ -208,9 +209,15 @@ pub fn duration(
 }
 
 /// Returns the configured value of `key`, or `default` if none is set. Fails unless the value is from 1 to `max`.
-pub fn count(key: &str, written: Option<At<'_, u32>>, default: u32, max: u32) -> Result<u32, ConfigError> {
-    match written {
-        Some(at) if !(1..=max).contains(at.value) => at.refuse(format!("{key} = {} must be from 1 to {max}", at.value)),
-        at => Ok(at.map_or(default, |at| *at.value)),
+pub fn count_in_range(
+    key: &str,
+    written: Option<Located<'_, u32>>,
+    default: u32,
+    max: u32,
+) -> Result<u32, ConfigError> {
+    let Some(at) = written else { return Ok(default) };
+    if (1..=max).contains(at.value) {
+        return Ok(*at.value);
     }
+    at.refuse(format!("{key} = {} must be from 1 to {max}", at.value))
 }

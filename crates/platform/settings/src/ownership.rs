@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Checks that root owns a file or directory, and that no other user can write to it.
-pub fn owned_by_root(path: &Path) -> Result<(), ConfigError> {
+pub fn check_owned_by_root(path: &Path) -> Result<(), ConfigError> {
     let meta = std::fs::metadata(path).map_err(|source| ConfigError::Unreadable { path: path.into(), source })?;
     let insecure = |why| Err(ConfigError::Insecure { path: path.into(), why });
     if meta.uid() != 0 {

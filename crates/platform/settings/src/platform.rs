@@ -1,4 +1,4 @@
-//! Words the advice that depends on how the node is managed.
+//! Advice for the operator that depends on how the node is managed.
 //!
 //! NixOS generates node.toml, the units and the users, so there each phrase names the option that does it. Phrases begin
 //! in lower case and have no full stop.
@@ -8,8 +8,8 @@ pub mod manual;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A bare `nixos-rebuild switch` builds /etc/nixos. On a node that was installed from a flake elsewhere, that is another
-/// system.
+/// The advice to rebuild NixOS. It does not suggest a bare `nixos-rebuild switch`, which builds /etc/nixos: on a node
+/// that was installed from a flake elsewhere, that is a different system.
 const REBUILD: &str = "rebuild the system as you always do (such as `nixos-rebuild switch --impure --flake PATH#HOST`)";
 
 static IS_STANDALONE: AtomicBool = AtomicBool::new(false);
@@ -37,177 +37,194 @@ impl Platform {
         self == Self::NixOs
     }
 
-    fn either<T>(self, plain: T, nixos: T) -> T {
+    fn plain_or_nixos<T>(self, plain: T, nixos: T) -> T {
         if self.is_nixos() { nixos } else { plain }
     }
 
     /// Where the operator edits a table of the configuration, such as `subjects.k3s`.
-    pub fn place_of(self, table: &str) -> String {
-        self.either("node.toml".to_owned(), format!("zeta.bft.{table}"))
+    pub fn where_to_edit(self, table: &str) -> String {
+        self.plain_or_nixos("node.toml".to_owned(), format!("zeta.bft.{table}"))
     }
 
     /// Where the operator edits the configuration.
-    pub fn configuration(self) -> &'static str {
-        self.either("node.toml", "the zeta.bft options")
+    pub fn configuration_name(self) -> &'static str {
+        self.plain_or_nixos("node.toml", "the zeta.bft options")
     }
 
     /// The name of a table of the configuration.
-    pub fn table(self, table: &str) -> String {
-        self.either(format!("[{table}]"), format!("zeta.bft.{table}"))
+    pub fn table_name(self, table: &str) -> String {
+        self.plain_or_nixos(format!("[{table}]"), format!("zeta.bft.{table}"))
     }
 
     /// The name of a persona's table.
-    pub fn persona(self, name: impl std::fmt::Display) -> String {
-        self.table(&format!("personas.{name}"))
+    pub fn persona_table_name(self, name: impl std::fmt::Display) -> String {
+        self.table_name(&format!("personas.{name}"))
     }
 
     /// Names a setting whose option is spelt differently from its key.
-    pub fn setting(self, key: &str, option: &str) -> String {
-        self.either(key.to_owned(), format!("zeta.bft.{option}"))
+    pub fn setting_name(self, key: &str, option: &str) -> String {
+        self.plain_or_nixos(key.to_owned(), format!("zeta.bft.{option}"))
     }
 
-    pub fn add_table(self, table: &str, file: impl AsRef<Path>) -> String {
-        let option = if table == "posts" { "zeta.guardPosts".to_owned() } else { self.place_of(table) };
-        self.either(format!("add [{table}] to {}", file.as_ref().display()), format!("set {option}"))
+    pub fn add_table_advice(self, table: &str, file: impl AsRef<Path>) -> String {
+        let option = if table == "posts" { "zeta.guardPosts".to_owned() } else { self.where_to_edit(table) };
+        self.plain_or_nixos(format!("add [{table}] to {}", file.as_ref().display()), format!("set {option}"))
     }
 
-    pub fn add_runbook(self, name: &str) -> String {
-        self.either(format!("add [runbooks.{name}] to node.toml"), format!("set zeta.bft.runbooks.{name} = {{ }}"))
-    }
-
-    pub fn add_persona(self, name: &str) -> String {
-        self.either(
-            format!("restore [personas.{name}] and its users, and run `zeta-bft apply`"),
-            rebuild(&format!("zeta.bft.enable.{name} = true")),
+    pub fn add_runbook_advice(self, name: &str) -> String {
+        self.plain_or_nixos(
+            format!("add [runbooks.{name}] to node.toml"),
+            format!("set zeta.bft.runbooks.{name} = {{ }}"),
         )
     }
 
-    /// Puts an edit of the configuration in force.
-    pub fn apply(self) -> &'static str {
-        self.either("run `zeta-bft apply`", REBUILD)
+    pub fn add_persona_advice(self, name: &str) -> String {
+        self.plain_or_nixos(
+            format!("restore [personas.{name}] and its users, and run `zeta-bft apply`"),
+            set_and_rebuild_advice(&format!("zeta.bft.enable.{name} = true")),
+        )
     }
 
-    /// `program` is `zeta-bft`, with its `--dir` if it has one.
-    pub fn set_mode(self, program: &str, mode: &str) -> String {
-        self.either(format!("run `{program} mode {mode}`"), rebuild(&format!("zeta.bft.mode = \"{mode}\";")))
+    /// Says how to put an edit of the configuration in force.
+    pub fn apply_advice(self) -> &'static str {
+        self.plain_or_nixos("run `zeta-bft apply`", REBUILD)
     }
 
-    pub fn guard_k3s(self) -> &'static str {
-        self.either("run `zeta-bft guard k3s`", "set zeta.bft.k3s.enable = true")
+    /// Says how to switch to `mode`. `program` is `zeta-bft`, with its `--dir` if it has one.
+    pub fn set_mode_advice(self, program: &str, mode: &str) -> String {
+        self.plain_or_nixos(
+            format!("run `{program} mode {mode}`"),
+            set_and_rebuild_advice(&format!("zeta.bft.mode = \"{mode}\";")),
+        )
     }
 
-    pub fn mint_program(self) -> &'static str {
-        self.either("/usr/share/zeta-bft/k3s/mint-credential", "zeta-bft-k3s-credential")
+    pub fn guard_k3s_advice(self) -> &'static str {
+        self.plain_or_nixos("run `zeta-bft guard k3s`", "set zeta.bft.k3s.enable = true")
     }
 
-    pub fn grant_rights(self) -> &'static str {
-        self.either(
+    pub fn credential_program(self) -> &'static str {
+        self.plain_or_nixos("/usr/share/zeta-bft/k3s/mint-credential", "zeta-bft-k3s-credential")
+    }
+
+    pub fn grant_rights_advice(self) -> &'static str {
+        self.plain_or_nixos(
             "run `k3s kubectl apply -f /usr/share/zeta-bft/k3s/rbac.yaml`",
             "set zeta.bft.k3s.giveRights = true",
         )
     }
 
-    pub fn watch_pods(self) -> &'static str {
-        self.either(
+    pub fn watch_pods_advice(self) -> &'static str {
+        self.plain_or_nixos(
             "run `zeta-bft guard k3s --watch-pods`",
             "set zeta.bft.subjects.k3s.pod_namespaces = [ \"kube-system\" ]",
         )
     }
 
-    pub fn grant_pod_rights(self) -> &'static str {
-        self.either(self.watch_pods(), "set zeta.bft.k3s.giveRights = true and zeta.bft.subjects.k3s.pod_namespaces")
+    pub fn grant_pod_rights_advice(self) -> &'static str {
+        self.plain_or_nixos(
+            self.watch_pods_advice(),
+            "set zeta.bft.k3s.giveRights = true and zeta.bft.subjects.k3s.pod_namespaces",
+        )
     }
 
-    pub fn install_etcd(self) -> &'static str {
-        self.either(
+    pub fn install_etcd_advice(self) -> &'static str {
+        self.plain_or_nixos(
             "systemctl mask etcd && apt-get install etcd-server   (Debian's own unit would take k3s's ports)",
             "set zeta.bft.fleet.etcd.enable = true",
         )
     }
 
-    /// `for_user` ends the phrase for an installation by hand.
-    pub fn install_cli(self, persona: &str, for_user: &str) -> String {
-        self.either(format!("install it{for_user}"), format!("add its package to zeta.bft.personas.{persona}.path"))
+    /// Says how to install a persona's CLI. Except on NixOS, `for_user` is appended to the phrase.
+    pub fn install_cli_advice(self, persona: &str, for_user: &str) -> String {
+        self.plain_or_nixos(
+            format!("install it{for_user}"),
+            format!("add its package to zeta.bft.personas.{persona}.path"),
+        )
     }
 
-    pub fn install_dbus(self) -> &'static str {
-        self.either("install D-Bus with `apt-get install dbus`", "set services.dbus.enable = true")
+    pub fn install_dbus_advice(self) -> &'static str {
+        self.plain_or_nixos("install D-Bus with `apt-get install dbus`", "set services.dbus.enable = true")
     }
 
-    pub fn install_polkit(self) -> &'static str {
-        self.either("`apt-get install polkitd`", "set security.polkit.enable = true")
+    pub fn install_polkit_advice(self) -> &'static str {
+        self.plain_or_nixos("`apt-get install polkitd`", "set security.polkit.enable = true")
     }
 
-    pub fn write_polkit_rule(self) -> &'static str {
-        self.either("run `zeta-bft init --refresh` to write the rule", REBUILD)
+    pub fn polkit_rule_advice(self) -> &'static str {
+        self.plain_or_nixos("run `zeta-bft init --refresh` to write the rule", REBUILD)
     }
 
-    pub fn reinstall(self) -> String {
-        self.either("reinstall the package".to_owned(), format!("import zeta-bft's module and {REBUILD}"))
+    pub fn reinstall_advice(self) -> String {
+        self.plain_or_nixos("reinstall the package".to_owned(), format!("import zeta-bft's module and {REBUILD}"))
     }
 
-    pub fn create_users(self) -> String {
-        self.either(
+    pub fn create_users_advice(self) -> String {
+        self.plain_or_nixos(
             "run `systemd-sysusers` to create the users in /usr/lib/sysusers.d/zeta-bft.conf".to_owned(),
             format!("declare the user in users.users, unless the module does, and {REBUILD}"),
         )
     }
 
-    pub fn leave_group(self, user: &str, group: &str) -> String {
-        self.either(
+    pub fn leave_group_advice(self, user: &str, group: &str) -> String {
+        self.plain_or_nixos(
             format!("run `gpasswd --delete {user} {group}` (--add undoes it)"),
             format!("remove {group} from users.users.{user}.extraGroups"),
         )
     }
 
-    pub fn synchronise_clock(self) -> &'static str {
-        self.either("run `timedatectl set-ntp true`", "set services.timesyncd.enable = true")
+    pub fn sync_clock_advice(self) -> &'static str {
+        self.plain_or_nixos("run `timedatectl set-ntp true`", "set services.timesyncd.enable = true")
     }
 
-    pub fn enable_watchdog(self) -> String {
-        let page = manual::page("recovery.md");
-        self.either(
+    pub fn enable_watchdog_advice(self) -> String {
+        let page = manual::page_path("recovery.md");
+        self.plain_or_nixos(
             format!("set RuntimeWatchdogSec= in /etc/systemd/system.conf (see \"A hung kernel\" in {page})"),
             "set systemd.watchdog.runtimeTime".to_owned(),
         )
     }
 
-    /// Makes a persona's own unit run the wrapper.
-    pub fn adopt(self) -> &'static str {
-        self.either(
+    /// Says how to make a persona's own unit run the wrapper.
+    pub fn adopt_advice(self) -> &'static str {
+        self.plain_or_nixos(
             "run `zeta-bft adopt`, which shows how to switch it to the wrapper",
             "remove your own definition of the unit, so that zeta.bft.personas defines it",
         )
     }
 
-    pub fn edit_unit(self, unit: &str, settings: &str) -> String {
-        self.either(
+    pub fn edit_unit_advice(self, unit: &str, settings: &str) -> String {
+        self.plain_or_nixos(
             format!("run `systemctl edit {unit}` and set {settings}"),
             format!("set {settings} in {}", unit_option(unit)),
         )
     }
 
-    /// `by_hand` is the advice for a node whose units the operator can edit. `option` is below `zeta.bft`.
-    pub fn allow_addresses(self, by_hand: String, option: &str) -> String {
-        self.either(by_hand, format!("list the addresses in zeta.bft.{option}, and {REBUILD}"))
+    /// Says how to let addresses through a unit's IP filter. `by_hand` is the advice for a node whose units the
+    /// operator can edit. `option` is the NixOS option, without its `zeta.bft.` prefix.
+    pub fn allow_addresses_advice(self, by_hand: String, option: &str) -> String {
+        self.plain_or_nixos(by_hand, format!("list the addresses in zeta.bft.{option}, and {REBUILD}"))
     }
 
-    /// `command` is the `systemctl` command that enables the unit.
-    pub fn enable(self, unit: &str, command: &str) -> String {
-        self.either(format!("run `{command}`"), rebuild(&format!("{}.wantedBy", unit_option(unit))))
+    /// Says how to enable `unit`. `command` is the `systemctl` command that does it.
+    pub fn enable_advice(self, unit: &str, command: &str) -> String {
+        self.plain_or_nixos(
+            format!("run `{command}`"),
+            set_and_rebuild_advice(&format!("{}.wantedBy", unit_option(unit))),
+        )
     }
 
-    /// `command` is the `systemctl` command that unmasks the unit. `persona` is set if the unit runs that persona.
-    pub fn unmask(self, unit: &str, persona: Option<&str>, command: &str) -> String {
+    /// Says how to unmask `unit`. `command` is the `systemctl` command that does it. `persona` is set if the unit runs
+    /// that persona.
+    pub fn unmask_advice(self, unit: &str, persona: Option<&str>, command: &str) -> String {
         let option = match persona {
             Some(name) => format!("zeta.bft.personas.{name}.stopped = false"),
             None => format!("{}.enable = true", unit_option(unit)),
         };
-        self.either(format!("run `{command}`"), rebuild(&option))
+        self.plain_or_nixos(format!("run `{command}`"), set_and_rebuild_advice(&option))
     }
 }
 
-fn rebuild(option: &str) -> String {
+fn set_and_rebuild_advice(option: &str) -> String {
     format!("set {option} and {REBUILD}")
 }
 
@@ -223,7 +240,7 @@ mod tests {
 
     #[test]
     fn on_nixos_a_masked_unit_is_brought_back_by_the_option_that_masked_it() {
-        let unmask = |unit, persona| Platform::NixOs.unmask(unit, persona, "systemctl unmask");
+        let unmask = |unit, persona| Platform::NixOs.unmask_advice(unit, persona, "systemctl unmask");
 
         assert!(unmask("zeta-vera.service", Some("vera")).starts_with("set zeta.bft.personas.vera.stopped = false"));
         assert!(

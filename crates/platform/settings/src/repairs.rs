@@ -1,7 +1,7 @@
 //! The syntax of the `ladder` and `budget` tables, which personas and other subjects share.
 
-use crate::duration::Length;
-use crate::toml_source::Written;
+use crate::duration::ConfigDuration;
+use crate::toml_source::MaybeSpanned;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -10,20 +10,20 @@ use toml::Spanned;
 #[serde(deny_unknown_fields)]
 pub struct RungFragment {
     pub action: Spanned<ActionWord>,
-    pub argv: Written<Vec<String>>,
-    pub limit: Written<Length>,
-    pub path: Written<String>,
-    pub user: Written<String>,
-    pub consent: Written<ConsentWord>,
+    pub argv: MaybeSpanned<Vec<String>>,
+    pub limit: MaybeSpanned<ConfigDuration>,
+    pub path: MaybeSpanned<String>,
+    pub user: MaybeSpanned<String>,
+    pub consent: MaybeSpanned<ConsentWord>,
 }
 
 /// `[personas.NAME.budget]` or `[subjects.NAME.budget]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetFragment {
-    pub capacity: Written<u32>,
-    pub refill: Written<Length>,
-    pub per_day: Written<u32>,
+    pub capacity: MaybeSpanned<u32>,
+    pub refill: MaybeSpanned<ConfigDuration>,
+    pub per_day: MaybeSpanned<u32>,
 }
 
 /// The values of a repair step's `action` key.

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use toml::Spanned;
 
 /// Maximum characters of a line that an error shows.
-const WINDOW: usize = 160;
+const MAX_EXCERPT: usize = 160;
 /// Maximum characters of an error message, which may quote a value of any length.
 const MAX_MESSAGE: usize = 500;
 
 /// A configuration file as read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct SourceFile {
     /// The file name shown in errors.
     pub name: String,
     pub text: String,
@@ -24,26 +24,26 @@ pub struct Source {
 
 /// A range of bytes in a file.
 #[derive(Clone, Debug)]
-pub struct Place {
-    pub source: Arc<Source>,
+pub struct SourceLocation {
+    pub source: Arc<SourceFile>,
     pub span: Range<usize>,
 }
 
-impl Place {
+impl SourceLocation {
     /// An error that points at this place.
-    pub fn complain(&self, message: impl Into<String>) -> Complaint {
-        Complaint::new(&self.source, self.span.clone(), message.into(), None)
+    pub fn error(&self, message: impl Into<String>) -> SourceError {
+        SourceError::new(&self.source, self.span.clone(), message.into(), None)
     }
 
     /// An error that points at this place, with a remark next to the caret.
-    pub fn complain_with(&self, message: impl Into<String>, remark: impl Into<String>) -> Complaint {
-        Complaint::new(&self.source, self.span.clone(), message.into(), Some(remark.into()))
+    pub fn error_with_remark(&self, message: impl Into<String>, remark: impl Into<String>) -> SourceError {
+        SourceError::new(&self.source, self.span.clone(), message.into(), Some(remark.into()))
     }
 }
 
 /// An error in a file, displayed with its line and a caret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Complaint {
+pub struct SourceError {
     pub file: String,
     /// Line, from 1.
     pub line: usize,
@@ -57,8 +57,8 @@ pub struct Complaint {
     remark: Option<String>,
 }
 
-impl Complaint {
-    fn new(source: &Source, span: Range<usize>, message: String, remark: Option<String>) -> Self {
+impl SourceError {
+    fn new(source: &SourceFile, span: Range<usize>, message: String, remark: Option<String>) -> Self {
         let text = &source.text;
         let start = text.floor_char_boundary(span.start);
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
@@ -66,53 +66,55 @@ impl Complaint {
         let line_text = &text[line_start..line_end];
         let covered = text.get(start..span.end.clamp(start, line_end)).unwrap_or_default();
         let before = text[line_start..start].chars().count();
-        let (excerpt, indent) = window(line_text.trim_end(), before);
-        let room = excerpt.chars().count().saturating_sub(indent);
+
+        let (excerpt, indent) = excerpt_around(line_text.trim_end(), before);
+        let max_width = excerpt.chars().count().saturating_sub(indent);
+
         Self {
             file: source.name.clone(),
             line: text[..line_start].matches('\n').count() + 1,
             column: before + 1,
-            message: shorten(&message),
+            message: printable_message(&message),
             excerpt: excerpt.into(),
             indent,
-            width: covered.trim_end().chars().count().min(room).max(1),
-            remark: remark.as_deref().map(shorten),
+            width: covered.trim_end().chars().count().min(max_width).max(1),
+            remark: remark.as_deref().map(printable_message),
         }
     }
 }
 
 /// Formats the error as `file:line:column: message (remark)`, without quoting the offending line.
-pub fn one_line(complaint: &Complaint) -> String {
+pub fn one_line_message(complaint: &SourceError) -> String {
     let remark = complaint.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
     format!("{}:{}:{}: {}{remark}", complaint.file, complaint.line, complaint.column, complaint.message)
 }
 
 /// The part of `line` around character `at`, with `…` where it is cut, and the position of `at` in that part.
-fn window(line: &str, at: usize) -> (String, usize) {
+fn excerpt_around(line: &str, at: usize) -> (String, usize) {
     let length = line.chars().count();
-    let skipped = at.saturating_sub(WINDOW / 2).min(length.saturating_sub(WINDOW));
+    let skipped = at.saturating_sub(MAX_EXCERPT / 2).min(length.saturating_sub(MAX_EXCERPT));
     let head = (skipped > 0).then_some('…');
-    let tail = (skipped + WINDOW < length).then_some('…');
-    let shown = line.chars().skip(skipped).take(WINDOW).map(printable);
-    let indent = (at - skipped).min(WINDOW) + usize::from(head.is_some());
+    let tail = (skipped + MAX_EXCERPT < length).then_some('…');
+    let shown = line.chars().skip(skipped).take(MAX_EXCERPT).map(printable);
+    let indent = (at - skipped).min(MAX_EXCERPT) + usize::from(head.is_some());
     (head.into_iter().chain(shown).chain(tail).collect(), indent)
 }
 
 /// Makes `message` fit to print: replaces control characters, and cuts out the middle if it is too long.
-fn shorten(message: &str) -> String {
+fn printable_message(message: &str) -> String {
     let length = message.chars().count();
     let chars = message.chars().map(printable);
     if length <= MAX_MESSAGE {
         return chars.collect();
     }
-    chars.clone().take(WINDOW / 2).chain(['…']).chain(chars.skip(length - WINDOW)).collect()
+    chars.clone().take(MAX_EXCERPT / 2).chain(['…']).chain(chars.skip(length - MAX_EXCERPT)).collect()
 }
 
 fn printable(c: char) -> char {
     if c.is_control() { ' ' } else { c }
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for SourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, line, column, message, excerpt, indent, width, remark } = self;
         let number = line.to_string();
@@ -121,12 +123,15 @@ impl fmt::Display for Complaint {
         writeln!(f, "{file}:{line}:{column}: {message}")?;
         writeln!(f, "  {number} | {excerpt}")?;
         write!(f, "  {gutter} | {indent}{}", "^".repeat(*width))?;
-        remark.as_ref().map_or(Ok(()), |remark| write!(f, " {remark}"))
+        if let Some(remark) = remark {
+            write!(f, " {remark}")?;
+        }
+        Ok(())
     }
 }
 
 /// The candidate closest to `word`, for a "did you mean" hint.
-pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest_candidate<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     candidates
         .into_iter()
         // Skip overlong words: computing the edit distance costs time and memory in proportion to length.
@@ -138,15 +143,15 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 }
 
 /// The hint for an unknown word: the closest candidate, or a list of all candidates.
-pub fn remark_on(word: &str, candidates: &[&str]) -> String {
-    match nearest(word, candidates.iter().copied()) {
+pub fn unknown_word_hint(word: &str, candidates: &[&str]) -> String {
+    match closest_candidate(word, candidates.iter().copied()) {
         Some(candidate) => format!("did you mean `{candidate}`?"),
-        None => format!("expected {}", one_of(candidates)),
+        None => format!("expected {}", list_alternatives(candidates)),
     }
 }
 
 /// Formats the candidates as "`a`, `b` or `c`".
-pub fn one_of(candidates: &[&str]) -> String {
+pub fn list_alternatives(candidates: &[&str]) -> String {
     match candidates {
         [] => "nothing here".into(),
         [only] => format!("`{only}`"),
@@ -158,7 +163,7 @@ pub fn one_of(candidates: &[&str]) -> String {
 }
 
 /// Converts a TOML parser error, adding a suggestion where possible.
-pub fn from_toml(source: &Source, error: &toml::de::Error) -> Complaint {
+pub fn convert_toml_error(source: &SourceFile, error: &toml::de::Error) -> SourceError {
     let span = error.span().unwrap_or(0..0);
     let message = error.message();
     for (prefix, word) in [("unknown field `", "unknown field"), ("unknown variant `", "unknown value")] {
@@ -166,28 +171,33 @@ pub fn from_toml(source: &Source, error: &toml::de::Error) -> Complaint {
             && let Some((name, expected)) = rest.split_once('`')
         {
             let candidates: Vec<&str> = expected.split('`').skip(1).step_by(2).collect();
-            let remark = remark_on(name, &candidates);
-            return Complaint::new(source, span, format!("{word} `{name}`"), Some(remark));
+            let remark = unknown_word_hint(name, &candidates);
+            return SourceError::new(source, span, format!("{word} `{name}`"), Some(remark));
         }
     }
-    // `toml` passes on an unquoted time or date as a map.
+
+    // `toml` reports an unquoted time or date as a map.
     let starts_with_digit = |value: &str| value.starts_with(|c: char| c.is_ascii_digit());
     if message.starts_with("invalid type: map") && source.text.get(span.start..).is_some_and(starts_with_digit) {
-        return Complaint::new(source, span, "unexpected time or date".into(), Some("put it in quotes".into()));
+        return SourceError::new(source, span, "unexpected time or date".into(), Some("put it in quotes".into()));
     }
 
     let mut lines = message.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or("invalid TOML").to_owned();
     let rest: Vec<_> = lines.collect();
-    let remark = lookalike(&source.text, span.start).or_else(|| (!rest.is_empty()).then(|| rest.join("; ")));
-    Complaint::new(source, span, first, remark)
+    let remark = match pasted_character_hint(&source.text, span.start) {
+        Some(hint) => Some(hint),
+        None if rest.is_empty() => None,
+        None => Some(rest.join("; ")),
+    };
+    SourceError::new(source, span, first, remark)
 }
 
-/// Parses a configuration file. A key that was appended to it lands in its last table, so an unknown key gets a hint if
-/// it is valid at the top level.
-pub(crate) fn parse<F: DeserializeOwned>(source: &Source) -> Result<F, Complaint> {
+/// Parses a configuration file. If an unknown key would be valid at the top level, the error says so, because a key
+/// that is appended to a file ends up in the file's last table.
+pub(crate) fn parse<F: DeserializeOwned>(source: &SourceFile) -> Result<F, SourceError> {
     toml::from_str::<F>(&source.text).map_err(|error| {
-        let mut complaint = from_toml(source, &error);
+        let mut complaint = convert_toml_error(source, &error);
         let unknown = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
         let is_header = complaint.excerpt.trim_start().starts_with('[');
 
@@ -206,7 +216,7 @@ fn is_top_level_key<F: DeserializeOwned>(key: &str) -> bool {
 
 /// Returns a hint if the line containing byte `at` has a character that was probably pasted from a web page, such as a
 /// typographic quote or a no-break space.
-fn lookalike(text: &str, at: usize) -> Option<String> {
+fn pasted_character_hint(text: &str, at: usize) -> Option<String> {
     let start = text.get(..at)?.rfind('\n').map_or(0, |newline| newline + 1);
     text[start..].chars().take_while(|c| !matches!(c, '\n' | '#')).find_map(|c| {
         let advice = match c {
@@ -220,4 +230,4 @@ fn lookalike(text: &str, at: usize) -> Option<String> {
 }
 
 /// An optional value with its position in the file.
-pub type Written<T> = Option<Spanned<T>>;
+pub type MaybeSpanned<T> = Option<Spanned<T>>;

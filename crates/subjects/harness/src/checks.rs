@@ -18,8 +18,8 @@ use std::time::Duration;
 use zeta_bft_policy::evidence::Reason;
 use zeta_bft_policy::never::check_normal;
 use zeta_bft_policy::types::VendorId;
-use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// The only vendor names that the configuration accepts. Otherwise a misspelt name would count as another vendor, and
 /// give one vendor two votes.
@@ -48,17 +48,17 @@ pub const TICK_LIMITS: RangeInclusive<Duration> = Duration::from_millis(100)..=D
 
 /// Validates the configuration of persona `name`, whose TOML table starts at `header`.
 pub fn validate_persona(
-    keys: &Merged<&PersonaFragment>,
+    keys: &MergedTable<&PersonaFragment>,
     name: &str,
-    header: &Place,
+    header: &SourceLocation,
     agent_metrics: SocketAddr,
     wrapper_metrics: SocketAddr,
 ) -> Result<PersonaSettings, ConfigError> {
-    let Some(At { value, place }) = keys.get(|p| &p.vendor) else {
+    let Some(Located { value, place }) = keys.get(|p| &p.vendor) else {
         return header.refuse(format!("persona {name} has no `vendor`"));
     };
     place.check_known("vendor", value, VENDORS)?;
-    let vendor = VendorId::new(value).map_err(|error| place.complain(error.to_string()))?;
+    let vendor = VendorId::new(value).map_err(|error| place.error(error.to_string()))?;
     let tick = tick_command::resolve(keys, name, header)?;
 
     let working_dir = match keys.get(|p| &p.working_dir) {
@@ -73,12 +73,12 @@ pub fn validate_persona(
             Some(at) => optional_command(at)?,
             None => tick.default_probe.clone(),
         },
-        blocked_retry_max: duration(keys.get(|p| &p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
+        blocked_retry_max: duration_in_range(keys.get(|p| &p.blocked_retry_max), BLOCKED_RETRY_MAX, INTERVALS)?,
         install_paths: absolute_paths(keys.get(|p| &p.install_paths))?,
         settings_files: absolute_paths(keys.get(|p| &p.settings_files))?,
         work: work::validate_settings(keys, &tick)?,
-        tick_interval: duration(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
-        tick_limit: duration(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
+        tick_interval: duration_in_range(keys.get(|p| &p.tick_interval), TICK_INTERVAL, INTERVALS)?,
+        tick_limit: duration_in_range(keys.get(|p| &p.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         vendor,
         command: tick.argv,
         harness: tick.harness,
@@ -91,7 +91,7 @@ pub fn validate_persona(
 
 /// Validates an optional command. An empty list gives `None`, so that users can turn off a command set by default or by
 /// an earlier file.
-fn optional_command(at: At<'_, Vec<String>>) -> Result<Option<Vec<String>>, ConfigError> {
+fn optional_command(at: Located<'_, Vec<String>>) -> Result<Option<Vec<String>>, ConfigError> {
     if at.value.is_empty() {
         return Ok(None);
     }
@@ -99,7 +99,7 @@ fn optional_command(at: At<'_, Vec<String>>) -> Result<Option<Vec<String>>, Conf
 }
 
 /// Validates a list of absolute paths, each of which may end with a slash. A key that is not set gives an empty list.
-fn absolute_paths(written: Option<At<'_, Vec<String>>>) -> Result<Vec<PathBuf>, ConfigError> {
+fn absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<Vec<PathBuf>, ConfigError> {
     let Some(at) = written else { return Ok(Vec::new()) };
 
     for path in at.value {
@@ -110,15 +110,15 @@ fn absolute_paths(written: Option<At<'_, Vec<String>>>) -> Result<Vec<PathBuf>, 
     Ok(at.value.iter().map(PathBuf::from).collect())
 }
 
-fn compile_patterns(keys: &Merged<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
+fn compile_patterns(keys: &MergedTable<&PersonaFragment>) -> Result<Vec<FaultPattern>, ConfigError> {
     let Some(list) = keys.last_list(|p| p.patterns.as_ref()) else { return Ok(Vec::new()) };
     let compile = |pattern: &PatternFragment| {
-        let At { value, place } = list.at(&pattern.regex);
+        let Located { value, place } = list.locate(&pattern.regex);
         let compiled = regex::RegexBuilder::new(value).case_insensitive(true).size_limit(1 << 20).build();
         let regex = compiled.map_err(|error| {
             let why = error.to_string();
             let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            place.complain_with("invalid regular expression", why)
+            place.error_with_remark("invalid regular expression", why)
         })?;
 
         if regex.is_match("") {

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use toml::Spanned;
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::Merged;
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::MergedTable;
 use zeta_bft_settings::repairs::{BudgetFragment, RungFragment};
-use zeta_bft_settings::toml_source::Written;
+use zeta_bft_settings::toml_source::MaybeSpanned;
 
 /// Declares [`PersonaFragment`]. A key does not compile until it says which personas may set it: `any`, or only a
 /// `member`, which has its own wrapper and agent.
@@ -29,7 +29,7 @@ macro_rules! persona_keys {
 
         impl PersonaFragment {
             /// The first key that some file sets, of those that only a member may set.
-            pub fn first_member_key(table: &Merged<&Self>) -> Option<&'static str> {
+            pub fn first_member_key(table: &MergedTable<&Self>) -> Option<&'static str> {
                 let keys = [$((stringify!($key), persona_keys!(@needs_member $scope, table, $key))),*];
                 keys.into_iter().find_map(|(key, needs_member)| needs_member.then_some(key))
             }
@@ -38,40 +38,40 @@ macro_rules! persona_keys {
 }
 
 persona_keys! {
-    vendor: Written<String> => any,
-    command: Written<Vec<String>> => member,
-    harness: Written<String> => member,
-    model: Written<String> => member,
-    prompt: Written<String> => any,
-    brief: Written<bool> => any,
-    quiet_interval: Written<Length> => any,
-    permissions: Written<Permissions> => any,
-    program: Written<String> => member,
-    extra_args: Written<Vec<String>> => member,
-    blocked_retry_max: Written<Length> => member,
-    install_paths: Written<Vec<String>> => member,
-    settings_files: Written<Vec<String>> => member,
-    probe: Written<Vec<String>> => member,
-    tick_interval: Written<Length> => any,
-    tick_limit: Written<Length> => any,
-    working_dir: Written<String> => member,
-    keep_sessions: Written<bool> => member,
-    unit: Written<String> => member,
-    user: Written<String> => member,
-    uid: Written<u32> => member,
+    vendor: MaybeSpanned<String> => any,
+    command: MaybeSpanned<Vec<String>> => member,
+    harness: MaybeSpanned<String> => member,
+    model: MaybeSpanned<String> => member,
+    prompt: MaybeSpanned<String> => any,
+    brief: MaybeSpanned<bool> => any,
+    quiet_interval: MaybeSpanned<ConfigDuration> => any,
+    permissions: MaybeSpanned<Permissions> => any,
+    program: MaybeSpanned<String> => member,
+    extra_args: MaybeSpanned<Vec<String>> => member,
+    blocked_retry_max: MaybeSpanned<ConfigDuration> => member,
+    install_paths: MaybeSpanned<Vec<String>> => member,
+    settings_files: MaybeSpanned<Vec<String>> => member,
+    probe: MaybeSpanned<Vec<String>> => member,
+    tick_interval: MaybeSpanned<ConfigDuration> => any,
+    tick_limit: MaybeSpanned<ConfigDuration> => any,
+    working_dir: MaybeSpanned<String> => member,
+    keep_sessions: MaybeSpanned<bool> => member,
+    unit: MaybeSpanned<String> => member,
+    user: MaybeSpanned<String> => member,
+    uid: MaybeSpanned<u32> => member,
     patterns: Option<Vec<PatternFragment>> => member,
     ladder: Option<Vec<Spanned<RungFragment>>> => member,
     #[serde(default)]
     budget: BudgetFragment => any,
-    agent_metrics: Written<SocketAddr> => member,
-    wrapper_metrics: Written<SocketAddr> => member,
+    agent_metrics: MaybeSpanned<SocketAddr> => member,
+    wrapper_metrics: MaybeSpanned<SocketAddr> => member,
     preferences: Option<PreferencesFragment> => any,
     #[serde(default)]
     compatibility: CompatibilityFragment => any,
     identity: Option<IdentityFragment> => any,
     limits: Option<LimitsFragment> => any,
-    when: Written<Vec<String>> => member,
-    progress: Written<ProgressFragment> => member,
+    when: MaybeSpanned<Vec<String>> => member,
+    progress: MaybeSpanned<ProgressFragment> => member,
 }
 
 /// One `[[personas.NAME.patterns]]` entry: a regular expression for a tick's output, and the cause that a match
@@ -99,26 +99,26 @@ pub(crate) enum ReasonWord {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProgressFragment {
-    pub(crate) command: Written<Vec<String>>,
-    pub(crate) stalled_after: Written<u32>,
+    pub(crate) command: MaybeSpanned<Vec<String>>,
+    pub(crate) stalled_after: MaybeSpanned<u32>,
 }
 
 /// The table `[personas.NAME.limits]` or `[model_lines.NAME.limits]` as written in one file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LimitsFragment {
-    pub(crate) ticks_per_day: Written<u32>,
-    pub(crate) tokens_per_day: Written<u64>,
-    pub(crate) cost_usd_per_day: Written<f64>,
+    pub(crate) ticks_per_day: MaybeSpanned<u32>,
+    pub(crate) tokens_per_day: MaybeSpanned<u64>,
+    pub(crate) cost_usd_per_day: MaybeSpanned<f64>,
 }
 
 /// `[personas.NAME.preferences]`
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PreferencesFragment {
-    pub model_lines: Written<Vec<String>>,
-    pub harnesses: Written<Vec<String>>,
-    pub min_tier: Written<Tier>,
+    pub model_lines: MaybeSpanned<Vec<String>>,
+    pub harnesses: MaybeSpanned<Vec<String>>,
+    pub min_tier: MaybeSpanned<Tier>,
 }
 
 /// `[personas.NAME.compatibility]`: the allowed CLIs for each vendor.
@@ -128,9 +128,9 @@ pub type CompatibilityFragment = BTreeMap<Spanned<String>, Spanned<Vec<String>>>
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IdentityFragment {
-    pub rules: Written<String>,
-    pub git_name: Written<String>,
-    pub git_email: Written<String>,
+    pub rules: MaybeSpanned<String>,
+    pub git_name: MaybeSpanned<String>,
+    pub git_email: MaybeSpanned<String>,
     pub token: Option<TokenFragment>,
 }
 

@@ -24,5 +24,5 @@ mod warning;
 /// Replaces `docs/recovery.md` in a finding's text with that page's path on this node. The rules use the short name to
 /// stay within their length limit.
 pub fn with_manual_path(text: &str) -> String {
-    text.replace(" docs/recovery.md", &format!(" {}", zeta_bft_settings::manual::page("recovery.md")))
+    text.replace(" docs/recovery.md", &format!(" {}", zeta_bft_settings::manual::page_path("recovery.md")))
 }

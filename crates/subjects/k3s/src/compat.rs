@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::FaultClass;
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
-use zeta_bft_settings::toml_source::Complaint;
+use zeta_bft_settings::toml_source::SourceError;
 
 /// The result of probing one health endpoint, with the reason for `Unable` as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,7 +250,7 @@ impl LinePattern {
 }
 
 /// Parses a file that contains only rules. `name` identifies it in errors.
-pub fn read_rules(text: &str, name: &str) -> Result<Vec<Rule>, Complaint> {
+pub fn read_rules(text: &str, name: &str) -> Result<Vec<Rule>, SourceError> {
     Ok(parse::parse_rules_file(text, name)?.into_iter().map(|(rule, _)| rule).collect())
 }
 

@@ -55,7 +55,7 @@ fn token_copy_hint(configured: &[RunbookSettings]) -> Option<String> {
         }
         None => (
             unit_of(RESTORE_TOKEN)?,
-            format!("can restore it, but is off: {}", platform().add_runbook(ROLL_BACK_TOKEN)),
+            format!("can restore it, but is off: {}", platform().add_runbook_advice(ROLL_BACK_TOKEN)),
         ),
     };
     Some(format!("Look for the last healthy token in /var/lib/zeta-bft-runbooks/{unit}. {ROLL_BACK_TOKEN} {step}."))
@@ -81,7 +81,7 @@ pub fn hint_for_crash_loop(workload: &str, configured: &[RunbookSettings]) -> Op
         None => {
             format!(
                 "{RESTART_WORKLOAD} may help: list {workload} in `workloads` of {}.",
-                platform().table("runbooks.restart-workload")
+                platform().table_name("runbooks.restart-workload")
             )
         }
     })
@@ -94,8 +94,8 @@ fn hint_for_entries<'a>(
 ) -> Option<String> {
     let sentences = entries.map(|entry| match (entry.name, entry.is_enabled(configured), entry.remembers) {
         (name, true, _) => format!("{name} is on; see `zeta-bft runbooks`."),
-        (name, false, true) => format!("{name} is off. For next time, {}.", platform().add_runbook(name)),
-        (name, false, false) => format!("{name} may help, but is off: {}.", platform().add_runbook(name)),
+        (name, false, true) => format!("{name} is off. For next time, {}.", platform().add_runbook_advice(name)),
+        (name, false, false) => format!("{name} may help, but is off: {}.", platform().add_runbook_advice(name)),
     });
     sentences.reduce(|all, next| format!("{all} {next}"))
 }

@@ -16,9 +16,9 @@ use zeta_bft_core::protocol::runbook::{ChosenBy, MAX_RUNBOOKS, Runbook, to_json}
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_policy::never;
 use zeta_bft_policy::types::{NameError, NodeId, SubjectName};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::{Place, Written};
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
+use zeta_bft_settings::toml_source::{MaybeSpanned, SourceLocation};
 
 /// The time limit of a precondition's command.
 pub const CHECK_LIMIT: Duration = Duration::from_secs(10);
@@ -61,21 +61,21 @@ pub struct K3sSubject<'a> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunbookFragment {
-    subject: Written<String>,
-    description: Written<String>,
-    check: Written<Vec<String>>,
-    check_as_root: Written<bool>,
-    run: Written<Vec<String>>,
-    undo: Written<Vec<String>>,
-    user: Written<UserWord>,
-    restart: Written<bool>,
-    limit: Written<Length>,
-    verify: Written<Length>,
-    chosen_by: Written<ChosenBy>,
-    harmless_to_repeat: Written<bool>,
-    workloads: Written<Vec<String>>,
-    air_gapped: Written<bool>,
-    unedited_for: Written<Length>,
+    subject: MaybeSpanned<String>,
+    description: MaybeSpanned<String>,
+    check: MaybeSpanned<Vec<String>>,
+    check_as_root: MaybeSpanned<bool>,
+    run: MaybeSpanned<Vec<String>>,
+    undo: MaybeSpanned<Vec<String>>,
+    user: MaybeSpanned<UserWord>,
+    restart: MaybeSpanned<bool>,
+    limit: MaybeSpanned<ConfigDuration>,
+    verify: MaybeSpanned<ConfigDuration>,
+    chosen_by: MaybeSpanned<ChosenBy>,
+    harmless_to_repeat: MaybeSpanned<bool>,
+    workloads: MaybeSpanned<Vec<String>>,
+    air_gapped: MaybeSpanned<bool>,
+    unedited_for: MaybeSpanned<ConfigDuration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -93,14 +93,14 @@ pub fn missing_safe_entries(configured: &[RunbookSettings]) -> impl Iterator<Ite
 
 /// Reads all runbooks, sorted by name.
 pub fn read_runbooks(
-    tables: &Merged<&BTreeMap<Spanned<String>, RunbookFragment>>,
+    tables: &MergedTable<&BTreeMap<Spanned<String>, RunbookFragment>>,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
     k3s: &[K3sSubject<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
     let mut all = BTreeMap::new();
-    let names_any_config = tables.names(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
+    let names_any_config = tables.map_keys(|tables| *tables).into_iter().any(|(name, _)| name == ROLL_BACK_ANY_CONFIG);
 
-    for (name, header) in tables.names(|tables| *tables) {
+    for (name, header) in tables.map_keys(|tables| *tables) {
         let table = tables.table(|tables| tables.get(name));
         let is_custom = table.get(|it| &it.run).is_some();
         let is_built_in = |entry_name: &str| !is_custom && name == entry_name;
@@ -143,17 +143,17 @@ pub fn read_runbooks(
 /// Validates a runbook that the operator defined with a `run` command.
 fn read_custom_runbook(
     name: &str,
-    header: &Place,
-    table: &Merged<&RunbookFragment>,
+    header: &SourceLocation,
+    table: &MergedTable<&RunbookFragment>,
     subjects: &BTreeMap<SubjectName, SubjectPolicy>,
 ) -> Result<RunbookSettings, ConfigError> {
     // Runbook names follow the same rule as node names.
-    NodeId::new(name).map_err(|error| header.complain(NameError { what: "runbook name", ..error }.to_string()))?;
+    NodeId::new(name).map_err(|error| header.error(NameError { what: "runbook name", ..error }.to_string()))?;
     if name == NONE {
         return header.refuse("a model answers `none` to decline every runbook: choose another name");
     }
-    let missing = |key: &str| header.complain(format!("runbook {name} has no `{key}`"));
-    let is_set = |flag: Option<At<'_, bool>>| flag.is_some_and(|at| *at.value);
+    let missing = |key: &str| header.error(format!("runbook {name} has no `{key}`"));
+    let is_set = |flag: Option<Located<'_, bool>>| flag.is_some_and(|at| *at.value);
 
     let at = table.get(|it| &it.subject).ok_or_else(|| missing("subject"))?;
     at.place.check_known("subject", at.value, &subjects.keys().map(SubjectName::as_str).collect::<Vec<_>>())?;
@@ -204,15 +204,19 @@ fn read_custom_runbook(
     })
 }
 
-fn read_time_limit(table: &Merged<&RunbookFragment>, default: Duration) -> Result<Duration, ConfigError> {
-    duration(table.get(|it| &it.limit), default, Duration::from_secs(1)..=Duration::from_mins(30))
+fn read_time_limit(table: &MergedTable<&RunbookFragment>, default: Duration) -> Result<Duration, ConfigError> {
+    duration_in_range(table.get(|it| &it.limit), default, Duration::from_secs(1)..=Duration::from_mins(30))
 }
 
-fn read_verify_time(table: &Merged<&RunbookFragment>) -> Result<Duration, ConfigError> {
-    duration(table.get(|it| &it.verify), Duration::from_mins(5), Duration::from_secs(1)..=Duration::from_hours(1))
+fn read_verify_time(table: &MergedTable<&RunbookFragment>) -> Result<Duration, ConfigError> {
+    duration_in_range(
+        table.get(|it| &it.verify),
+        Duration::from_mins(5),
+        Duration::from_secs(1)..=Duration::from_hours(1),
+    )
 }
 
-fn validate_description(at: &At<'_, String>) -> Result<String, ConfigError> {
+fn validate_description(at: &Located<'_, String>) -> Result<String, ConfigError> {
     let text = at.value.trim();
     if text.is_empty() || text.len() > Runbook::MAX_DESCRIPTION || text.contains(char::is_control) {
         return at.refuse(format!("`description` must be one line of 1 to {} bytes", Runbook::MAX_DESCRIPTION));
@@ -222,8 +226,8 @@ fn validate_description(at: &At<'_, String>) -> Result<String, ConfigError> {
 
 /// Validates a runbook's command. Some dangerous commands are allowed only if the operator approves each run
 /// (`is_approved`).
-fn validate_command(at: &At<'_, Vec<String>>, is_approved: bool) -> Result<Vec<String>, ConfigError> {
+fn validate_command(at: &Located<'_, Vec<String>>, is_approved: bool) -> Result<Vec<String>, ConfigError> {
     let argv = at.absolute_command()?;
-    never::check_command(&argv, is_approved).map_err(|error| at.place.complain(error.to_string()))?;
+    never::check_command(&argv, is_approved).map_err(|error| at.place.error(error.to_string()))?;
     Ok(argv)
 }

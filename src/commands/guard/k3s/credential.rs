@@ -12,7 +12,7 @@ pub(super) fn is_installed(directory: &Path) -> bool {
 }
 
 pub(super) fn explain_how_to_issue(found: &K3sInstallation) {
-    let program = platform().mint_program();
+    let program = platform().credential_program();
     let arguments = if found.setup.server { "" } else { " --for NODE --out /root/NODE" };
     let server = if found.setup.server { "this" } else { "a" };
 

@@ -22,7 +22,7 @@ const SETGID: u32 = 0o2000;
 const GROUP_WRITE: u32 = 0o020;
 
 fn sharing_advice() -> String {
-    format!("follow \"Share a checkout\" in {}", manual::page("posts.md"))
+    format!("follow \"Share a checkout\" in {}", manual::page_path("posts.md"))
 }
 
 /// The git checkout in which a wrapper runs its ticks, and the user that runs them.

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_backend::page::CommandSettings;
-use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::{Complaint, Place};
+use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
+use zeta_bft_settings::toml_source::{SourceError, SourceLocation};
 
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
@@ -19,8 +19,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Checks the merged `[page]` table, and builds its settings. `header` is the position of the table, and `severities`
 /// is the value of `page_severities`.
 pub fn from_table(
-    table: &Merged<&PageFragment>,
-    header: &Place,
+    table: &MergedTable<&PageFragment>,
+    header: &SourceLocation,
     severities: bool,
 ) -> Result<PageSettings, ConfigError> {
     // A file that sets the page `command` also discards any timeout (`limit`) from earlier files. This is kept for
@@ -28,7 +28,7 @@ pub fn from_table(
     let command_file = table.get(|p| &p.command).and_then(|argv| table.file_index(&argv.place));
     let written_limit = table.get(|p| &p.limit).filter(|limit| table.file_index(&limit.place) >= command_file);
     let has_limit = written_limit.is_some();
-    let limit = duration(written_limit, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
+    let limit = duration_in_range(written_limit, COMMAND_LIMIT, Duration::from_millis(10)..=Duration::from_hours(1))?;
 
     let argv = table.get(|p| &p.command).map(|argv| argv.absolute_command()).transpose()?;
     let command_resolved = match table.get(|p| &p.command_resolved) {
@@ -54,7 +54,7 @@ pub fn from_table(
     let has_heartbeat = addresses.contains_key(&Destination::Heartbeat);
     let interval = match table.get(|p| &p.heartbeat_interval) {
         Some(at) if !has_heartbeat => return at.refuse("`heartbeat_interval` needs a `heartbeat`"),
-        written => duration(written, HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?,
+        written => duration_in_range(written, HEARTBEAT_INTERVAL, Duration::from_secs(1)..=Duration::from_hours(24))?,
     };
     if addresses.is_empty() && argv.is_none() {
         return header.refuse(format!("[page] needs a destination: {}", destination_keys()));
@@ -75,7 +75,7 @@ pub fn from_table(
 }
 
 /// Parses the value of `page_digest`.
-pub fn parse_digest_time(written: &At<'_, String>) -> Result<Time, ConfigError> {
+pub fn parse_digest_time(written: &Located<'_, String>) -> Result<Time, ConfigError> {
     let parsed = Time::strptime("%H:%M", written.value);
     parsed.or_else(|_| written.refuse("`page_digest` must be a local time from \"00:00\" to \"23:59\""))
 }
@@ -88,14 +88,16 @@ fn destination_keys() -> String {
     format!("{} or {last}", keys.join(", "))
 }
 
-fn parse_addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
+fn parse_addresses(
+    table: &MergedTable<&PageFragment>,
+) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
     let mut addresses = match table.get(|page| &page.alertmanager) {
         Some(at) => parse_alertmanagers(at.value.as_slice(), &at.place)?,
         None => BTreeMap::new(),
     };
 
     for destination in Destination::all() {
-        let address = match table.last(|page| page.url(destination)) {
+        let address = match table.last_value(|page| page.url(destination)) {
             None => continue,
             Some(at) if at.value == SECRET => DestinationAddress::Secret { line: 0, lines: 1 },
             Some(at) => parse_public_address(destination, at.value, &at.place)?,
@@ -109,7 +111,7 @@ fn parse_addresses(table: &Merged<&PageFragment>) -> Result<BTreeMap<Destination
 /// number of secret URLs comes from this list, because the warden cannot read that file.
 fn parse_alertmanagers(
     urls: &[String],
-    place: &Place,
+    place: &SourceLocation,
 ) -> Result<BTreeMap<Destination, DestinationAddress>, ConfigError> {
     if urls.is_empty() || urls.len() > MAX_ALERTMANAGERS.into() {
         return Err(error_without_excerpt(place, format!("`alertmanager` must list 1 to {MAX_ALERTMANAGERS} URLs")));
@@ -136,7 +138,7 @@ fn parse_alertmanagers(
 fn parse_public_address(
     destination: Destination,
     text: &str,
-    place: &Place,
+    place: &SourceLocation,
 ) -> Result<DestinationAddress, ConfigError> {
     let key = destination.key();
     let problem = match Url::parse(text) {
@@ -153,7 +155,7 @@ fn parse_public_address(
 
 /// Builds an error with the file and line number but no excerpt, because errors are logged and the line may contain a
 /// secret URL.
-fn error_without_excerpt(place: &Place, message: String) -> ConfigError {
-    let Complaint { file, line, .. } = place.complain("");
+fn error_without_excerpt(place: &SourceLocation, message: String) -> ConfigError {
+    let SourceError { file, line, .. } = place.error("");
     ConfigError::Whole { file: format!("{file}:{line}"), message }
 }

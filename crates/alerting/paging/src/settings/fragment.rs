@@ -3,27 +3,27 @@
 use crate::destination::Destination;
 use serde::Deserialize;
 use toml::Spanned;
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::toml_source::Written;
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::toml_source::MaybeSpanned;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PageFragment {
-    pub(super) alertmanager: Written<Urls>,
-    pub(super) webhook: Written<String>,
-    pub(super) webhook_digest: Written<bool>,
-    pub(super) ntfy: Written<String>,
-    pub(super) slack: Written<String>,
-    pub(super) discord: Written<String>,
-    pub(super) telegram: Written<String>,
-    pub(super) pagerduty: Written<String>,
-    pub(super) heartbeat: Written<String>,
-    pub(super) heartbeat_interval: Written<Length>,
-    pub(super) ca: Written<String>,
-    pub(super) command: Written<Vec<String>>,
-    pub(super) command_resolved: Written<bool>,
-    pub(super) command_digest: Written<bool>,
-    pub(super) limit: Written<Length>,
+    pub(super) alertmanager: MaybeSpanned<Urls>,
+    pub(super) webhook: MaybeSpanned<String>,
+    pub(super) webhook_digest: MaybeSpanned<bool>,
+    pub(super) ntfy: MaybeSpanned<String>,
+    pub(super) slack: MaybeSpanned<String>,
+    pub(super) discord: MaybeSpanned<String>,
+    pub(super) telegram: MaybeSpanned<String>,
+    pub(super) pagerduty: MaybeSpanned<String>,
+    pub(super) heartbeat: MaybeSpanned<String>,
+    pub(super) heartbeat_interval: MaybeSpanned<ConfigDuration>,
+    pub(super) ca: MaybeSpanned<String>,
+    pub(super) command: MaybeSpanned<Vec<String>>,
+    pub(super) command_resolved: MaybeSpanned<bool>,
+    pub(super) command_digest: MaybeSpanned<bool>,
+    pub(super) limit: MaybeSpanned<ConfigDuration>,
 }
 
 impl PageFragment {

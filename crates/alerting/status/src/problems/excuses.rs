@@ -8,7 +8,7 @@ use zeta_bft_alerter::Topic;
 use zeta_bft_core::protocol::evidence::Pending;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// One warning for each working subject whose reload or queued job has exceeded its limit.
 ///
@@ -26,7 +26,8 @@ pub(crate) fn problems(
         let unit = site.unit(name).unwrap_or(name);
 
         let effect = if excuse.has_job { ", and gets no repair until that ends" } else { "" };
-        let text = format!("{name} {} for over {}{effect}", pending_phrase(excuse.pending), span(excuse.limit));
+        let text =
+            format!("{name} {} for over {}{effect}", pending_phrase(excuse.pending), human_duration(excuse.limit));
         let key = match excuse.pending {
             Pending::Reload => "reload",
             Pending::QueuedJob => "queued_job",

@@ -18,7 +18,7 @@ use zeta_bft_settings::platform::platform;
 pub const MEMBER_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` there. If it is gone or has lost its data, see \
      `zeta-bft fleet replace --help`.";
 pub static ALARM_ADVICE: LazyLock<String> = LazyLock::new(|| {
-    format!("Save a snapshot and clear the alarm, as \"etcd's alarms\" in {} shows.", manual::page("fleet.md"))
+    format!("Save a snapshot and clear the alarm, as \"etcd's alarms\" in {} shows.", manual::page_path("fleet.md"))
 });
 pub const UNREACHABLE_ADVICE: &str = "Check `systemctl status zeta-bft-etcd` on the members; a majority must be up. \
      If they are, `journalctl -u zeta-bft-fleet` on this node has the error.";

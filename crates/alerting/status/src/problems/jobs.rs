@@ -75,8 +75,8 @@ fn long_run_advice(name: &str, unit: &str, limit: RunLimit) -> String {
         RunLimit::Start => format!("{stop} TimeoutStartSec=."),
         RunLimit::Runtime => format!(
             "{stop} RuntimeMaxSec=. If it is a daemon, set `exit0 = \"fault\"` in {} and {}.",
-            platform().table(&format!("subjects.{name}")),
-            platform().apply()
+            platform().table_name(&format!("subjects.{name}")),
+            platform().apply_advice()
         ),
         RunLimit::Stop => format!(
             "It hangs while it stops. To end this run, run `systemctl kill --signal=KILL {unit}`. Set its TimeoutStopSec=."

@@ -46,7 +46,7 @@ pub fn lost_file_problem(paths: &Paths, open: &File) -> Option<Problem> {
 /// The next step if the warden cannot start because it has no journal.
 pub fn missing_journal_advice(paths: &Paths) -> String {
     const RESETS: &str = "Without one, start a new journal, which resets budgets, holds and quarantines";
-    let restore = format!("Restore the journal from a backup; see {}.", manual::page("recovery.md"));
+    let restore = format!("Restore the journal from a backup; see {}.", manual::page_path("recovery.md"));
     let old = format!("{}* {}", paths.roster().display(), paths.warden_key().display());
 
     match ServiceManager::for_paths(paths) {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::BadSpells;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// One warning for each subject that works while its page is open, unless its health is already `listed` as a problem.
 pub(crate) fn problems(
@@ -36,7 +36,7 @@ pub(crate) fn problems(
 }
 
 fn recovering_problem(name: &str, spells: Option<BadSpells>, site: &LocalSetup, now_ms: u64) -> Problem {
-    let length = |ms: u64| span(Duration::from_secs(ms.div_ceil(1000)));
+    let length = |ms: u64| human_duration(Duration::from_secs(ms.div_ceil(1000)));
     let downtime = spells.map(|BadSpells { since_ms, down_ms }| {
         format!(": it was down for {} of the last {}", length(down_ms), length(now_ms.saturating_sub(since_ms)))
     });

@@ -11,8 +11,8 @@ use zeta_bft_untrusted as untrusted;
 /// `parts` are the units that are part of the subject's unit. Returns `None` if all of those are guarded themselves.
 pub(crate) fn unchecked_problem(name: &SubjectName, parts: &[Part]) -> Option<Problem> {
     let text = format!("{name} has neither a process nor a probe, so it counts as healthy whatever happens");
-    let table = platform().table(&format!("subjects.{name}"));
-    let apply = platform().apply();
+    let table = platform().table_name(&format!("subjects.{name}"));
+    let apply = platform().apply_advice();
 
     // Without parts, it may be a task that is meant to stay active, such as loading firewall rules.
     if parts.is_empty() {

@@ -108,7 +108,7 @@ impl WardenFault {
             (Self::Key, _) => format!(
                 "Restore {} from a backup; the warden then starts by itself. Without one, start a new journal; see {}.",
                 paths.warden_key().display(),
-                manual::page("recovery.md")
+                manual::page_path("recovery.md")
             ),
             (Self::Other, ServiceManager::Systemd) => {
                 "Fix the cause (see `journalctl -u zeta-bft-warden`), then run `systemctl restart zeta-bft-warden`."

@@ -46,12 +46,16 @@ pub(super) fn problems(node: &SurveyedNode) -> Vec<Problem> {
 fn problems_from_notes(name: &PersonaId, notes: &WrapperNotes, uid: Option<u32>) -> impl Iterator<Item = Problem> {
     let stall = notes.stall.map(|stall| stall_problem(name, stall, notes).with_start(Some(stall.since_ms)));
     let check = notes.failed_check.as_ref().map(|error| {
-        let next_step = format!("Correct the command in {}, then {}.", platform().persona(name), platform().apply());
+        let next_step = format!(
+            "Correct the command in {}, then {}.",
+            platform().persona_table_name(name),
+            platform().apply_advice()
+        );
         // Quote the error, because the persona can write it and it becomes the headline of a page.
         let text = format!("{name} reports: {}", untrusted::safe_quote(error));
         Problem::new(ProblemKind::CheckFails, Severity::Warning, text, next_step)
     });
-    let table = platform().persona(name);
+    let table = platform().persona_table_name(name);
     let idle = notes.idle.map(|idle| {
         let next_step = match idle {
             IdleReason::NoWork => NO_ACTION.to_owned(),
@@ -130,15 +134,15 @@ pub fn cost_limit_problem(name: &str, spent: Option<SpentLimit>, table: &str) ->
 }
 
 fn raise_limits_advice(table: &str) -> String {
-    format!("To go on now, raise `limits` in {table}, then {}.", platform().apply())
+    format!("To go on now, raise `limits` in {table}, then {}.", platform().apply_advice())
 }
 
 fn failing_calls_problem(name: &PersonaId, calls: &FailedCallsNote) -> Problem {
     let call = untrusted::safe_quote(&calls.call);
     let (text, next_step) = if calls.lacks_permission {
         let text = format!("{name} does no work, because its `permissions` allow none of its tool calls: {call}");
-        let raise = format!("Set permissions = \"edit\" or \"full\" in {}", platform().persona(name));
-        (text, format!("{raise}, then {}. Or allow the call in the CLI's settings.", platform().apply()))
+        let raise = format!("Set permissions = \"edit\" or \"full\" in {}", platform().persona_table_name(name));
+        (text, format!("{raise}, then {}. Or allow the call in the CLI's settings.", platform().apply_advice()))
     } else {
         let text = format!("{name} answers, but none of its tool calls succeeds: {call}");
         (text, RUN_THE_CALL.to_owned())
@@ -200,7 +204,7 @@ pub fn settings_problem(name: &PersonaId, note: &SettingsNote, uid: Option<u32>)
             let next_step = format!(
                 "A tick may have gone on without its rules, so check its commands in the persona's log. \
                  Move rules that must hold to a file of root's ({}, \"Restrict a persona\").",
-                manual::page("personas.md")
+                manual::page_path("personas.md")
             );
             Problem { attention: Some(Attention::Needed), ..restored(&next_step) }
         }

@@ -188,8 +188,8 @@ fn left_down_prospect(
             "it exited with status 0, as it does when a component dies, or its failure was reset".to_owned(),
             format!(
                 "{start_or_stop} To have such an exit repaired, set `exit0 = \"fault\"` in {} and {}.",
-                platform().setting(&format!("[subjects.{name}]"), &format!("subjects.{name}")),
-                platform().apply()
+                platform().setting_name(&format!("[subjects.{name}]"), &format!("subjects.{name}")),
+                platform().apply_advice()
             ),
         ),
         DownCause::CleanExit | DownCause::AnnouncedStop | DownCause::PreventsRestart => (

@@ -7,7 +7,7 @@ use crate::advice;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{RunResult, StopStage, UnitNote};
 use zeta_bft_core::protocol::warden::facts::{NextAction, RepairObstacle, SubjectFacts, SubjectHealth};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_untrusted as untrusted;
 
 /// A reload or a queued job that has taken less than this explains nothing.
@@ -34,7 +34,7 @@ pub(super) fn explain_pending_job(scene: SubjectContext<'_>, facts: &SubjectFact
     }
 
     let unit = scene.site.unit(&scene.subject.name).unwrap_or(&scene.subject.name);
-    let lasted = span(scene.now.saturating_since(excuse.since));
+    let lasted = human_duration(scene.now.saturating_since(excuse.since));
     let probe = if scene.assessment.is_from_probe(scene.subject) { "its probe fails, and " } else { "" };
     let text = format!("{probe}it {} for at least {lasted}", pending::pending_phrase(excuse.pending));
 
@@ -65,7 +65,9 @@ pub(super) fn explain_slow_stop(scene: SubjectContext<'_>, facts: &SubjectFacts)
     };
     let setting = if stage == StopStage::Aborted { "TimeoutAbortSec=" } else { "TimeoutStopSec=" };
     let limit = match until {
-        Some(until) if until > scene.now => format!("{setting} ends in {}", span(until.saturating_since(scene.now))),
+        Some(until) if until > scene.now => {
+            format!("{setting} ends in {}", human_duration(until.saturating_since(scene.now)))
+        }
         Some(_) => format!("the service has extended its {setting}"),
         None => format!("{setting}infinity never ends that"),
     };

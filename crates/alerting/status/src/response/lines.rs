@@ -5,7 +5,7 @@ use std::time::Duration;
 use zeta_bft_core::protocol::evidence::closed_set;
 use zeta_bft_published::stuck::TimeoutNote;
 use zeta_bft_published::wrapper_notes::WrapperNotes;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_untrusted as untrusted;
 
 closed_set!(
@@ -52,7 +52,7 @@ pub fn error_text(line: Option<&str>, is_unread: bool) -> Option<String> {
 
 fn timeout_text(TimeoutNote { silence, open_call }: &TimeoutNote) -> String {
     let call = open_call.as_ref().map(|call| format!(", in the tool call {}", untrusted::safe_quote(call)));
-    format!("the last tick had printed nothing for {}{}", span(*silence), call.unwrap_or_default())
+    format!("the last tick had printed nothing for {}{}", human_duration(*silence), call.unwrap_or_default())
 }
 
 impl FaultResponse {
@@ -92,7 +92,10 @@ impl FaultResponse {
             LineLabel::Idle => match idle {
                 Some(idle) => Some(idle.to_string()),
                 None => quiet_interval.map(|interval| {
-                    format!("while nothing changes, the model runs every {} (`quiet_interval`)", span(interval))
+                    format!(
+                        "while nothing changes, the model runs every {} (`quiet_interval`)",
+                        human_duration(interval)
+                    )
                 }),
             },
             LineLabel::Check => failed_check.clone(),
@@ -116,7 +119,7 @@ impl FaultEvidence {
     /// Describes the last tick and the running one.
     pub fn ticks_text(&self) -> Option<String> {
         let ticks = self.ticks.as_ref()?;
-        let age = |ms| span(Duration::from_millis(ms));
+        let age = |ms| human_duration(Duration::from_millis(ms));
         let failed = self.has_last_tick_failed().then(|| "the last one failed".to_owned());
         let running = ticks.running_age_ms.map(|ms| format!("one has been running for {}", age(ms)));
 

@@ -11,7 +11,7 @@ use zeta_bft_alerter::DuePage;
 use zeta_bft_core::protocol::policy::KindName;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::WardenFacts;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 pub(crate) enum PageConcern {
     Problem(Problem),
@@ -118,7 +118,8 @@ fn missing_vote_problem(name: &str, lasted: Duration, overview: &NodeOverview) -
         names => format!("so {} cannot be repaired", names.join(", ")),
     };
 
-    let text = format!("the agent of {} has been unable to vote for {}, {effect}", persona_name(name), span(lasted));
+    let text =
+        format!("the agent of {} has been unable to vote for {}, {effect}", persona_name(name), human_duration(lasted));
     Problem { text, attention: Some(Attention::Needed), ..agent_problem(name, overview) }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn remedy_text(case: AssessedSituation<'_>) -> Option<String> {
         (Health::Ok, _) => return None,
         _ if assessment.first_tick == Some(FirstTick::Running) => return None,
         (_, Some(Reason::TickNotStarted)) if assessment.first_tick.is_some() || assessment.awaits_cli() => {
-            let table = platform().persona(name);
+            let table = platform().persona_table_name(name);
             format!(
                 "Install the CLI, or correct `program` or `command` in {table}. If npm is installing it, wait or stop npm."
             )
@@ -47,7 +47,7 @@ pub(super) fn remedy_text(case: AssessedSituation<'_>) -> Option<String> {
         (_, Some(Reason::NotFound)) => missing_unit_advice(subject, site),
         (_, Some(Reason::Disabled)) => match site.unit(name) {
             Some(unit) => {
-                format!("To guard it, {}.", platform().enable(unit, &format!("systemctl enable --now {unit}")))
+                format!("To guard it, {}.", platform().enable_advice(unit, &format!("systemctl enable --now {unit}")))
             }
             None => "To guard it, enable its unit and start it.".to_owned(),
         },
@@ -55,7 +55,7 @@ pub(super) fn remedy_text(case: AssessedSituation<'_>) -> Option<String> {
             Some(unit) => {
                 let persona = (subject.kind == KindName::Persona).then_some(name.as_str());
                 let command = format!("{} && systemctl start {unit}", unmask_command(unit));
-                format!("To guard it, {}.", platform().unmask(unit, persona, &command))
+                format!("To guard it, {}.", platform().unmask_advice(unit, persona, &command))
             }
             None => "To guard it, unmask its unit and start it.".to_owned(),
         },
@@ -71,8 +71,8 @@ pub(super) fn remedy_text(case: AssessedSituation<'_>) -> Option<String> {
             "The CLI is gone or cannot be run, and no saved copy is left. Install it again{} ({}, \"Install and \
              log in\"), or correct `program` or `command` in {}.",
             as_user_phrase(name, site),
-            manual::page("personas.md"),
-            platform().persona(name)
+            manual::page_path("personas.md"),
+            platform().persona_table_name(name)
         ),
         (Health::Failing, _) if view.mode == Mode::Observe => {
             format!("See {log}, then {}.", systemctl("restart"))
@@ -116,7 +116,10 @@ fn setup_obstacle_advice(obstacle: TickObstacle, persona: &str, site: &LocalSetu
         TickObstacle::StaleLock => format!("Check that no process is using that lock, then remove it{as_user}."),
         TickObstacle::Interpreter => "Reinstall that interpreter. zeta-bft has no copy that it may restore.".to_owned(),
         TickObstacle::WorkingDir => {
-            format!("Bring that directory back{as_user}, or correct `working_dir` in {}.", platform().persona(persona))
+            format!(
+                "Bring that directory back{as_user}, or correct `working_dir` in {}.",
+                platform().persona_table_name(persona)
+            )
         }
         TickObstacle::TaskLimit => {
             format!(
@@ -153,7 +156,7 @@ fn block_reason_advice(case: AssessedSituation<'_>, reason: Reason) -> String {
         Reason::TickTimeout => format!(
             "See in {} whether the model goes in circles. If not, give it smaller tasks, or raise {}.",
             log_location(persona, site),
-            platform().setting("`tick_limit`", &format!("personas.{persona}.tickLimit"))
+            platform().setting_name("`tick_limit`", &format!("personas.{persona}.tickLimit"))
         ),
         Reason::TickHollow => format!(
             "See in {} what the model did last, and change its task or prompt. Ticks are retried. {NO_RESTART}",
@@ -190,8 +193,8 @@ fn block_reason_advice(case: AssessedSituation<'_>, reason: Reason) -> String {
         }
         _ => format!(
             "Run the CLI{as_user} and fix what it reports. If you change {}, {}. {for_variable}",
-            platform().configuration(),
-            platform().apply()
+            platform().configuration_name(),
+            platform().apply_advice()
         ),
     }
 }

@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::statement::StateName;
 use zeta_bft_core::protocol::why::StateReason;
 use zeta_bft_core::wire::Known;
 use zeta_bft_core::wire::v1::{QuorumView, SubjectView};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// Whether a runbook of the subject has started and is not yet kept or undone.
 pub fn is_under_way(subject: &SubjectView) -> bool {
@@ -34,7 +34,10 @@ pub fn phase_text(RunbookTransaction { runbook, phase, failure, .. }: &RunbookTr
             format!("the undo of runbook {name} was interrupted; checking whether {subject} works")
         }
         TransactionPhase::Verifying => {
-            format!("runbook {name} ran; it is kept once {subject} has been healthy for {}", span(runbook.verify))
+            format!(
+                "runbook {name} ran; it is kept once {subject} has been healthy for {}",
+                human_duration(runbook.verify)
+            )
         }
         TransactionPhase::UndoDue => format!("runbook {name} is waiting to be undone{because}"),
         TransactionPhase::Undoing => format!("runbook {name} is being undone{because}"),

@@ -13,7 +13,7 @@ use zeta_bft_config::probe::Probe;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::policy::{Timing, WrittenKeys, paging_delay};
 use zeta_bft_core::protocol::types::Timestamp;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// What a running service may do without a restart.
 #[derive(Clone, Copy, Debug)]
@@ -198,7 +198,10 @@ impl ProbeStatus {
             }
             Self::Failing(count) => format!("The probe fails (failure {count} of {threshold})."),
             Self::Silent(limit) => {
-                format!("The probe gets no answer. The service counts as hung once that has lasted {}.", span(limit))
+                format!(
+                    "The probe gets no answer. The service counts as hung once that has lasted {}.",
+                    human_duration(limit)
+                )
             }
             Self::Broken => format!("The probe has reached its limit of consecutive failures ({threshold})."),
             Self::Unavailable => "The service answers the probe with an error.".into(),

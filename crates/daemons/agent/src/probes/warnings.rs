@@ -39,8 +39,8 @@ fn cannot_run_warning(subject: &SubjectName, results: &ProbeResults) -> Option<W
         text: format!("the agents cannot run the probe of {subject}, so a hang would go unnoticed").into(),
         next_step: format!(
             "Fix what the error names, or correct `probe` in {} and {}.",
-            platform().table(&format!("subjects.{subject}")),
-            platform().apply()
+            platform().table_name(&format!("subjects.{subject}")),
+            platform().apply_advice()
         ),
         error: Some(view.seen.clone()),
         page: true,

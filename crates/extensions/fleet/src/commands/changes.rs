@@ -80,7 +80,7 @@ fn print_next_steps(done: &AppliedChange, directory: &Path) {
     say!("next: copy {} to {node} and run there: zeta-bft fleet join --delete {node}", bundle.display());
     say!("--delete removes that copy once the node has joined; keep the original");
     if steps.adds_member.is_some() {
-        say!("it needs etcd: {}", platform().install_etcd());
+        say!("it needs etcd: {}", platform().install_etcd_advice());
     }
     if steps.plan.nodes.get(node) == Some(&SlotGroup::Server) {
         say!("until {node} reports, it counts as a server that is down, which can hold up the restarts of the others");

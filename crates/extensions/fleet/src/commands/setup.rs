@@ -25,7 +25,7 @@ pub fn init(directory: &Path, changes: &InitOptions) -> Result<ExitCode, Failure
     let bundle = bundle::node_directory(directory, "NAME");
     say!("wrote {shown}: {} nodes, {} etcd members, certificates for one year", plan.nodes.len(), plan.members.len());
     say!("\nnext:");
-    say!("  on the members: {}", platform().install_etcd());
+    say!("  on the members: {}", platform().install_etcd_advice());
     say!("  copy {} to each node and run there: zeta-bft fleet join --delete NAME", bundle.display());
     say!("  (--delete removes that copy once the node has joined; keep the original)");
     say!("  then, here: zeta-bft fleet authorize {shown}");

@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 const MAX_BYTES: u64 = 1024 * 1024;
 
 pub fn renewal_advice() -> String {
-    format!("run `zeta-bft fleet renew DIR` where you ran `fleet init`; see {}", manual::page("fleet.md"))
+    format!("run `zeta-bft fleet renew DIR` where you ran `fleet init`; see {}", manual::page_path("fleet.md"))
 }
 
 pub struct CertificateExpiry {

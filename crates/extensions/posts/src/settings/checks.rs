@@ -14,7 +14,7 @@ use zeta_bft_core::protocol::policy::SubjectPolicy;
 use zeta_bft_core::protocol::types::{NodeId, PersonaId, SubjectName};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::users::Users;
-use zeta_bft_settings::merged::{ConfigError, Merged, duration};
+use zeta_bft_settings::merged::{ConfigError, MergedTable, duration_in_range};
 
 const DAY: Duration = Duration::from_hours(24);
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,9 +39,9 @@ pub fn check(
         return Ok(None);
     }
 
-    let written = inputs.last(|file| file.posts?.count.as_ref());
+    let written = inputs.last_value(|file| file.posts?.count.as_ref());
     let count = written.as_ref().map_or(MIN_POSTS, |at| *at.value);
-    let refuse = |message: String| inputs.complain_at(written.as_ref().map(|at| &at.place), message);
+    let refuse = |message: String| inputs.error_at(written.as_ref().map(|at| &at.place), message);
     if !(MIN_POSTS..=MAX_POSTS).contains(&count) {
         return Err(refuse(format!("count = {count}: a node has from {MIN_POSTS} to {MAX_POSTS} guard posts")));
     }
@@ -66,7 +66,7 @@ pub fn check(
     };
     let mut config = PostsConfig { plan, catalogue, profiles: BTreeMap::new(), presets, uid, notes: Vec::new() };
 
-    let mut names: Vec<_> = inputs.names(|file| file.personas).into_iter().collect();
+    let mut names: Vec<_> = inputs.map_keys(|file| file.personas).into_iter().collect();
     // Personas with a member of their own come first.
     names.sort_by_key(|(name, _)| members.keys().all(|member| member.as_str() != *name));
     for (name, header) in &names {
@@ -111,7 +111,7 @@ fn add_post_subject(
     Ok(())
 }
 
-fn check_rotation(table: &Merged<&RotationFragment>) -> Result<Option<Rotation>, ConfigError> {
+fn check_rotation(table: &MergedTable<&RotationFragment>) -> Result<Option<Rotation>, ConfigError> {
     let is_configured = table.any(|_| true);
     if !is_configured {
         return Ok(None);
@@ -124,18 +124,18 @@ fn check_rotation(table: &Merged<&RotationFragment>) -> Result<Option<Rotation>,
         Some(at) => at.value.clone(),
         None => vec![RotationDimension::Persona],
     };
-    let interval = duration(table.get(|rotation| &rotation.interval), DAY, MIN_INTERVAL..=366 * DAY)?;
+    let interval = duration_in_range(table.get(|rotation| &rotation.interval), DAY, MIN_INTERVAL..=366 * DAY)?;
     let policy = table.get(|rotation| &rotation.policy).map(|at| *at.value).unwrap_or_default();
     Ok(Some(Rotation { interval, dimensions, policy }))
 }
 
-fn check_failover(table: &Merged<&FailoverFragment>) -> Result<FailoverTiming, ConfigError> {
+fn check_failover(table: &MergedTable<&FailoverFragment>) -> Result<FailoverTiming, ConfigError> {
     let default = FailoverTiming::default();
-    let retry = duration(table.get(|keys| &keys.retry), default.retry, MIN_INTERVAL..=DAY)?;
+    let retry = duration_in_range(table.get(|keys| &keys.retry), default.retry, MIN_INTERVAL..=DAY)?;
     Ok(FailoverTiming {
         retry,
-        retry_max: duration(table.get(|keys| &keys.retry_max), default.retry_max.max(retry), retry..=DAY)?,
-        min_stay: duration(table.get(|keys| &keys.min_stay), default.min_stay, Duration::ZERO..=7 * DAY)?,
-        wait_out: duration(table.get(|keys| &keys.wait_out), default.wait_out, Duration::ZERO..=DAY)?,
+        retry_max: duration_in_range(table.get(|keys| &keys.retry_max), default.retry_max.max(retry), retry..=DAY)?,
+        min_stay: duration_in_range(table.get(|keys| &keys.min_stay), default.min_stay, Duration::ZERO..=7 * DAY)?,
+        wait_out: duration_in_range(table.get(|keys| &keys.wait_out), default.wait_out, Duration::ZERO..=DAY)?,
     })
 }

@@ -5,12 +5,12 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use toml::Spanned;
 use zeta_bft_harness::fragments::{LimitsFragment, PersonaFragment};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::Merged;
-use zeta_bft_settings::toml_source::Written;
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::MergedTable;
+use zeta_bft_settings::toml_source::MaybeSpanned;
 
 /// The posts' tables of all configuration files.
-pub type PostsInputs<'a> = Merged<PostsTables<'a>>;
+pub type PostsInputs<'a> = MergedTable<PostsTables<'a>>;
 
 /// The parts of one configuration file that concern the posts.
 pub struct PostsTables<'a> {
@@ -23,7 +23,7 @@ pub struct PostsTables<'a> {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PostsFragment {
-    pub count: Written<u32>,
+    pub count: MaybeSpanned<u32>,
     pub rotation: Option<RotationFragment>,
     #[serde(default)]
     pub failover: FailoverFragment,
@@ -33,19 +33,19 @@ pub struct PostsFragment {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RotationFragment {
-    pub interval: Written<Length>,
-    pub dimensions: Written<Vec<RotationDimension>>,
-    pub policy: Written<RotationPolicy>,
+    pub interval: MaybeSpanned<ConfigDuration>,
+    pub dimensions: MaybeSpanned<Vec<RotationDimension>>,
+    pub policy: MaybeSpanned<RotationPolicy>,
 }
 
 /// `[posts.failover]`
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FailoverFragment {
-    pub retry: Written<Length>,
-    pub retry_max: Written<Length>,
-    pub min_stay: Written<Length>,
-    pub wait_out: Written<Length>,
+    pub retry: MaybeSpanned<ConfigDuration>,
+    pub retry_max: MaybeSpanned<ConfigDuration>,
+    pub min_stay: MaybeSpanned<ConfigDuration>,
+    pub wait_out: MaybeSpanned<ConfigDuration>,
 }
 
 /// `[model_lines.NAME]`
@@ -54,7 +54,7 @@ pub struct FailoverFragment {
 pub struct ModelLineFragment {
     #[serde(default)]
     pub tiers: BTreeMap<Tier, TierFragment>,
-    pub harnesses: Written<Vec<String>>,
+    pub harnesses: MaybeSpanned<Vec<String>>,
     pub limits: Option<LimitsFragment>,
 }
 

@@ -8,12 +8,12 @@ use zeta_bft_posts::layout::{MAX_POSTS, MIN_POSTS};
 
 /// Rejects a configuration that has too many personas, subjects or runbooks.
 pub(super) fn check_table_counts(inputs: &Inputs) -> Result<(), ConfigError> {
-    let members = inputs.names(|file| &file.personas).keys().filter(|name| !has_no_member(inputs, name)).count();
+    let members = inputs.map_keys(|file| &file.personas).keys().filter(|name| !has_no_member(inputs, name)).count();
     // `[subjects."NAME/agent"]` adds no subject. Each member has two: its wrapper and its agent.
-    let named = inputs.names(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
+    let named = inputs.map_keys(|file| &file.subjects).keys().filter(|name| !name.ends_with("/agent")).count();
     let subjects = 2 * members + named + post_count(inputs);
     // One table can define several runbooks, so their reader counts them again.
-    let runbooks = inputs.names(|file| &file.runbooks).len();
+    let runbooks = inputs.map_keys(|file| &file.runbooks).len();
 
     for (what, count, limit) in [
         ("personas", members, MAX_AGENTS),
@@ -21,7 +21,7 @@ pub(super) fn check_table_counts(inputs: &Inputs) -> Result<(), ConfigError> {
         ("runbooks", runbooks, MAX_RUNBOOKS),
     ] {
         if count > limit {
-            return Err(inputs.complain(format!("too many {what}: {count}; the limit is {limit}")));
+            return Err(inputs.error(format!("too many {what}: {count}; the limit is {limit}")));
         }
     }
     Ok(())
@@ -33,6 +33,6 @@ fn post_count(inputs: &Inputs) -> usize {
         return 0;
     }
 
-    let written = inputs.last(|file| file.posts.as_ref()?.count.as_ref());
+    let written = inputs.last_value(|file| file.posts.as_ref()?.count.as_ref());
     written.map_or(MIN_POSTS, |at| *at.value).min(MAX_POSTS) as usize
 }

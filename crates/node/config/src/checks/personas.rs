@@ -8,7 +8,7 @@ use zeta_bft_harness::checks;
 use zeta_bft_harness::settings::{DailyLimits, PersonaSettings};
 use zeta_bft_host::paths::Paths;
 use zeta_bft_policy::types::PersonaId;
-use zeta_bft_settings::merged::At;
+use zeta_bft_settings::merged::Located;
 
 /// Names that would collide with a key file or a command-line keyword.
 pub(super) const RESERVED_NAMES: &[&str] = &["all", "ca", "k3s", "node", "operator", "warden"];
@@ -19,11 +19,11 @@ pub(super) fn read_members(
     inputs: &Inputs,
     paths: &Paths,
 ) -> Result<BTreeMap<PersonaId, PersonaSettings>, ConfigError> {
-    let address = |written: Option<At<'_, SocketAddr>>, default| written.map_or(default, |at| *at.value);
+    let address = |written: Option<Located<'_, SocketAddr>>, default| written.map_or(default, |at| *at.value);
     let agents = address(inputs.get(|file| &file.metrics.agents), loopback(9465));
     let wrappers = address(inputs.get(|file| &file.metrics.wrappers), loopback(9475));
 
-    let mut names = inputs.names(|file| &file.personas);
+    let mut names = inputs.map_keys(|file| &file.personas);
     for (name, _) in names.extract_if(.., |name, _| has_no_member(inputs, name)) {
         checks::refuse_wrapper_keys(&inputs.table(|file| file.personas.get(name)), name)?;
     }
@@ -31,7 +31,7 @@ pub(super) fn read_members(
     let mut personas = BTreeMap::new();
     let offsets = ports::load_offsets(paths, names.keys().copied())?;
     for (name, header) in names {
-        let id = PersonaId::new(name).map_err(|error| header.complain(error.to_string()))?;
+        let id = PersonaId::new(name).map_err(|error| header.error(error.to_string()))?;
         if RESERVED_NAMES.contains(&name) {
             return header.refuse(format!("`{name}` is a reserved name: choose another name for this persona"));
         }
@@ -55,7 +55,7 @@ pub(super) fn read_members(
 pub(super) fn has_no_member(inputs: &Inputs, name: &str) -> bool {
     inputs.any(|file| file.posts.is_some())
         && inputs.any(|file| file.personas.get(name).is_some_and(|persona| persona.preferences.is_some()))
-        && inputs.last(|file| file.personas.get(name)?.vendor.as_ref()).is_none()
+        && inputs.last_value(|file| file.personas.get(name)?.vendor.as_ref()).is_none()
 }
 
 /// Adds `index` to the port of the address `first`. Port 0 (any free port) stays 0.

@@ -11,7 +11,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::users::Users;
 use zeta_bft_posts::settings::fragments::PostsTables;
 use zeta_bft_posts::settings::{PostsConfig, checks::check};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// Reads the guard posts' configuration, and updates `members` and `subjects` for it. `None` without `[posts]`.
 pub(super) fn from_inputs(
@@ -21,7 +21,8 @@ pub(super) fn from_inputs(
     members: &mut BTreeMap<PersonaId, PersonaSettings>,
     subjects: &mut BTreeMap<SubjectName, SubjectPolicy>,
 ) -> Result<Option<PostsConfig>, ConfigError> {
-    for (name, header) in inputs.names(|file| &file.personas).iter().filter(|(name, _)| has_no_member(inputs, name)) {
+    for (name, header) in inputs.map_keys(|file| &file.personas).iter().filter(|(name, _)| has_no_member(inputs, name))
+    {
         if subjects.keys().any(|subject| subject.as_str() == *name) {
             return header.refuse(format!("`{name}` is the name of both a persona and a subject"));
         }
@@ -35,8 +36,8 @@ pub(super) fn from_inputs(
 }
 
 /// Checks a persona that has no wrapper or agent: its name must be valid, and it must set no key that needs them.
-fn check_without_member(inputs: &Inputs, name: &str, header: &Place) -> Result<(), ConfigError> {
-    PersonaId::new(name).map_err(|error| header.complain(error.to_string()))?;
+fn check_without_member(inputs: &Inputs, name: &str, header: &SourceLocation) -> Result<(), ConfigError> {
+    PersonaId::new(name).map_err(|error| header.error(error.to_string()))?;
     if RESERVED_NAMES.contains(&name) {
         return header.refuse(format!("`{name}` is a reserved name: choose another"));
     }

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::{SubjectKind, SubjectPolicy, Timing};
 use zeta_bft_core::protocol::types::SubjectName;
-use zeta_bft_settings::merged::{At, Merged, count, duration};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{Located, MergedTable, count_in_range, duration_in_range};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// The maximum length of a TCP probe's `send` or `expect` text, in bytes.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -24,7 +24,7 @@ pub(super) fn from_inputs(
     timing: &Timing,
 ) -> Result<BTreeMap<SubjectName, Probe>, ConfigError> {
     let mut probes = BTreeMap::new();
-    for (name, header) in inputs.names(|file| &file.subjects) {
+    for (name, header) in inputs.map_keys(|file| &file.subjects) {
         let Some((subject, policy)) = subjects.iter().find(|(subject, _)| subject.as_str() == name) else { continue };
         let keys = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
         let has_probe = keys.any(|_| true);
@@ -43,14 +43,14 @@ pub(super) fn from_inputs(
 /// Validates `[subjects.NAME.probe]` for subject `name`. Errors that concern no single key point to `header`, the
 /// subject's table header.
 fn read_probe(
-    keys: &Merged<&ProbeFragment>,
+    keys: &MergedTable<&ProbeFragment>,
     name: &str,
-    header: &Place,
+    header: &SourceLocation,
     timing: &Timing,
 ) -> Result<Probe, ConfigError> {
     let seconds = Duration::from_secs;
     let shortest = Duration::from_millis(100);
-    let timeout = duration(keys.get(|p| &p.timeout), seconds(5), shortest..=seconds(10))?;
+    let timeout = duration_in_range(keys.get(|p| &p.timeout), seconds(5), shortest..=seconds(10))?;
     let vote_ttl = timing.broken_k3s.vote_ttl;
     if timeout >= vote_ttl {
         let [timeout, vote_ttl] = [timeout, vote_ttl].map(humantime::format_duration);
@@ -59,23 +59,27 @@ fn read_probe(
         return header.refuse(message);
     }
 
-    let failures = count("failures", keys.get(|p| &p.failures), 3, 100)?;
+    let failures = count_in_range("failures", keys.get(|p| &p.failures), 3, 100)?;
     Ok(Probe {
         target: read_target(keys, name, header)?,
-        interval: duration(keys.get(|p| &p.interval), seconds(10), shortest..=seconds(3600))?,
+        interval: duration_in_range(keys.get(|p| &p.interval), seconds(10), shortest..=seconds(3600))?,
         timeout,
         failures,
-        grace: duration(keys.get(|p| &p.grace), seconds(60), GRACE_RANGE)?,
+        grace: duration_in_range(keys.get(|p| &p.grace), seconds(60), GRACE_RANGE)?,
     })
 }
 
 /// The probe's target (`http`, `tcp` or `exec`), from the last configuration file that sets any of the three.
-fn read_target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Result<ProbeTarget, ConfigError> {
+fn read_target(
+    keys: &MergedTable<&ProbeFragment>,
+    name: &str,
+    header: &SourceLocation,
+) -> Result<ProbeTarget, ConfigError> {
     let http = keys.get(|p| &p.http);
     let tcp = keys.get(|p| &p.tcp);
     let exec = keys.get(|p| &p.exec);
 
-    let file_index = |place: &Place| keys.file_index(place);
+    let file_index = |place: &SourceLocation| keys.file_index(place);
     let places =
         [http.as_ref().map(|at| &at.place), tcp.as_ref().map(|at| &at.place), exec.as_ref().map(|at| &at.place)];
     let last_file = places.into_iter().flatten().filter_map(file_index).max();
@@ -103,8 +107,8 @@ fn read_target(keys: &Merged<&ProbeFragment>, name: &str, header: &Place) -> Res
 }
 
 /// Parses the URL of an `http` probe.
-fn http_target(at: &At<'_, String>) -> Result<ProbeTarget, ConfigError> {
-    let refuse = |message: &str| ConfigError::from(at.place.complain(message));
+fn http_target(at: &Located<'_, String>) -> Result<ProbeTarget, ConfigError> {
+    let refuse = |message: &str| ConfigError::from(at.place.error(message));
     let malformed = || refuse("expected a URL such as http://127.0.0.1:8080/healthz");
     let url: Uri = at.value.parse().map_err(|_| malformed())?;
     let authority = match (url.scheme_str(), url.authority()) {
@@ -127,15 +131,15 @@ fn http_target(at: &At<'_, String>) -> Result<ProbeTarget, ConfigError> {
 
 /// Parses the address of a `tcp` probe, and checks its `send` and `expect` texts.
 fn tcp_target(
-    at: &At<'_, String>,
-    send: Option<At<'_, String>>,
-    expect: Option<At<'_, String>>,
+    at: &Located<'_, String>,
+    send: Option<Located<'_, String>>,
+    expect: Option<Located<'_, String>>,
 ) -> Result<ProbeTarget, ConfigError> {
     if let (Some(send), None) = (&send, &expect) {
         return send.refuse("`send` needs `expect`, the text that the reply must contain");
     }
 
-    let text = |written: Option<At<'_, String>>| match written {
+    let text = |written: Option<Located<'_, String>>| match written {
         Some(at) if !(1..=MAX_TEXT_BYTES).contains(&at.value.len()) => {
             at.refuse(format!("the text must be 1 to {MAX_TEXT_BYTES} bytes long"))
         }
@@ -151,7 +155,7 @@ fn tcp_target(
 
 /// Parses a probe's address, which must be on loopback. The agent's systemd unit blocks all other traffic, so a service
 /// at any other address would look dead.
-fn parse_loopback_address(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
+fn parse_loopback_address(text: &str, place: &SourceLocation) -> Result<SocketAddr, ConfigError> {
     let numeric = match text.strip_prefix("localhost:") {
         Some(port) => format!("127.0.0.1:{port}"),
         None => text.to_owned(),

@@ -23,9 +23,9 @@ use zeta_bft_host::users::Users;
 use zeta_bft_policy::never;
 use zeta_bft_policy::never::Grounds;
 use zeta_bft_policy::steps::has_rollback;
-use zeta_bft_settings::merged::{At, List, count, duration};
+use zeta_bft_settings::merged::{Located, LocatedList, count_in_range, duration_in_range};
 use zeta_bft_settings::repairs::{ActionWord, BudgetFragment, ConsentWord, RungFragment};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::toml_source::SourceLocation;
 
 const MAX_STEPS: usize = 16;
 pub(super) const GRACE_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_hours(24);
@@ -40,7 +40,7 @@ pub(super) fn from_inputs(
 ) -> Result<BTreeMap<SubjectName, SubjectPolicy>, ConfigError> {
     let mut builder = SubjectBuilder { inputs, paths, users, units: BTreeMap::new() };
     let mut subjects = BTreeMap::new();
-    let persona_places = inputs.names(|file| &file.personas);
+    let persona_places = inputs.map_keys(|file| &file.personas);
 
     for (id, persona) in personas {
         let header = &persona_places[id.as_str()];
@@ -57,8 +57,8 @@ pub(super) fn from_inputs(
         subjects.insert(SubjectName::agent(id), builder.apply_subject_table(&SubjectName::agent(id), header, default)?);
     }
 
-    for (name, place) in inputs.names(|file| &file.subjects) {
-        let subject = SubjectName::new(name).map_err(|error| place.complain(error.to_string()))?;
+    for (name, place) in inputs.map_keys(|file| &file.subjects) {
+        let subject = SubjectName::new(name).map_err(|error| place.error(error.to_string()))?;
         let known = personas.keys().map(PersonaId::as_str).collect::<Vec<_>>();
         if let Some(persona) = name.strip_suffix("/agent") {
             place.check_known("persona", persona, &known)?;
@@ -89,7 +89,7 @@ impl SubjectBuilder<'_> {
         &mut self,
         id: &PersonaId,
         vendor: &VendorId,
-        header: &Place,
+        header: &SourceLocation,
     ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
         let name = id.as_str();
@@ -139,9 +139,9 @@ impl SubjectBuilder<'_> {
         &mut self,
         subject: &SubjectName,
         name: &str,
-        place: &Place,
+        place: &SourceLocation,
     ) -> Result<SubjectPolicy, ConfigError> {
-        let Some(kind) = self.inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) else {
+        let Some(kind) = self.inputs.last_value(|file| file.subjects.get(name)?.kind.as_ref()) else {
             return place.refuse(format!("subject {name} has no `kind`: write kind = \"unit\" or kind = \"k3s\""));
         };
 
@@ -161,13 +161,13 @@ impl SubjectBuilder<'_> {
     fn apply_subject_table(
         &mut self,
         subject: &SubjectName,
-        header: &Place,
+        header: &SourceLocation,
         default: SubjectPolicy,
     ) -> Result<SubjectPolicy, ConfigError> {
         let inputs = self.inputs;
         let name = subject.as_str();
         let is_agent = default.kind.persona().is_some();
-        if is_agent && let Some(at) = inputs.last(|file| file.subjects.get(name)?.kind.as_ref()) {
+        if is_agent && let Some(at) = inputs.last_value(|file| file.subjects.get(name)?.kind.as_ref()) {
             return at.refuse(format!("{subject} is a persona's agent: remove `kind`"));
         }
 
@@ -179,7 +179,7 @@ impl SubjectBuilder<'_> {
         let exit0 = table.get(|s| &s.exit0);
         let probe = inputs.table(|file| file.subjects.get(name)?.probe.as_ref());
         let grace = probe.get(|p| &p.grace).or(table.get(|s| &s.grace));
-        let grace = grace.map(|at| duration(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
+        let grace = grace.map(|at| duration_in_range(Some(at), Duration::ZERO, GRACE_RANGE)).transpose()?;
         let has_probe = probe.any(|_| true);
         let written = WrittenKeys {
             exit0: exit0.is_some(),
@@ -213,9 +213,9 @@ impl SubjectBuilder<'_> {
     fn reserve_unit_name(
         &mut self,
         subject: &SubjectName,
-        written: Option<At<'_, String>>,
+        written: Option<Located<'_, String>>,
         default: String,
-        header: &Place,
+        header: &SourceLocation,
         is_wrapper_or_agent: bool,
     ) -> Result<String, ConfigError> {
         let (unit, place) = match &written {
@@ -253,8 +253,8 @@ impl SubjectBuilder<'_> {
 
     fn read_ladder(
         &self,
-        list: &List<'_, Spanned<RungFragment>>,
-        header: &Place,
+        list: &LocatedList<'_, Spanned<RungFragment>>,
+        header: &SourceLocation,
         data: Option<&Path>,
         persona: Option<&PersonaId>,
     ) -> Result<Vec<RungPolicy>, ConfigError> {
@@ -268,23 +268,23 @@ impl SubjectBuilder<'_> {
     /// Reads one step of a ladder, and rejects it if it is forbidden. `persona` is set if the ladder is a wrapper's.
     fn read_step(
         &self,
-        list: &List<'_, Spanned<RungFragment>>,
+        list: &LocatedList<'_, Spanned<RungFragment>>,
         rung: &Spanned<RungFragment>,
         grounds: Grounds<'_>,
         persona: Option<&PersonaId>,
     ) -> Result<RungPolicy, ConfigError> {
         use ActionWord as Word;
         let rung = rung.get_ref();
-        let At { value: word, place } = list.at(&rung.action);
-        let consent = match list.at_written(&rung.consent).map(|at| *at.value) {
+        let Located { value: word, place } = list.locate(&rung.action);
+        let consent = match list.locate_optional(&rung.consent).map(|at| *at.value) {
             Some(ConsentWord::QuorumAndOperator) => Consent::QuorumAndOperator,
             Some(ConsentWord::Quorum) | None => Consent::Quorum,
         };
 
-        let argv = list.at_written(&rung.argv);
-        let limit = list.at_written(&rung.limit);
-        let path = list.at_written(&rung.path);
-        let user = list.at_written(&rung.user);
+        let argv = list.locate_optional(&rung.argv);
+        let limit = list.locate_optional(&rung.limit);
+        let path = list.locate_optional(&rung.path);
+        let user = list.locate_optional(&rung.user);
 
         let is_run = *word == Word::Run;
         let is_aside = matches!(word, Word::MoveAside | Word::CopyAside);
@@ -334,15 +334,15 @@ impl SubjectBuilder<'_> {
             (None, Some(path)) => path.place,
             (None, None) => place,
         };
-        never::check(&rung, grounds).map_err(|error| place.complain(error.to_string()))?;
+        never::check(&rung, grounds).map_err(|error| place.error(error.to_string()))?;
         Ok(rung)
     }
 }
 
 /// Returns whether a `run` step's `user` is the persona rather than root. Only the persona that owns the ladder is
 /// allowed, so that votes about one subject never run a command as another persona.
-fn runs_as_persona(user: Option<At<'_, String>>, persona: Option<&PersonaId>) -> Result<bool, ConfigError> {
-    let Some(At { value, place }) = user else { return Ok(false) };
+fn runs_as_persona(user: Option<Located<'_, String>>, persona: Option<&PersonaId>) -> Result<bool, ConfigError> {
+    let Some(Located { value, place }) = user else { return Ok(false) };
     let remark = match persona {
         Some(id) if value == "persona" || value == id.as_str() => return Ok(true),
         _ if value == "root" => return Ok(false),
@@ -382,15 +382,15 @@ fn read_budget<'a>(
     let table = inputs.table(table);
     let refills = Duration::from_secs(1)..=Duration::from_hours(30 * 24);
     Ok(BudgetPolicy {
-        refill: duration(table.get(|budget| &budget.refill), default.refill, refills)?,
-        capacity: count("capacity", table.get(|budget| &budget.capacity), default.capacity, 1000)?,
-        per_day: count("per_day", table.get(|budget| &budget.per_day), default.per_day, 1000)?,
+        refill: duration_in_range(table.get(|budget| &budget.refill), default.refill, refills)?,
+        capacity: count_in_range("capacity", table.get(|budget| &budget.capacity), default.capacity, 1000)?,
+        per_day: count_in_range("per_day", table.get(|budget| &budget.per_day), default.per_day, 1000)?,
     })
 }
 
 /// Finds the repair limits that the configuration leaves at their defaults.
 pub(super) fn default_limits<'a>(inputs: &Inputs, subjects: impl Iterator<Item = &'a SubjectName>) -> DefaultLimits {
-    let node_per_day = inputs.last(|file| file.policy.node_per_day.as_ref()).is_none();
+    let node_per_day = inputs.last_value(|file| file.policy.node_per_day.as_ref()).is_none();
     let mut defaults = DefaultLimits { node_per_day, ..DefaultLimits::default() };
     for subject in subjects {
         let name = subject.as_str();

@@ -1,7 +1,7 @@
 //! Tests which configuration files are read, how they are merged, and which are refused.
 
 use super::GOOD;
-use crate::{load, owned_by_root};
+use crate::{check_owned_by_root, load};
 use std::time::Duration;
 use zeta_bft_core::protocol::policy::Mode;
 use zeta_bft_core::protocol::types::PersonaId;
@@ -36,7 +36,7 @@ fn a_file_that_other_users_can_write_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(0o666)).unwrap();
-    let error = owned_by_root(file.path()).unwrap_err().to_string();
+    let error = check_owned_by_root(file.path()).unwrap_err().to_string();
     assert!(error.contains("refusing to use "), "{error}");
 }
 

@@ -8,11 +8,11 @@ use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_paging::destination::Destination;
 use zeta_bft_paging::settings::{DestinationAddress, PageSettings};
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 fn read(fragments: &[&str]) -> Result<(Settings, PageSettings), String> {
     let texts = [default_up_toml(false)].into_iter().chain(fragments.iter().map(ToString::to_string));
-    let sources = texts.map(|text| Source { name: "page.toml".into(), text }).collect();
+    let sources = texts.map(|text| SourceFile { name: "page.toml".into(), text }).collect();
     let inputs = Inputs::new(sources).map_err(|error| error.to_string())?;
     let read = checks::build_settings(&inputs, &Paths::below("/x".as_ref()), &Users::OfThisMachine);
     read.map(|settings| (settings.clone(), settings.page)).map_err(|error| error.to_string())

@@ -7,7 +7,7 @@ use std::path::Path;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_posts::plan::Tier;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 const EXAMPLE: &str = r#"
 [posts]
@@ -28,7 +28,7 @@ high = { model = "..." }
 "#;
 
 fn load(files: &[&str]) -> Result<Settings, String> {
-    let sources = files.iter().map(|text| Source { name: "node.toml".into(), text: (*text).to_owned() });
+    let sources = files.iter().map(|text| SourceFile { name: "node.toml".into(), text: (*text).to_owned() });
     let inputs = Inputs::new(sources.collect()).map_err(|error| error.to_string())?;
     checks::build_settings(&inputs, &Paths::below(Path::new("/tmp/x")), &Users::OfThisMachine)
         .map_err(|error| error.to_string())

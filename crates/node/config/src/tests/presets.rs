@@ -1,7 +1,7 @@
 //! Tests a persona's `harness` setting and its related keys.
 
 use super::{GOOD, paths};
-use crate::{Inputs, Source, Users, checks};
+use crate::{Inputs, SourceFile, Users, checks};
 use std::time::Duration;
 use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::Harness;
@@ -11,7 +11,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 fn otto(tables: &[&str]) -> Result<PersonaSettings, String> {
     let texts = tables.iter().map(|table| format!("[personas.otto]\n{table}\n"));
     let texts = [GOOD.replace("command = [\"claude\"]\n", "")].into_iter().chain(texts);
-    let sources = texts.enumerate().map(|(index, text)| Source { name: format!("{index}.toml"), text });
+    let sources = texts.enumerate().map(|(index, text)| SourceFile { name: format!("{index}.toml"), text });
     let settings = Inputs::new(sources.collect())
         .and_then(|inputs| checks::build_settings(&inputs, &paths(), &Users::OfThisMachine))
         .map_err(|error| error.to_string())?;

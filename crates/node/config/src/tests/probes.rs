@@ -7,7 +7,7 @@ use crate::{ConfigError, checks, parse};
 use proptest::prelude::*;
 use std::time::Duration;
 use zeta_bft_host::users::Users;
-use zeta_bft_settings::toml_source::Source;
+use zeta_bft_settings::toml_source::SourceFile;
 
 const WEB: &str = "[subjects.web]\nkind = \"unit\"\nunit = \"web.service\"\n";
 
@@ -17,7 +17,7 @@ fn file(keys: &str) -> String {
 
 fn merged(keys: &str, later: &str) -> Result<Probe, ConfigError> {
     let texts = [file(keys), format!("[subjects.web.probe]\n{later}\n")];
-    let inputs = Inputs::new(texts.map(|text| Source { name: "node.toml".into(), text }).into())?;
+    let inputs = Inputs::new(texts.map(|text| SourceFile { name: "node.toml".into(), text }).into())?;
     let mut settings = checks::build_settings(&inputs, &paths(), &Users::OfThisMachine)?;
     Ok(settings.probes.pop_first().expect("a probe").1)
 }

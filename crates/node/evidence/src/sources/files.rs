@@ -6,7 +6,7 @@ use std::time::Duration;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::users::PasswdEntry;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// Large enough for the socket and mount tables of a busy node.
 const MAX_FILE: u64 = 16 * 1024 * 1024;
@@ -56,7 +56,7 @@ pub(super) fn describe(path: &Path) -> String {
 
 fn time_with_age(unix_seconds: u64) -> String {
     match clock::since_unix_epoch().as_secs().checked_sub(unix_seconds) {
-        Some(age) => format!("{}, {} ago", rfc3339_s(unix_seconds), span(Duration::from_secs(age))),
+        Some(age) => format!("{}, {} ago", rfc3339_s(unix_seconds), human_duration(Duration::from_secs(age))),
         None => format!("{}, in the future", rfc3339_s(unix_seconds)),
     }
 }

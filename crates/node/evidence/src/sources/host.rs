@@ -8,7 +8,7 @@ use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_host::clock;
 use zeta_bft_host::dates::rfc3339_s;
 use zeta_bft_host::tools;
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 
 /// Kernel limits that a Kubernetes node often reaches.
 const KERNEL_LIMITS: [&str; 4] = [
@@ -62,7 +62,7 @@ pub(crate) fn read_memory_and_load(root: &Path) -> SourceLines {
 }
 
 pub(crate) async fn read_clock(on_systemd: bool) -> Vec<String> {
-    let uptime = span(clock::now().saturating_since(Timestamp::ZERO));
+    let uptime = human_duration(clock::now().saturating_since(Timestamp::ZERO));
     let mut lines = vec![format!("now {}, booted {uptime} ago", rfc3339_s(clock::since_unix_epoch().as_secs()))];
 
     if on_systemd {

@@ -4,7 +4,7 @@ use super::{DailyDigest, DayHistory, PersonaDay, SubjectDay};
 use std::time::Duration;
 use zeta_bft_paging::digest::local_time;
 use zeta_bft_published::persona_days::{BriefAnswer, TickCounts};
-use zeta_bft_settings::duration::span;
+use zeta_bft_settings::duration::human_duration;
 use zeta_bft_status::problems::{Problem, ProblemKind};
 use zeta_bft_status::wording;
 use zeta_bft_untrusted as untrusted;
@@ -187,5 +187,5 @@ fn count_with_noun(count: u64, noun: &str) -> String {
 }
 
 fn format_duration_ms(ms: u64) -> String {
-    span(Duration::from_secs(ms.div_ceil(1000).max(1)))
+    human_duration(Duration::from_secs(ms.div_ceil(1000).max(1)))
 }

@@ -6,7 +6,7 @@ use super::platform;
 pub const NIXOS_DIRECTORY: &str = "/run/current-system/sw/share/doc/zeta-bft";
 
 /// The path of a page, such as `paging.md`, on this node.
-pub fn page(name: &str) -> String {
+pub fn page_path(name: &str) -> String {
     let directory = if platform().is_nixos() { NIXOS_DIRECTORY } else { "/usr/share/doc/zeta-bft" };
     format!("{directory}/docs/{name}")
 }

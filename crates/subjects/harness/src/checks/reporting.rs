@@ -8,18 +8,20 @@ use super::INTERVALS;
 use crate::fragments::PersonaFragment;
 use crate::settings::ReportingSettings;
 use std::time::Duration;
-use zeta_bft_settings::merged::{ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{ConfigError, MergedTable, duration_in_range};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// Validates `brief` and `quiet_interval`. Returns the settings, and one message for each key that has no effect.
-pub fn validate_reporting(keys: &Merged<&PersonaFragment>) -> Result<(ReportingSettings, Vec<String>), ConfigError> {
+pub fn validate_reporting(
+    keys: &MergedTable<&PersonaFragment>,
+) -> Result<(ReportingSettings, Vec<String>), ConfigError> {
     let command = keys.get(|p| &p.command).map(|at| ("command", at.place));
     let prompt = keys.get(|p| &p.prompt).map(|at| ("prompt", at.place));
     let pace = keys.get(|p| &p.tick_interval).map(|at| ("tick_interval", at.place));
 
     let mut notes = Vec::new();
     // Tells whether `key` is in effect, and adds a note if a later file sets one of the `overriding` keys.
-    let mut applies = |key: &str, place: &Place, overriding: &[&Option<(&str, Place)>]| {
+    let mut applies = |key: &str, place: &SourceLocation, overriding: &[&Option<(&str, SourceLocation)>]| {
         let later =
             overriding.iter().copied().flatten().find(|(_, other)| keys.file_index(place) < keys.file_index(other));
         if let Some((by, later)) = later {
@@ -32,7 +34,8 @@ pub fn validate_reporting(keys: &Merged<&PersonaFragment>) -> Result<(ReportingS
         _ => false,
     };
 
-    let interval = duration(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
+    let interval =
+        duration_in_range(keys.get(|p| &p.quiet_interval), Duration::ZERO, Duration::ZERO..=*INTERVALS.end())?;
     let mut is_quiet = match keys.get(|p| &p.quiet_interval) {
         Some(at) if !interval.is_zero() => applies("quiet_interval", &at.place, &[&command, &prompt, &pace]),
         _ => false,

@@ -8,8 +8,8 @@ use crate::brief::REPORT_PROMPT;
 use crate::fragments::PersonaFragment;
 use crate::settings::{ReportingSettings, default_probe};
 use crate::{Harness, PresetOptions};
-use zeta_bft_settings::merged::{At, ConfigError, Merged};
-use zeta_bft_settings::toml_source::{Place, remark_on};
+use zeta_bft_settings::merged::{ConfigError, Located, MergedTable};
+use zeta_bft_settings::toml_source::{SourceLocation, unknown_word_hint};
 
 /// The longest text setting, in bytes. Linux refuses an argument longer than 128 KiB (`MAX_ARG_STRLEN`, execve(2)).
 const TEXT_MAX: usize = 100_000;
@@ -24,12 +24,16 @@ pub(super) struct TickCommand {
 }
 
 /// Builds a persona's tick command from its `command` or its `harness`, whichever is in effect.
-pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Place) -> Result<TickCommand, ConfigError> {
+pub(super) fn resolve(
+    keys: &MergedTable<&PersonaFragment>,
+    name: &str,
+    header: &SourceLocation,
+) -> Result<TickCommand, ConfigError> {
     macro_rules! places {
         ($($field:ident),*) => { [$(keys.get(|p| &p.$field).map(|at| (stringify!($field), at.place))),*] };
     }
     let mut overridden = Vec::new();
-    let mut is_overridden = |key: &str, place: &Place, by: &str, later: &Place| {
+    let mut is_overridden = |key: &str, place: &SourceLocation, by: &str, later: &SourceLocation| {
         let is_earlier = keys.file_index(place) < keys.file_index(later);
         if is_earlier {
             overridden
@@ -91,7 +95,7 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
 
     let place = permissions.map_or(place, |at| at.place);
     let build =
-        |invocation: &PresetOptions<'_>| harness.argv(invocation).map_err(|error| place.complain(error.to_string()));
+        |invocation: &PresetOptions<'_>| harness.argv(invocation).map_err(|error| place.error(error.to_string()));
     let default_probe = Some(harness.probe(invocation.program));
     let mut argv = build(&invocation)?;
     if let Some(extra) = keys.get(|p| &p.extra_args) {
@@ -101,15 +105,17 @@ pub(super) fn resolve(keys: &Merged<&PersonaFragment>, name: &str, header: &Plac
     Ok(TickCommand { argv, default_probe, harness: Some(harness), reporting, overridden })
 }
 
-fn parse_harness(at: &At<'_, String>) -> Result<Harness, ConfigError> {
+fn parse_harness(at: &Located<'_, String>) -> Result<Harness, ConfigError> {
     Harness::from_name(at.value).ok_or_else(|| {
         let names: Vec<_> = Harness::ALL.iter().map(|harness| harness.name()).collect();
-        at.place.complain_with(format!("unknown harness `{}`", at.value), remark_on(at.value, &names)).into()
+        at.place
+            .error_with_remark(format!("unknown harness `{}`", at.value), unknown_word_hint(at.value, &names))
+            .into()
     })
 }
 
 /// Checks a free-form value that becomes a command-line argument.
-pub fn validate_argument_text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+pub fn validate_argument_text<'a>(key: &str, at: &Located<'a, String>) -> Result<&'a str, ConfigError> {
     let problem = match at.value {
         value if value.trim().is_empty() => "is empty: remove the key to use the default".to_owned(),
         value if value.contains('\0') => "cannot contain a NUL".to_owned(),
@@ -120,7 +126,7 @@ pub fn validate_argument_text<'a>(key: &str, at: &At<'a, String>) -> Result<&'a 
 }
 
 /// Checks a name, such as a model's, that becomes a command-line argument and must not be mistaken for a flag.
-pub fn validate_argument_name<'a>(key: &str, at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+pub fn validate_argument_name<'a>(key: &str, at: &Located<'a, String>) -> Result<&'a str, ConfigError> {
     let value = validate_argument_text(key, at)?;
     if value.starts_with('-') || value.trim() != value {
         return at.refuse(format!("`{key}` cannot start with `-`, or start or end with a space"));
@@ -128,7 +134,7 @@ pub fn validate_argument_name<'a>(key: &str, at: &At<'a, String>) -> Result<&'a 
     Ok(value)
 }
 
-fn validate_program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
+fn validate_program<'a>(at: &Located<'a, String>) -> Result<&'a str, ConfigError> {
     let value = validate_argument_name("program", at)?;
     if !value.starts_with('/') && value.contains(['/', ' ']) {
         let message = "`program` must be an absolute path or a name in PATH";
@@ -139,7 +145,7 @@ fn validate_program<'a>(at: &At<'a, String>) -> Result<&'a str, ConfigError> {
 
 /// Rejects a flag in `extra_args` that is already in `preset`, the built-in command line for this CLI. The CLI would
 /// drop one of the two values, or fail on every tick.
-fn check_extra_args(extra: &At<'_, Vec<String>>, harness: Harness, preset: &[String]) -> Result<(), ConfigError> {
+fn check_extra_args(extra: &Located<'_, Vec<String>>, harness: Harness, preset: &[String]) -> Result<(), ConfigError> {
     fn flag_name(argument: &str) -> Option<&str> {
         argument.split('=').next().filter(|name| name.starts_with('-'))
     }

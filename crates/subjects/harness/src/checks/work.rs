@@ -4,13 +4,13 @@ use super::optional_command;
 use super::tick_command::TickCommand;
 use crate::fragments::{LimitsFragment, PersonaFragment};
 use crate::settings::{DailyLimits, ProgressSettings, WorkSettings};
-use zeta_bft_settings::merged::{ConfigError, Merged};
+use zeta_bft_settings::merged::{ConfigError, MergedTable};
 
 const STALLED_AFTER: u32 = 6;
 
 /// Validates a persona's `when`, `[progress]` and `[limits]`.
 pub(super) fn validate_settings(
-    keys: &Merged<&PersonaFragment>,
+    keys: &MergedTable<&PersonaFragment>,
     tick: &TickCommand,
 ) -> Result<WorkSettings, ConfigError> {
     Ok(WorkSettings {
@@ -28,7 +28,7 @@ pub(super) fn validate_settings(
 
 /// Rejects the config keys `when` and `progress` for a persona without a `vendor`. Both name commands for the persona's
 /// own wrapper to run, and such a persona has no wrapper.
-pub fn refuse_wrapper_keys(keys: &Merged<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
+pub fn refuse_wrapper_keys(keys: &MergedTable<&PersonaFragment>, name: &str) -> Result<(), ConfigError> {
     let when_place = keys.get(|p| &p.when).map(|at| at.place);
     let progress_place = keys.get(|p| &p.progress).map(|at| at.place);
 
@@ -40,7 +40,7 @@ pub fn refuse_wrapper_keys(keys: &Merged<&PersonaFragment>, name: &str) -> Resul
 
 /// Validates the daily limits in the `[limits]` table that `table` selects from `parent`.
 pub fn validate_limits<'a, F>(
-    parent: &'a Merged<F>,
+    parent: &'a MergedTable<F>,
     table: impl Fn(&'a F) -> Option<&'a LimitsFragment>,
 ) -> Result<DailyLimits, ConfigError> {
     let table = parent.table(table);
@@ -65,7 +65,7 @@ pub fn validate_limits<'a, F>(
     })
 }
 
-fn validate_progress(keys: &Merged<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
+fn validate_progress(keys: &MergedTable<&PersonaFragment>) -> Result<Option<ProgressSettings>, ConfigError> {
     let Some(header) = keys.get(|p| &p.progress) else { return Ok(None) };
     let table = keys.table(|p| Some(p.progress.as_ref()?.get_ref()));
     let stalled_after = match table.get(|progress| &progress.stalled_after) {

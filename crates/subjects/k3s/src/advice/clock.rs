@@ -29,7 +29,7 @@ pub(crate) fn warnings(sample: &Sample, table: &RuleTable) -> Option<Vec<Warning
 
     let text = "the clock is not synchronised, so k3s is not restarted to renew its certificates, and servers cannot \
                 take turns to restart";
-    let next_step = format!("To synchronise it, {}, or install chrony.", platform().synchronise_clock());
+    let next_step = format!("To synchronise it, {}, or install chrony.", platform().sync_clock_advice());
     Some(vec![warning::page(KEY, text, next_step)])
 }
 

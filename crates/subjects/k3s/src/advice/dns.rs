@@ -98,7 +98,7 @@ pub(crate) fn never_answered_notice(reading: &DnsReading, has_cilium: bool) -> O
 
     let failure = reading.result?.err()?;
     let address = reading.dns.address;
-    let allow = |by_hand: &str| platform().allow_addresses(by_hand.to_owned(), "k3s.dnsAllow");
+    let allow = |by_hand: &str| platform().allow_addresses_advice(by_hand.to_owned(), "k3s.dnsAllow");
 
     let text = format!(
         "the cluster's DNS is not watched: it has never answered the agents, and a query to {address} {failure}"

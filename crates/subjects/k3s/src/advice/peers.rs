@@ -53,7 +53,7 @@ impl PeerTrouble {
                 let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
                 (
                     "has never answered the agents, so it is not watched",
-                    format!("Check its address in `others`. If it works, {}.", platform().allow_addresses(by_hand, "tcpAllow")),
+                    format!("Check its address in `others`. If it works, {}.", platform().allow_addresses_advice(by_hand, "tcpAllow")),
                 )
             }
             Self::Unverified(_) => (

@@ -179,7 +179,7 @@ impl ServiceMonitor {
         let round = self.latest.as_ref()?;
         let allow = |what: &str| {
             let by_hand = "run `zeta-bft guard k3s` again, which opens the agents' sandbox".to_owned();
-            format!("If {what}, {}.", platform().allow_addresses(by_hand, "tcpAllow"))
+            format!("If {what}, {}.", platform().allow_addresses_advice(by_hand, "tcpAllow"))
         };
 
         let (why, next_step) = match &round.doubt {
@@ -187,7 +187,7 @@ impl ServiceMonitor {
                 format!("the query for its addresses {}", describe_probe(answer)),
                 format!(
                     "On a server, {}, which updates {}/server/manifests/zeta-bft.yaml unless you have edited it.",
-                    platform().guard_k3s(),
+                    platform().guard_k3s_advice(),
                     data_dir.display()
                 ),
             ),

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use toml::Spanned;
 use zeta_bft_core::protocol::policy::{Action, Consent, RungPolicy};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::merged::{self, At, ConfigError, List, Merged};
-use zeta_bft_settings::toml_source::{Place, Written, nearest, remark_on};
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::merged::{self, ConfigError, Located, LocatedList, MergedTable};
+use zeta_bft_settings::toml_source::{MaybeSpanned, SourceLocation, closest_candidate, unknown_word_hint};
 
 /// The maximum number of namespaces in `pod_namespaces`. It is limited because each agent opens one API server
 /// connection per namespace.
@@ -24,23 +24,23 @@ const MAX_NAMESPACES: usize = 32;
 /// The k3s-only keys from one configuration file. They share a TOML table with the keys common to all subjects.
 #[derive(Debug)]
 pub struct K3sKeys<'a> {
-    pub role: &'a Written<RoleWord>,
-    pub data_dir: &'a Written<String>,
-    pub api: &'a Written<String>,
-    pub ca: &'a Written<String>,
-    pub credential: &'a Written<CredentialFragment>,
-    pub node_name: &'a Written<String>,
-    pub kubelet: &'a Written<bool>,
-    pub kube_proxy: &'a Written<bool>,
-    pub mounts: &'a Written<Vec<String>>,
-    pub others: &'a Written<Vec<String>>,
-    pub grace: &'a Written<Length>,
-    pub failed_looks: &'a Written<u32>,
-    pub window: &'a Written<String>,
-    pub pod_namespaces: &'a Written<Vec<String>>,
-    pub pod_logs: &'a Written<bool>,
-    pub ignored_workloads: &'a Written<Vec<String>>,
-    pub sandbox_warning: &'a Written<bool>,
+    pub role: &'a MaybeSpanned<RoleWord>,
+    pub data_dir: &'a MaybeSpanned<String>,
+    pub api: &'a MaybeSpanned<String>,
+    pub ca: &'a MaybeSpanned<String>,
+    pub credential: &'a MaybeSpanned<CredentialFragment>,
+    pub node_name: &'a MaybeSpanned<String>,
+    pub kubelet: &'a MaybeSpanned<bool>,
+    pub kube_proxy: &'a MaybeSpanned<bool>,
+    pub mounts: &'a MaybeSpanned<Vec<String>>,
+    pub others: &'a MaybeSpanned<Vec<String>>,
+    pub grace: &'a MaybeSpanned<ConfigDuration>,
+    pub failed_looks: &'a MaybeSpanned<u32>,
+    pub window: &'a MaybeSpanned<String>,
+    pub pod_namespaces: &'a MaybeSpanned<Vec<String>>,
+    pub pod_logs: &'a MaybeSpanned<bool>,
+    pub ignored_workloads: &'a MaybeSpanned<Vec<String>>,
+    pub sandbox_warning: &'a MaybeSpanned<bool>,
     pub faults: &'a Option<Vec<FaultFragment>>,
     pub ignored_faults: &'a Option<Vec<Spanned<String>>>,
 }
@@ -76,7 +76,7 @@ pub fn default_ladder(role: NodeRole, agent_directory: &Path, datastore: &Path) 
 }
 
 /// The configured role; the default is server.
-pub fn configured_role(keys: &Merged<K3sKeys<'_>>) -> NodeRole {
+pub fn configured_role(keys: &MergedTable<K3sKeys<'_>>) -> NodeRole {
     keys.get(|keys| keys.role).map_or(NodeRole::Server, |at| at.value.to_role())
 }
 
@@ -84,10 +84,10 @@ pub fn configured_role(keys: &Merged<K3sKeys<'_>>) -> NodeRole {
 /// because repair steps move and copy files in it with root privileges. An error that concerns no single key is
 /// reported at `header`.
 pub fn parse_config(
-    keys: &Merged<K3sKeys<'_>>,
+    keys: &MergedTable<K3sKeys<'_>>,
     node: Option<&str>,
     data_dir: Option<PathBuf>,
-    header: &Place,
+    header: &SourceLocation,
 ) -> Result<K3sConfig, ConfigError> {
     let role = configured_role(keys);
     let api = keys.get(|keys| keys.api);
@@ -110,12 +110,17 @@ pub fn parse_config(
             Some(at) => parse_each(at, parse_address)?,
             None => Vec::new(),
         },
-        grace: merged::duration(
+        grace: merged::duration_in_range(
             keys.get(|keys| keys.grace),
             DEFAULT_GRACE,
             Duration::ZERO..=Duration::from_secs(SECONDS_PER_DAY),
         )?,
-        failed_looks: merged::count("failed_looks", keys.get(|keys| keys.failed_looks), DEFAULT_FAILED_SAMPLES, 100)?,
+        failed_looks: merged::count_in_range(
+            "failed_looks",
+            keys.get(|keys| keys.failed_looks),
+            DEFAULT_FAILED_SAMPLES,
+            100,
+        )?,
         window: keys.get(|keys| keys.window).map(parse_window).transpose()?,
         faults: match keys.last_list(|keys| keys.faults.as_ref()) {
             Some(list) => parse_rules(list)?,
@@ -132,11 +137,11 @@ pub fn parse_config(
         Some(at) if !settings.address.ip().is_loopback() => &at.place,
         _ => node_name.as_ref().map_or(header, |at| &at.place),
     };
-    settings.check().map_err(|error| culprit.complain(error.to_string()))?;
+    settings.check().map_err(|error| culprit.error(error.to_string()))?;
     Ok(config)
 }
 
-pub fn parse_pod_settings(keys: &Merged<K3sKeys<'_>>) -> Result<PodSettings, ConfigError> {
+pub fn parse_pod_settings(keys: &MergedTable<K3sKeys<'_>>) -> Result<PodSettings, ConfigError> {
     let namespaces = parse_pod_namespaces(keys)?;
     let logs = keys.get(|keys| keys.pod_logs).filter(|at| *at.value);
     if namespaces.is_empty()
@@ -156,7 +161,7 @@ pub fn parse_pod_settings(keys: &Merged<K3sKeys<'_>>) -> Result<PodSettings, Con
     })
 }
 
-fn parse_ignored_workload(text: &str, place: &Place) -> Result<IgnoredWorkload, ConfigError> {
+fn parse_ignored_workload(text: &str, place: &SourceLocation) -> Result<IgnoredWorkload, ConfigError> {
     let forms = "write NAMESPACE, or NAMESPACE/KIND/NAME as in the page, such as shop/Deployment/web";
     match IgnoredWorkload::parse(text) {
         Some(workload) => Ok(workload),
@@ -165,8 +170,8 @@ fn parse_ignored_workload(text: &str, place: &Place) -> Result<IgnoredWorkload, 
 }
 
 /// Checks `pod_namespaces`, and returns the namespaces to watch: none, `*` alone, or `kube-system` and those listed.
-fn parse_pod_namespaces(keys: &Merged<K3sKeys<'_>>) -> Result<Vec<String>, ConfigError> {
-    let Some(At { value, place }) = keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty()) else {
+fn parse_pod_namespaces(keys: &MergedTable<K3sKeys<'_>>) -> Result<Vec<String>, ConfigError> {
+    let Some(Located { value, place }) = keys.get(|keys| keys.pod_namespaces).filter(|at| !at.value.is_empty()) else {
         return Ok(Vec::new());
     };
     if let Some(name) = value.iter().find(|name| !is_namespace(name) && *name != ALL_NAMESPACES) {
@@ -188,16 +193,18 @@ fn parse_pod_namespaces(keys: &Merged<K3sKeys<'_>>) -> Result<Vec<String>, Confi
 
 /// The name and location of the first k3s-only configuration key that is set. Used for the error when a subject other
 /// than k3s sets one.
-pub fn first_set_key(keys: &Merged<K3sKeys<'_>>) -> Option<(&'static str, Place)> {
+pub fn first_set_key(keys: &MergedTable<K3sKeys<'_>>) -> Option<(&'static str, SourceLocation)> {
     macro_rules! first {
         ($($key:ident),*) => { None$(.or_else(|| Some((stringify!($key), keys.get(|keys| keys.$key)?.place))))* };
     }
 
     let ignored = || {
-        keys.last_list(|keys| keys.ignored_faults.as_ref()).and_then(|list| Some(list.at(list.items.first()?).place))
+        keys.last_list(|keys| keys.ignored_faults.as_ref())
+            .and_then(|list| Some(list.locate(list.items.first()?).place))
     };
-    let faults =
-        || keys.last_list(|keys| keys.faults.as_ref()).and_then(|list| Some(list.at(&list.items.first()?.name).place));
+    let faults = || {
+        keys.last_list(|keys| keys.faults.as_ref()).and_then(|list| Some(list.locate(&list.items.first()?.name).place))
+    };
 
     first!(
         role,
@@ -222,23 +229,23 @@ pub fn first_set_key(keys: &Merged<K3sKeys<'_>>) -> Option<(&'static str, Place)
     .or_else(|| Some(("faults", faults()?)))
 }
 
-fn parse_rules(list: List<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
+fn parse_rules(list: LocatedList<'_, FaultFragment>) -> Result<Vec<Rule>, ConfigError> {
     Ok(parse::parse_operator_rules(list.source, list.items)?)
 }
 
 /// Checks that each name in `ignored_faults` is a built-in rule that may be ignored, and returns the names.
-fn parse_ignored_rules(list: List<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
+fn parse_ignored_rules(list: LocatedList<'_, Spanned<String>>) -> Result<Vec<String>, ConfigError> {
     let mut built_in = parse::built_in_names();
     built_in.push((super::rules::CLUSTER_DNS_RULE.to_owned(), true));
 
     let checked = |name: &Spanned<String>| {
-        let At { value, place } = list.at(name);
+        let Located { value, place } = list.locate(name);
         let unknown = format!("no built-in rule is named `{value}`");
         match built_in.iter().find(|(name, _)| name == value) {
             Some((_, true)) => Ok(value.clone()),
             Some(_) => place.refuse(format!("rule `{value}` cannot be ignored: it prevents a harmful repair")),
-            None => match nearest(value, built_in.iter().map(|(name, _)| name.as_str())) {
-                Some(name) => place.refuse_with(unknown, remark_on(name, &[name])),
+            None => match closest_candidate(value, built_in.iter().map(|(name, _)| name.as_str())) {
+                Some(name) => place.refuse_with(unknown, unknown_word_hint(name, &[name])),
                 None => place.refuse(unknown),
             },
         }
@@ -247,31 +254,31 @@ fn parse_ignored_rules(list: List<'_, Spanned<String>>) -> Result<Vec<String>, C
 }
 
 fn parse_each<T>(
-    at: At<'_, Vec<String>>,
-    parse: fn(&str, &Place) -> Result<T, ConfigError>,
+    at: Located<'_, Vec<String>>,
+    parse: fn(&str, &SourceLocation) -> Result<T, ConfigError>,
 ) -> Result<Vec<T>, ConfigError> {
     at.value.iter().map(|text| parse(text, &at.place)).collect()
 }
 
-fn parse_address(text: &str, place: &Place) -> Result<SocketAddr, ConfigError> {
+fn parse_address(text: &str, place: &SourceLocation) -> Result<SocketAddr, ConfigError> {
     K3sSettings::parse_address(text).or_else(|error| place.refuse(error.to_string()))
 }
 
-fn parse_absolute_path(path: &str, place: &Place) -> Result<PathBuf, ConfigError> {
+fn parse_absolute_path(path: &str, place: &SourceLocation) -> Result<PathBuf, ConfigError> {
     if path.starts_with('/') && !path.contains('\0') {
         return Ok(path.into());
     }
     place.refuse(format!("`{path}` must be an absolute path"))
 }
 
-fn parse_window(At { value, place }: At<'_, String>) -> Result<MaintenanceWindow, ConfigError> {
+fn parse_window(Located { value, place }: Located<'_, String>) -> Result<MaintenanceWindow, ConfigError> {
     match MaintenanceWindow::parse(value) {
         Some(window) => Ok(window),
         None => place.refuse(format!("invalid window `{value}`: use two times in UTC, such as \"02:00-05:00\"")),
     }
 }
 
-fn parse_credential(At { value, place }: At<'_, CredentialFragment>) -> Result<ApiCredential, ConfigError> {
+fn parse_credential(Located { value, place }: Located<'_, CredentialFragment>) -> Result<ApiCredential, ConfigError> {
     let path = |text: &str| parse_absolute_path(text, &place);
     match (&value.token, &value.certificate, &value.key) {
         (Some(file), None, None) => Ok(ApiCredential::Token { file: path(file)? }),

@@ -35,7 +35,7 @@ impl CredentialHolder {
 
     /// Tells the operator how to issue this credential again for the Kubernetes node `node`.
     pub fn mint_instructions(self, config: &K3sConfig, node: Option<&str>) -> String {
-        let program = platform().mint_program();
+        let program = platform().credential_program();
         let command = match self.mint_flag() {
             Some(flag) => format!("{program} {flag}"),
             None => program.to_owned(),
@@ -65,10 +65,10 @@ pub fn replace_instructions(certificate: &Path) -> String {
 
 /// The next step for a credential that has lost its rights.
 pub(crate) fn grant_instructions() -> String {
-    let grant = platform().grant_rights();
+    let grant = platform().grant_rights_advice();
     format!(
         "If the rights were removed on purpose, remove `credential` from the k3s subject and {}. \
          Otherwise {grant} on a server.",
-        platform().apply()
+        platform().apply_advice()
     )
 }

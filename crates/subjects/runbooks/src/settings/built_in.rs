@@ -8,9 +8,9 @@ use std::time::Duration;
 use zeta_bft_core::protocol::runbook::{ChosenBy, Runbook};
 use zeta_bft_core::protocol::types::Digest;
 use zeta_bft_policy::never;
-use zeta_bft_settings::merged::{ConfigError, Merged, duration};
+use zeta_bft_settings::merged::{ConfigError, MergedTable, duration_in_range};
 use zeta_bft_settings::platform::platform;
-use zeta_bft_settings::toml_source::{Place, remark_on};
+use zeta_bft_settings::toml_source::{SourceLocation, unknown_word_hint};
 
 /// The maximum length of a runbook's name.
 const MAX_NAME: usize = 64;
@@ -18,8 +18,8 @@ const MAX_NAME: usize = 64;
 /// Builds the settings of the built-in runbook `name`. `restart-workload` gives one runbook for each listed workload.
 pub(super) fn read(
     name: &str,
-    header: &Place,
-    table: &Merged<&RunbookFragment>,
+    header: &SourceLocation,
+    table: &MergedTable<&RunbookFragment>,
     all_k3s: &[K3sSubject<'_>],
 ) -> Result<Vec<RunbookSettings>, ConfigError> {
     let entry = match (ENTRIES.iter().find(|entry| entry.name == name), find_custom_key(table)) {
@@ -31,7 +31,7 @@ pub(super) fn read(
         (None, None) => {
             let known: Vec<_> = ENTRIES.iter().map(|entry| entry.name).collect();
             let message = format!("runbook {name} has no `run`, and is not built in");
-            return header.refuse_with(message, remark_on(name, &known));
+            return header.refuse_with(message, unknown_word_hint(name, &known));
         }
     };
     let k3s = select_k3s_subject(name, header, table, all_k3s)?;
@@ -64,7 +64,7 @@ pub(super) fn read(
     let all = match table.get(|it| &it.workloads).filter(|at| !at.value.is_empty()) {
         Some(at) => {
             let each = at.value.iter().map(|workload| for_workload(settings.clone(), workload, k3s));
-            each.collect::<Result<_, _>>().map_err(|message| at.place.complain(message))?
+            each.collect::<Result<_, _>>().map_err(|message| at.place.error(message))?
         }
         None if name == RESTART_WORKLOAD => {
             return header
@@ -76,19 +76,19 @@ pub(super) fn read(
     // Report a forbidden name or path in the command now, as a configuration error. Otherwise the runbook would be
     // refused only when it is due to run.
     for settings in &all {
-        never::check_command(&settings.run, false).map_err(|error| header.complain(error.to_string()))?;
+        never::check_command(&settings.run, false).map_err(|error| header.error(error.to_string()))?;
     }
     Ok(all)
 }
 
 /// The last argument of the entry's commands, if they take one.
-fn script_option(name: &str, table: &Merged<&RunbookFragment>) -> Result<Option<String>, ConfigError> {
+fn script_option(name: &str, table: &MergedTable<&RunbookFragment>) -> Result<Option<String>, ConfigError> {
     if name != ROLL_BACK_CONFIG {
         return Ok(table.get(|it| &it.air_gapped).map(|at| format!("air_gapped={}", at.value)));
     }
 
     let range = Duration::from_secs(1)..=Duration::from_hours(24);
-    let time = duration(table.get(|it| &it.unedited_for), Duration::from_mins(10), range)?;
+    let time = duration_in_range(table.get(|it| &it.unedited_for), Duration::from_mins(10), range)?;
     Ok(Some(format!("unedited_for={}", time.as_secs())))
 }
 
@@ -117,7 +117,7 @@ pub(super) fn with_any_config(automatic: RunbookSettings) -> [RunbookSettings; 2
 }
 
 /// Finds a key in `table` that only custom runbooks may set, and returns its location in the configuration file.
-fn find_custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
+fn find_custom_key(table: &MergedTable<&RunbookFragment>) -> Option<SourceLocation> {
     let places = [
         table.get(|it| &it.description).map(|at| at.place),
         table.get(|it| &it.check).map(|at| at.place),
@@ -132,13 +132,15 @@ fn find_custom_key(table: &Merged<&RunbookFragment>) -> Option<Place> {
 
 fn select_k3s_subject<'a>(
     name: &str,
-    header: &Place,
-    table: &Merged<&RunbookFragment>,
+    header: &SourceLocation,
+    table: &MergedTable<&RunbookFragment>,
     all: &'a [K3sSubject<'a>],
 ) -> Result<&'a K3sSubject<'a>, ConfigError> {
     let names: Vec<_> = all.iter().map(|k3s| k3s.subject.as_str()).collect();
     match (table.get(|it| &it.subject), all) {
-        (_, []) => header.refuse(format!("{name} needs a k3s subject: {} before you add it", platform().guard_k3s())),
+        (_, []) => {
+            header.refuse(format!("{name} needs a k3s subject: {} before you add it", platform().guard_k3s_advice()))
+        }
         (None, [only]) => Ok(only),
         (None, _) => header.refuse(format!("{name} needs `subject`: one of {}", names.join(", "))),
         (Some(at), _) => {
@@ -148,7 +150,7 @@ fn select_k3s_subject<'a>(
     }
 }
 
-fn read_chosen_by(entry: &CatalogueEntry, table: &Merged<&RunbookFragment>) -> Result<ChosenBy, ConfigError> {
+fn read_chosen_by(entry: &CatalogueEntry, table: &MergedTable<&RunbookFragment>) -> Result<ChosenBy, ConfigError> {
     match table.get(|it| &it.chosen_by) {
         Some(at) if entry.needs_operator && *at.value != ChosenBy::Operator => {
             at.refuse(format!("only the operator can start {}: remove `chosen_by`", entry.name))

@@ -9,8 +9,8 @@ use zeta_bft_core::protocol::types::PersonaId;
 use zeta_bft_harness::checks::{VENDORS, validate_argument_name, validate_limits};
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{Harness, preset};
-use zeta_bft_settings::merged::{At, ConfigError};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{ConfigError, Located};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// The placeholder CLI name for a wrapper whose vendor has no known CLI.
 const PLAIN_COMMAND: &str = "command";
@@ -21,10 +21,10 @@ pub(super) fn build_catalogue(
     members: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<Catalogue, ConfigError> {
     let mut catalogue = Catalogue::default();
-    for (line, place) in inputs.names(|file| file.model_lines) {
+    for (line, place) in inputs.map_keys(|file| file.model_lines) {
         check_line_name(line, &place)?;
         for &tier in Tier::ALL {
-            let Some(at) = inputs.last(|file| Some(&file.model_lines.get(line)?.tiers.get(&tier)?.model)) else {
+            let Some(at) = inputs.last_value(|file| Some(&file.model_lines.get(line)?.tiers.get(&tier)?.model)) else {
                 continue;
             };
             let model = validate_argument_name("model", &at)?.to_owned();
@@ -39,7 +39,7 @@ pub(super) fn build_catalogue(
         let own_cli = member.cli().or_else(|| preset::harness_for_vendor(vendor));
         let own = own_cli.map_or(PLAIN_COMMAND, Harness::name);
         let mut harnesses = vec![own.to_owned()];
-        if let Some(at) = inputs.last(|file| file.model_lines.get(vendor)?.harnesses.as_ref()) {
+        if let Some(at) = inputs.last_value(|file| file.model_lines.get(vendor)?.harnesses.as_ref()) {
             if at.value.iter().any(|name| name == PLAIN_COMMAND) {
                 return at.refuse("list only presets here: a member's own command is always offered");
             }
@@ -59,7 +59,7 @@ pub(super) fn member_presets(
 ) -> BTreeMap<String, CliPreset> {
     let preset = |(id, member): (&PersonaId, &PersonaSettings)| {
         let keys = inputs.table(|file| file.personas.get(id.as_str()));
-        let text = |at: Option<At<'_, String>>| at.map(|at| at.value.clone());
+        let text = |at: Option<Located<'_, String>>| at.map(|at| at.value.clone());
         let runs_written_command = keys.get(|persona| &persona.command).map(|at| at.value) == Some(&member.command);
         let preset = if let Some(harness) = member.harness
             && !runs_written_command
@@ -77,29 +77,29 @@ pub(super) fn member_presets(
 }
 
 pub(super) fn check_line_limits(inputs: &PostsInputs<'_>) -> Result<BTreeMap<String, DailyLimits>, ConfigError> {
-    let lines = inputs.names(|file| file.model_lines).into_keys();
+    let lines = inputs.map_keys(|file| file.model_lines).into_keys();
     lines
         .map(|line| Ok((line.to_owned(), validate_limits(inputs, |file| file.model_lines.get(line)?.limits.as_ref())?)))
         .collect()
 }
 
-pub(super) fn check_line_name(line: &str, place: &Place) -> Result<(), ConfigError> {
+pub(super) fn check_line_name(line: &str, place: &SourceLocation) -> Result<(), ConfigError> {
     place.check_known("model line", line, VENDORS)
 }
 
-pub(super) fn check_line_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+pub(super) fn check_line_list(at: &Located<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     at.value.iter().try_for_each(|line| check_line_name(line, &at.place))?;
     check_distinct(at)
 }
 
-pub(super) fn check_harness_list(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+pub(super) fn check_harness_list(at: &Located<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     let known: Vec<_> = Harness::ALL.iter().map(|harness| harness.name()).chain([PLAIN_COMMAND]).collect();
     at.value.iter().try_for_each(|name| at.place.check_known("harness", name, &known))?;
     check_distinct(at)
 }
 
 /// Returns the list, or refuses it if it is empty or names an entry twice.
-fn check_distinct(at: &At<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
+fn check_distinct(at: &Located<'_, Vec<String>>) -> Result<Vec<String>, ConfigError> {
     if at.value.is_empty() {
         return at.refuse("this list is empty: name at least one entry, or remove the key");
     }

@@ -14,8 +14,8 @@ use zeta_bft_harness::checks::{self, INTERVALS, TICK_INTERVAL, TICK_LIMIT, TICK_
 use zeta_bft_harness::fragments::TokenFragment;
 use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_harness::{BLOCKED_RETRY_MAX, Harness, preset};
-use zeta_bft_settings::merged::{At, ConfigError, Merged, duration};
-use zeta_bft_settings::toml_source::Place;
+use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
+use zeta_bft_settings::toml_source::SourceLocation;
 
 /// The size limit of `identity.rules`. The rules are appended to the prompt, and both must fit into one command-line
 /// argument.
@@ -34,7 +34,7 @@ pub(super) fn add_persona(
     inputs: &PostsInputs<'_>,
     node: &NodeId,
     name: &str,
-    header: &Place,
+    header: &SourceLocation,
     members: &BTreeMap<PersonaId, PersonaSettings>,
 ) -> Result<(), ConfigError> {
     let keys = inputs.table(|file| file.personas.get(name));
@@ -53,10 +53,10 @@ pub(super) fn add_persona(
         compatibility: BTreeMap::new(),
         has_own_model: preset.as_ref().is_some_and(|preset| preset.model.is_some()),
     };
-    let lines = keys.names(|persona| &persona.compatibility);
+    let lines = keys.map_keys(|persona| &persona.compatibility);
     for (line, place) in &lines {
         check_line_name(line, place)?;
-        let Some(at) = keys.last(|persona| persona.compatibility.get(*line)) else { continue };
+        let Some(at) = keys.last_value(|persona| persona.compatibility.get(*line)) else { continue };
         wanted.compatibility.insert((*line).to_owned(), check_harness_list(&at)?);
     }
 
@@ -68,7 +68,7 @@ pub(super) fn add_persona(
             PreferenceConflict::NoHarness { line, key: "compatibility", .. } => lines.get(line.as_str()).cloned(),
             PreferenceConflict::NoHarness { .. } => preferences.get(|table| &table.harnesses).map(|at| at.place),
         };
-        place.as_ref().unwrap_or(header).complain(format!("persona {name} cannot be placed: {conflict}"))
+        place.as_ref().unwrap_or(header).error(format!("persona {name} cannot be placed: {conflict}"))
     })?;
     placements.retain(|placement| {
         let Some(refused) = prompts::placement_refusal(config, inputs, members, name, placement) else { return true };
@@ -109,7 +109,7 @@ pub(super) fn add_persona(
     let default_prompt =
         if has_command { None } else { harness.map(|harness| preset::default_prompt(harness).to_owned()) };
 
-    let text = |key, at: Option<At<'_, String>>| {
+    let text = |key, at: Option<Located<'_, String>>| {
         at.map(|at| checks::validate_argument_text(key, &at).map(str::to_owned)).transpose()
     };
     if let Some(at) = identity.get(|table| &table.rules).filter(|at| at.value.len() > MAX_RULES) {
@@ -137,7 +137,7 @@ pub(super) fn add_persona(
         reporting,
         permissions,
         prompt,
-        tick_limit: duration(keys.get(|persona| &persona.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
+        tick_limit: duration_in_range(keys.get(|persona| &persona.tick_limit), TICK_LIMIT, TICK_LIMITS)?,
         rules: text("rules", identity.get(|table| &table.rules))?,
         git_name: text("git_name", identity.get(|table| &table.git_name))?.unwrap_or_else(|| name.to_owned()),
         git_email: text("git_email", identity.get(|table| &table.git_email))?
@@ -151,17 +151,21 @@ pub(super) fn add_persona(
         name: name.to_owned(),
         vendor: member.map(|member| member.vendor.to_string()),
         placements,
-        interval: duration(keys.get(|persona| &persona.tick_interval), TICK_INTERVAL, INTERVALS)?,
-        blocked_retry_max: duration(keys.get(|persona| &persona.blocked_retry_max), default_retry_max, INTERVALS)?,
+        interval: duration_in_range(keys.get(|persona| &persona.tick_interval), TICK_INTERVAL, INTERVALS)?,
+        blocked_retry_max: duration_in_range(
+            keys.get(|persona| &persona.blocked_retry_max),
+            default_retry_max,
+            INTERVALS,
+        )?,
         limits: checks::validate_limits(&keys, |persona| persona.limits.as_ref())?,
     });
     Ok(())
 }
 
-fn check_token(table: &Merged<&TokenFragment>) -> Result<Option<AccessToken>, ConfigError> {
-    let Some(file) = table.last(|token| Some(&token.file)) else { return Ok(None) };
-    let Some(env) = table.last(|token| Some(&token.env)) else { return Ok(None) };
-    let Some(lines) = table.last(|token| Some(&token.model_lines)) else { return Ok(None) };
+fn check_token(table: &MergedTable<&TokenFragment>) -> Result<Option<AccessToken>, ConfigError> {
+    let Some(file) = table.last_value(|token| Some(&token.file)) else { return Ok(None) };
+    let Some(env) = table.last_value(|token| Some(&token.env)) else { return Ok(None) };
+    let Some(lines) = table.last_value(|token| Some(&token.model_lines)) else { return Ok(None) };
 
     if !file.value.starts_with('/') {
         return file.refuse("the token's `file` must be an absolute path");

@@ -49,7 +49,7 @@ pub(super) fn placement_refusal(
 /// CLI. Also true for a script that `zeta-bft adopt` imported or whose command line names a CLI, unless the command
 /// line mentions a `ZETA_BFT_` variable. Other scripts are assumed to read the prompt from the environment.
 fn has_fixed_prompt(inputs: &PostsInputs<'_>, member: &str, command: &[String]) -> bool {
-    let written = inputs.last(|file| file.personas.get(member)?.command.as_ref());
+    let written = inputs.last_value(|file| file.personas.get(member)?.command.as_ref());
     let is_adopted = written.is_some_and(|at| at.place.source.name.ends_with(&format!("90-adopt-{member}.toml")));
     let mut words = command.iter().flat_map(|argument| argument.split_whitespace());
     let calls_cli = words.any(|word| Harness::of_command(&[word.to_owned()]).is_some());

@@ -217,7 +217,7 @@ pub(super) fn unreadable_warnings(report: &PodReport) -> Option<Vec<Warning>> {
 
 fn unreadable_remedy(UnreadableNamespace { namespace, error, .. }: &UnreadableNamespace) -> String {
     const BINDING: &str = "zeta-bft-pods --clusterrole zeta-bft-pods --group zeta-bft";
-    let install = format!("On a server, {}", platform().grant_pod_rights());
+    let install = format!("On a server, {}", platform().grant_pod_rights_advice());
 
     match (error, namespace.as_str()) {
         // The NixOS module creates a role binding in every listed namespace.
@@ -231,7 +231,11 @@ fn unreadable_remedy(UnreadableNamespace { namespace, error, .. }: &UnreadableNa
         }
         (PodReadError::Credential(_), _) => "Replace the agents' credential; `zeta-bft status` says how.".to_owned(),
         (PodReadError::NoNodeName, _) => {
-            format!("Set `node_name` for k3s in {}, then {}.", platform().place_of("subjects.k3s"), platform().apply())
+            format!(
+                "Set `node_name` for k3s in {}, then {}.",
+                platform().where_to_edit("subjects.k3s"),
+                platform().apply_advice()
+            )
         }
         (PodReadError::Unreachable | PodReadError::NotReady | PodReadError::Response(_), _) => {
             "Run `zeta-bft explain k3s`.".to_owned()

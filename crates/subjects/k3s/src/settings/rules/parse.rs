@@ -13,8 +13,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use toml::Spanned;
 use zeta_bft_core::protocol::evidence::{FaultClass, Reason};
-use zeta_bft_settings::duration::Length;
-use zeta_bft_settings::toml_source::{Complaint, Place, Source, Written, from_toml, one_of};
+use zeta_bft_settings::duration::ConfigDuration;
+use zeta_bft_settings::toml_source::{
+    MaybeSpanned, SourceError, SourceFile, SourceLocation, convert_toml_error, list_alternatives,
+};
 
 /// A TOML file that contains only rules.
 #[derive(Debug, Deserialize)]
@@ -30,17 +32,17 @@ pub struct FaultFragment {
     pub name: Spanned<String>,
     pub when: Spanned<WhenFragment>,
     pub class: Spanned<Keyword<ClassWord>>,
-    pub act: Written<Keyword<RuleAction>>,
+    pub act: MaybeSpanned<Keyword<RuleAction>>,
     pub page: Option<bool>,
-    pub frozen: Written<bool>,
-    pub veto: Written<bool>,
-    pub ignorable: Written<bool>,
-    ignored_with: Written<String>,
-    general: Written<bool>,
-    no_restart: Written<bool>,
-    restart_advice: Written<String>,
-    suspects: Written<SuspectedChanges>,
-    pub reason: Written<Keyword<Reason>>,
+    pub frozen: MaybeSpanned<bool>,
+    pub veto: MaybeSpanned<bool>,
+    pub ignorable: MaybeSpanned<bool>,
+    ignored_with: MaybeSpanned<String>,
+    general: MaybeSpanned<bool>,
+    no_restart: MaybeSpanned<bool>,
+    restart_advice: MaybeSpanned<String>,
+    suspects: MaybeSpanned<SuspectedChanges>,
+    pub reason: MaybeSpanned<Keyword<Reason>>,
     pub says: Spanned<String>,
 }
 
@@ -50,7 +52,7 @@ pub struct FaultFragment {
 pub struct WhenFragment {
     role: Option<RoleWord>,
     unit: Keywords<UnitWord>,
-    older_than: Option<Length>,
+    older_than: Option<ConfigDuration>,
     ping: Keywords<AnswerWord>,
     livez: Keywords<AnswerWord>,
     readyz: Keywords<AnswerWord>,
@@ -64,18 +66,18 @@ pub struct WhenFragment {
     checks_any: Option<Vec<String>>,
     checks_unnamed: Option<bool>,
     node_ready: Option<bool>,
-    fatal: Written<String>,
-    log: Written<String>,
+    fatal: MaybeSpanned<String>,
+    log: MaybeSpanned<String>,
     even_if_healthy: Option<bool>,
-    detected: Written<DetectedCondition>,
+    detected: MaybeSpanned<DetectedCondition>,
     fatal_line: Option<bool>,
     same_fatal: Option<u32>,
     ended_runs: Option<u32>,
     free_bytes_below: Option<ByteSize>,
     free_inodes_below: Option<u64>,
     disk_read_only: Option<bool>,
-    certificate_within: Option<Length>,
-    ca_within: Option<Length>,
+    certificate_within: Option<ConfigDuration>,
+    ca_within: Option<ConfigDuration>,
     in_window: Option<bool>,
     clock: Keywords<ClockWord>,
     empty_files: Option<bool>,
@@ -90,7 +92,7 @@ pub trait Vocabulary: Copy + 'static {
     fn words() -> impl Iterator<Item = (&'static str, Self)>;
 
     fn expected() -> String {
-        one_of(&Self::words().map(|(word, _)| word).collect::<Vec<_>>())
+        list_alternatives(&Self::words().map(|(word, _)| word).collect::<Vec<_>>())
     }
 }
 
@@ -200,9 +202,9 @@ fn parse_bytes(text: &str) -> Option<u64> {
 
 /// Parses a file that contains only rules. Returns each rule together with the keys that only built-in rules may set.
 /// `name` identifies the file in errors.
-pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltInKeys)>, Complaint> {
-    let source = Arc::new(Source { name: name.into(), text: text.into() });
-    let file: RulesFile = toml::from_str(text).map_err(|error| from_toml(&source, &error))?;
+pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, BuiltInKeys)>, SourceError> {
+    let source = Arc::new(SourceFile { name: name.into(), text: text.into() });
+    let file: RulesFile = toml::from_str(text).map_err(|error| convert_toml_error(&source, &error))?;
 
     let mut taken = BTreeSet::new();
     let mut rules = Vec::<(Rule, BuiltInKeys)>::new();
@@ -212,14 +214,14 @@ pub(crate) fn parse_rules_file(text: &str, name: &str) -> Result<Vec<(Rule, Buil
         let is_specific = rule.when.fatal.is_some() && !keys.general;
         if is_specific && let Some((general, _)) = rules.iter().find(|(_, earlier)| earlier.general) {
             let message = format!("move this rule above the general rule `{}`, or mark it `general`", general.name);
-            return Err(Place { source, span: fault.name.span() }.complain(message));
+            return Err(SourceLocation { source, span: fault.name.span() }.error(message));
         }
         rules.push((rule, keys));
     }
     Ok(rules)
 }
 
-fn is_true(written: &Written<bool>) -> bool {
+fn is_true(written: &MaybeSpanned<bool>) -> bool {
     written.as_ref().is_some_and(|flag| *flag.get_ref())
 }
 
@@ -239,7 +241,7 @@ fn built_in_keys(fault: &FaultFragment) -> BuiltInKeys {
 pub(crate) fn built_in_rules() -> impl Iterator<Item = (Rule, BuiltInKeys)> {
     const VALID: &str = "a test reads the built-in rules";
     super::BUILT_IN_RULES.split("\n[[faults]]\n").skip(1).map(|text| {
-        let source = Arc::new(Source { name: "faults.toml".into(), text: text.into() });
+        let source = Arc::new(SourceFile { name: "faults.toml".into(), text: text.into() });
         let fault = toml::from_str(text).expect(VALID);
         let rule = parse_rule(&source, &fault, &mut BTreeSet::new(), |text, _| Ok(LogRegex::lazy(text)));
         (rule.expect(VALID), built_in_keys(&fault))
@@ -252,19 +254,22 @@ pub(crate) fn built_in_names() -> Vec<(String, bool)> {
 }
 
 /// Validates the operator's rules. They may not reuse the name of a built-in rule.
-pub(crate) fn parse_operator_rules(source: &Arc<Source>, fragments: &[FaultFragment]) -> Result<Vec<Rule>, Complaint> {
+pub(crate) fn parse_operator_rules(
+    source: &Arc<SourceFile>,
+    fragments: &[FaultFragment],
+) -> Result<Vec<Rule>, SourceError> {
     let built_in = built_in_names();
     let mut taken = BTreeSet::new();
     let checked = |fault: &FaultFragment| {
-        let at = |span| Place { source: source.clone(), span };
+        let at = |span| SourceLocation { source: source.clone(), span };
         let name = fault.name.get_ref();
         if built_in.iter().any(|(taken, _)| taken == name) {
             let message = format!("`{name}` is the name of a built-in rule: choose another name");
-            return Err(at(fault.name.span()).complain(message));
+            return Err(at(fault.name.span()).error(message));
         }
         if let Some(ignorable) = &fault.ignorable {
             return Err(at(ignorable.span())
-                .complain("`ignorable` is for built-in rules only: to disable your own rule, delete it"));
+                .error("`ignorable` is for built-in rules only: to disable your own rule, delete it"));
         }
         for (key, span) in [
             ("detected", fault.when.get_ref().detected.as_ref().map(Spanned::span)),
@@ -275,14 +280,14 @@ pub(crate) fn parse_operator_rules(source: &Arc<Source>, fragments: &[FaultFragm
             ("ignored_with", fault.ignored_with.as_ref().map(Spanned::span)),
         ] {
             if let Some(span) = span {
-                return Err(at(span).complain(format!("`{key}` is for built-in rules only")));
+                return Err(at(span).error(format!("`{key}` is for built-in rules only")));
             }
         }
 
         let rule = parse_rule(source, fault, &mut taken, compile_pattern)?;
         if rule.veto && rule.act != RuleAction::None {
             let place = at(fault.veto.as_ref().map_or_else(|| fault.name.span(), Spanned::span));
-            return Err(place.complain("a rule with `veto` cannot have an `act`: remove one of them"));
+            return Err(place.error("a rule with `veto` cannot have an `act`: remove one of them"));
         }
         Ok(rule)
     };
@@ -293,12 +298,12 @@ pub(crate) fn parse_operator_rules(source: &Arc<Source>, fragments: &[FaultFragm
 /// Validates one `[[faults]]` entry and builds its rule. `taken` holds the names of the earlier rules, and gains this
 /// one's. `pattern` builds each of its regular expressions.
 fn parse_rule(
-    source: &Arc<Source>,
+    source: &Arc<SourceFile>,
     fault: &FaultFragment,
     taken: &mut BTreeSet<String>,
-    pattern: fn(&str, Place) -> Result<LogRegex, Complaint>,
-) -> Result<Rule, Complaint> {
-    let at = |span| Place { source: source.clone(), span };
+    pattern: fn(&str, SourceLocation) -> Result<LogRegex, SourceError>,
+) -> Result<Rule, SourceError> {
+    let at = |span| SourceLocation { source: source.clone(), span };
     let name = fault.name.get_ref();
     let kebab = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let is_valid_name =
@@ -306,10 +311,10 @@ fn parse_rule(
     if !is_valid_name {
         let message =
             format!("invalid rule name `{name}`: use 1 to 64 characters from a-z, 0-9 and `-`, such as `api-silent`");
-        return Err(at(fault.name.span()).complain(message));
+        return Err(at(fault.name.span()).error(message));
     }
     if !taken.insert(name.clone()) {
-        return Err(at(fault.name.span()).complain(format!("two rules are named `{name}`")));
+        return Err(at(fault.name.span()).error(format!("two rules are named `{name}`")));
     }
 
     let says = match &fault.restart_advice {
@@ -317,7 +322,7 @@ fn parse_rule(
         None => fault.says.get_ref().clone(),
     };
     if says.trim().is_empty() || says.chars().count() > 200 || says.chars().any(char::is_control) {
-        return Err(at(fault.says.span()).complain("`says` must be one line of 1 to 200 characters"));
+        return Err(at(fault.says.span()).error("`says` must be one line of 1 to 200 characters"));
     }
 
     let when = parse_conditions(&at(fault.when.span()), fault.when.get_ref(), |text| {
@@ -338,13 +343,13 @@ fn parse_rule(
     if !acts.contains(&act) {
         let words: Vec<_> = acts.iter().map(|act| act.as_str()).collect();
         let class = class.map_or("healthy", FaultClass::as_str);
-        let message = format!("act `{act}` cannot be used with class {class}: use {}", one_of(&words));
-        return Err(place_of(fault.act.as_ref().map(Spanned::span)).complain(message));
+        let message = format!("act `{act}` cannot be used with class {class}: use {}", list_alternatives(&words));
+        return Err(place_of(fault.act.as_ref().map(Spanned::span)).error(message));
     }
     let matches_only_exits = !when.unit.is_empty() && when.unit.iter().all(|word| word.has_exited());
     if class == Some(FaultClass::Crash) && !matches_only_exits {
         let message = "class CRASH needs unit = \"failed\" or \"auto-restart\" in `when`";
-        return Err(at(fault.class.span()).complain(message));
+        return Err(at(fault.class.span()).error(message));
     }
 
     let frozen = is_true(&fault.frozen);
@@ -353,15 +358,15 @@ fn parse_rule(
     if votable && let Some(log) = &fault.when.get_ref().log {
         let message =
             "`log` cannot be used with CRASH or BROKEN: pods can influence the log, so it must not cause a repair";
-        return Err(at(log.span()).complain(message));
+        return Err(at(log.span()).error(message));
     }
     if frozen && !matches!(class, None | Some(FaultClass::Unknown)) {
         let message = "`frozen` needs class UNKNOWN or healthy";
-        return Err(place_of(fault.frozen.as_ref().map(Spanned::span)).complain(message));
+        return Err(place_of(fault.frozen.as_ref().map(Spanned::span)).error(message));
     }
     if veto && (votable || class.is_none()) {
         let message = "`veto` cannot be used with class CRASH, BROKEN or healthy";
-        return Err(place_of(fault.veto.as_ref().map(Spanned::span)).complain(message));
+        return Err(place_of(fault.veto.as_ref().map(Spanned::span)).error(message));
     }
 
     let reason = fault.reason.as_ref().map(|reason| reason.get_ref().0);
@@ -381,15 +386,15 @@ fn parse_rule(
 
 /// Validates a rule's `when` table and builds its conditions. Errors are reported at `place`.
 fn parse_conditions(
-    place: &Place,
+    place: &SourceLocation,
     written: &WhenFragment,
-    pattern: impl Fn(&Spanned<String>) -> Result<LogRegex, Complaint>,
-) -> Result<RuleConditions, Complaint> {
-    let compiled = |text: &Written<String>| text.as_ref().map(&pattern).transpose();
+    pattern: impl Fn(&Spanned<String>) -> Result<LogRegex, SourceError>,
+) -> Result<RuleConditions, SourceError> {
+    let compiled = |text: &MaybeSpanned<String>| text.as_ref().map(&pattern).transpose();
     let exit = compiled(&written.fatal)?;
     let log = compiled(&written.log)?;
     if written.even_if_healthy.is_some() && log.is_none() {
-        return Err(place.complain("`even_if_healthy` needs a `log` pattern"));
+        return Err(place.error("`even_if_healthy` needs a `log` pattern"));
     }
     let even_if_healthy = written.even_if_healthy.unwrap_or(false);
     let fatal = (exit.is_some() || log.is_some()).then_some(LinePattern { exit, log, even_if_healthy });
@@ -403,10 +408,10 @@ fn parse_conditions(
     .flatten()
     .collect();
     if checks.len() > 1 {
-        return Err(place.complain("use only one of `checks_only`, `checks_any` and `checks_unnamed`"));
+        return Err(place.error("use only one of `checks_only`, `checks_any` and `checks_unnamed`"));
     }
     if written.others_failing.is_some_and(|percent| !(1..=100).contains(&percent)) {
-        return Err(place.complain("`others_failing` must be a percentage from 1 to 100"));
+        return Err(place.error("`others_failing` must be a percentage from 1 to 100"));
     }
 
     let ports = [
@@ -449,20 +454,20 @@ fn parse_conditions(
     };
 
     if when.is_empty() && written.detected.is_none() {
-        return Err(place.complain("`when` has no condition, so the rule would always match"));
+        return Err(place.error("`when` has no condition, so the rule would always match"));
     }
     Ok(when)
 }
 
 /// Compiles a pattern now, and refuses one that is invalid or matches every line.
-fn compile_pattern(text: &str, place: Place) -> Result<LogRegex, Complaint> {
+fn compile_pattern(text: &str, place: SourceLocation) -> Result<LogRegex, SourceError> {
     let pattern = LogRegex::compile(text).map_err(|error| {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-        place.complain_with("invalid regular expression", why)
+        place.error_with_remark("invalid regular expression", why)
     })?;
     if pattern.is_match("") {
-        return Err(place.complain("this pattern matches every line"));
+        return Err(place.error("this pattern matches every line"));
     }
     Ok(pattern)
 }
