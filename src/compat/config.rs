@@ -30,11 +30,14 @@ pub mod k3s {
     pub use zeta_bft_k3s::settings::schedule::{MaintenanceWindow as Window, RestartTurn as Turn};
 }
 pub mod never {
-    pub use zeta_bft_policy::never::{Aside, Grounds, Never, check_command, check_normal, check_path};
+    pub use zeta_bft_policy::never::{
+        AllowedDirectories as Grounds, AsideMode as Aside, ForbiddenStep as Never, check_command,
+        check_normalised as check_normal, check_path,
+    };
 
     /// Checks that a step uses no forbidden command or path.
     pub fn check(step: &crate::protocol::policy::RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
-        zeta_bft_policy::never::check(&step.clone().into(), grounds)
+        zeta_bft_policy::never::check_step(&step.clone().into(), grounds)
     }
 }
 pub mod patterns {
@@ -73,7 +76,7 @@ pub mod roster {
 }
 pub mod rung {
     pub use zeta_bft_core::compat::policy::steps_with_units as of_root;
-    pub use zeta_bft_policy::steps::{instance, unit};
+    pub use zeta_bft_policy::steps::{instance_name as instance, root_unit_name as unit};
 }
 pub mod settings;
 /// Holds the function that the public API exports as `commands::daemon::committee`.

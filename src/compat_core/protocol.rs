@@ -8,7 +8,7 @@ released! {
         ProvenEquivocation,
         StatementWindow, WindowError};
     evidence = zeta_bft_core::protocol::evidence::{AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Attestation,
-        Enablement, Evidence, ExitZero, FaultClass, LastExit, Reason, Remedy, ServiceReading, TickEnd, TickState,
+        Enablement, EvidenceStrength as Evidence, ExitZero, FaultClass, LastExit, Reason, Remedy, ServiceReading, TickEnd, TickState,
         UnitReading, UnitState, Verdict, classify_unit};
     failure_detector = zeta_bft_core::protocol::failure_detector::{HangDetector, MAX_TIMEOUT_FACTOR as LONGEST, Liveness, MIN_MISSED_RESPONSES as MISSED, RESPONSES_TO_END_GRACE as PROVEN,
         SelfHealth};

@@ -37,7 +37,7 @@ const OPEN_ENUMS: [(&str, &str, &str); 16] = [
     ("SubjectView", "held_by", "view::HeldBy"),
     ("VerdictView", "verdict", "evidence::Verdict"),
     ("VerdictView", "fault_class", "evidence::FaultClass"),
-    ("VerdictView", "evidence", "evidence::Evidence"),
+    ("VerdictView", "evidence", "evidence::EvidenceStrength"),
     ("VerdictView", "reason", "evidence::Reason"),
     ("VoteView", "fault_class", "evidence::FaultClass"),
     ("ActionView", "outcome", "statement::ActionOutcome"),

@@ -78,7 +78,7 @@ fn is_hidden_from_agents(path: &Path) -> bool {
 /// appends `hint` to the error.
 fn check_step(settings: &Settings, subject: &SubjectPolicy, action: &Action, hint: &str) -> Result<(), StepProblem> {
     let dir = settings.paths.dir();
-    if let Some((step, id)) = PersonaStep::of(action).zip(subject.kind.persona()) {
+    if let Some((step, id)) = PersonaStep::from_action(action).zip(subject.kind.persona()) {
         let login = if dir.is_none() {
             Some(persona::find_login(subject.uid).map_err(|error| StepProblem::Error(error.to_string()))?)
         } else {

@@ -4,7 +4,7 @@ mod archive;
 
 use super::*;
 use std::time::Duration;
-use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::record::{CompactedHead, Record};
 use zeta_bft_core::protocol::roster::RosterStatement;
 use zeta_bft_core::protocol::roster::fixture::{self, key, persona, roster, session_key, subject};
@@ -76,7 +76,7 @@ fn intent(roster: &Roster, head: JournalHead, round: u32, voters: &[&str]) -> Re
             incarnation: run,
             verdict: Verdict::Down,
             class: Some(FaultClass::Crash),
-            evidence: Evidence::Hard,
+            evidence: EvidenceStrength::Hard,
             reason: Reason::Killed,
             observation: Digest::default(),
             observed_at: at - Duration::from_millis(3),

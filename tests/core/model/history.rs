@@ -17,7 +17,7 @@
 use crate::scope::{CODEC, S, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use zeta_bft_core::protocol::certificate::{CertificateError, ReceiptError, check_receipt};
-use zeta_bft_core::protocol::evidence::{Evidence, FaultClass, UnitState};
+use zeta_bft_core::protocol::evidence::{EvidenceStrength, FaultClass, UnitState};
 use zeta_bft_core::protocol::policy::{Consent, SubjectKind};
 use zeta_bft_core::protocol::signing::Domain;
 use zeta_bft_core::protocol::statement::{
@@ -220,7 +220,7 @@ impl History {
                     return Err(("S1", format!("{voter} voted for another round of {subject}")));
                 }
                 Some((_, epoch, class))
-                    if class.evidence() == Evidence::Soft
+                    if class.evidence() == EvidenceStrength::Soft
                         && matches!(kind, SubjectKind::Wrapper(_))
                         && epoch != episode.set_epoch =>
                 {

@@ -58,7 +58,7 @@ pub async fn run_action(supervisor: &UnitSupervisor, dir: &Path, order: &Seriali
             let limit = Duration::from_millis(*limit_ms);
             let action = EncodedAction::Run { argv: argv.clone(), limit }.into();
             // No user switch is needed: `up` and its personas run as the same user.
-            let command = match PersonaStep::of(&action) {
+            let command = match PersonaStep::from_action(&action) {
                 Some(step) => rung::persona::build_command(step, &order.subject, supervisor.program(), Some(dir)),
                 None => rung::plain_command(argv)?,
             };

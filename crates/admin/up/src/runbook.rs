@@ -10,7 +10,7 @@ use zeta_bft_backend::process::runbook::{RunbookCommands, RunbookFailure, Runboo
 use zeta_bft_config::Settings;
 use zeta_bft_core::protocol::evidence::{ExitZero, FaultClass, UnitReading, UnitState, classify_unit};
 use zeta_bft_host::clock;
-use zeta_bft_policy::steps::FollowUp;
+use zeta_bft_policy::steps::RunbookFollowUp;
 use zeta_bft_root::step::plain_command;
 use zeta_bft_root::step::runbook::{sync_file_systems, unmet_precondition_message};
 use zeta_bft_runbooks::settings::{CHECK_LIMIT, RunbookSettings};
@@ -57,10 +57,11 @@ pub(super) async fn run_step_or_undo(
 
     // Ignore `job_pending`. It is true only because this runbook has locked the unit, not because of another job.
     let state = supervisor.state(&claim.unit).map(|state| UnitState { job_pending: false, ..state });
-    let follow_up = state.map(|state| FollowUp::of(&state, exit_zero_policy(runbook), runbook.restart, clock::now()));
+    let follow_up =
+        state.map(|state| RunbookFollowUp::decide(&state, exit_zero_policy(runbook), runbook.restart, clock::now()));
     let hangs = order.class().is_ok_and(|class| class == FaultClass::Hang)
         && order.incarnation().ok() == state.map(|state| state.incarnation);
-    if matches!(follow_up, Some(FollowUp::Start | FollowUp::Restart))
+    if matches!(follow_up, Some(RunbookFollowUp::Start | RunbookFollowUp::Restart))
         && let Err(error) = supervisor.restart(&claim, hangs).await
     {
         output += &format!("\n{} was not started: {error}", claim.unit);

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use zeta_bft_alerter::{DiskUse, ProblemStarts, Topic};
-use zeta_bft_core::protocol::evidence::{DownCause, Part};
+use zeta_bft_core::protocol::evidence::{DownCause, PartOfUnit};
 use zeta_bft_core::protocol::kernel::ledger::BudgetSpent;
 use zeta_bft_core::protocol::runbook::status::RunbookOverview;
 use zeta_bft_core::protocol::types::{SubjectName, Timestamp};
@@ -105,7 +105,7 @@ impl ProblemTracker {
     }
 
     /// Stores the subjects that have neither a process nor a probe, each with the units that are part of it.
-    pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [Part])>) {
+    pub fn set_unchecked<'a>(&self, subjects: impl Iterator<Item = (&'a SubjectName, &'a [PartOfUnit])>) {
         self.lock_state().unchecked =
             subjects.filter_map(|(name, parts)| unchecked::unchecked_problem(name, parts)).collect();
     }

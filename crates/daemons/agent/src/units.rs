@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use zeta_bft_backend::{Backend, BackendEvent};
 use zeta_bft_core::protocol::agent::AgentInput;
-use zeta_bft_core::protocol::evidence::{Part, UnitState};
+use zeta_bft_core::protocol::evidence::{PartOfUnit, UnitState};
 use zeta_bft_core::protocol::types::SubjectName;
 
 type UnitsBySubject = BTreeMap<SubjectName, KnownUnit>;
@@ -15,7 +15,7 @@ type UnitsBySubject = BTreeMap<SubjectName, KnownUnit>;
 #[derive(Debug)]
 struct KnownUnit {
     state: Option<UnitState>,
-    parts: Vec<Part>,
+    parts: Vec<PartOfUnit>,
 }
 
 /// The writing end of [`KnownUnits`].
@@ -32,7 +32,7 @@ impl KnownUnitsWriter {
         (Self(sender), KnownUnits(receiver))
     }
 
-    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, parts: Vec<Part>) {
+    pub(super) fn set(&self, subject: SubjectName, state: Option<UnitState>, parts: Vec<PartOfUnit>) {
         self.0.send_modify(|states| {
             states.insert(subject, KnownUnit { state, parts });
         });

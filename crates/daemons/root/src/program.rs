@@ -191,7 +191,8 @@ pub fn run_step(store: &PolicyStore, program: &Path, instance: &str, persona_onl
     let policy = require_policy(store.recompile())?;
     let task = RunbookTask::find(&policy, instance);
     let is_persona_step = task.as_ref().is_some_and(|task| task.runbook.as_persona)
-        || step::find_by_instance(&policy, instance).is_some_and(|(_, step)| PersonaStep::of(&step.action).is_some());
+        || step::find_by_instance(&policy, instance)
+            .is_some_and(|(_, step)| PersonaStep::from_action(&step.action).is_some());
     if persona_only && !is_persona_step {
         return Err(format!("rung `{instance}` is not a step that runs as a persona").into());
     }

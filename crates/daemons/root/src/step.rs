@@ -14,7 +14,7 @@ use zeta_bft_host::paths::{Paths, ServiceManager};
 use zeta_bft_host::process_group::{self, KillOnDrop};
 use zeta_bft_host::trusted_command::{self, UntrustedFile};
 use zeta_bft_policy::action::{Action, RungPolicy};
-use zeta_bft_policy::never::{self, Aside, Grounds, Never};
+use zeta_bft_policy::never::{self, AllowedDirectories, AsideMode, ForbiddenStep};
 use zeta_bft_policy::steps::{self, PersonaStep};
 
 mod aside;
@@ -33,7 +33,7 @@ pub enum RungError {
     Unknown(String),
     /// The step is on the list of forbidden actions.
     #[error("refusing to run rung `{rung}`: {why}")]
-    Refused { rung: String, why: Never },
+    Refused { rung: String, why: ForbiddenStep },
     #[error("the command is empty")]
     NoCommand,
     /// A command could not be started or waited for.
@@ -68,7 +68,7 @@ pub enum RungError {
         path: PathBuf,
         /// The resolved path.
         real: String,
-        why: Never,
+        why: ForbiddenStep,
     },
     /// A copy would fill the file system.
     #[error(
@@ -97,9 +97,10 @@ pub fn describe_exit(code: Option<i32>, signal: Option<i32>) -> String {
 /// Finds the repair step with this instance name, among the steps that run in a systemd unit of their own.
 pub(super) fn find_by_instance<'a>(policy: &'a RootPolicy, instance: &str) -> Option<(&'a Subject, &'a RungPolicy)> {
     policy.subjects.iter().find_map(|subject| {
-        let number = (0..subject.ladder.len()).find(|number| steps::instance(&subject.name, *number) == instance)?;
+        let number =
+            (0..subject.ladder.len()).find(|number| steps::instance_name(&subject.name, *number) == instance)?;
         let step = &subject.ladder[number].0;
-        steps::has_unit(&step.action).then_some((subject, step))
+        steps::runs_in_own_unit(&step.action).then_some((subject, step))
     })
 }
 
@@ -114,11 +115,11 @@ pub async fn carry_out(
     instance: &str,
 ) -> Result<String, RungError> {
     let (subject, rung) = find_by_instance(policy, instance).ok_or_else(|| RungError::Unknown(instance.to_owned()))?;
-    let grounds = Grounds { state: paths.state(), k3s: &subject.k3s_data };
+    let grounds = AllowedDirectories { state: paths.state(), k3s: &subject.k3s_data };
     // Repeat the check for forbidden commands and paths, because the operator may never have run `check-config`.
-    never::check(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
+    never::check_step(rung, grounds).map_err(|why| RungError::Refused { rung: instance.to_owned(), why })?;
 
-    if let Some(step) = PersonaStep::of(&rung.action) {
+    if let Some(step) = PersonaStep::from_action(&rung.action) {
         let mut command = persona::build_command(step, subject.name.as_str(), program, paths.dir());
         if ServiceManager::for_paths(paths) == ServiceManager::Systemd {
             let name = rung.action.command().map_or_else(|| rung.action.name().to_owned(), |argv| argv.join(" "));
@@ -126,7 +127,7 @@ pub async fn carry_out(
                 .await
                 .map_err(|source| RungError::NotRun { program: name, source })?;
         }
-        return run_with_limit(command, rung.action.longest()).await;
+        return run_with_limit(command, rung.action.extra_time_limit()).await;
     }
 
     match &rung.action {
@@ -138,8 +139,8 @@ pub async fn carry_out(
             }
             run_with_limit(plain_command(argv)?, *limit).await
         }
-        Action::MoveAside { path } => aside::put_aside(grounds, path, Aside::Move),
-        Action::CopyAside { path } => aside::put_aside(grounds, path, Aside::Copy),
+        Action::MoveAside { path } => aside::put_aside(grounds, path, AsideMode::Move),
+        Action::CopyAside { path } => aside::put_aside(grounds, path, AsideMode::Copy),
         Action::Restart
         | Action::ResetFailed
         | Action::Stop

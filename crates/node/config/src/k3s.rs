@@ -37,7 +37,7 @@ pub(super) fn data_dir(inputs: &Inputs, name: &str) -> Result<Option<PathBuf>, C
     let Some(Located { value, place }) = inputs.last_value(|file| file.subjects.get(name)?.data_dir.as_ref()) else {
         return Ok(None);
     };
-    never::check_normal(value).map_err(|error| place.error(error.to_string()))?;
+    never::check_normalised(value).map_err(|error| place.error(error.to_string()))?;
     Ok(Some(value.into()))
 }
 

@@ -17,7 +17,7 @@ use zeta_bft_k3s::K3sSettings;
 use zeta_bft_k3s::settings::config::K3sConfig;
 use zeta_bft_k3s::settings::pods::PodSettings;
 use zeta_bft_paging::settings::PageSettings;
-use zeta_bft_policy::never::Grounds;
+use zeta_bft_policy::never::AllowedDirectories;
 use zeta_bft_posts::settings::PostsConfig;
 use zeta_bft_runbooks::settings::RunbookSettings;
 
@@ -71,9 +71,9 @@ impl Settings {
     }
 
     /// The directories in which a subject's repair steps may move or copy files aside.
-    pub fn grounds(&self, subject: &SubjectName) -> Grounds<'_> {
+    pub fn grounds(&self, subject: &SubjectName) -> AllowedDirectories<'_> {
         let data = self.k3s.get(subject).map_or(Path::new(K3sSettings::DATA), K3sConfig::data);
-        Grounds { state: self.paths.state(), k3s: data }
+        AllowedDirectories { state: self.paths.state(), k3s: data }
     }
 
     /// Relaxes the policy for a drill, in which faults are caused on purpose (`up --drill`, `[policy.drill]`). The wait

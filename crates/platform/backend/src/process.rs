@@ -159,7 +159,7 @@ impl Backend for ProcessBackend {
         if self.veto.as_ref().is_some_and(|(paths, forbids_repairs)| forbids_repairs(paths)) {
             return Err(BackendError::Untouched(zeta_bft_host::systemd::request::OBSERVING.into()));
         }
-        if let Some(step) = permit.step().runbook() {
+        if let Some(step) = permit.step().runbook_step() {
             return self.run_runbook(&permit, step).await;
         }
         match self.request_action(&UpRequest::Act((&permit).into())).await? {

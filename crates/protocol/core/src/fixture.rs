@@ -1,6 +1,6 @@
 //! Test data for other crates: a policy, a healthy status view and receipts, all based on the test roster.
 
-use crate::protocol::evidence::{Attestation, Evidence, ExitZero, FaultClass, Reason, Verdict};
+use crate::protocol::evidence::{Attestation, EvidenceStrength, ExitZero, FaultClass, Reason, Verdict};
 use crate::protocol::policy::{Mode, Policy, SubjectKind, SubjectPolicy, Timing, WrittenKeys};
 use crate::protocol::roster::fixture::{PERSONAS, cluster, key, node, persona, subject, vendor};
 use crate::protocol::statement::{ActionKind, ActionOutcome, Envelope, Receipt, ReceiptKind, StateName};
@@ -48,7 +48,7 @@ pub fn said(name: &str, verdict: Verdict, class: Option<FaultClass>) -> Attestat
         incarnation: Incarnation::default(),
         verdict,
         class,
-        evidence: Evidence::Soft,
+        evidence: EvidenceStrength::Soft,
         reason: Reason::Running,
         observation: Digest::default(),
         observed_at: now() - Duration::from_millis(120),

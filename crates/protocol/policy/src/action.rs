@@ -74,7 +74,7 @@ impl Action {
 
     /// The extra time that this action may take, on top of the general repair time limit `act_timeout`. Zero for a
     /// restart, a stop or a page.
-    pub const fn longest(&self) -> Duration {
+    pub const fn extra_time_limit(&self) -> Duration {
         match self {
             Self::Run { limit, .. } | Self::RunAsPersona { limit, .. } | Self::Rollback { limit } => *limit,
             Self::MoveAside { .. } => Duration::from_secs(120),
@@ -86,7 +86,7 @@ impl Action {
 
     /// Whether this action provides `remedy`, the kind of repair that a k3s fault needs. A page is acceptable for every
     /// remedy.
-    pub const fn serves(&self, remedy: Remedy) -> bool {
+    pub const fn provides_remedy(&self, remedy: Remedy) -> bool {
         match self {
             Self::Restart
             | Self::ResetFailed

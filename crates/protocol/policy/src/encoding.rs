@@ -11,10 +11,10 @@ use std::time::Duration;
 const ROLLBACK: &str = "@rollback";
 const AS_PERSONA: &str = "@persona";
 
-/// The number of the first runbook's step. Its undo has the next number, and so on.
+/// The number of the first runbook's step. Its undo has the next number, and each further runbook takes two more.
 const FIRST_RUNBOOK_STEP: usize = 1000;
 
-/// How the output of a successful rollback begins. Nothing else in its receipt tells it from a `run` step.
+/// How the output of a successful rollback begins. Only this tells its receipt apart from that of a `run` step.
 pub const ROLLBACK_OUTPUT: &str = "restored the last-known-good copy";
 
 /// The action of a repair step as it is stored and sent. A persona's step is a `Run` with a reserved first word.
@@ -89,6 +89,7 @@ impl StepId {
         }
     }
 
+    /// The number for the `rung` field of a request or a receipt.
     pub fn encode(self) -> usize {
         match self {
             Self::Ladder(index) => index,

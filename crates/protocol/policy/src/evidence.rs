@@ -7,11 +7,11 @@ mod context;
 mod states;
 mod unit;
 
-pub use context::{DownCause, DownUnit, JobTrouble, Part, Pending, RunLimit, UnitContext, UnitNote};
+pub use context::{DownCause, DownUnit, JobTrouble, PartOfUnit, PendingWork, RunLimit, UnitContext, UnitNote};
 pub use states::{ActiveState, RunResult, StopStage, SubState};
 pub use unit::{
     AUTO_RESTART_LEFT, AUTO_RESTART_SHORT, Activity, Enablement, ExitZero, LastExit, UnitReading, UnitState,
-    classify_unit, is_intended, is_starting, read_unit,
+    classify_unit, classify_with_stop_intent, is_operator_intent, is_starting,
 };
 
 #[macro_export]
@@ -71,17 +71,17 @@ impl FaultClass {
 
     /// The strength of the evidence for this class. Only a crash has hard evidence: systemd reports it, so the warden
     /// can confirm it directly.
-    pub const fn evidence(self) -> Evidence {
+    pub const fn evidence(self) -> EvidenceStrength {
         match self {
-            Self::Crash => Evidence::Hard,
-            _ => Evidence::Soft,
+            Self::Crash => EvidenceStrength::Hard,
+            _ => EvidenceStrength::Soft,
         }
     }
 }
 
 closed_set!(
     /// Whether an observation comes directly from systemd or is inferred.
-    Evidence {
+    EvidenceStrength {
         /// Reported by systemd.
         Hard = "HARD",
         /// Inferred from timeouts or failing work. The warden must re-check the fault with a challenge.
@@ -188,6 +188,7 @@ closed_set!(
 );
 
 impl Reason {
+    /// The kind of repair that a fault with this reason needs.
     pub const fn remedy(self) -> Remedy {
         match self {
             Self::EmptyFile => Remedy::MoveAside,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// Why a step is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Never {
+pub enum ForbiddenStep {
     /// Forbidden even with the operator's approval.
     #[error("`{what}` is not allowed in a repair step: {why}")]
     Always {
@@ -31,19 +31,19 @@ pub enum Never {
 }
 
 const LOST_DATA: &str = "it can destroy data permanently";
-const TRUST: &str = "it can invalidate the credentials of every node in the cluster";
+const LOST_TRUST: &str = "it can invalidate the credentials of every node in the cluster";
 
 /// Substrings that no step's command or path may contain, each with the reason. The one exception is the path of a step
 /// that copies the datastore.
-const ALWAYS: &[(&str, &str)] = &[
+const ALWAYS_FORBIDDEN: &[(&str, &str)] = &[
     ("cluster-reset", "it removes all other members from the etcd cluster"),
-    ("rotate-ca", TRUST),
-    ("server/tls", TRUST),
-    ("server/cred", TRUST),
-    ("server/token", TRUST),
-    ("server/node-token", TRUST),
-    ("token rotate", TRUST),
-    ("node-passwd", TRUST),
+    ("rotate-ca", LOST_TRUST),
+    ("server/tls", LOST_TRUST),
+    ("server/cred", LOST_TRUST),
+    ("server/token", LOST_TRUST),
+    ("server/node-token", LOST_TRUST),
+    ("token rotate", LOST_TRUST),
+    ("node-passwd", LOST_TRUST),
     ("server/db", LOST_DATA),
     ("state.db", LOST_DATA),
     ("-wal", LOST_DATA),
@@ -68,7 +68,7 @@ const ALWAYS: &[(&str, &str)] = &[
 ];
 
 /// Substrings that a command may contain only if its step requires the operator's approval, each with the reason.
-const WITH_OPERATOR: &[(&str, &str)] = &[
+const NEEDS_OPERATOR: &[(&str, &str)] = &[
     ("k3s-killall", "it kills every container on the node"),
     ("certificate rotate", "every client on the node must load the new certificates"),
     ("reboot", "it takes the whole node down"),
@@ -79,47 +79,50 @@ const WITH_OPERATOR: &[(&str, &str)] = &[
 
 /// Checks that a step uses no forbidden command or path. The check is repeated just before the step runs as root,
 /// because the operator may never have run `check-config`.
-pub fn check(rung: &RungPolicy, grounds: Grounds<'_>) -> Result<(), Never> {
+pub fn check_step(rung: &RungPolicy, grounds: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
     match &rung.action {
         Action::Run { .. } | Action::RunAsPersona { .. } => {
             check_command(&rung.action.command().unwrap_or_default(), rung.consent == Consent::QuorumAndOperator)
         }
-        Action::MoveAside { path } => check_path(path, Aside::Move, grounds),
-        Action::CopyAside { path } => check_path(path, Aside::Copy, grounds),
+        Action::MoveAside { path } => check_path(path, AsideMode::Move, grounds),
+        Action::CopyAside { path } => check_path(path, AsideMode::Copy, grounds),
         Action::Restart | Action::ResetFailed | Action::Rollback { .. } | Action::Stop | Action::Page => Ok(()),
     }
 }
 
 /// Rejects the command of a `run` step if it does something forbidden, such as flushing the packet filter.
-pub fn check_command(argv: &[String], operator_consents: bool) -> Result<(), Never> {
+pub fn check_command(argv: &[String], operator_consents: bool) -> Result<(), ForbiddenStep> {
     // Normalise spaces, quotes and slashes, so that splitting or quoting an argument does not hide a match.
     let joined = argv.join(" ").replace(['"', '\'', '\\'], "").to_lowercase();
     let mut line = joined.split_whitespace().collect::<Vec<_>>().join(" ");
     while line.contains("//") || line.contains("/./") {
         line = line.replace("//", "/").replace("/./", "/");
     }
-    if flushes(&line) {
-        return Err(Never::Always {
+    if flushes_packet_filter(&line) {
+        return Err(ForbiddenStep::Always {
             what: "flush",
             why: "it breaks the network connections of all containers on the node",
         });
     }
-    find(&line, operator_consents)
+    check_denylists(&line, operator_consents)
 }
 
 /// Whether the command flushes the packet filter's rules.
-fn flushes(line: &str) -> bool {
+fn flushes_packet_filter(line: &str) -> bool {
     let words = || line.split(|c: char| c.is_whitespace() || ";&|()`".contains(c)).filter(|word| !word.is_empty());
     let programs = || words().map(|word| word.rsplit('/').next().unwrap_or(word));
-    let tables =
-        programs().any(|name| ["iptables", "ip6tables", "ebtables", "arptables"].iter().any(|t| name.starts_with(t)));
-    let flag = |word: &str| matches!(word, "-f" | "-x" | "--flush" | "--delete-chain");
-    (tables && words().any(flag)) || (programs().any(|name| name == "nft") && words().any(|word| word == "flush"))
+    let is_tables_tool =
+        |name: &str| ["iptables", "ip6tables", "ebtables", "arptables"].iter().any(|tool| name.starts_with(tool));
+    let is_flush_flag = |word: &str| matches!(word, "-f" | "-x" | "--flush" | "--delete-chain");
+
+    let flushes_tables = programs().any(is_tables_tool) && words().any(is_flush_flag);
+    let flushes_nft = programs().any(|name| name == "nft") && words().any(|word| word == "flush");
+    flushes_tables || flushes_nft
 }
 
 /// Whether a step moves or copies files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aside {
+pub enum AsideMode {
     Move,
     /// Copies the files. Unlike a move, this is also allowed for k3s's datastore, because it destroys no data.
     Copy,
@@ -127,14 +130,14 @@ pub enum Aside {
 
 /// The directories in which a step may move or copy files.
 #[derive(Clone, Copy, Debug)]
-pub struct Grounds<'a> {
+pub struct AllowedDirectories<'a> {
     /// zeta-bft's state directory.
     pub state: &'a Path,
     /// The k3s data directory.
     pub k3s: &'a Path,
 }
 
-impl Grounds<'_> {
+impl AllowedDirectories<'_> {
     /// The k3s agent directory. Files in it may be moved aside.
     pub fn agent(self) -> PathBuf {
         self.k3s.join("agent")
@@ -146,63 +149,72 @@ impl Grounds<'_> {
     }
 
     /// The directories below which files may be moved or copied.
-    pub fn folders(self, aside: Aside) -> Vec<PathBuf> {
-        let datastore = (aside == Aside::Copy).then(|| self.datastore());
-        [self.agent(), self.state.to_owned()].into_iter().chain(datastore).collect()
+    pub fn folders(self, aside: AsideMode) -> Vec<PathBuf> {
+        let mut directories = vec![self.agent(), self.state.to_owned()];
+        if aside == AsideMode::Copy {
+            directories.push(self.datastore());
+        }
+        directories
     }
 
-    /// A step's `path` must normally be below one of [`Self::folders`]. This returns the one exception, a directory
-    /// that `path` may name itself. For a copy it is the datastore. For a move it is the k3s agent directory, from
-    /// which only empty key files are moved.
-    pub fn whole(self, aside: Aside) -> PathBuf {
+    /// The one directory that a step's `path` may name itself. Any other `path` must be below one of [`Self::folders`].
+    /// For a copy it is the datastore. For a move it is the k3s agent directory, from which only empty key files are
+    /// moved.
+    pub fn whole(self, aside: AsideMode) -> PathBuf {
         match aside {
-            Aside::Move => self.agent(),
-            Aside::Copy => self.datastore(),
+            AsideMode::Move => self.agent(),
+            AsideMode::Copy => self.datastore(),
         }
     }
 }
 
 /// Checks that a path is absolute and normalised.
-pub fn check_normal(path: &str) -> Result<(), Never> {
-    let plain = path.starts_with('/')
+pub fn check_normalised(path: &str) -> Result<(), ForbiddenStep> {
+    let is_normalised = path.starts_with('/')
         && path.len() > 1
         && !path.contains('\0')
         && path[1..].split('/').all(|part| !part.is_empty() && part != "." && part != "..");
-    if plain { Ok(()) } else { Err(Never::NotNormal(path.into())) }
+    if is_normalised { Ok(()) } else { Err(ForbiddenStep::NotNormal(path.into())) }
 }
 
-/// Checks that the path of a `move-aside` or `copy-aside` step is normalised, inside [`Grounds::folders`] and not
-/// forbidden.
-pub fn check_path(path: &str, aside: Aside, grounds: Grounds<'_>) -> Result<(), Never> {
-    check_normal(path)?;
-    let below = |directory: &Path| Path::new(path) != directory && Path::new(path).starts_with(directory);
-    if aside == Aside::Copy && Path::new(path).starts_with(grounds.datastore()) {
+/// Checks that the path of a `move-aside` or `copy-aside` step is normalised, inside
+/// [`AllowedDirectories::folders`] and not forbidden.
+pub fn check_path(path: &str, aside: AsideMode, grounds: AllowedDirectories<'_>) -> Result<(), ForbiddenStep> {
+    check_normalised(path)?;
+    let is_below = |directory: &Path| Path::new(path) != directory && Path::new(path).starts_with(directory);
+    if aside == AsideMode::Copy && Path::new(path).starts_with(grounds.datastore()) {
         return Ok(());
     }
-    find(path, true)?;
-    if below(grounds.state) {
+
+    check_denylists(path, true)?;
+    if is_below(grounds.state) {
         // Refuse the journal, because losing it would reset every repair budget.
-        let journal = path.contains("warden.journal");
         let what = "warden.journal";
-        let why = "it stores the receipts and the repair budgets";
-        return if journal { Err(Never::Always { what, why }) } else { Ok(()) };
-    }
-    let agent = grounds.agent();
-    if below(&agent) || Path::new(path) == grounds.whole(aside) {
+        if path.contains(what) {
+            return Err(ForbiddenStep::Always { what, why: "it stores the receipts and the repair budgets" });
+        }
         return Ok(());
     }
-    let datastore = if aside == Aside::Copy { format!(", {}", grounds.datastore().display()) } else { String::new() };
+
+    let agent = grounds.agent();
+    if is_below(&agent) || Path::new(path) == grounds.whole(aside) {
+        return Ok(());
+    }
+
+    let datastore =
+        if aside == AsideMode::Copy { format!(", {}", grounds.datastore().display()) } else { String::new() };
     let allowed = format!("{}/{datastore}, {}", agent.display(), grounds.state.display());
-    Err(Never::Outside { path: path.into(), allowed })
+    Err(ForbiddenStep::Outside { path: path.into(), allowed })
 }
 
-fn find(text: &str, operator_consents: bool) -> Result<(), Never> {
+/// Fails if `text` contains a forbidden substring, or one that needs the operator's approval and lacks it.
+fn check_denylists(text: &str, operator_consents: bool) -> Result<(), ForbiddenStep> {
     let found = |list: &'static [(&'static str, &'static str)]| list.iter().find(|(what, _)| text.contains(what));
-    if let Some((what, why)) = found(ALWAYS) {
-        return Err(Never::Always { what, why });
+    if let Some((what, why)) = found(ALWAYS_FORBIDDEN) {
+        return Err(ForbiddenStep::Always { what, why });
     }
-    match found(WITH_OPERATOR) {
-        Some((what, why)) if !operator_consents => Err(Never::WithoutOperator { what, why }),
+    match found(NEEDS_OPERATOR) {
+        Some((what, why)) if !operator_consents => Err(ForbiddenStep::WithoutOperator { what, why }),
         _ => Ok(()),
     }
 }

@@ -20,8 +20,8 @@ pub enum PersonaStep<'a> {
 }
 
 impl<'a> PersonaStep<'a> {
-    /// `None` if `action` does not run as the persona's user.
-    pub fn of(action: &'a Action) -> Option<Self> {
+    /// The persona's step that `action` stands for, or `None` if it does not run as the persona's user.
+    pub fn from_action(action: &'a Action) -> Option<Self> {
         match action {
             Action::Rollback { .. } => Some(Self::Rollback),
             Action::RunAsPersona { program, args, .. } => Some(Self::Run { program, args }),
@@ -39,7 +39,7 @@ pub enum StepId {
 }
 
 impl StepId {
-    pub const fn runbook(self) -> Option<RunbookStep> {
+    pub const fn runbook_step(self) -> Option<RunbookStep> {
         match self {
             Self::Ladder(_) => None,
             Self::Runbook(step) => Some(step),
@@ -57,7 +57,7 @@ pub struct RunbookStep {
 
 /// What a subject's unit needs after a runbook's step or undo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FollowUp {
+pub enum RunbookFollowUp {
     Nothing,
     /// The unit is changing state, so decide later.
     Wait,
@@ -66,10 +66,10 @@ pub enum FollowUp {
     Restart,
 }
 
-impl FollowUp {
+impl RunbookFollowUp {
     /// Decides whether to start or restart the unit after a runbook's command ended at `ended_at`. `restart` is the
     /// runbook's request for a restart. A unit that has already started since `ended_at` is not restarted again.
-    pub fn of(state: &UnitState, exit_zero: ExitZero, restart: bool, ended_at: Timestamp) -> Self {
+    pub fn decide(state: &UnitState, exit_zero: ExitZero, restart: bool, ended_at: Timestamp) -> Self {
         let is_outdated = restart && state.began_at.is_none_or(|began| began <= ended_at);
         match state.activity {
             _ if matches!(classify_unit(state, exit_zero, ended_at), UnitReading::Operator(_)) => Self::Nothing,
@@ -90,26 +90,26 @@ pub fn has_rollback(ladder: &[RungPolicy]) -> bool {
 
 /// The systemd instance name for a subject's step number `rung`, counted from 0. As in systemd's path escaping, `/`
 /// becomes `-` and `-` becomes `\x2d`, so no two subjects share a name.
-pub fn instance(subject: &SubjectName, rung: usize) -> String {
+pub fn instance_name(subject: &SubjectName, rung: usize) -> String {
     format!("{}-{rung}", subject.as_str().replace('-', "\\x2d").replace('/', "-"))
 }
 
 /// The name of the systemd unit that runs `action`. Steps that run as a persona's user have their own unit template, so
 /// that steps that run as root need no access to home directories.
-pub fn unit_for(subject: &SubjectName, rung: usize, action: &Action) -> String {
-    match PersonaStep::of(action) {
-        Some(_) => format!("zeta-bft-user-rung@{}.service", instance(subject, rung)),
-        None => unit(subject, rung),
+pub fn unit_name_for(subject: &SubjectName, rung: usize, action: &Action) -> String {
+    match PersonaStep::from_action(action) {
+        Some(_) => format!("zeta-bft-user-rung@{}.service", instance_name(subject, rung)),
+        None => root_unit_name(subject, rung),
     }
 }
 
 /// The unit of a step that runs as root.
-pub fn unit(subject: &SubjectName, rung: usize) -> String {
-    format!("zeta-bft-rung@{}.service", instance(subject, rung))
+pub fn root_unit_name(subject: &SubjectName, rung: usize) -> String {
+    format!("zeta-bft-rung@{}.service", instance_name(subject, rung))
 }
 
 /// Whether the action runs in a separate systemd unit instead of in the executor.
-pub fn has_unit(action: &Action) -> bool {
+pub fn runs_in_own_unit(action: &Action) -> bool {
     matches!(
         action,
         Action::Run { .. }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_runbook_starts_a_crashed_unit_restarts_only_on_request_and_yields_to_the_operator() {
-        use FollowUp::{Nothing, Restart, Start, Wait};
+        use RunbookFollowUp::{Nothing, Restart, Start, Wait};
         let idle = UnitState::never_started(Default::default());
         let at = Timestamp::from_nanos;
         let crashed = UnitState { activity: Activity::Failed, last_exit: LastExit::StartLimit, ..idle };
@@ -143,14 +143,14 @@ mod tests {
             (UnitState { enablement: Enablement::Masked, ..crashed }, [Nothing, Nothing]),
             (UnitState { enablement: Enablement::Disabled, ..running }, [Nothing, Nothing]),
         ] {
-            let decided = [false, true].map(|restart| FollowUp::of(&state, ExitZero::Fault, restart, at(2)));
+            let decided = [false, true].map(|restart| RunbookFollowUp::decide(&state, ExitZero::Fault, restart, at(2)));
             assert_eq!(decided, expected, "{state:?}");
         }
     }
 
     #[test]
     fn no_two_subjects_share_a_step_instance_name() {
-        let name = |subject: &str, rung| instance(&SubjectName::new(subject).unwrap(), rung);
+        let name = |subject: &str, rung| instance_name(&SubjectName::new(subject).unwrap(), rung);
         assert_eq!(name("otto", 1), "otto-1");
         assert_eq!(name("otto/agent", 1), "otto-agent-1");
         assert_eq!(name("otto-agent", 1), "otto\\x2dagent-1");

@@ -73,20 +73,20 @@ pub struct NameError {
 
 const LABEL_RULE: &str = "use 1 to 64 characters from a-z, 0-9, `-`, `.`, `_`, starting with a letter or digit";
 
-fn is_label(s: &str) -> bool {
+fn is_valid_label(s: &str) -> bool {
     !s.is_empty()
         && s.len() <= 64
         && s.as_bytes()[0].is_ascii_alphanumeric()
         && s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'.' | b'_'))
 }
 
-fn is_subject(s: &str) -> bool {
-    is_label(s.strip_suffix("/agent").unwrap_or(s))
+fn is_valid_subject_name(s: &str) -> bool {
+    is_valid_label(s.strip_suffix("/agent").unwrap_or(s))
 }
 
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident, $what:literal) => {
-        name!($(#[$doc])* $type, $what, is_label, LABEL_RULE);
+        name!($(#[$doc])* $type, $what, is_valid_label, LABEL_RULE);
     };
     ($(#[$doc:meta])* $type:ident, $what:literal, $is_valid:ident, $rule:expr) => {
         $(#[$doc])*
@@ -148,7 +148,7 @@ name!(
     /// the operator configured.
     SubjectName,
     "subject",
-    is_subject,
+    is_valid_subject_name,
     "use a name such as `otto` or `otto/agent`"
 );
 
@@ -229,6 +229,7 @@ bytes!(
 );
 
 impl Digest {
+    /// Computes the SHA-256 digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         use sha2::Digest as _;
         Self(sha2::Sha256::digest(bytes).into())

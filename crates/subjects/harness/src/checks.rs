@@ -16,7 +16,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 use zeta_bft_policy::evidence::Reason;
-use zeta_bft_policy::never::check_normal;
+use zeta_bft_policy::never::check_normalised;
 use zeta_bft_policy::types::VendorId;
 use zeta_bft_settings::merged::{ConfigError, Located, MergedTable, duration_in_range};
 use zeta_bft_settings::toml_source::SourceLocation;
@@ -103,7 +103,7 @@ fn absolute_paths(written: Option<Located<'_, Vec<String>>>) -> Result<Vec<PathB
     let Some(at) = written else { return Ok(Vec::new()) };
 
     for path in at.value {
-        if let Err(error) = check_normal(path.strip_suffix('/').unwrap_or(path)) {
+        if let Err(error) = check_normalised(path.strip_suffix('/').unwrap_or(path)) {
             return at.refuse(error.to_string());
         }
     }

@@ -395,7 +395,7 @@ impl Node {
     }
 
     fn execute(&mut self, attempt: Attempt, incarnation: Incarnation) -> Result<(), ActionError> {
-        let step = StepId::decode(attempt.rung.0 as usize).runbook();
+        let step = StepId::decode(attempt.rung.0 as usize).runbook_step();
         let name = step.map_or(subject("tunnel"), |step| self.setup.runbooks[step.index].0.subject.clone());
         let unit = self.units[&name];
         let is_as_voted = unit.incarnation == incarnation && !self.truth.is_stopped;

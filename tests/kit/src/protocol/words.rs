@@ -1,7 +1,7 @@
 //! Builds false attestations and votes that look like a correct agent's. The model checker and the adversary tests use
 //! this module too.
 
-use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::statement::{EpisodeStatement, Header, Vote, VoteChoice};
 use zeta_bft_core::protocol::types::{Digest, Incarnation, SubjectName, Timestamp};
 
@@ -17,7 +17,7 @@ pub fn attest(
         incarnation,
         verdict: if class.is_some() { Verdict::Down } else { Verdict::Up },
         class,
-        evidence: class.map_or(Evidence::Soft, FaultClass::evidence),
+        evidence: class.map_or(EvidenceStrength::Soft, FaultClass::evidence),
         reason: match class {
             None => Reason::Running,
             Some(FaultClass::Crash) => Reason::Killed,

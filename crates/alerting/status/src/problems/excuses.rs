@@ -5,7 +5,7 @@ use crate::prospect::pending::{next_step, pending_phrase};
 use crate::site::LocalSetup;
 use std::collections::BTreeMap;
 use zeta_bft_alerter::Topic;
-use zeta_bft_core::protocol::evidence::Pending;
+use zeta_bft_core::protocol::evidence::PendingWork;
 use zeta_bft_core::protocol::types::Timestamp;
 use zeta_bft_core::protocol::warden::facts::{SubjectFacts, WardenFacts};
 use zeta_bft_settings::duration::human_duration;
@@ -29,8 +29,8 @@ pub(crate) fn problems(
         let text =
             format!("{name} {} for over {}{effect}", pending_phrase(excuse.pending), human_duration(excuse.limit));
         let key = match excuse.pending {
-            Pending::Reload => "reload",
-            Pending::QueuedJob => "queued_job",
+            PendingWork::Reload => "reload",
+            PendingWork::QueuedJob => "queued_job",
         };
         let problem = Problem::new(ProblemKind::Stalled, Severity::Warning, text, next_step(excuse.pending, unit));
         let since_ms = if excuse.is_inherited { None } else { Some(unix_ms(excuse.since)) };

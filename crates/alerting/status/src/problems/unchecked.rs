@@ -1,7 +1,7 @@
 //! Lists a subject that has neither a process nor a probe, such as Debian's umbrella `postgresql.service`.
 
 use super::{Problem, ProblemKind, Severity};
-use zeta_bft_core::protocol::evidence::Part;
+use zeta_bft_core::protocol::evidence::PartOfUnit;
 use zeta_bft_core::protocol::types::SubjectName;
 use zeta_bft_settings::platform::platform;
 use zeta_bft_untrusted as untrusted;
@@ -9,7 +9,7 @@ use zeta_bft_untrusted as untrusted;
 /// The problem of a subject whose health cannot be checked.
 ///
 /// `parts` are the units that are part of the subject's unit. Returns `None` if all of those are guarded themselves.
-pub(crate) fn unchecked_problem(name: &SubjectName, parts: &[Part]) -> Option<Problem> {
+pub(crate) fn unchecked_problem(name: &SubjectName, parts: &[PartOfUnit]) -> Option<Problem> {
     let text = format!("{name} has neither a process nor a probe, so it counts as healthy whatever happens");
     let table = platform().table_name(&format!("subjects.{name}"));
     let apply = platform().apply_advice();
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn an_umbrella_is_a_warning_that_names_its_unguarded_parts() {
         let name = SubjectName::new("postgres").unwrap();
-        let part = |unit: &str, is_subject| Part { unit: unit.into(), is_subject };
+        let part = |unit: &str, is_subject| PartOfUnit { unit: unit.into(), is_subject };
         let parts = [part("postgresql@15-main.service", false), part("postgresql@15-test.service", true)];
 
         let umbrella = unchecked_problem(&name, &parts).unwrap();

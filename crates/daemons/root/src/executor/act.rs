@@ -261,7 +261,7 @@ impl ActionExecution<'_> {
         let unit = self.subject.unit.as_str();
         if hangs {
             self.recheck_unit().await?;
-            if let Some(why) = self.executor.systemd.details(&self.request.subject).context.side_effect() {
+            if let Some(why) = self.executor.systemd.details(&self.request.subject).context.start_side_effect() {
                 return Err(BackendError::Untouched(format!("{unit} is not restarted: {why}")));
             }
             let needs_restart = self.kill_and_wait().await?;
@@ -393,7 +393,12 @@ impl ActionExecution<'_> {
     async fn start_step_unit(&mut self, limit: Duration) -> Result<ActReport, BackendError> {
         let subject = &self.request.subject;
         let number = self.request.step.encode();
-        self.run_unit(&steps::unit_for(subject, number, self.action), &steps::instance(subject, number), limit).await
+        self.run_unit(
+            &steps::unit_name_for(subject, number, self.action),
+            &steps::instance_name(subject, number),
+            limit,
+        )
+        .await
     }
 
     /// Waits up to `limit` for a systemd job, and fails unless it succeeds. `what` describes the job in errors.

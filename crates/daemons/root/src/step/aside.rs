@@ -15,7 +15,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use zeta_bft_host::clock;
-use zeta_bft_policy::never::{self, Aside, Grounds};
+use zeta_bft_policy::never::{self, AllowedDirectories, AsideMode};
 
 mod directory;
 
@@ -76,7 +76,7 @@ impl AsideTarget {
     /// Opens the parent directory of `path`. `path` must resolve to a location below one of `directories`.
     ///
     /// # Errors
-    /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
+    /// [`RungError::AsideMode`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
     /// below one of `directories`.
     pub fn open(directories: &[PathBuf], path: &Path) -> Result<Self, RungError> {
         Self::open_or_whole(directories, None, path)
@@ -137,20 +137,20 @@ fn aside_name(name: &OsStr) -> OsString {
 
 /// Runs a `move-aside` or `copy-aside` step. `path` is resolved first, and the result must pass the same checks as a
 /// path in the configuration.
-pub(super) fn put_aside(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<String, RungError> {
+pub(super) fn put_aside(grounds: AllowedDirectories<'_>, path: &str, how: AsideMode) -> Result<String, RungError> {
     let place = open_allowed_target(grounds, path, how)?;
     match (how, place.is_directory()?) {
-        (Aside::Copy, true) => directory::copy(&place),
-        (Aside::Copy, false) => place.put(copy_file),
-        (Aside::Move, true) if place.real().starts_with(grounds.whole(how)) => {
+        (AsideMode::Copy, true) => directory::copy(&place),
+        (AsideMode::Copy, false) => place.put(copy_file),
+        (AsideMode::Move, true) if place.real().starts_with(grounds.whole(how)) => {
             directory::move_empty_credentials(&place)
         }
-        (Aside::Move, _) => place.put(move_file),
+        (AsideMode::Move, _) => place.put(move_file),
     }
 }
 
 /// Opens `path`, and checks that a step may move or copy the file that it resolves to.
-fn open_allowed_target(grounds: Grounds<'_>, path: &str, how: Aside) -> Result<AsideTarget, RungError> {
+fn open_allowed_target(grounds: AllowedDirectories<'_>, path: &str, how: AsideMode) -> Result<AsideTarget, RungError> {
     let place = AsideTarget::open_or_whole(&grounds.folders(how), Some(&grounds.whole(how)), path.as_ref())?;
     let real = place.real().to_string_lossy();
     never::check_path(&real, how, grounds).map_err(|why| RungError::Never {
@@ -188,8 +188,8 @@ mod tests {
 
         fn aside(&self, path: &str) -> Vec<Result<String, RungError>> {
             let path = self.state.join(path).display().to_string();
-            let grounds = Grounds { state: &self.state, k3s: &self.state.join("k3s") };
-            [Aside::Copy, Aside::Move].map(|how| put_aside(grounds, &path, how)).into()
+            let grounds = AllowedDirectories { state: &self.state, k3s: &self.state.join("k3s") };
+            [AsideMode::Copy, AsideMode::Move].map(|how| put_aside(grounds, &path, how)).into()
         }
 
         fn names(directory: &Path) -> Vec<String> {

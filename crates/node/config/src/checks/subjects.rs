@@ -21,7 +21,7 @@ use zeta_bft_harness::settings::PersonaSettings;
 use zeta_bft_host::paths::Paths;
 use zeta_bft_host::users::Users;
 use zeta_bft_policy::never;
-use zeta_bft_policy::never::Grounds;
+use zeta_bft_policy::never::AllowedDirectories;
 use zeta_bft_policy::steps::has_rollback;
 use zeta_bft_settings::merged::{Located, LocatedList, count_in_range, duration_in_range};
 use zeta_bft_settings::repairs::{ActionWord, BudgetFragment, ConsentWord, RungFragment};
@@ -247,8 +247,8 @@ impl SubjectBuilder<'_> {
     }
 
     /// The directories in which steps may move or copy files aside. `data` is the configured k3s data directory.
-    fn grounds<'b>(&'b self, data: Option<&'b Path>) -> Grounds<'b> {
-        Grounds { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data_dir_or_default(data) }
+    fn grounds<'b>(&'b self, data: Option<&'b Path>) -> AllowedDirectories<'b> {
+        AllowedDirectories { state: self.paths.state(), k3s: zeta_bft_k3s::settings::config::data_dir_or_default(data) }
     }
 
     fn read_ladder(
@@ -270,7 +270,7 @@ impl SubjectBuilder<'_> {
         &self,
         list: &LocatedList<'_, Spanned<RungFragment>>,
         rung: &Spanned<RungFragment>,
-        grounds: Grounds<'_>,
+        grounds: AllowedDirectories<'_>,
         persona: Option<&PersonaId>,
     ) -> Result<RungPolicy, ConfigError> {
         use ActionWord as Word;
@@ -334,7 +334,7 @@ impl SubjectBuilder<'_> {
             (None, Some(path)) => path.place,
             (None, None) => place,
         };
-        never::check(&rung, grounds).map_err(|error| place.error(error.to_string()))?;
+        never::check_step(&rung, grounds).map_err(|error| place.error(error.to_string()))?;
         Ok(rung)
     }
 }

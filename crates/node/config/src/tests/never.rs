@@ -1,7 +1,7 @@
 //! Tests that repair steps cannot use forbidden commands and paths, whatever the configuration says.
 
 use std::path::Path;
-use zeta_bft_policy::never::{self, Aside, Grounds};
+use zeta_bft_policy::never::{self, AllowedDirectories, AsideMode};
 
 #[test]
 fn forbidden_repair_commands_are_rejected_in_any_spelling() {
@@ -20,13 +20,13 @@ fn forbidden_repair_commands_are_rejected_in_any_spelling() {
     ] {
         for consent in [false, true] {
             let found = never::check_command(&argv(line), consent);
-            assert!(matches!(found, Err(never::Never::Always { .. })), "{line}: {found:?}");
+            assert!(matches!(found, Err(never::ForbiddenStep::Always { .. })), "{line}: {found:?}");
         }
     }
 
     for line in ["/usr/local/bin/k3s-killall.sh", "/usr/local/bin/k3s certificate rotate", "/sbin/reboot"] {
         let found = never::check_command(&argv(line), false);
-        assert!(matches!(found, Err(never::Never::WithoutOperator { .. })), "{line}: {found:?}");
+        assert!(matches!(found, Err(never::ForbiddenStep::WithoutOperator { .. })), "{line}: {found:?}");
         assert_eq!(never::check_command(&argv(line), true), Ok(()), "{line}");
     }
 
@@ -35,15 +35,15 @@ fn forbidden_repair_commands_are_rejected_in_any_spelling() {
 
 #[test]
 fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
-    let grounds = Grounds { state: Path::new("/var/lib/zeta-bft"), k3s: Path::new("/var/lib/rancher/k3s") };
+    let grounds = AllowedDirectories { state: Path::new("/var/lib/zeta-bft"), k3s: Path::new("/var/lib/rancher/k3s") };
     let check = |path, how| never::check_path(path, how, grounds);
-    assert_eq!(check("/var/lib/rancher/k3s/agent/client-kubelet.key", Aside::Move), Ok(()));
-    assert_eq!(check("/var/lib/rancher/k3s/server/db", Aside::Copy), Ok(()));
-    assert_eq!(check("/var/lib/rancher/k3s/server/db/state.db-wal", Aside::Copy), Ok(()));
-    assert_eq!(check("/var/lib/zeta-bft/agent-otto/last.receipt", Aside::Move), Ok(()));
+    assert_eq!(check("/var/lib/rancher/k3s/agent/client-kubelet.key", AsideMode::Move), Ok(()));
+    assert_eq!(check("/var/lib/rancher/k3s/server/db", AsideMode::Copy), Ok(()));
+    assert_eq!(check("/var/lib/rancher/k3s/server/db/state.db-wal", AsideMode::Copy), Ok(()));
+    assert_eq!(check("/var/lib/zeta-bft/agent-otto/last.receipt", AsideMode::Move), Ok(()));
 
     // A move step may name k3s's whole agent directory, because it then moves only the empty key files in it.
-    assert_eq!(check("/var/lib/rancher/k3s/agent", Aside::Move), Ok(()));
+    assert_eq!(check("/var/lib/rancher/k3s/agent", AsideMode::Move), Ok(()));
 
     for path in [
         "agent/x",
@@ -53,20 +53,20 @@ fn only_files_in_allowed_directories_can_be_moved_or_copied_aside() {
         "/var/lib/rancher/k3s/agent/./x",
         "/var/lib/rancher/k3s/agent/",
     ] {
-        assert!(matches!(check(path, Aside::Copy), Err(never::Never::NotNormal(_))), "{path}");
+        assert!(matches!(check(path, AsideMode::Copy), Err(never::ForbiddenStep::NotNormal(_))), "{path}");
     }
 
     for path in ["/var/lib/rancher/k3s/agents/x", "/etc/passwd", "/var/lib/zeta-bft", "/var/lib/rancher/k3s"] {
-        for how in [Aside::Move, Aside::Copy] {
-            assert!(matches!(check(path, how), Err(never::Never::Outside { .. })), "{path}");
+        for how in [AsideMode::Move, AsideMode::Copy] {
+            assert!(matches!(check(path, how), Err(never::ForbiddenStep::Outside { .. })), "{path}");
         }
     }
-    let containers_and_all = check("/var/lib/rancher/k3s/agent", Aside::Copy);
-    assert!(matches!(containers_and_all, Err(never::Never::Outside { .. })), "{containers_and_all:?}");
+    let containers_and_all = check("/var/lib/rancher/k3s/agent", AsideMode::Copy);
+    assert!(matches!(containers_and_all, Err(never::ForbiddenStep::Outside { .. })), "{containers_and_all:?}");
 
     for path in
         ["/var/lib/rancher/k3s/server/db", "/var/lib/rancher/k3s/server/tls", "/var/lib/zeta-bft/warden/warden.journal"]
     {
-        assert!(matches!(check(path, Aside::Move), Err(never::Never::Always { .. })), "{path}");
+        assert!(matches!(check(path, AsideMode::Move), Err(never::ForbiddenStep::Always { .. })), "{path}");
     }
 }

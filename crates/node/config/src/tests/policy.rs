@@ -37,7 +37,7 @@ fn the_k3s_ladder_starts_by_moving_empty_key_files_aside_and_ends_with_a_page() 
         let name = SubjectName::new("k3s").unwrap();
         let ladder = settings.policy.subjects[&name].ladder.clone();
         for rung in &ladder {
-            never::check(rung, settings.grounds(&name)).unwrap();
+            never::check_step(rung, settings.grounds(&name)).unwrap();
             assert_eq!(rung.consent, Consent::Quorum);
         }
         ladder.into_iter().map(|rung| rung.action).collect::<Vec<_>>()

@@ -106,7 +106,7 @@ impl ActionRequest {
 
     fn from_line(line: &RequestLine) -> Option<Self> {
         let step = StepId::decode(line.rung);
-        let is_runbook = step.runbook().is_some();
+        let is_runbook = step.runbook_step().is_some();
         let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
 
         Some(Self {

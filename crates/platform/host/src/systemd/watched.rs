@@ -183,8 +183,8 @@ impl UnitToWatch {
         is_persona: bool,
         ladder: impl Iterator<Item = &'a RungPolicy>,
     ) -> Self {
-        let steps = ladder.enumerate().filter(|(_, step)| steps::has_unit(&step.action));
-        let rungs = steps.map(|(number, step)| steps::unit_for(subject, number, &step.action)).collect();
+        let steps = ladder.enumerate().filter(|(_, step)| steps::runs_in_own_unit(&step.action));
+        let rungs = steps.map(|(number, step)| steps::unit_name_for(subject, number, &step.action)).collect();
         let expected = UnitExpectations::default();
         Self {
             subject: subject.clone(),

@@ -5,7 +5,7 @@
 
 use super::super::layout::{RecordOrigin, encode_file_header, encode_record};
 use super::*;
-use zeta_bft_core::protocol::evidence::{Attestation, Evidence, FaultClass, Reason, Verdict};
+use zeta_bft_core::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason, Verdict};
 use zeta_bft_core::protocol::record::Record;
 use zeta_bft_core::protocol::roster::fixture::{key, persona, roster, session_key, subject};
 use zeta_bft_core::protocol::signing::Domain;
@@ -57,7 +57,7 @@ fn vote() -> Vote {
             incarnation: run,
             verdict: Verdict::Down,
             class: Some(FaultClass::Crash),
-            evidence: Evidence::Hard,
+            evidence: EvidenceStrength::Hard,
             reason: Reason::Killed,
             observation: Digest::default(),
             observed_at: header.observed_at,

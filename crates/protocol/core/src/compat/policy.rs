@@ -164,5 +164,5 @@ pub fn steps_with_units(policy: &Policy) -> impl Iterator<Item = (&SubjectName, 
         .subjects
         .iter()
         .flat_map(|(name, subject)| subject.ladder.iter().enumerate().map(move |(number, step)| (name, number, step)));
-    steps.filter(|(_, _, step)| zeta_bft_policy::steps::has_unit(&step.action.clone().into()))
+    steps.filter(|(_, _, step)| zeta_bft_policy::steps::runs_in_own_unit(&step.action.clone().into()))
 }

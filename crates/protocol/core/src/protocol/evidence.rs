@@ -27,7 +27,7 @@ pub struct Attestation {
     pub verdict: Verdict,
     /// The fault class. `None` if the subject is UP without any problem.
     pub class: Option<FaultClass>,
-    pub evidence: Evidence,
+    pub evidence: EvidenceStrength,
     pub reason: Reason,
     /// Digest of the observation behind the verdict. For k3s, it is [`ServiceReading::digest`].
     pub observation: Digest,

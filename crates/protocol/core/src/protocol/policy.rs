@@ -13,7 +13,7 @@ use super::evidence::{
 use super::types::{Digest, PersonaId, Rung, SubjectName, VendorId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeta_bft_policy::steps::has_unit;
+use zeta_bft_policy::steps::runs_in_own_unit;
 
 /// Whether the warden carries out repairs or only records them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,7 +158,7 @@ impl SubjectPolicy {
             | (SubjectKind::Wrapper(_) | SubjectKind::Agent(_) | SubjectKind::Unit, _) => Duration::ZERO,
             (SubjectKind::K3s, _) => Duration::from_secs(120),
         };
-        action.longest() + extra
+        action.extra_time_limit() + extra
     }
 
     /// Extra time for repairing a unit whose probe fails. The unit may ignore SIGTERM until systemd's stop timeout,
@@ -377,7 +377,7 @@ pub struct NoSuchSubject {
 pub fn steps_with_units(policy: &Policy) -> impl Iterator<Item = (&SubjectName, usize, &RungPolicy)> {
     policy.subjects.iter().flat_map(|(subject, configured)| {
         let steps = configured.ladder.iter().enumerate();
-        steps.filter(|(_, step)| has_unit(&step.action)).map(move |(index, step)| (subject, index, step))
+        steps.filter(|(_, step)| runs_in_own_unit(&step.action)).map(move |(index, step)| (subject, index, step))
     })
 }
 

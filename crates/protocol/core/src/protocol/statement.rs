@@ -6,7 +6,7 @@ pub use envelope::{Codec, DecodeError, Envelope, OpenError, Statement, Verified}
 
 pub use super::policy::ActionKind;
 
-use super::evidence::{Attestation, Evidence, FaultClass, closed_set};
+use super::evidence::{Attestation, EvidenceStrength, FaultClass, closed_set};
 use super::signing::Domain;
 use super::types::{
     BootId, ClusterId, Digest, EpisodeId, Incarnation, InvocationId, NodeId, Nonce, PersonaId, PublicKey, Round, Rung,
@@ -245,7 +245,7 @@ impl Vote {
     /// Whether the vote is still valid now that the [`SetEpoch`] counter is at `current`. Any repair of a persona
     /// increases the counter, which invalidates HANG and BROKEN votes on personas. Other votes stay valid.
     pub fn fits_epoch(&self, current: SetEpoch, on_persona: bool) -> bool {
-        if on_persona && self.class.evidence() == Evidence::Soft {
+        if on_persona && self.class.evidence() == EvidenceStrength::Soft {
             self.set_epoch == current
         } else {
             self.set_epoch <= current

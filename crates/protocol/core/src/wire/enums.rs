@@ -1,7 +1,7 @@
 //! Protobuf conversions for the enums that are encoded as numbers.
 
 use super::v1;
-use crate::protocol::evidence::{Evidence, FaultClass, Verdict};
+use crate::protocol::evidence::{EvidenceStrength, FaultClass, Verdict};
 use crate::protocol::signing::Domain;
 use crate::protocol::statement::{DecodeError, VoteChoice};
 
@@ -27,7 +27,7 @@ macro_rules! enum_conversions {
 enum_conversions!(Verdict as Verdict, parse_verdict, "verdict": Up, Down, Unknown);
 enum_conversions!(FaultClass as FaultClass, parse_fault_class, "fault_class":
     Crash, Hang, Broken, Environment, Operator, Unknown);
-enum_conversions!(Evidence as Evidence, parse_evidence, "evidence": Hard, Soft);
+enum_conversions!(EvidenceStrength as Evidence, parse_evidence, "evidence": Hard, Soft);
 enum_conversions!(VoteChoice as Choice, parse_choice, "choice": Approve, Withdraw);
 enum_conversions!(Domain as StatementType, parse_domain, "type":
     SessionRequest, Session, Heartbeat, Episode, Vote, Receipt, Roster, JournalHead);

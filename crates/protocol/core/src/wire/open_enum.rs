@@ -1,6 +1,6 @@
 //! Fields that are enums in a process, and strings in protobuf and JSON. `build.rs` lists them.
 
-use crate::protocol::evidence::{Evidence, FaultClass, Reason, Verdict};
+use crate::protocol::evidence::{EvidenceStrength, FaultClass, Reason, Verdict};
 use crate::protocol::policy::{KindName, Mode};
 use crate::protocol::statement::{ActionOutcome, ReceiptKind, StateName};
 use crate::protocol::view::{HeldBy, OverallStatus};
@@ -28,7 +28,7 @@ macro_rules! closed_sets {
 }
 
 closed_sets! {
-    Evidence = Self::ALL,
+    EvidenceStrength = Self::ALL,
     FaultClass = Self::ALL,
     HeldBy = &[Self::Operator, Self::Journal, Self::Ladder, Self::Budget],
     KindName = Self::ALL,

@@ -18,11 +18,13 @@ pub struct UnitContext {
     /// The unit is a job, or a socket starts it. It counts as running between its runs.
     pub is_triggered: bool,
     pub job_trouble: Option<JobTrouble>,
-    /// When the unit went down without being stopped, or else its `job_trouble` began, by systemd's own timestamps.
+    /// When the unit went down without being stopped. Otherwise, when its `job_trouble` began. Both times come from
+    /// systemd.
     pub trouble_since: Option<Timestamp>,
-    /// The job's timer is meant to repeat, and is not seen to. Unlike `job_trouble`, this has no grace period.
+    /// The job's timer is meant to repeat, but shows no sign of doing so. Unlike `job_trouble`, this has no grace
+    /// period.
     pub is_timer_in_doubt: bool,
-    pub pending: Option<Pending>,
+    pub pending: Option<PendingWork>,
     /// The last run of this boot has ended with success, and no other has begun.
     pub has_succeeded: bool,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
@@ -32,7 +34,7 @@ pub struct UnitContext {
     /// The unit is active without a process, so it stays active whatever happens.
     pub has_no_process: bool,
     /// The units with `PartOf=` this one.
-    pub parts: Vec<Part>,
+    pub parts: Vec<PartOfUnit>,
     /// The units that are down, and that a repair of this one would start.
     pub would_start: Vec<DownUnit>,
     /// The running units that a start would stop, because of `Conflicts=`.
@@ -45,11 +47,13 @@ impl UnitContext {
         self.note == Some(UnitNote::Failed(RunResult::StartLimitHit))
     }
 
-    /// Why a start of the unit would undo the operator's work, if it would. The operator's holds are not known here.
-    pub fn side_effect(&self) -> Option<String> {
-        let stopped = self.would_start.iter().find(|other| other.is_stopped);
-        let starts = stopped.map(|other| format!("it would start {}, which was shut down", other.unit));
-        starts.or_else(|| Some(format!("it would stop {}", self.would_stop.first()?)))
+    /// Describes how starting the unit would undo the operator's work: by starting a stopped unit, or by stopping a
+    /// running one. Returns `None` if it would do neither. The operator's holds are not considered.
+    pub fn start_side_effect(&self) -> Option<String> {
+        if let Some(stopped) = self.would_start.iter().find(|other| other.is_stopped) {
+            return Some(format!("it would start {}, which was shut down", stopped.unit));
+        }
+        self.would_stop.first().map(|running| format!("it would stop {running}"))
     }
 }
 
@@ -71,7 +75,7 @@ pub enum JobTrouble {
     TimerElapsed(String),
     /// This timer is meant to repeat, but waits for a job that stays active because of `RemainAfterExit=`.
     TimerBlocked(String),
-    /// A stage of a run has taken over [`Self::LONG_RUN`], and lacks this time limit.
+    /// A stage of a run has taken longer than [`Self::LONG_RUN`], and the unit does not set this time limit for it.
     LongRun(RunLimit),
 }
 
@@ -92,12 +96,13 @@ pub enum RunLimit {
 
 /// What systemd has yet to finish for a unit that is neither starting nor stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Pending {
+pub enum PendingWork {
     Reload,
     /// A start, stop or reload that waits for another unit's job.
     QueuedJob,
 }
 
+/// A unit that is down, and that a repair of another unit would start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DownUnit {
     pub unit: String,
@@ -107,19 +112,21 @@ pub struct DownUnit {
     pub is_stopped: bool,
 }
 
+/// A unit that names another one in `PartOf=`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Part {
+pub struct PartOfUnit {
     pub unit: String,
     pub is_subject: bool,
 }
 
+/// Why a unit is down, other than a plain crash or a stop by the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DownCause {
     /// It has not run since the node booted.
     NeverStarted,
     /// It ended without a stop job, and systemd counts the exit as a success.
     CleanExit,
-    /// As for `CleanExit`, but by this signal.
+    /// This signal ended it without a stop job, and systemd counts that as a success.
     Signal(i32),
     /// It reported `STOPPING=1` without a stop job, and then failed.
     AnnouncedStop,
@@ -133,7 +140,7 @@ pub enum DownCause {
     StoppedWith(String),
     /// The start of this conflicting unit stopped it.
     DisplacedBy(String),
-    /// This transient unit may have done so, or the operator stopped it at the same moment.
+    /// Either the start of this transient unit stopped it, or the operator did so at the same moment.
     MaybeDisplacedBy(String),
     /// This timer, socket or path unit should start it, but is not active.
     TriggerDown(String),

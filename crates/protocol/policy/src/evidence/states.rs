@@ -85,6 +85,7 @@ pub enum StopStage {
 }
 
 impl SubState {
+    /// The stage of a stop that this state stands for, or `None` if the service is not stopping.
     pub const fn stop_stage(self) -> Option<StopStage> {
         match self {
             Self::Stop => Some(StopStage::ExecStop),

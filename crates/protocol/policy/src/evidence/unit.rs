@@ -155,7 +155,7 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
         return Unknown(Reason::JobPending);
     }
 
-    let ended = match state.last_exit {
+    let crash_reason = match state.last_exit {
         LastExit::Signal(_) => Reason::Killed,
         LastExit::StartLimit => Reason::StartLimit,
         LastExit::None | LastExit::Code(_) | LastExit::Dependency => Reason::Exited,
@@ -171,28 +171,28 @@ pub fn classify_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> 
         }
         Activity::AutoRestart { .. } => Crashed(Reason::AutoRestart),
         Activity::Failed if state.last_exit == LastExit::Dependency => Operator(Reason::Dependency),
-        Activity::Failed => Crashed(ended),
+        Activity::Failed => Crashed(crash_reason),
         Activity::Inactive => match (state.last_exit, exit_zero) {
             // A unit that never ran counts as stopped, even if it is configured to treat a clean exit as a fault
             // (`ExitZero::Fault`).
             (LastExit::None, _) | (LastExit::Code(0), ExitZero::Operator) => Operator(Reason::Stopped),
             (LastExit::Dependency, _) => Operator(Reason::Dependency),
-            _ => Crashed(ended),
+            _ => Crashed(crash_reason),
         },
     }
 }
 
 /// Like [`classify_unit`], but the reason is `Stopped` only if the stop was requested. Any other unit that is down
 /// without a failure is still left alone, with the reason `Exited`.
-pub fn read_unit(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> UnitReading {
+pub fn classify_with_stop_intent(state: &UnitState, exit_zero: ExitZero, now: Timestamp) -> UnitReading {
     match classify_unit(state, exit_zero, now) {
         UnitReading::Operator(Reason::Stopped) if !state.stop_requested => UnitReading::Operator(Reason::Exited),
         reading => reading,
     }
 }
 
-/// Whether a result of [`read_unit`] is evidence that the operator wants the unit left as it is.
-pub const fn is_intended(reading: UnitReading) -> bool {
+/// Whether a result of [`classify_with_stop_intent`] is evidence that the operator wants the unit left as it is.
+pub const fn is_operator_intent(reading: UnitReading) -> bool {
     matches!(reading, UnitReading::Operator(Reason::Stopped | Reason::Disabled | Reason::Masked | Reason::FrozenUnit))
 }
 

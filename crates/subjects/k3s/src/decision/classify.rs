@@ -45,7 +45,7 @@ use description::FindingText;
 use std::fmt;
 use std::time::Duration;
 use zeta_bft_core::protocol::evidence::{
-    Activity, Evidence, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, classify_unit,
+    Activity, EvidenceStrength, ExitZero, FaultClass, Reason, UnitReading, UnitState, Verdict, classify_unit,
 };
 use zeta_bft_core::protocol::types::{Incarnation, Timestamp};
 
@@ -122,7 +122,7 @@ pub struct Finding {
     pub class: Option<FaultClass>,
     pub verdict: Verdict,
     /// `Hard` if systemd reported the fault, `Soft` if probes found it.
-    pub evidence: Evidence,
+    pub evidence: EvidenceStrength,
     pub reason: Reason,
     /// The requested repair. With [`RuleAction::None`] the agent does not vote, even if the fault class allows a vote.
     pub act: RuleAction,
@@ -170,7 +170,7 @@ impl Finding {
             row: NO_RULE.into(),
             class: Some(FaultClass::Unknown),
             verdict: Verdict::Unknown,
-            evidence: Evidence::Soft,
+            evidence: EvidenceStrength::Soft,
             reason: Reason::CannotSee,
             act: RuleAction::None,
             page: false,
@@ -430,8 +430,10 @@ impl SampleClassifier {
             class,
             verdict: verdict_for_class(class),
             evidence: match (class, reading) {
-                (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => Evidence::Hard,
-                _ => Evidence::Soft,
+                (Some(FaultClass::Crash), _) | (Some(FaultClass::Operator), UnitReading::Operator(_)) => {
+                    EvidenceStrength::Hard
+                }
+                _ => EvidenceStrength::Soft,
             },
             reason: rule_reason.unwrap_or_else(|| default_reason(class, reading)),
             act: if came_back.is_some() { RuleAction::None } else { finding.act },
@@ -539,7 +541,7 @@ fn unusable_sample_finding(reading: UnitReading, withheld: Withheld) -> Finding 
     let unknown = Finding { withheld: Some(withheld), ..Finding::unknown() };
     let UnitReading::Operator(reason) = reading else { return unknown };
     let says = "An operator stopped or disabled k3s.".into();
-    Finding { class: Some(FaultClass::Operator), evidence: Evidence::Hard, reason, says, ..unknown }
+    Finding { class: Some(FaultClass::Operator), evidence: EvidenceStrength::Hard, reason, says, ..unknown }
 }
 
 /// Turns the finding `matched` into one that requests no repair, for the reason `withheld`.

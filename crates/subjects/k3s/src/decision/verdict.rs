@@ -90,7 +90,7 @@ fn reason_to_sign(finding: &Finding, class: Option<FaultClass>) -> Reason {
 mod tests {
     use super::*;
     use crate::decision::classify::tests::bench::well;
-    use zeta_bft_core::protocol::evidence::{Activity, Evidence, LastExit, Remedy};
+    use zeta_bft_core::protocol::evidence::{Activity, EvidenceStrength, LastExit, Remedy};
     use zeta_bft_core::protocol::types::Incarnation;
 
     fn finding(class: Option<FaultClass>, act: RuleAction) -> Finding {
@@ -101,7 +101,7 @@ mod tests {
             Some(FaultClass::Unknown | FaultClass::Operator) => Verdict::Unknown,
             Some(_) => Verdict::Down,
         };
-        finding.evidence = Evidence::Soft;
+        finding.evidence = EvidenceStrength::Soft;
         finding.act = act;
         finding.reason = Reason::ProbeFailed;
         finding

@@ -131,7 +131,8 @@ impl Node {
             history.unused_intent =
                 Some((attempt, matches!(entry, Some(RunbookEntry { event: RunbookEvent::UndoStarted(Some(_)), .. }))));
         }
-        let Some((entry, RunbookStep { index, .. })) = entry.zip(StepId::decode(attempt.rung.0 as usize).runbook())
+        let Some((entry, RunbookStep { index, .. })) =
+            entry.zip(StepId::decode(attempt.rung.0 as usize).runbook_step())
         else {
             return;
         };
@@ -225,7 +226,7 @@ impl Node {
         let is_ordered_undo = intent.is_some_and(|(_, is_ordered_undo)| is_ordered_undo);
         let is_with_operator = permit.subject().as_str() == "tunnel" && (self.truth.is_held || self.truth.is_stopped);
         history.require(is_ordered_undo || !is_with_operator, "the operator was overridden");
-        let is_undo = permit.step().runbook().is_some_and(|step| step.undo);
+        let is_undo = permit.step().runbook_step().is_some_and(|step| step.undo);
         let is_current = permit.incarnation() == self.units[permit.subject()].incarnation;
         history.require(is_undo || is_current, "S3: a permit for another incarnation");
     }

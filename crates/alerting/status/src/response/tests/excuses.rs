@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use zeta_bft_alerter::Topic;
 use zeta_bft_core::fixture::now;
-use zeta_bft_core::protocol::evidence::{FaultClass, Pending, Reason, UnitContext, UnitState};
+use zeta_bft_core::protocol::evidence::{FaultClass, PendingWork, Reason, UnitContext, UnitState};
 use zeta_bft_core::protocol::types::Incarnation;
 use zeta_bft_core::protocol::warden::PageCause;
 use zeta_bft_core::protocol::warden::facts::{SubjectHealth, WardenFacts};
 
 /// Makes `pending` begin at the time of the gallery's views, less this many seconds.
-fn pending_for(pending: Pending, seconds: u64) -> impl FnOnce(&mut Example) {
+fn pending_for(pending: PendingWork, seconds: u64) -> impl FnOnce(&mut Example) {
     let unit = UnitState { job_pending: true, ..UnitState::never_started(Incarnation::default()) };
     let context = UnitContext { pending: Some(pending), ..UnitContext::default() };
     move |it| it.facts.runs.observe(now() - Duration::from_secs(seconds), &unit, &context)
@@ -30,13 +30,13 @@ pub(super) fn outages() -> Vec<(&'static str, Example)> {
     let hung = unproven(Reason::ProbeFailed).with_details(SubjectDetails { finding, ..SubjectDetails::default() });
 
     vec![
-        ("The probe fails during a reload", hung.with(pending_for(Pending::Reload, 90))),
-        ("A start waits for another unit", unproven(Reason::JobPending).with(pending_for(Pending::QueuedJob, 90))),
+        ("The probe fails during a reload", hung.with(pending_for(PendingWork::Reload, 90))),
+        ("A start waits for another unit", unproven(Reason::JobPending).with(pending_for(PendingWork::QueuedJob, 90))),
     ]
 }
 
 fn warning_after(minutes: u64, known: &BTreeMap<Topic, u64>) -> Option<Problem> {
-    let example = Example::working("shop").with(pending_for(Pending::Reload, 0));
+    let example = Example::working("shop").with(pending_for(PendingWork::Reload, 0));
     let facts = WardenFacts {
         at: now() + Duration::from_mins(minutes),
         subjects: vec![example.facts],
@@ -65,7 +65,7 @@ fn a_reload_is_dated_from_its_start_if_the_warden_saw_that() {
             let unit = UnitState::never_started(Incarnation::default());
             example.facts.runs.observe(now(), &unit, &UnitContext::default());
         }
-        let example = example.with(pending_for(Pending::Reload, 0));
+        let example = example.with(pending_for(PendingWork::Reload, 0));
 
         let facts = WardenFacts {
             at: now() + Duration::from_mins(10),

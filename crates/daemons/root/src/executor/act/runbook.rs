@@ -18,7 +18,7 @@ use zeta_bft_host::systemd::request::ActionRequest;
 use zeta_bft_host::systemd::{ActReport, BackendError, JobKind, JobOrder, SystemdConnection, bus, is_outcome_unknown};
 use zeta_bft_policy::action::Action;
 use zeta_bft_policy::evidence::{Activity, FaultClass, UnitReading, UnitState, classify_unit};
-use zeta_bft_policy::steps::{FollowUp, RunbookStep, StepId, UNIT_PATTERNS};
+use zeta_bft_policy::steps::{RunbookFollowUp, RunbookStep, StepId, UNIT_PATTERNS};
 use zeta_bft_policy::types::{Digest, Incarnation, Timestamp};
 
 /// After a runbook's command ends, how long to wait for the unit to finish changing state, or for systemd to finish a
@@ -168,7 +168,7 @@ impl ActionExecution<'_> {
         let exit_zero = self.subject.exit_zero;
         let class = self.request.class;
         let changing = || BackendError::Untouched("its state kept changing".into());
-        let decide = move |state: &UnitState| FollowUp::of(state, exit_zero, restart, ended_at);
+        let decide = move |state: &UnitState| RunbookFollowUp::decide(state, exit_zero, restart, ended_at);
 
         let state = self.live.read_state(name).await.map_err(untouched_if_unreachable)?;
         let run = state.incarnation;
@@ -176,13 +176,13 @@ impl ActionExecution<'_> {
         let hangs =
             class == FaultClass::Hang || (class == FaultClass::Broken && state.activity == Activity::Activating);
         match wanted {
-            FollowUp::Nothing => return Ok(()),
-            FollowUp::Wait => return Err(changing()),
-            FollowUp::Restart if hangs && run == self.request.run => {
+            RunbookFollowUp::Nothing => return Ok(()),
+            RunbookFollowUp::Wait => return Err(changing()),
+            RunbookFollowUp::Restart if hangs && run == self.request.run => {
                 self.kill_and_wait().await?;
                 return Err(changing());
             }
-            FollowUp::Start | FollowUp::Restart => {}
+            RunbookFollowUp::Start | RunbookFollowUp::Restart => {}
         }
 
         let check = Box::new(move |current: &UnitState| {

@@ -2,7 +2,7 @@
 //! to units of any type. Times are monotonic microseconds.
 
 use super::{CLD_EXITED, ClockReadings, ExitStatusSet, UnitProperties};
-use zeta_bft_policy::evidence::{ActiveState, Enablement, Pending, RunLimit, RunResult, SubState};
+use zeta_bft_policy::evidence::{ActiveState, Enablement, PendingWork, RunLimit, RunResult, SubState};
 use zeta_bft_policy::types::Timestamp;
 
 /// Two units that left `active` within this many microseconds are taken to have been stopped together.
@@ -137,10 +137,10 @@ impl UnitProperties {
     }
 
     /// The reload or queued job that is under way, for a unit that is otherwise steadily up or down.
-    pub(in crate::systemd) fn pending_operation(&self) -> Option<Pending> {
+    pub(in crate::systemd) fn pending_operation(&self) -> Option<PendingWork> {
         match self.phase() {
-            UnitPhase::Up if self.is_reloading() => Some(Pending::Reload),
-            UnitPhase::Up | UnitPhase::Down => (self.job != 0).then_some(Pending::QueuedJob),
+            UnitPhase::Up if self.is_reloading() => Some(PendingWork::Reload),
+            UnitPhase::Up | UnitPhase::Down => (self.job != 0).then_some(PendingWork::QueuedJob),
             UnitPhase::Starting | UnitPhase::Stopping | UnitPhase::Waiting => None,
         }
     }

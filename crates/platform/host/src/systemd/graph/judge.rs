@@ -15,7 +15,7 @@ use crate::systemd::facts::{ClockReadings, UnitPhase, UnitProperties, whole_seco
 use std::collections::BTreeSet;
 use std::time::Duration;
 use zeta_bft_policy::evidence::{
-    Activity, DownCause, DownUnit, Enablement, ExitZero, LastExit, Part, UnitContext, UnitState,
+    Activity, DownCause, DownUnit, Enablement, ExitZero, LastExit, PartOfUnit, UnitContext, UnitState,
 };
 use zeta_bft_policy::types::Timestamp;
 
@@ -266,7 +266,7 @@ impl UnitGraph {
 
         let parts = unit.facts.links.consists_of.iter().filter_map(|part| self.units.get_key_value(part));
         let parts: Vec<_> =
-            parts.map(|(name, part)| Part { unit: name.clone(), is_subject: part.subject.is_some() }).collect();
+            parts.map(|(name, part)| PartOfUnit { unit: name.clone(), is_subject: part.subject.is_some() }).collect();
         let is_group = name.ends_with(".target") && unit.phase == UnitPhase::Up && !parts.is_empty();
 
         // The caller may see that a run has ended only after the next run has begun.

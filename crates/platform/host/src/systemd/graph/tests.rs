@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::systemd::facts::{ClockReadings, UnitMemory};
-use zeta_bft_policy::evidence::{Activity, DownCause, ExitZero, Reason, UnitReading, read_unit};
+use zeta_bft_policy::evidence::{Activity, DownCause, ExitZero, Reason, UnitReading, classify_with_stop_intent};
 use zeta_bft_policy::types::{BootId, Timestamp};
 
 mod states;
@@ -122,7 +122,7 @@ impl Systemd {
 
     fn read(&mut self) -> (UnitReading, Option<DownCause>) {
         let JudgedUnit { state, context, .. } = self.judge();
-        (read_unit(&state, ExitZero::Operator, Timestamp::ZERO), context.cause)
+        (classify_with_stop_intent(&state, ExitZero::Operator, Timestamp::ZERO), context.cause)
     }
 
     /// Loses what the signals showed, as a restarted daemon does.
@@ -300,7 +300,7 @@ fn a_stop_beside_a_vanished_transient_unit_is_paged_and_not_undone() {
     systemd.stop(DB);
     systemd.graph.judge_suspect(DB, "run-1.service", &gone);
     systemd.exit(APP, 1);
-    assert!(systemd.judge().context.side_effect().is_some_and(|why| why.contains(DB)));
+    assert!(systemd.judge().context.start_side_effect().is_some_and(|why| why.contains(DB)));
 }
 
 #[test]
@@ -364,14 +364,14 @@ fn the_operators_stop_is_not_blamed_on_a_dependency_that_is_down_or_is_stopped_l
 fn a_start_that_would_undo_a_stop_or_stop_a_rival_has_a_side_effect() {
     let mut systemd = Systemd::with("Wants");
     systemd.exit(DB, 1);
-    assert_eq!(systemd.judge().context.side_effect(), None, "a crashed unit may be started");
+    assert_eq!(systemd.judge().context.start_side_effect(), None, "a crashed unit may be started");
     systemd.start(DB);
     systemd.stop(DB);
-    assert!(systemd.judge().context.side_effect().unwrap().contains("would start db.service"));
+    assert!(systemd.judge().context.start_side_effect().unwrap().contains("would start db.service"));
 
     let mut systemd = Systemd::with("ConflictedBy");
     systemd.exit(APP, 1);
-    assert_eq!(systemd.judge().context.side_effect().unwrap(), "it would stop db.service");
+    assert_eq!(systemd.judge().context.start_side_effect().unwrap(), "it would stop db.service");
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn a_unit_that_stops_when_it_is_unneeded_does_not_hold_back_the_repair_of_its_us
     systemd.signal(DB, vec![("StopWhenUnneeded", true.into())]);
     systemd.exit(APP, 1);
     systemd.stop(DB);
-    assert_eq!(systemd.judge().context.side_effect(), None);
+    assert_eq!(systemd.judge().context.start_side_effect(), None);
 }
 
 #[test]
@@ -397,13 +397,17 @@ fn a_restart_spreads_to_running_dependants_and_a_start_does_not() {
         systemd.start(WEB);
         systemd.stop(DB);
         assert!(systemd.graph.related_units().contains(DB));
-        assert!(systemd.judge().context.side_effect().unwrap().contains("would start db.service"), "{dependant}");
+        assert!(systemd.judge().context.start_side_effect().unwrap().contains("would start db.service"), "{dependant}");
 
         systemd.exit(APP, 1);
-        assert_eq!(systemd.judge().context.side_effect(), None, "{dependant}: a unit that is down is only started");
+        assert_eq!(
+            systemd.judge().context.start_side_effect(),
+            None,
+            "{dependant}: a unit that is down is only started"
+        );
         systemd.start(APP);
         systemd.stop(WEB);
-        assert_eq!(systemd.judge().context.side_effect(), None, "{dependant}: a stopped dependant stays stopped");
+        assert_eq!(systemd.judge().context.start_side_effect(), None, "{dependant}: a stopped dependant stays stopped");
     }
 }
 
@@ -513,7 +517,7 @@ fn a_repair_does_not_start_a_daemon_that_shut_itself_down() {
         systemd.signal(DB, vec![("Type", kind.into())]);
         systemd.exit(DB, status);
         systemd.exit(APP, 1);
-        assert_eq!(systemd.judge().context.side_effect().is_some(), is_left_down, "{kind} {status}");
+        assert_eq!(systemd.judge().context.start_side_effect().is_some(), is_left_down, "{kind} {status}");
     }
 }
 

@@ -184,7 +184,7 @@ impl UnitObserver {
         if self.stopping || self.ask_whether_stopping {
             return Ok(Err(BackendError::Untouched("the system is shutting down".into())));
         }
-        let side_effect = self.units.get(&path).and_then(|watched| watched.details.context.side_effect());
+        let side_effect = self.units.get(&path).and_then(|watched| watched.details.context.start_side_effect());
         if job != JobKind::Stop
             && let Some(why) = side_effect
         {

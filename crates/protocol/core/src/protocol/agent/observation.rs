@@ -17,8 +17,8 @@
 
 use super::super::crash_loop::CrashLoopDetector;
 use super::super::evidence::{
-    Attestation, Evidence, ExitZero, FaultClass, Reason, ServiceReading, TickState, UnitReading, UnitState, Verdict,
-    read_unit,
+    Attestation, EvidenceStrength, ExitZero, FaultClass, Reason, ServiceReading, TickState, UnitReading, UnitState,
+    Verdict, classify_with_stop_intent,
 };
 use super::super::failure_detector::{HangDetector, Liveness, SelfHealth};
 use super::super::markers::CliReport as _;
@@ -126,7 +126,7 @@ impl Observation {
                 incarnation: Incarnation { boot, invocation: InvocationId::default() },
                 verdict: Verdict::Unknown,
                 class: Some(FaultClass::Unknown),
-                evidence: Evidence::Soft,
+                evidence: EvidenceStrength::Soft,
                 reason: Reason::CannotSee,
                 observation: Digest::default(),
                 observed_at: Timestamp::ZERO,
@@ -347,7 +347,7 @@ impl Observation {
             incarnation: self.incarnation(),
             verdict,
             class,
-            evidence: Evidence::Soft,
+            evidence: EvidenceStrength::Soft,
             reason,
             observation: self.facts_digest,
             observed_at: now,
@@ -363,8 +363,8 @@ impl Observation {
         let Some(unit) = self.unit.filter(|unit| unit.incarnation.boot == self.boot) else {
             return unknown(Reason::CannotSee);
         };
-        let hard = |attestation| Attestation { evidence: Evidence::Hard, ..attestation };
-        let reading = read_unit(&unit, self.exit_zero, now);
+        let hard = |attestation| Attestation { evidence: EvidenceStrength::Hard, ..attestation };
+        let reading = classify_with_stop_intent(&unit, self.exit_zero, now);
         if let Some(service) = &self.service
             && !matches!(reading, UnitReading::Operator(_))
         {

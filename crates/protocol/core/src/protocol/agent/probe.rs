@@ -9,7 +9,7 @@
 //! BROKEN with neither of these reasons. A starved service or k3s is UNKNOWN, with the reason `host_in_doubt`. A
 //! running service that does not answer is UNKNOWN for the first three fifths of its paging delay.
 
-use super::super::evidence::{Evidence, Reason, ServiceReading, Verdict};
+use super::super::evidence::{EvidenceStrength, Reason, ServiceReading, Verdict};
 use super::super::failure_detector::SelfHealth;
 use super::super::types::{Digest, Incarnation, Timestamp};
 use super::service::Assessment;
@@ -37,7 +37,7 @@ impl LatestProbe {
 
     /// Decides the verdict on the unit's current `run` from the latest probe result.
     pub(super) fn assess(&self, now: Timestamp, run: Incarnation, health: &SelfHealth) -> Assessment {
-        let unknown = |reason| Assessment::unknown(Evidence::Soft, reason, now);
+        let unknown = |reason| Assessment::unknown(EvidenceStrength::Soft, reason, now);
         match self.latest.as_ref().filter(|(_, reading)| reading.run == run) {
             None => unknown(Reason::Grace),
             Some((at, _)) if now.saturating_since(*at) > self.max_age => unknown(Reason::CannotSee),

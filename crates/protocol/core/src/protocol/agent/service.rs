@@ -10,7 +10,9 @@
 //!    from before the exit is ignored.
 //! 5. An overloaded agent reports DOWN only for a crash that systemd confirms.
 
-use super::super::evidence::{Activity, Evidence, FaultClass, Reason, ServiceReading, UnitReading, UnitState, Verdict};
+use super::super::evidence::{
+    Activity, EvidenceStrength, FaultClass, Reason, ServiceReading, UnitReading, UnitState, Verdict,
+};
 use super::super::failure_detector::SelfHealth;
 use super::super::policy::Timing;
 use super::super::types::{Digest, Timestamp};
@@ -44,20 +46,20 @@ pub(super) struct LatestSample {
 pub(super) struct Assessment {
     pub(super) verdict: Verdict,
     pub(super) class: Option<FaultClass>,
-    pub(super) evidence: Evidence,
+    pub(super) evidence: EvidenceStrength,
     pub(super) reason: Reason,
     pub(super) observed_at: Timestamp,
 }
 
 impl Assessment {
-    pub(super) const fn unknown(evidence: Evidence, reason: Reason, now: Timestamp) -> Self {
+    pub(super) const fn unknown(evidence: EvidenceStrength, reason: Reason, now: Timestamp) -> Self {
         Self { verdict: Verdict::Unknown, class: Some(FaultClass::Unknown), evidence, reason, observed_at: now }
     }
 
     /// The verdict of a reading that was received at `observed_at`.
     pub(super) const fn from_reading(reading: &ServiceReading, observed_at: Timestamp) -> Self {
         let ServiceReading { verdict, class, reason, .. } = *reading;
-        Self { verdict, class, evidence: Evidence::Soft, reason, observed_at }
+        Self { verdict, class, evidence: EvidenceStrength::Soft, reason, observed_at }
     }
 }
 
@@ -98,24 +100,26 @@ impl LatestSample {
         if let UnitReading::Unknown(reason) = reading
             && !sample_decides
         {
-            return unknown(Evidence::Hard, reason);
+            return unknown(EvidenceStrength::Hard, reason);
         }
 
         let Some(ReceivedSample { reading: sample, at }) = latest else {
-            return unknown(Evidence::Soft, Reason::CannotSee);
+            return unknown(EvidenceStrength::Soft, Reason::CannotSee);
         };
         let as_sampled = Assessment::from_reading(sample, *at);
 
         match (reading, sample.class) {
             (UnitReading::Crashed(_), Some(FaultClass::Crash)) => {
-                Assessment { evidence: Evidence::Hard, observed_at: now, ..as_sampled }
+                Assessment { evidence: EvidenceStrength::Hard, observed_at: now, ..as_sampled }
             }
             // The sample disagrees with systemd about whether k3s is running, so it was taken before the latest exit or
             // start. Ignore it.
             (UnitReading::Crashed(_), None | Some(FaultClass::Broken))
-            | (_, Some(FaultClass::Crash | FaultClass::Hang)) => unknown(Evidence::Soft, Reason::CannotSee),
-            _ if health.is_unwell() && sample.verdict == Verdict::Down => unknown(Evidence::Soft, Reason::SelfUnwell),
-            (UnitReading::Unknown(reason), None) => unknown(Evidence::Hard, reason),
+            | (_, Some(FaultClass::Crash | FaultClass::Hang)) => unknown(EvidenceStrength::Soft, Reason::CannotSee),
+            _ if health.is_unwell() && sample.verdict == Verdict::Down => {
+                unknown(EvidenceStrength::Soft, Reason::SelfUnwell)
+            }
+            (UnitReading::Unknown(reason), None) => unknown(EvidenceStrength::Hard, reason),
             _ => as_sampled,
         }
     }

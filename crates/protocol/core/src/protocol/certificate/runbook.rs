@@ -29,7 +29,8 @@ pub(super) fn check_authority(
         return Ok(None);
     }
 
-    let RunbookStep { index, undo } = StepId::decode(receipt.rung.0 as usize).runbook().ok_or(misshapen("rung"))?;
+    let RunbookStep { index, undo } =
+        StepId::decode(receipt.rung.0 as usize).runbook_step().ok_or(misshapen("rung"))?;
     let (runbook, terms, ballots) = match &entry.event {
         RunbookEvent::UndoStarted(_) if undo && entry.saved.acting_transaction().is_some() => return Ok(None),
         RunbookEvent::Started { runbook, authority } if !undo && runbook.subject == receipt.subject => {

@@ -1,6 +1,6 @@
 //! Certificate checks. Each test breaks one thing in a valid certificate.
 
-use super::super::evidence::{Attestation, Evidence, Reason, Verdict};
+use super::super::evidence::{Attestation, EvidenceStrength, Reason, Verdict};
 use super::super::roster::fixture::{self, key, persona, session_key, subject};
 use super::super::signing::{SigningKey, VerifyingKey};
 use super::super::statement::{ActionKind, Header, Session, SessionRequest, StateName};
@@ -245,7 +245,7 @@ fn one_mismatched_vote_invalidates_the_certificate() {
     let attestations: [fn(&mut Attestation); 7] = [
         |a| a.subject = subject("vera"),
         |a| a.incarnation.boot = BootId([9; 16]),
-        |a| a.evidence = Evidence::Soft,
+        |a| a.evidence = EvidenceStrength::Soft,
         |a| a.observed_at = Timestamp::ZERO,
         |a| (a.verdict, a.class) = (Verdict::Up, None),
         |a| a.verdict = Verdict::Unknown,

@@ -8,7 +8,7 @@ use super::{Kernel, StepKind};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::crash_loop::CrashLoopDetector;
 use crate::protocol::episode::{Attempt, EpisodeState, GrantedApproval, ReportedVerdict};
-use crate::protocol::evidence::{Activity, UnitReading, UnitState, read_unit};
+use crate::protocol::evidence::{Activity, UnitReading, UnitState, classify_with_stop_intent};
 use crate::protocol::policy::{Action, RungPolicy, SubjectKind, SubjectPolicy};
 use crate::protocol::statement::{ActionKind, Envelope, EpisodeStatement};
 use crate::protocol::types::{PersonaId, Rung, SubjectName, Timestamp};
@@ -127,7 +127,7 @@ impl<C: StatementCodec, P> Kernel<C, P> {
 
     /// Classifies the unit's systemd state, with the same code that agents use.
     pub fn unit_reading(&self, subject: &SubjectRecord<P>) -> Option<UnitReading> {
-        subject.unit.as_ref().map(|unit| read_unit(unit, subject.policy.exit_zero, self.now))
+        subject.unit.as_ref().map(|unit| classify_with_stop_intent(unit, subject.policy.exit_zero, self.now))
     }
 
     pub fn has_crashed(&self, subject: &SubjectRecord<P>) -> bool {

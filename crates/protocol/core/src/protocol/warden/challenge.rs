@@ -16,7 +16,7 @@ use super::{EpisodeState, Refusal, Subject, VOTABLE, Warden, WardenEvent};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::cpu::CpuReading;
 use crate::protocol::episode::{NoRepairCause, RunningChallenge};
-use crate::protocol::evidence::{Evidence, FaultClass, UnitReading};
+use crate::protocol::evidence::{EvidenceStrength, FaultClass, UnitReading};
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::rejection::Rejection;
 use crate::protocol::types::{Nonce, SubjectName};
@@ -50,7 +50,7 @@ impl<C: StatementCodec> Warden<C> {
     /// Whether a quorum has voted HANG or BROKEN, and nothing about the subject itself rules out a challenge.
     fn is_ready_for_challenge(&self, subject: &Subject) -> bool {
         let has_quorum = |class: &FaultClass| {
-            class.evidence() == Evidence::Soft
+            class.evidence() == EvidenceStrength::Soft
                 && !self.has_recorded_would_act(subject, *class)
                 && self.kernel.has_quorum_of_votes(subject, *class)
         };

@@ -7,7 +7,7 @@
 
 use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_intended};
+use crate::protocol::evidence::{Attestation, FaultClass, Reason, UnitReading, is_operator_intent};
 use crate::protocol::meaning::VerdictMeaning;
 use crate::protocol::policy::SubjectKind;
 use crate::protocol::types::{Incarnation, Rung, SubjectName, Timestamp};
@@ -72,7 +72,8 @@ impl<C: StatementCodec> Warden<C> {
 
     /// Whether the subject is held on this node, or its unit shows the operator's intent.
     fn is_excused(&self, subject: &Subject) -> bool {
-        self.kernel.unit_reading(subject).is_some_and(is_intended) || self.kernel.local_hold_on(&subject.name).is_some()
+        self.kernel.unit_reading(subject).is_some_and(is_operator_intent)
+            || self.kernel.local_hold_on(&subject.name).is_some()
     }
 
     /// Whether the unit is down and left alone, although the operator did not ask for that.

@@ -26,7 +26,7 @@ impl Subject {
     fn has_restart_left(&self, is_renewed: bool) -> bool {
         let is_unused = |number: Rung| is_renewed || !self.ledger.has_tried(number);
         let mut steps = (0..).map(Rung).zip(&self.policy.ladder);
-        let next = steps.find(|(number, step)| step.action.serves(Remedy::Restart) && is_unused(*number));
+        let next = steps.find(|(number, step)| step.action.provides_remedy(Remedy::Restart) && is_unused(*number));
         next.is_some_and(|(_, step)| step.action == Action::Restart)
     }
 }

@@ -512,7 +512,9 @@ impl<C: StatementCodec> Warden<C> {
 
         let ladder = &subject.policy.ladder;
         let is_useful = |(number, step): (Rung, &RungPolicy)| {
-            step.action.serves(*remedy) && !subject.ledger.has_tried(number) && !self.is_futile(subject, number, tally)
+            step.action.provides_remedy(*remedy)
+                && !subject.ledger.has_tried(number)
+                && !self.is_futile(subject, number, tally)
         };
         Some(subject.step_numbers().zip(ladder).position(is_useful).unwrap_or(ladder.len()))
     }

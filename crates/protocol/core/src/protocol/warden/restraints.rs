@@ -6,7 +6,7 @@
 use super::{Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::evidence::{
-    Attestation, DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_intended,
+    Attestation, DownCause, FaultClass, LastExit, Reason, UnitContext, UnitReading, is_operator_intent,
 };
 use crate::protocol::meaning::RestartCaution;
 use crate::protocol::policy::{SubjectKind, paging_delay};
@@ -118,7 +118,7 @@ impl<C: StatementCodec> Warden<C> {
     /// [`Restraint::AnnouncedStop`] needs no quorum, because agents that have restarted mistake it for the operator's
     /// stop.
     pub(super) fn active_restraint(&self, subject: &Subject) -> Option<Restraint> {
-        let is_moot = subject.state.is_committed() || self.kernel.unit_reading(subject).is_none_or(is_intended);
+        let is_moot = subject.state.is_committed() || self.kernel.unit_reading(subject).is_none_or(is_operator_intent);
         if is_moot {
             return None;
         }

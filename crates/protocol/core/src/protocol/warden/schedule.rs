@@ -11,7 +11,7 @@
 use super::{EpisodeState, Subject, VOTABLE, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::CertifiedFault;
-use crate::protocol::evidence::{Attestation, Evidence, FaultClass, Reason};
+use crate::protocol::evidence::{Attestation, EvidenceStrength, FaultClass, Reason};
 use crate::protocol::types::{Nonce, SubjectName, Timestamp, VendorId};
 use crate::protocol::view::HeldBy;
 use crate::protocol::why::StateReason;
@@ -134,7 +134,7 @@ impl<C: StatementCodec> Warden<C> {
     pub(super) fn detect_mass_accusation(&mut self) {
         let mut accused_by: BTreeMap<&VendorId, BTreeSet<&SubjectName>> = BTreeMap::new();
         for subject in self.subjects() {
-            let is_soft = |class: FaultClass| class.evidence() == Evidence::Soft;
+            let is_soft = |class: FaultClass| class.evidence() == EvidenceStrength::Soft;
             for vendor in
                 self.other_vendors_reporting(subject, |verdict| verdict.repairable_fault().is_some_and(is_soft))
             {

@@ -24,7 +24,9 @@ use super::*;
 use crate::alerter::{self, Alerter, ClockReading, Notice, Topic};
 use crate::protocol::certificate::check_receipt;
 use crate::protocol::cpu::{CpuReading, SchedulerState};
-use crate::protocol::evidence::{Activity, Attestation, Evidence, ExitZero, LastExit, Reason, UnitState, Verdict};
+use crate::protocol::evidence::{
+    Activity, Attestation, EvidenceStrength, ExitZero, LastExit, Reason, UnitState, Verdict,
+};
 use crate::protocol::kernel::ledger::RepairLedger;
 use crate::protocol::policy::{
     Action, BudgetPolicy, Consent, DefaultLimits, Mode, RungPolicy, SubjectKind, SubjectPolicy, Timing, WrittenKeys,

@@ -4,7 +4,7 @@ use super::retries::RetryOutlook;
 use super::{EpisodeState, Subject, Warden};
 use crate::protocol::codec::StatementCodec;
 use crate::protocol::episode::ReportedVerdict;
-use crate::protocol::evidence::{Evidence, FaultClass, Reason, UnitReading};
+use crate::protocol::evidence::{EvidenceStrength, FaultClass, Reason, UnitReading};
 use crate::protocol::kernel::AgentRecord;
 use crate::protocol::kernel::ledger::BudgetSpent;
 use crate::protocol::statement::StateName;
@@ -31,7 +31,7 @@ impl<C: StatementCodec> Warden<C> {
         }
 
         let class = subject.state.class().or_else(|| self.reported_class(&subject.verdicts));
-        let is_soft_fault = class.is_some_and(|class| class.evidence() == Evidence::Soft && class.is_votable());
+        let is_soft_fault = class.is_some_and(|class| class.evidence() == EvidenceStrength::Soft && class.is_votable());
         let is_frozen = match own {
             StateName::Healthy => self.is_host_in_doubt(subject),
             StateName::Suspect | StateName::Challenged => is_soft_fault && self.is_frozen(subject),

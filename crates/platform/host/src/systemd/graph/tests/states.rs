@@ -2,7 +2,7 @@
 
 use super::*;
 use zbus::wire::Structure;
-use zeta_bft_policy::evidence::{JobTrouble, Pending, RunLimit, RunResult, StopStage, UnitNote};
+use zeta_bft_policy::evidence::{JobTrouble, PendingWork, RunLimit, RunResult, StopStage, UnitNote};
 
 const TIMER: &str = "app.timer";
 const MINUTE: u64 = 60_000_000;
@@ -246,10 +246,10 @@ fn a_job_that_is_stopping_is_trouble_after_an_hour_unless_its_stop_has_a_time_li
 fn a_reload_or_a_queued_job_is_pending_but_a_start_or_stop_that_has_begun_is_not() {
     for (state, job, pending) in [
         ("active", 0, None),
-        ("reloading", 9, Some(Pending::Reload)),
-        ("reloading", 0, Some(Pending::Reload)),
-        ("active", 9, Some(Pending::QueuedJob)),
-        ("inactive", 9, Some(Pending::QueuedJob)),
+        ("reloading", 9, Some(PendingWork::Reload)),
+        ("reloading", 0, Some(PendingWork::Reload)),
+        ("active", 9, Some(PendingWork::QueuedJob)),
+        ("inactive", 9, Some(PendingWork::QueuedJob)),
         ("activating", 9, None),
         ("deactivating", 9, None),
     ] {

@@ -90,7 +90,7 @@ fn a_k3s_exit_is_reported_as_a_crash_only_once_a_sample_shows_the_cause() {
     assert_eq!(alone.votes(), []);
     alone.sample(RUN, Some(FaultClass::Crash), Reason::Killed, None);
     assert_eq!(alone.says("k3s"), (DOWN, Some(FaultClass::Crash), Reason::Killed));
-    assert_eq!(alone.attestation("k3s").evidence, Evidence::Hard);
+    assert_eq!(alone.attestation("k3s").evidence, EvidenceStrength::Hard);
     assert_eq!(alone.votes().len(), 1);
 }
 

@@ -21,7 +21,7 @@ fn a_killed_wrapper_gets_an_immediate_crash_vote() {
     let votes = alone.votes();
     assert_eq!(votes.len(), 1);
     assert_eq!((votes[0].choice, votes[0].class), (VoteChoice::Approve, FaultClass::Crash));
-    assert_eq!((votes[0].attestation.evidence, votes[0].incarnation), (Evidence::Hard, incarnation(2)));
+    assert_eq!((votes[0].attestation.evidence, votes[0].incarnation), (EvidenceStrength::Hard, incarnation(2)));
     assert_eq!(votes[0].header.observed_at, Timestamp::from_nanos(alone.now * MS));
 }
 

@@ -3,7 +3,7 @@
 //! systemd's own timestamps cannot tell when these began. A job has no timestamp, and systemd 252 resets a reload's
 //! timestamp whenever the reload times out.
 
-use crate::protocol::evidence::{JobTrouble, Pending, UnitContext, UnitState};
+use crate::protocol::evidence::{JobTrouble, PendingWork, UnitContext, UnitState};
 use crate::protocol::types::Timestamp;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const DEFAULT_LIMIT: Duration = Duration::from_mins(10);
 /// A reload or a queued systemd job that is in progress, and how long it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExcusedWait {
-    pub pending: Pending,
+    pub pending: PendingWork,
     /// When this warden first saw it.
     pub since: Timestamp,
     /// Whether it was there when the warden started, and so may be older.
@@ -37,7 +37,8 @@ impl ExcusedWait {
         let since = earlier.map_or(now, |earlier| earlier.since);
         let is_inherited = earlier.map_or(is_first_sample, |earlier| earlier.is_inherited);
         // A timer's job may be ordered after another job, which may take as long as any run.
-        let limit = if context.is_job && pending == Pending::QueuedJob { JobTrouble::LONG_RUN } else { DEFAULT_LIMIT };
+        let limit =
+            if context.is_job && pending == PendingWork::QueuedJob { JobTrouble::LONG_RUN } else { DEFAULT_LIMIT };
 
         Some(Self { pending, since, is_inherited, limit, has_job: unit.job_pending })
     }
@@ -53,7 +54,7 @@ mod tests {
     use crate::protocol::types::Incarnation;
 
     /// The first minute in which the excuse is over, if `pending` gives each minute's state.
-    fn over_after(is_job: bool, pending: fn(u64) -> Option<Pending>) -> Option<u64> {
+    fn over_after(is_job: bool, pending: fn(u64) -> Option<PendingWork>) -> Option<u64> {
         let unit = UnitState::never_started(Incarnation::default());
         let mut excuse = None;
 
@@ -67,9 +68,9 @@ mod tests {
 
     #[test]
     fn an_excuse_ends_after_ten_minutes_without_a_break_but_a_jobs_start_may_wait_for_an_hour() {
-        assert_eq!(over_after(false, |_| Some(Pending::Reload)), Some(10));
-        assert_eq!(over_after(false, |_| Some(Pending::QueuedJob)), Some(10));
-        assert_eq!(over_after(true, |_| Some(Pending::QueuedJob)), Some(60));
-        assert_eq!(over_after(false, |minute| (minute % 10 != 0).then_some(Pending::Reload)), None);
+        assert_eq!(over_after(false, |_| Some(PendingWork::Reload)), Some(10));
+        assert_eq!(over_after(false, |_| Some(PendingWork::QueuedJob)), Some(10));
+        assert_eq!(over_after(true, |_| Some(PendingWork::QueuedJob)), Some(60));
+        assert_eq!(over_after(false, |minute| (minute % 10 != 0).then_some(PendingWork::Reload)), None);
     }
 }

@@ -7,7 +7,7 @@
 use super::super::{Subject, Warden};
 use super::{Blindness, Outage, RepairObstacle, RunHistory, Setback, SubjectHealth};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Activity, LastExit, Reason, UnitReading, is_intended};
+use crate::protocol::evidence::{Activity, LastExit, Reason, UnitReading, is_operator_intent};
 use crate::protocol::health::ReportedHealth;
 use crate::protocol::markers::AGENT_RELOAD_STATUS;
 use crate::protocol::policy::SubjectKind;
@@ -145,7 +145,7 @@ impl<C: StatementCodec> Warden<C> {
 
     fn judge_health(&self, subject: &Subject, outage: Outage) -> SubjectHealth {
         let reading = self.kernel.unit_reading(subject);
-        if reading.is_some_and(is_intended) {
+        if reading.is_some_and(is_operator_intent) {
             let is_stop = reading == Some(UnitReading::Operator(Reason::Stopped));
             return SubjectHealth::Stopped { is_own_stop: is_stop && subject.unit_context().is_own_stop };
         }

@@ -3,7 +3,7 @@
 use super::super::{Subject, Warden};
 use super::{AutoRestarts, Blindness, JournalFault, SubjectFacts, SubjectHealth, VoteStatus, WardenFacts};
 use crate::protocol::codec::StatementCodec;
-use crate::protocol::evidence::{Attestation, Part};
+use crate::protocol::evidence::{Attestation, PartOfUnit};
 use crate::protocol::forecast::Forecast;
 use crate::protocol::kernel::RepairCost;
 use crate::protocol::kernel::ledger::BudgetSpent;
@@ -163,7 +163,7 @@ impl<C: StatementCodec> Warden<C> {
 
     /// The subjects that stay active whatever happens, because they have neither a process nor a probe. Each comes with
     /// the units that are part of it.
-    pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[Part])> {
+    pub fn unchecked_subjects(&self) -> impl Iterator<Item = (&SubjectName, &[PartOfUnit])> {
         let unprobed =
             self.subjects().filter(|subject| subject.policy.kind == SubjectKind::Unit && !subject.policy.written.probe);
         unprobed.filter_map(|subject| {

@@ -206,7 +206,9 @@ impl<C: StatementCodec> Warden<C> {
 
         !self.kernel.runbooks().may_act_on(&subject.name)
             && self.kernel.quorum_reports(subject, |verdict| verdict.reason == Reason::EmptyFile)
-            && steps.any(|(number, step)| step.action.serves(Remedy::MoveAside) && !subject.ledger.has_tried(number))
+            && steps.any(|(number, step)| {
+                step.action.provides_remedy(Remedy::MoveAside) && !subject.ledger.has_tried(number)
+            })
     }
 
     /// Proposes the runbook's undo once a slot is free. If no undo can run, ends the transaction instead.

@@ -455,7 +455,7 @@ impl Bench {
             incarnation: self.units[&subject(about)].incarnation,
             verdict: if fault.is_some() { Verdict::Down } else { Verdict::Up },
             class: fault,
-            evidence: fault.map_or(Evidence::Soft, FaultClass::evidence),
+            evidence: fault.map_or(EvidenceStrength::Soft, FaultClass::evidence),
             reason: if fault.is_some() { Reason::Running } else { Reason::TickOk },
             observation: Digest::default(),
             observed_at: self.now,

@@ -242,7 +242,11 @@ fn no_fault_is_reported_while_the_start_time_of_k3s_is_unknown() {
 fn a_unit_stopped_by_the_operator_is_classed_as_operator_from_the_first_sample() {
     for word in [UnitWord::Stopped, UnitWord::Masked, UnitWord::Missing, UnitWord::Frozen, UnitWord::Dependency] {
         let finding = Driver::new(judge()).sample(&well(), &unit(word));
-        assert_eq!((finding.class, finding.evidence), (Some(FaultClass::Operator), Evidence::Hard), "{finding}");
+        assert_eq!(
+            (finding.class, finding.evidence),
+            (Some(FaultClass::Operator), EvidenceStrength::Hard),
+            "{finding}"
+        );
     }
-    assert_eq!(found(&silent()).evidence, Evidence::Soft);
+    assert_eq!(found(&silent()).evidence, EvidenceStrength::Soft);
 }

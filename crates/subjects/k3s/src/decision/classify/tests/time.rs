@@ -100,7 +100,7 @@ fn a_crash_is_reported_only_from_a_sample_taken_after_the_exit() {
     assert_eq!((too_old.withheld, too_old.reason), (Some(Withheld::TooOld), Reason::CannotSee));
     let finding = judged(sample.at);
     assert_eq!((finding.class, finding.reason), (Some(FaultClass::Crash), Reason::Killed), "{finding}");
-    assert_eq!(finding.evidence, Evidence::Hard);
+    assert_eq!(finding.evidence, EvidenceStrength::Hard);
 }
 
 #[test]
