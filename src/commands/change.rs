@@ -51,7 +51,7 @@ pub(super) struct MemberArgs {
 enum MemberCommand {
     /// Add a persona: its settings, key, users and units, and a new roster.
     ///
-    /// Example: zeta-bft member add riven --vendor xai-grok --operator-key /media/safe/operator.pem
+    /// Example: zeta-bft member add riven --vendor xai-grok --operator-key /run/operator.pem
     Add {
         #[command(flatten)]
         member: NewMember,
@@ -140,7 +140,7 @@ pub(super) fn run_member(paths: &Paths, args: MemberArgs) -> Result<ExitCode, Fa
 pub(super) fn run_rotate_key(paths: &Paths, args: RotateKeyArgs) -> Result<ExitCode, Failure> {
     if (args.owner == KeyOwner::Operator) != args.new_key.is_some() {
         return Err(Failure::new("--new-key is required for the operator key, and only for that")
-            .hint("example: `zeta-bft rotate-key operator --new-key /media/safe/operator-2.pem`")
+            .hint("example: `zeta-bft rotate-key operator --new-key /root/operator-2.pem`")
             .code(2));
     }
 

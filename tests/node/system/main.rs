@@ -12,6 +12,7 @@
 mod admission;
 mod cases;
 mod driver;
+mod operator_key;
 mod packages;
 
 use admission::MAX_RUNNING;

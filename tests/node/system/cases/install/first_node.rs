@@ -2,6 +2,7 @@
 //!
 //! The node has no route out, so Debian's packages are installed beforehand, and nginx stands in for the ntfy server.
 
+use crate::operator_key::move_operator_key;
 use crate::packages;
 use serde_json::Value;
 use testkit::system::lab::{Unavailable, await_lasting};
@@ -19,15 +20,20 @@ fn fresh_node(stage: &'static Stage) -> Result<Node, Unavailable> {
     let machine = stage.with_package_under(&[&packages::layer(stage, "first-node", PACKAGES)?])?;
     stage::install(&machine)?;
     let node = Node::on(machine);
-    node.sh(&format!("mkdir -p /media/safe && {NTFY} && systemctl restart nginx")).expect_ok();
+    node.sh(&format!("{NTFY} && systemctl restart nginx")).expect_ok();
     Ok(node)
 }
 
 fn paste_readme(node: &Node, ntfy: &str) {
     let steps = block(README, "init --no-personas").replace("https://ntfy.example.org", ntfy);
-    // The exit code of `doctor`, which comes last, depends on the host's clock and disk.
-    let pasted = node.exec_within(PATIENCE * 3, &["bash", "-ec", &steps.replace("doctor", "doctor || true")]);
+    let pasted = node.exec_within(PATIENCE * 3, &["bash", "-ec", &steps]);
     assert!(pasted.ok() && pasted.out.contains("ntfy: delivered"), "{pasted}");
+
+    move_operator_key(node, block(README, "sudo cat"), block(README, "sudo cmp"));
+
+    // The exit code of `doctor` depends on the host's clock and disk.
+    let checked = node.exec_within(PATIENCE * 3, &["bash", "-ec", block(README, "zeta-bft doctor")]);
+    assert!(checked.out.contains("heartbeat") && !checked.out.contains("still on this node"), "{checked}");
 }
 
 pub(super) fn the_readmes_node_repairs_and_pages_although_tmp_has_no_inodes(

@@ -1,6 +1,7 @@
 //! Operator tasks on a node with guard posts, using the manual's commands verbatim.
 
 use super::{await_why, json, poll};
+use crate::operator_key::move_operator_key;
 use serde_json::Value;
 use std::time::Duration;
 use testkit::system::lab::Unavailable;
@@ -8,6 +9,7 @@ use testkit::system::node::{Node, PATIENCE, PERSONAS};
 use testkit::system::stage::{PACKAGE, Stage};
 
 const RECOVERY: &str = include_str!("../../../../../docs/recovery.md");
+const KEYS: &str = include_str!("../../../../../docs/keys.md");
 const POSTS: &str = include_str!("../../../../../docs/posts.md");
 
 /// A tick script that creates 60 KB of notes and appends a line on each tick. In a git checkout it also makes a commit.
@@ -41,11 +43,16 @@ pub(super) fn start(stage: &'static Stage) -> Result<Node, Unavailable> {
     Ok(node)
 }
 
+/// The code block with this index, from 0, below `heading` in a page of the manual.
+#[track_caller]
+fn block<'a>(page: &'a str, heading: &str, index: usize) -> &'a str {
+    page.split_once(heading).and_then(|(_, section)| section.split("```\n").nth(2 * index + 1)).expect(heading)
+}
+
 /// Runs the first code block below `heading` in a page of the manual, as a shell script on the node.
 #[track_caller]
 fn follow(node: &Node, page: &str, heading: &str) {
-    let block = page.split_once(heading).and_then(|(_, section)| section.split("```\n").nth(1)).expect(heading);
-    let script = format!("set -e\ncd /root\n{}", block.replace("NEW-NAME", "new-name"));
+    let script = format!("set -e\ncd /root\n{}", block(page, heading, 0).replace("NEW-NAME", "new-name"));
     node.exec_within(PATIENCE * 3, &["sh", "-c", &script]).expect_ok();
 }
 
@@ -98,7 +105,7 @@ pub fn memory_survives_a_killed_wrapper_and_the_documented_backup_and_clone(
 
     let name = node.ask(&["sed", "-n", r#"s/^node = "\(.*\)"/\1/p"#, "/etc/zeta-bft/node.toml"]);
     let members = format!("{}=127.0.0.1,b=127.0.0.2,c=127.0.0.3", name.trim());
-    node.sh(&format!("cd /root && mkdir -p /media/safe && zeta-bft fleet init fleet --member {members}")).expect_ok();
+    node.sh(&format!("cd /root && zeta-bft fleet init fleet --member {members}")).expect_ok();
     node.sh(&format!("zeta-bft fleet join --no-start /root/fleet/nodes/{}", name.trim())).expect_ok();
     node.ask(&["systemctl", "enable", "--now", "zeta-bft-fleet.service"]);
     let keys = || node.sh("grep -rl 'PRIVATE KEY' /etc/zeta-bft | xargs sha256sum").expect_ok().to_owned();
@@ -108,6 +115,9 @@ pub fn memory_survives_a_killed_wrapper_and_the_documented_backup_and_clone(
     let cloned = keys();
     assert!(cloned.lines().all(|line| !original.contains(&line[..64])), "{original}\n{cloned}");
     assert!(!node.unit("zeta-bft-fleet.service").runs());
+
+    let heading = "## Move the operator key off the node";
+    move_operator_key(&node, block(KEYS, heading, 0), block(KEYS, heading, 1));
     await_longer_notes(&node, &notes(&node));
     Ok(())
 }
