@@ -118,7 +118,7 @@ fn disturb(world: &mut World, dice: &mut Dice) {
 
     match dice.below(30) {
         0 if is_bad => {
-            drop(world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL_SUBJECTS]).into(), None))
+            world.committee().orders.holds.insert(dice.pick(&[&*persona, "post-2", ALL_SUBJECTS]).into(), None);
         }
         0 => world.committee().orders.holds.clear(),
         1 if is_bad => drop(world.facts.paused.insert(persona, PauseReason::Stopped)),
