@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use zeta_bft_change::{ChangeOptions, ChangeRequest, NewProbe, NewSubject};
 use zeta_bft_config::{self as config, Settings};
+use zeta_bft_core::protocol::evidence::ExitZero;
 use zeta_bft_core::protocol::policy::{Mode, SubjectKind};
 use zeta_bft_core::protocol::types::{PersonaId, SubjectName};
 use zeta_bft_host::paths::Paths;
@@ -78,10 +79,12 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
         return unguard(paths, &settings, typed, &args.options);
     }
 
-    let GuardableUnit { unit, is_job, hides_its_exit, final_exits } = guardable::find_service(typed)?;
+    let GuardableUnit { unit, is_job, is_oneshot, hides_its_exit, final_exits } = guardable::find_service(typed)?;
     let name = choose_subject_name(&settings, &unit, args.name.as_ref())?;
     let subject = NewSubject { name: name.clone(), unit: unit.clone(), probe: args.requested_probe()? };
     let has_probe = subject.probe.is_some() || settings.probes.contains_key(&name);
+    let exit_zero = settings.policy.subject(&name).map(|subject| subject.exit_zero);
+    let is_declared_daemon = exit_zero == Some(ExitZero::Fault) && !is_oneshot;
 
     let code = change::run_request(paths, &ChangeRequest::Guard(subject), &args.options)?;
     if args.options.dry_run {
@@ -89,7 +92,7 @@ pub(super) fn run(paths: &Paths, args: &Args) -> Result<ExitCode, Failure> {
     }
 
     say!("{unit} is guarded as subject {name}. See `zeta-bft explain {name}`.");
-    if !has_probe && is_job {
+    if !has_probe && is_job && !is_declared_daemon {
         say!("You are paged if a run fails, and warned if one without a time limit takes over an hour.");
     } else if !has_probe {
         say!("It has no probe, so a hang goes unnoticed. To add one, run this again with --http, --tcp or -- COMMAND.");

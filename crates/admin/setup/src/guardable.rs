@@ -22,6 +22,7 @@ pub struct GuardableUnit {
     /// Whether it is a job that a timer or a path unit starts. A daemon that starts at boot, or from a one-time timer,
     /// is not a job.
     pub is_job: bool,
+    pub is_oneshot: bool,
     /// systemd knows no main process of this daemon, and so never learns how it exited.
     pub hides_its_exit: bool,
     /// The value of `RestartPreventExitStatus=`, if it has one.
@@ -45,7 +46,8 @@ pub fn find_service(typed: &str) -> Result<GuardableUnit, Failure> {
 
     let final_exits = shown.get("RestartPreventExitStatus").filter(|exits| !exits.is_empty()).map(str::to_owned);
     let is_job = is_job(&shown, is_repeating_timer);
-    Ok(GuardableUnit { unit: unit.to_owned(), is_job, hides_its_exit: hides_its_exit(&shown), final_exits })
+    let is_oneshot = shown.get("Type") == Some("oneshot");
+    Ok(GuardableUnit { unit: unit.to_owned(), is_job, is_oneshot, hides_its_exit: hides_its_exit(&shown), final_exits })
 }
 
 /// Whether the unit is a job that a timer or a path unit starts, and not a daemon.
