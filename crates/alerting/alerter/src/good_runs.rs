@@ -40,7 +40,9 @@ impl GoodRuns {
         }
     }
 
+    /// Whether the page may resolve. A job that its condition skips has no further runs to wait for.
     pub(super) fn are_enough(self, subject: &SubjectFacts) -> bool {
-        !subject.runs.is_job() || !self.has_relapsed || self.count >= RUNS_AFTER_RELAPSE
+        let expects_runs = subject.runs.is_job() && !subject.runs.is_skipped();
+        !expects_runs || !self.has_relapsed || self.count >= RUNS_AFTER_RELAPSE
     }
 }

@@ -7,6 +7,7 @@ use testkit::system::stage::Stage;
 
 super::tests! {
     a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds,
+    a_jobs_warning_and_page_end_when_its_condition_skips_its_runs,
     a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it,
     a_daemon_that_a_one_time_timer_starts_is_restarted_when_its_probe_fails,
     guard_says_that_a_hang_of_a_one_time_timers_daemon_goes_unnoticed,
@@ -69,6 +70,28 @@ fn a_timers_page_stays_open_until_the_timer_repeats_and_its_job_succeeds(
     Ok(())
 }
 
+fn a_jobs_warning_and_page_end_when_its_condition_skips_its_runs(stage: &'static Stage) -> Result<(), Unavailable> {
+    let node = Node::with(stage, &Config::acting().with_rare_ticks().with(PAGES))?;
+    let with_condition = |command| format!("Type=oneshot\nExecStart={command}\n[Unit]\nConditionPathExists=/srv/work");
+    guard(&node, "report", &with_condition("true"), "OnCalendar=2020-*-* 03:00");
+    guard(&node, "backup", &with_condition("false"), "OnCalendar=yearly");
+
+    node.sh("touch /srv/work && ! systemctl start backup").expect_ok();
+    await_message(&node, "backup is down");
+    await_message(&node, "report.timer has elapsed");
+
+    node.sh("rm /srv/work").expect_ok();
+    set_timer(&node, "backup", "OnCalendar=*:*:0/5");
+    set_timer(&node, "report", "OnActiveSec=1\nOnUnitActiveSec=5");
+    await_message(&node, "Was: report's job no longer runs");
+    node.holds_for(STAYS_OPEN, "the failed job's page stays open", || messages(&node, "resolved: backup") == 0);
+
+    node.ask(&["systemctl", "reset-failed", "backup"]);
+    await_message(&node, "resolved: backup");
+    node.await_healthy();
+    Ok(())
+}
+
 fn a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it(
     stage: &'static Stage,
 ) -> Result<(), Unavailable> {
@@ -79,6 +102,10 @@ fn a_declared_daemon_is_restarted_although_a_repeating_timer_starts_it(
     set_timer(&node, "shop", "OnCalendar=yearly");
     node.ask(&["systemctl", "start", "shop"]);
     node.await_healthy();
+
+    let guarded = node.exec_within(PATIENCE * 3, &["zeta-bft", "guard", "shop"]);
+    let said = guarded.expect_ok();
+    assert!(said.contains("a hang goes unnoticed"), "{said}");
 
     let running = node.unit("shop.service");
     node.signal("shop.service", "KILL");

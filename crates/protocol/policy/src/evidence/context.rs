@@ -27,6 +27,8 @@ pub struct UnitContext {
     pub pending: Option<PendingWork>,
     /// The last run of this boot has ended with success, and no other has begun.
     pub has_succeeded: bool,
+    /// The unit's own condition skipped its last start, and the unit is not failed.
+    pub is_skipped: bool,
     /// systemd ended the last run because of `RuntimeMaxSec=`.
     pub ran_out_of_time: bool,
     /// Nothing starts the unit, so systemd may unload it once it is down. A stop of it then leaves no trace.

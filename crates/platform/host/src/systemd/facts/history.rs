@@ -177,6 +177,11 @@ impl UnitProperties {
         self.restarts > 0
     }
 
+    /// Whether a condition skipped the last start. A unit that was failed before stays failed, and does not count.
+    pub(in crate::systemd) fn is_skipped(&self) -> bool {
+        self.active_state() == Some(ActiveState::Inactive) && self.condition_failed()
+    }
+
     /// Whether `ExecCondition=` or a `Condition...=` refused the last start.
     pub(in crate::systemd) fn condition_failed(&self) -> bool {
         self.result() == Some(RunResult::ExecCondition)

@@ -55,7 +55,9 @@ impl UnitProperties {
     /// it may be waiting for a one-time entry.
     pub(in crate::systemd) fn will_repeat(&self, job: &Self) -> bool {
         let TimerSchedule { follows_runs, follows_calendar, has_next_date } = self.schedule;
-        let has_next_run = (follows_runs && job.start_began_at() != 0) || (follows_calendar && has_next_date);
+        // `OnUnitActiveSec=` and `OnUnitInactiveSec=` also count from a start that was skipped.
+        let has_first_run = job.start_began_at() != 0 || job.is_skipped();
+        let has_next_run = (follows_runs && has_first_run) || (follows_calendar && has_next_date);
         has_next_run && !self.has_elapsed()
     }
 }

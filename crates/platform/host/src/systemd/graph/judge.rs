@@ -290,6 +290,7 @@ impl UnitGraph {
             is_job: self.is_job(name, unit) && !is_declared_daemon,
             is_triggered: self.is_triggered(name, unit),
             has_succeeded: unit.facts.has_succeeded() || unit.facts.remains_without_process(),
+            is_skipped: unit.facts.is_skipped(),
             ran_out_of_time: last_ended.ran_out_of_time(),
             is_forgotten: unit.facts.links.wanted_by.is_empty() && self.triggers(name, unit).next().is_none(),
             would_start: would_start.collect(),

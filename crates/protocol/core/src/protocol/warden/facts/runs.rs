@@ -28,9 +28,10 @@ pub struct RunHistory {
     last_crash: Option<Timestamp>,
     /// Whether the last exit that was seen was planned. An exit that was not seen is taken to be of the same kind.
     was_planned: bool,
-    /// Whether a timer's job is known to have succeeded since it last failed or hung. `None` for other units.
+    /// Whether a timer's job has succeeded, or was skipped, since it last failed or hung. `None` for other units.
     has_job_succeeded: Option<bool>,
     good_run: Option<InvocationId>,
+    is_skipped: bool,
     note: Option<UnitNote>,
     job_trouble: Option<JobTrouble>,
     trouble_since: Option<Timestamp>,
@@ -53,6 +54,7 @@ impl RunHistory {
         self.trouble_since = context.trouble_since;
         self.is_triggered = context.is_triggered;
         self.is_timer_in_doubt = context.is_timer_in_doubt;
+        self.is_skipped = context.is_skipped;
     }
 
     /// Updates the history from a sample of the unit's state.
@@ -64,7 +66,7 @@ impl RunHistory {
         let has_succeeded = context.has_succeeded && !unit.stop_requested && !unit.job_pending;
         let is_bad = unit.activity == Activity::Failed || matches!(context.job_trouble, Some(JobTrouble::LongRun(_)));
         let stays_good = self.has_job_succeeded == Some(true) && !is_bad;
-        self.has_job_succeeded = context.is_job.then_some(has_succeeded || stays_good);
+        self.has_job_succeeded = context.is_job.then_some(has_succeeded || context.is_skipped || stays_good);
         if self.has_job_succeeded != Some(true) {
             self.good_run = None;
         } else if has_succeeded {
@@ -161,6 +163,11 @@ impl RunHistory {
 
     pub const fn is_job(&self) -> bool {
         self.has_job_succeeded.is_some()
+    }
+
+    /// Whether the unit's own condition skipped its last start. It may then never run again.
+    pub const fn is_skipped(&self) -> bool {
+        self.is_skipped
     }
 
     /// A job's last finished run, if that is known to have succeeded.
