@@ -38,6 +38,15 @@ fn the_decision_does_no_io() {
     // The readers of the earlier stages.
     refuse(
         &decision,
-        &["discovery", "CollectedFile", "K3sFileChecker", "HostNetwork", "Observer", "Endpoint", "flannel", "prober"],
+        &[
+            "discovery",
+            "CollectedFile",
+            "K3sFileChecker",
+            "HostNetwork",
+            "K3sObserver",
+            "Endpoint",
+            "flannel",
+            "prober",
+        ],
     );
 }

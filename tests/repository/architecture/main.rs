@@ -116,8 +116,10 @@ fn the_guard_post_scheduler_uses_no_io_clock_or_randomness() {
     let parts = ["scheduler", "scheduler.rs", "plan.rs", "catalogue.rs", "facts.rs", "state.rs", "board.rs"];
     let mut scheduler: Vec<_> =
         parts.iter().flat_map(|part| sources(&format!("crates/extensions/posts/src/{part}"))).collect();
-    // The scheduler may call `backoff::doubled`, which does only arithmetic.
-    scheduler.iter_mut().for_each(|source| source.code = source.code.replace("zeta_bft_host::backoff::doubled;", ""));
+    // The scheduler may call `backoff::exponential_delay`, which does only arithmetic.
+    scheduler
+        .iter_mut()
+        .for_each(|source| source.code = source.code.replace("zeta_bft_host::backoff::exponential_delay;", ""));
     refuse(&scheduler, &["tokio", "getrandom", "std::fs", "std::env", "std::thread", "clock", "files"]);
 }
 

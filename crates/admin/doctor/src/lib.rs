@@ -3,7 +3,7 @@
 //! * It changes nothing and never runs a persona's program.
 //! * Each check is a function of its inputs: files are read through [`FileSystemView`], and the output of programs and daemons is
 //!   passed in. This module and [`tools`] collect those inputs.
-//! * A check that cannot run is [`finding::Level::Skipped`] with the reason. It never counts as passed.
+//! * A check that cannot run is [`finding::FindingLevel::Skipped`] with the reason. It never counts as passed.
 //! * Each finding has a stable `id`.
 
 pub mod accounts;

@@ -1,7 +1,7 @@
 //! The health of a subject as it is shown, with its cause.
 //!
 //! Health is independent of the repair state, the mode and holds. Every output takes it from [`assess`], which applies
-//! the warden's own rule, [`ReportedHealth::by_quorum`], to the verdicts of the live agents.
+//! the warden's own rule, [`ReportedHealth::agreed_by_quorum`], to the verdicts of the live agents.
 
 use super::agreement;
 use std::collections::BTreeSet;

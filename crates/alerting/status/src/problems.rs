@@ -19,7 +19,7 @@
 //! ```
 //!
 //! A problem without a start time gets the time at which the warden first saw it, which its page calls `Noticed`. Pass
-//! text from another user's files through [`zeta_bft_untrusted::line`], and never build a next step from such text.
+//! text from another user's files through [`zeta_bft_untrusted::safe_line`], and never build a next step from such text.
 //!
 //! The fleet's faults come from the fleet process's reports. `status` adds notices about other nodes, which only root
 //! can read.

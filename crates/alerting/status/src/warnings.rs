@@ -3,7 +3,7 @@
 //! Warnings page and appear in the problem list. They never affect a verdict or a ladder step, but a runbook's
 //! precondition can require a warning.
 //!
-//! * Each agent collects its warnings on a [`Board`](zeta_bft_published::warnings::Board), which publishes them.
+//! * Each agent collects its warnings on a [`WarningBoard`](zeta_bft_published::warnings::Board), which publishes them.
 //! * The warden reads all agents' files ([`WarningReports`]). A warning counts once a quorum of vendors gives the same
 //!   cause, [`Warning::key`] and next step. One agent alone can therefore neither page nor choose the command that the
 //!   operator is told to run.

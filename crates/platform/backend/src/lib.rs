@@ -47,6 +47,6 @@ pub trait Backend: Send + Sync + 'static {
     /// first.
     ///
     /// Returns once the new process has started, which may be before it is healthy. After an error for which
-    /// [`is_lost`] is true, the action may have succeeded.
+    /// [`is_outcome_unknown`] is true, the action may have succeeded.
     fn act(&self, permit: ActionPermit) -> impl Future<Output = Result<ActReport, BackendError>> + Send;
 }

@@ -24,7 +24,7 @@ const HEAD_BYTES: usize = 4096;
 /// A model that has been silent for longer, or for over half of its tick, is not taken to be working.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
 
-/// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `Capture::default()` keeps the
+/// The last bytes of stdout and stderr, and a summary of the JSON events seen on stdout. `OutputCapture::default()` keeps the
 /// bytes but parses no events.
 #[derive(Debug, Default)]
 pub struct OutputCapture {

@@ -1,7 +1,7 @@
 //! Adapters for the released Rust API, which `zeta_bft::k3s` re-exports. Production code never calls them.
 //!
 //! They are here instead of in `src/compat` because Rust allows inherent methods only in the crate that defines the
-//! type. [`Look`] and [`RuleFacts`] are here because those methods use them.
+//! type. [`Look`] and [`Facts`] are here because those methods use them.
 
 use crate::collector::certificates::Certificate;
 use crate::collector::files::{FileFacts, Mount};

@@ -16,7 +16,7 @@ const NO_ERROR_LOGGED: &str = "no new error; it may have a log file of its own";
 
 #[derive(Clone, Debug, Default)]
 pub struct FaultEvidence {
-    /// The text is untrusted, and has passed through [`zeta_bft_untrusted::line`].
+    /// The text is untrusted, and has passed through [`zeta_bft_untrusted::safe_line`].
     pub error_line: Option<String>,
     /// Whether it is only the run's last line.
     pub is_last_line: bool,

@@ -76,7 +76,7 @@ impl AsideTarget {
     /// Opens the parent directory of `path`. `path` must resolve to a location below one of `directories`.
     ///
     /// # Errors
-    /// [`RungError::AsideMode`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
+    /// [`RungError::Aside`] if the path cannot be opened or contains a link, or [`RungError::Outside`] if it is not
     /// below one of `directories`.
     pub fn open(directories: &[PathBuf], path: &Path) -> Result<Self, RungError> {
         Self::open_or_whole(directories, None, path)

@@ -258,7 +258,7 @@ fn sanitise_result(result: &HostedResult, pace: TickPace, wants_diagnosis: bool)
     }
 }
 
-/// Wraps a paragraph at about 110 bytes, because [`untrusted::line`] truncates long lines. Also masks secrets.
+/// Wraps a paragraph at about 110 bytes, because [`untrusted::safe_line`] truncates long lines. Also masks secrets.
 fn wrap_paragraph(paragraph: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     // Mask secrets before wrapping, because a line break could separate a secret from the keyword that marks it.

@@ -176,7 +176,7 @@ impl PodReport {
     }
 }
 
-/// Watches the pods of one k3s subject. [`crate::sampler::Sampler::pod_watcher`] creates it.
+/// Watches the pods of one k3s subject. [`crate::sampler::K3sSampler::pod_watcher`] creates it.
 pub struct PodWatcher {
     namespaces: Vec<NamespaceCache>,
     events: EventWatch,

@@ -260,7 +260,7 @@ struct DraftFinding {
     /// Whether k3s has got past the rule's error, so that the rule no longer names the cause.
     is_outdated: bool,
     /// The draft finding. Its fault class stays `Unknown` until the checks have run. Its `act` is the rule's action, or
-    /// `Act::None` if the rule matched only a non-fatal error line.
+    /// `RuleAction::None` if the rule matched only a non-fatal error line.
     finding: Finding,
 }
 

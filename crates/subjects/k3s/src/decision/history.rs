@@ -161,7 +161,7 @@ impl SampleHistory {
     }
 
     /// The sample's fatal log line, if it is still relevant. A line from an earlier invocation of k3s is relevant only
-    /// within its crash loop, while the sampled invocation is younger than `FORGET` and has not yet been healthy.
+    /// within its crash loop, while the sampled invocation is younger than `FORGET_AFTER` and has not yet been healthy.
     pub(crate) fn applicable_fatal<'a>(&self, sample: &'a Sample) -> Option<&'a Fatal> {
         let fatal = sample.fatal.as_ref()?;
         let run = sample.run?;

@@ -7,7 +7,7 @@
 //! A line that looks fatal counts only if nothing follows it but stack traces and up to [`MAX_RECORDS_AFTER_FATAL`] log
 //! records. If more follows, k3s kept running, so the line was only quoted text. For example, k3s logs some HTTP
 //! responses line by line, and a response can start with `panic: `. A process can also be killed just after such a
-//! quotation, so the fatal line is ignored if systemd reports a kill ([`crate::probes::Observer`]).
+//! quotation, so the fatal line is ignored if systemd reports a kill ([`crate::probes::K3sObserver`]).
 //!
 //! Since late 2025, k3s shuts down cleanly when a component fails. It logs the cause once, as an error, and more output
 //! follows. That error line also counts as fatal ([`SHUTDOWN_REQUEST`]). If one process logs it twice, it is treated as
